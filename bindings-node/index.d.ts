@@ -360,6 +360,12 @@ export interface QueueOptions {
    */
   thresholds?: Thresholds | string;
   /**
+   * Whether several processes may have the queue open for writing; all of them must set it. One of
+   * them serves the others, with its options, and another one takes over when it ends. Default:
+   * `false`.
+   */
+  shared?: boolean;
+  /**
    * Whether to create the queue if it does not exist. Default: `true`.
    */
   create?: boolean;
@@ -1194,6 +1200,12 @@ export interface Options {
    */
   readOnly?: boolean;
   /**
+   * Whether several processes may have the store open for writing; all of them must set it. One of
+   * them serves the others, with its options, and another one takes over when it ends. Default:
+   * `false`.
+   */
+  shared?: boolean;
+  /**
    * Whether to create the store if it does not exist. Default: `true`.
    */
   create?: boolean;
@@ -1462,7 +1474,7 @@ export interface CursorReport {
   topic: string;
   /** Name of the cursor. */
   name: string;
-  /** True if the cursor is open in this process. */
+  /** True if the cursor is open in this process, or in one that shares the store. */
   isOpen: boolean;
   /**
    * It keeps segments that it has not acknowledged until their last record is older than this, in

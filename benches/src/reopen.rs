@@ -86,6 +86,7 @@ pub fn child(task: &str, dir: &Path) -> Outcome<()> {
     match task {
         "build" => build(dir),
         "read" => read(dir),
+        "shared-jobs" => crate::shared::child(dir),
         "queue-fill" => queue::fill_and_wait(dir),
         "queue-resident" => queue::fill_and_measure(dir),
         _ => Err(format!("unknown task {task}").into()),

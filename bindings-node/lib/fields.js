@@ -25,16 +25,16 @@ const STORE = [
   // Generated from Options::LIST (fields):
   'placement', 'segmentSize', 'keyIndex', 'durability', 'thresholds', 'cleanOn', 'forceOn',
   'refuseOn', 'retention', 'deleteHours', 'forcedClean', 'recordChecksum', 'maxBody', 'storeHost',
-  'onDamage', 'allowOffline', 'adopt', 'readOnly', 'create', 'background', 'queueFileSize',
-  'indexSlots', 'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval', 'probeInterval',
-  'cleanInterval', 'maxForcedPerRound',
+  'onDamage', 'allowOffline', 'adopt', 'readOnly', 'shared', 'create', 'background',
+  'queueFileSize', 'indexSlots', 'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval',
+  'probeInterval', 'cleanInterval', 'maxForcedPerRound',
   // End of the generated lines.
 ].join(' ');
 const QUEUE = [
   'directories',
   // Generated from QueueOptions::LIST (fields):
   'placement', 'segmentSize', 'capacity', 'maxRecord', 'maxMaps', 'onFull', 'durability',
-  'thresholds', 'create', 'background',
+  'thresholds', 'shared', 'create', 'background',
   // End of the generated lines.
 ].join(' ');
 const NESTED = { directories: DIRECTORY, thresholds: THRESHOLDS };

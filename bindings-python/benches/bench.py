@@ -1,4 +1,4 @@
-"""Compares appends and reads from Python with python-lmdb, and jobs with litequeue (SQLite).
+"""Compares appends and reads from Python with python-lmdb, and jobs with SQLite-based queues.
 
 The method is that of the core's benchmarks: each sample is taken on warm memory and after a warm-up
 run, samples of spanlog and lmdb alternate, and the result is the median of five rounds. The time of
@@ -9,8 +9,10 @@ in its fastest mode: ascending keys, one transaction, no flushing.
 from __future__ import annotations
 
 import json
+import multiprocessing
 import os
 import shutil
+import sqlite3
 import statistics
 import struct
 import sys
@@ -18,8 +20,10 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import lmdb
+import persistqueue
 from litequeue import LiteQueue
 
 import spanlog
@@ -33,6 +37,7 @@ BATCH = 1000
 JOBS = 200 if QUICK else 20_000
 TOPIC = "topic-of-sixteen"
 QUEUES = 8
+PROCESSES = 8
 
 Benchmark = Callable[[Path], float]
 
@@ -189,6 +194,57 @@ def litequeue_jobs(folder: Path) -> float:
     return JOBS / elapsed
 
 
+def in_processes(work: Callable[[Path, int], None], each: int) -> Benchmark:
+    """Runs eight processes that put, take and acknowledge `each` jobs. Opening is included."""
+
+    def run(folder: Path) -> float:
+        work(folder, 0)
+        with multiprocessing.Pool(PROCESSES) as pool:
+            start = time.perf_counter()
+            pool.starmap(work, [(folder, each)] * PROCESSES, chunksize=1)
+            return PROCESSES * each / (time.perf_counter() - start)
+
+    return run
+
+
+def shared_work(folder: Path, total: int) -> None:
+    with spanlog.open(folder / "store", shared=True) as opened:
+        queue = opened.cursor("workers", TOPIC)
+        for _ in range(total):
+            queue.put(bytes(128))
+            queue.ack(next(queue))
+
+
+def retried(call: Callable[..., Any], *arguments: Any) -> Any:
+    """Repeats a call while another process has locked the database."""
+    while True:
+        try:
+            return call(*arguments)
+        except sqlite3.OperationalError as error:
+            if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY:
+                raise
+
+
+def litequeue_work(folder: Path, total: int) -> None:
+    queue = retried(LiteQueue, str(folder / "jobs.db"))
+    for _ in range(total):
+        retried(queue.put, "x" * 128)
+        retried(queue.done, retried(queue.pop).message_id)
+    queue.close()
+
+
+def persist_queue_work(folder: Path, total: int) -> None:
+    """Unlike the others, persist-queue flushes every change."""
+    queue = retried(persistqueue.SQLiteAckQueue, str(folder / "jobs"))
+    for _ in range(total):
+        retried(queue.put, bytes(128))
+        retried(queue.ack, retried(queue.get))
+    queue.close()
+
+
+SHARED = in_processes(shared_work, 2 * JOBS)
+
+
 @dataclass
 class Row:
     name: str
@@ -205,6 +261,8 @@ ROWS = [
     Row("python_read_batches", read(1024, as_messages), lmdb_read(1024), 2e6, 0),
     Row("python_read_bodies", read(1024, as_bodies), lmdb_read(1024), 2e6, 0),
     Row("python_jobs", jobs, litequeue_jobs, 5e4, 0),
+    Row("python_shared_litequeue", SHARED, in_processes(litequeue_work, JOBS // 20), 5e4, 0),
+    Row("python_shared_persist", SHARED, in_processes(persist_queue_work, JOBS // 100), 5e4, 0),
 ]
 
 
@@ -231,13 +289,13 @@ def measure(row: Row) -> dict[str, str | float]:
         benchmarks = [("spanlog_run", row.spanlog_run), ("peer_run", row.peer_run)]
         for name, benchmark in benchmarks if number % 2 == 0 else reversed(benchmarks):
             samples[name].append(sample(benchmark))
-        latest = " | ".join(f"{samples[name][-1] / 1e6:.2f} M" for name in samples)
+        latest = " | ".join(f"{samples[name][-1]:,.0f}" for name in samples)
         print(f"  round {number + 1}: {latest}", file=sys.stderr)
     value, baseline = (statistics.median(samples[name]) for name in ("spanlog_run", "peer_run"))
     ratio = value / baseline
     met = "met" if value >= row.target and ratio >= row.ratio else "MISSED"
     target = f">= {row.target / 1e6:g} M" + (f", {row.ratio} x" if row.ratio else "")
-    results = f"{value / 1e6:.2f} M msgs/s, baseline {baseline / 1e6:.2f} M, ratio {ratio:.2f}"
+    results = f"{value:,.0f} msgs/s, baseline {baseline:,.0f}, ratio {ratio:.2f}"
     print(f"{row.name:<28} {results}; target {target} {met}")
     return {
         "name": row.name,

@@ -63,6 +63,9 @@ use crate::store::Store;
 ///         corrupt, or if the store is a copy whose original still uses them. Default: False.
 ///     read_only: Whether to open the store read-only, even while another process writes to it;
 ///         nothing on disk changes, and `create` is ignored. Default: False.
+///     shared: Whether several processes may have the store open for writing; all of them must set
+///         it. One of them serves the others, with its options, and another one takes over when it
+///         ends. Default: False.
 ///     create: Whether to create the store if it does not exist. Default: True.
 ///     background: Whether the store runs its background tasks in threads of its own; otherwise the
 ///         caller runs them by calling `run`. Default: True.
@@ -109,8 +112,8 @@ use crate::store::Store;
         key_index=None, durability=None, thresholds=None, clean_on=None, force_on=None, \
         refuse_on=None, retention=None, delete_hours=None, forced_clean=None, \
         record_checksum=None, max_body=None, store_host=None, on_damage=None, allow_offline=None, \
-        adopt=None, read_only=None, create=None, background=None, queue_file_size=None, \
-        index_slots=None, index_entries=None, max_maps=None, prefault=None, \
+        adopt=None, read_only=None, shared=None, create=None, background=None, \
+        queue_file_size=None, index_slots=None, index_entries=None, max_maps=None, prefault=None, \
         checkpoint_interval=None, probe_interval=None, clean_interval=None, \
         max_forced_per_round=None)"
     // End of the generated lines.

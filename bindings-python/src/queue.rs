@@ -52,6 +52,9 @@ use crate::reports;
 ///     thresholds: Disk usage thresholds. A directory above `force` takes no new segment file while
 ///         another one can; once all are above `refuse`, pushes that need a new file fail. `floor`
 ///         is free space to keep on each disk. Default: "clean:75%,force:85%,refuse:90%,floor:0B".
+///     shared: Whether several processes may have the queue open for writing; all of them must set
+///         it. One of them serves the others, with its options, and another one takes over when it
+///         ends. Default: False.
 ///     create: Whether to create the queue if it does not exist. Default: True.
 ///     background: Whether background threads preallocate segments and flush; otherwise the caller
 ///         runs these tasks by calling `run`. Default: True.
@@ -77,7 +80,7 @@ impl Queue {
         // Generated from QueueOptions::LIST (signature):
         text_signature = "(root, *, directories=None, placement=None, segment_size=None, \
             capacity=None, max_record=None, max_maps=None, on_full=None, durability=None, \
-            thresholds=None, create=None, background=None)"
+            thresholds=None, shared=None, create=None, background=None)"
         // End of the generated lines.
     )]
     fn new(

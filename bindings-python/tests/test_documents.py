@@ -93,6 +93,7 @@ EXAMPLES = {
         "payments kept: 200\n"
     ),
     "jobs": "squares: [1, 4, 16]\nfailed three times: three\n",
+    "processes": "100 jobs done, 1 worker crashed\n",
     "tail": "".join(f"{number} event {number}\n" for number in range(20)),
     "many_disks": (
         "new segments alternate between the disks:\n"

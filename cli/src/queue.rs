@@ -104,7 +104,8 @@ impl QueueArgs {
     /// if the queue is larger than its capacity. Background threads are disabled: they would
     /// preallocate segments that are not needed.
     pub fn open_existing(&self) -> Outcome<Queue> {
-        let mut options = self.options.options()?.create(false).background(false);
+        let mut options = self.options.options()?.create(false);
+        options.background = options.shared;
         if !self.options.given.has("capacity") {
             options.capacity = 0;
         }

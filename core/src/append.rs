@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
@@ -16,7 +16,7 @@ use crate::record::{
 use crate::tasks::{Engine, PREPARE_STEP_BYTES, PendingRecord, Task};
 
 /// Where a message was stored. For a batch, position and offset are those of the first message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     /// Position of the record in the log.
     pub position: Position,

@@ -1,6 +1,6 @@
 //! Enumerations whose values have names in configurations and reports.
 
-/// Implements `ALL`, `NAMES`, `name`, `Display`, `FromStr` and `Serialize` for an enumeration.
+/// Implements `ALL`, `NAMES`, `name`, `Display`, `FromStr` and serde's traits for an enumeration.
 /// `$what` describes the enumeration in errors. It is followed by the names of the values.
 macro_rules! choices {
     ($type:ident, $what:literal: $($value:ident = $name:literal),+ $(,)?) => {
@@ -29,6 +29,12 @@ macro_rules! choices {
         impl serde::Serialize for $type {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.serialize_str(self.name())
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                String::deserialize(from)?.parse().map_err(serde::de::Error::custom)
             }
         }
 

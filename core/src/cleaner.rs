@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::report::path_text;
@@ -27,7 +27,7 @@ const MAX_REMEMBERED: usize = 1000;
 const DELETE_PAUSE_MS: i64 = 100;
 
 /// A segment that cleaning deleted.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DeletedSegment {
     /// Position of its first byte.
     pub base: Position,

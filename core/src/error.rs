@@ -1,15 +1,18 @@
 //! The error type of the crate.
 
+use std::ffi::OsString;
 use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
 use crate::base::offsets::Position;
 
 /// The kind of an error, which determines how the caller should react. Later versions may add
 /// kinds, but never change the meaning of an existing one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ErrorKind {
     /// An argument or option is invalid. Nothing was changed.
@@ -237,5 +240,28 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         self.0.source.as_ref().map(|source| source as _)
+    }
+}
+
+/// For the clients of a shared store.
+#[doc(hidden)]
+impl Serialize for Error {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Inner { kind, message, path, offset, limit, range, source } = &*self.0;
+        let path = path.as_deref().map(Path::as_os_str);
+        let source = source.as_ref().map(|source| (source.raw_os_error(), source.to_string()));
+        (kind, message, path, offset, limit, range, source).serialize(serializer)
+    }
+}
+
+#[doc(hidden)]
+impl<'de> Deserialize<'de> for Error {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let (kind, message, path, offset, limit, range, source) = Deserialize::deserialize(from)?;
+        let path = Option::<OsString>::map(path, PathBuf::from);
+        let source = Option::map(source, |(code, text): (Option<i32>, String)| {
+            code.map_or_else(|| io::Error::other(text), io::Error::from_raw_os_error)
+        });
+        Ok(Self(Box::new(Inner { kind, message, path, offset, limit, range, source })))
     }
 }

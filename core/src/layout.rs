@@ -38,6 +38,9 @@ pub const CURSORS: &str = "progress";
 /// `.spanlog/`.
 pub const SAVED: &str = "saved";
 
+/// The socket on which the owner of a shared store or queue serves, under `.spanlog/`.
+pub const SOCKET: &str = "socket";
+
 /// Marks a store whose deletion has begun, under `.spanlog/`.
 pub const DESTROYING: &str = "destroying";
 
@@ -45,4 +48,10 @@ pub const DESTROYING: &str = "destroying";
 #[must_use]
 pub fn private_dir(root: &Path) -> PathBuf {
     root.join(PRIVATE_DIR)
+}
+
+/// Returns the path of the socket of the store or queue at `root`.
+#[must_use]
+pub fn socket_path(root: &Path) -> PathBuf {
+    private_dir(root).join(SOCKET)
 }

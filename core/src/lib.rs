@@ -74,6 +74,7 @@ mod derived;
 mod directory;
 pub mod disk;
 mod error;
+mod ipc;
 mod layout;
 mod log;
 mod options;

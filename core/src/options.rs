@@ -7,6 +7,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::choices::choices;
 use crate::error::{Error, ErrorKind, Result};
 use crate::quantity::{parse_duration_ms, parse_size_bytes};
@@ -34,7 +36,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// let old = DirectoryOptions::new("/mnt/old").role(Role::Draining);
 /// assert_eq!(old.role, Some(Role::Draining));
 /// ```
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DirectoryOptions {
     /// Path of the directory. Relative paths, symbolic links and trailing slashes are resolved.
     pub path: PathBuf,
@@ -261,6 +263,9 @@ option_table! {
     /// Whether to open the store read-only, even while another process writes to it; nothing on
     /// disk changes, and `create` is ignored.
     read_only: bool = "false";
+    /// Whether several processes may have the store open for writing; all of them must set it. One
+    /// of them serves the others, with its options, and another one takes over when it ends.
+    shared: bool = "false";
     /// Whether to create the store if it does not exist.
     create: bool = "true";
     /// Whether the store runs its background tasks in threads of its own; otherwise the caller runs
@@ -303,6 +308,7 @@ impl Options {
         self.thresholds.validate()?;
         self.directories.iter().try_for_each(DirectoryOptions::validate)?;
         self.check_ranges()?;
+        check_shared(self.shared && !self.read_only, self.background)?;
         if let Durability::Async { interval_ms, bytes } = self.durability {
             check_range("durability.interval_ms", interval_ms, 1..=DAY_MS)?;
             check_range("durability.bytes", bytes, 1..=i64::MAX.unsigned_abs())?;
@@ -329,6 +335,12 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 pub(crate) fn multiple(name: &str, value: u64, unit: u64) -> Error {
     let message = format!("option {name} is {value}: it must be a multiple of {unit}");
     Error::new(ErrorKind::Invalid, message)
+}
+
+/// Checks that a shared store or queue may start threads.
+pub(crate) fn check_shared(shared: bool, background: bool) -> Result<()> {
+    let text = "option background is false: it must be true if the option shared is set";
+    if shared && !background { Err(Error::new(ErrorKind::Invalid, text)) } else { Ok(()) }
 }
 
 #[cfg(test)]

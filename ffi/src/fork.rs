@@ -30,7 +30,7 @@ pub fn process() -> u32 {
 #[cold]
 pub fn inherited(name: &str) -> Error {
     let text = format!(
-        "the {name} was opened before a fork: reopen it in the child after the parent has closed it"
+        "the {name} was opened before a fork: open it again, with the option shared in both"
     );
     Error::new(ErrorKind::Closed, text)
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::Value;
 use spanlog_tests::source;
 
-const MAX_DEPENDENCIES: usize = 9;
+const MAX_DEPENDENCIES: usize = 10;
 
 /// Runtimes that the engine must not depend on.
 const RUNTIMES: [&str; 6] = ["tokio", "async-std", "smol", "futures", "rayon", "glommio"];

@@ -24,6 +24,20 @@ const WRITTEN: [(&str, &[&str]); 3] = [
     ("markdown", &[]),
 ];
 
+/// Public structures that implement `Serialize` only for the calls of a shared store.
+const NOT_REPORTS: [&str; 10] = [
+    "CursorOffsets",
+    "Delivery",
+    "DirectoryOptions",
+    "KeyQuery",
+    "QueueRecord",
+    "ReadLimits",
+    "SentMessage",
+    "Span",
+    "TagFilter",
+    "Usage",
+];
+
 /// Numbers that can exceed 2^53, apart from positions and queue offsets.
 const LARGE: [&str; 2] = ["device", "offset"];
 
@@ -107,7 +121,10 @@ fn definitions(sources: &[Source]) -> Definitions {
     for item in sources.iter().flat_map(|source| &source.file.items) {
         match item {
             Item::Struct(item) => {
-                if !derives(&item.attrs).contains("Serialize") {
+                if !derives(&item.attrs).contains("Serialize")
+                    || matches!(item.vis, syn::Visibility::Inherited)
+                    || NOT_REPORTS.iter().any(|name| item.ident == name)
+                {
                     continue;
                 }
                 let field = |field: &syn::Field| {

@@ -81,6 +81,7 @@ def open(
     allow_offline: bool | None = None,
     adopt: bool | None = None,
     read_only: bool | None = None,
+    shared: bool | None = None,
     create: bool | None = None,
     background: bool | None = None,
     queue_file_size: int | str | None = None,
@@ -437,6 +438,7 @@ class Queue:
         on_full: str | None = None,
         durability: str | None = None,
         thresholds: Thresholds | str | None = None,
+        shared: bool | None = None,
         create: bool | None = None,
         background: bool | None = None,
         # End of the generated lines.

@@ -141,8 +141,7 @@ class ClosedError(SpanlogError, ValueError):
 class ForkedError(ClosedError):
     """The store or queue was opened before this process was forked; only the parent can use it.
 
-    This process can open it after the parent has closed it. Until then, opening it raises
-    LockedError.
+    Open it again in this process. While the parent has it open, both need `shared=True`.
     """
 
 

@@ -149,7 +149,7 @@ class CursorReport:
     Attributes:
         topic: Topic of the cursor.
         name: Name of the cursor.
-        is_open: True if the cursor is open in this process.
+        is_open: True if the cursor is open in this process, or in one that shares the store.
         hold_age_ms: It keeps segments that it has not acknowledged until their last record is older
             than this, in milliseconds.
         hold_bytes: It keeps segments that it has not acknowledged until they start farther than

@@ -3,7 +3,7 @@
 
 use crate::base::offsets::QueueOffset;
 use crate::cursor::name::dead_letter_topic;
-use crate::cursor::{Cursor, Delivery};
+use crate::cursor::{Delivery, Member};
 use crate::error::{ErrorKind, Result};
 use crate::read::{ReadLimits, read_queue};
 use crate::record::{Message, offset_id, property, sys_flag};
@@ -16,7 +16,7 @@ const ORIGIN: [&str; 4] =
 const REPLACED: [&str; 4] =
     [property::KEYS, property::TAGS, property::DELAY, property::RECORD_CHECKSUM];
 
-impl Cursor {
+impl Member {
     /// Moves the messages of a poll that were delivered too often. If this fails, they remain due.
     pub(crate) fn move_dead_letters(&self, delivery: &mut Delivery) {
         for (queue, offset, due_ms) in std::mem::take(&mut delivery.exhausted) {

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::QueueOffset;
 use crate::cursor::Progress;
@@ -13,7 +13,7 @@ use crate::read::{Batch, ReadLimits, Stored};
 ///
 /// They stay in memory for as long as the delivery exists. Messages that are not acknowledged
 /// within the visibility time are delivered again.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Delivery {
     batches: Vec<Batch>,
     /// Number of messages in all batches. A poll needs it once per batch, so it is kept.
@@ -33,7 +33,7 @@ pub struct Delivery {
 
 /// Messages that retention deleted before the cursor acknowledged them. The cursor continues after
 /// them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissedRange {
     /// Number of the queue.
     pub queue: u32,

@@ -1,109 +1,13 @@
-//! [`Cursor`], the handle of an open cursor: acknowledges, commits and seeks.
+//! [`Cursor`], the public handle of an open cursor.
 
-use std::mem;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::offsets::QueueOffset;
-use crate::cursor::name::dead_letter_topic;
-use crate::cursor::seek::targets;
-use crate::cursor::{
-    CursorRegistry, CursorReport, CursorState, Entry, Lag, MAX_PENDING, Progress, Seek,
-};
-use crate::derived::{Bounds, ConsumeQueue, TagFilter};
-use crate::error::{Error, ErrorKind, Result};
-use crate::read::Watch;
-#[cfg(feature = "sql")]
-use crate::record::PropertyFilter;
-use crate::record::check_topic;
-use crate::tasks::{Engine, WaitCondition, WaitTarget};
-
-/// Options for [`Store::cursor`](crate::Store::cursor).
-///
-/// The store saves `hold_age_ms`, `hold_bytes`, and whether the cursor consumes all queues, until
-/// it is opened with other options.
-///
-/// ```
-/// use spanlog::CursorOptions;
-/// let options = CursorOptions { visibility_ms: 5000, ..CursorOptions::default() };
-/// assert_eq!(options.max_pending, 1024);
-/// ```
-#[derive(Clone, Debug, PartialEq)]
-pub struct CursorOptions {
-    /// Queues to consume, by number. Default `None`: all queues of the topic, including those
-    /// created later.
-    pub queues: Option<Vec<u32>>,
-    /// Whether a new cursor starts at the end of its queues instead of at their start. Queues
-    /// created later are read from their start in either case. Default false.
-    pub from_end: bool,
-    /// Time after which a message that was not acknowledged is delivered again, in milliseconds. At
-    /// least 1. Default 30,000.
-    pub visibility_ms: u64,
-    /// Maximum number of messages per queue that may be in process: delivered, and neither
-    /// acknowledged nor rejected. From 1 to 65,536. Default 1024.
-    pub max_pending: usize,
-    /// Keeps retention from deleting segments that the cursor has not acknowledged, until their
-    /// last record is older than this, in milliseconds. Default `None`: the saved value, or no hold
-    /// for a new cursor.
-    pub hold_age_ms: Option<u64>,
-    /// Like `hold_age_ms`, until the segments start farther than this from the end of the log, in
-    /// bytes. If both are set, the limit that is reached first ends the hold. Default `None`.
-    pub hold_bytes: Option<u64>,
-    /// Maximum number of times that a message is delivered, at least 1. After that it is moved to
-    /// the topic `%DLQ%NAME`, where NAME is the name of the cursor, as RocketMQ does. Default
-    /// `None`: no limit.
-    pub max_attempts: Option<u32>,
-    /// Whether queues with higher numbers are served first, like the priority topics of RocketMQ
-    /// 5.5. Default false: all queues are served in fair shares.
-    pub by_priority: bool,
-    /// Tags of the messages to deliver. Others are skipped, so all handles of a cursor should have
-    /// the same filter. Default: all messages.
-    pub tags: TagFilter,
-    /// Condition on the properties of the messages to deliver. Default `None`.
-    #[cfg(feature = "sql")]
-    pub condition: Option<PropertyFilter>,
-}
-
-impl Default for CursorOptions {
-    fn default() -> Self {
-        Self {
-            queues: None,
-            from_end: false,
-            visibility_ms: 30_000,
-            max_pending: 1024,
-            hold_age_ms: None,
-            hold_bytes: None,
-            max_attempts: None,
-            by_priority: false,
-            tags: TagFilter::all(),
-            #[cfg(feature = "sql")]
-            condition: None,
-        }
-    }
-}
-
-impl CursorOptions {
-    fn validate(&self) -> Result<()> {
-        let most = MAX_PENDING as u64;
-        let rows = [
-            ("visibility_ms", self.visibility_ms, i64::MAX.unsigned_abs()),
-            ("max_pending", self.max_pending as u64, most),
-            ("max_attempts", self.max_attempts.unwrap_or(1).into(), u32::MAX.into()),
-        ];
-        if let Some((name, value, most)) =
-            rows.into_iter().find(|&(_, value, most)| value == 0 || value > most)
-        {
-            let text = format!("{name} is {value}: it must be from 1 to {most}");
-            return Err(Error::new(ErrorKind::Invalid, text).with_offset(value).with_limit(most));
-        }
-        Ok(())
-    }
-
-    /// Returns true if the cursor consumes the queue.
-    fn includes(&self, queue: u32) -> bool {
-        self.queues.as_ref().is_none_or(|own| own.contains(&queue))
-    }
-}
+use crate::cursor::remote::CursorRequest;
+use crate::cursor::{CursorReport, Delivery, Lag, Member, RemoteCursor, Seek};
+use crate::error::Result;
+use crate::ipc::{Backend, local, or_default};
+use crate::read::{ReadLimits, Watch};
 
 /// An open cursor: a named consumer of a topic, whose progress the store saves.
 ///
@@ -130,54 +34,38 @@ impl CursorOptions {
 /// # Ok::<(), spanlog::Error>(())
 /// ```
 #[derive(Debug)]
-pub struct Cursor {
-    pub(super) engine: Arc<Engine>,
-    pub(super) entry: Arc<Entry>,
-    pub(super) options: CursorOptions,
-    /// Identifies this handle among the open handles of the cursor.
-    pub(super) member: u32,
-}
+pub struct Cursor(pub(crate) Backend<Member, RemoteCursor>);
 
 impl Cursor {
-    /// Opens the cursor `name` of a topic. Creates it if it does not exist.
-    pub(crate) fn open(
-        engine: &Arc<Engine>,
-        registry: &CursorRegistry,
-        name: &str,
-        topic: &str,
-        options: CursorOptions,
-    ) -> Result<Self> {
-        options.validate()?;
-        check_topic(topic)?;
-        if options.max_attempts.is_some() {
-            check_topic(&dead_letter_topic(name)).map_err(|error| {
-                let text = format!("the name of a cursor with max_attempts: {}", error.message());
-                Error::new(ErrorKind::Invalid, text)
-            })?;
-        }
-        engine.index_appended();
-        let initial = initial_state(engine, topic, &options);
-        let (entry, member) = registry.join(topic, name, initial)?;
-        Ok(Self { engine: Arc::clone(engine), entry, options, member })
-    }
-
     /// Returns the cursor's name.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.entry.name
+        local!(&self.0, |remote| &remote.name).name()
     }
 
     /// Returns the cursor's topic.
     #[must_use]
     pub fn topic(&self) -> &str {
-        &self.entry.topic
+        local!(&self.0, |remote| &remote.topic).topic()
     }
 
-    /// Returns the cursor's queues as of now.
-    pub(super) fn queues(&self) -> Vec<Arc<ConsumeQueue>> {
-        let is_own = |queue: &&Arc<ConsumeQueue>| self.options.includes(queue.id());
-        let queues = &self.entry.queues;
-        queues.with(&self.engine.queues, |all| all.iter().filter(is_own).cloned().collect())
+    /// Delivers messages: first those that are due again, then new ones, in fair shares from all
+    /// queues, or from the queue with the highest number if the cursor is
+    /// [by priority](crate::CursorOptions::by_priority).
+    ///
+    /// Returns as soon as there is a message, or a range that the cursor has missed: see
+    /// [`Delivery::missed`]. Returns an empty delivery if `timeout` elapsed. A timeout of zero
+    /// checks without waiting.
+    ///
+    /// A missed range counts as one message towards the limit. So a poll for one message never
+    /// returns a missed range together with the message after it.
+    ///
+    /// # Errors
+    /// `Invalid` if `max_messages` is 0; `Closed` if the store was closed, or is closed during the
+    /// wait. If a queue cannot be read and there is nothing else to return, also the errors of
+    /// [`Store::read`](crate::Store::read).
+    pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
+        local!(&self.0, |remote| remote.poll(limits, timeout)).poll(limits, timeout)
     }
 
     /// Acknowledges a delivered message. The order does not matter, and repeating it has no effect.
@@ -188,7 +76,8 @@ impl Cursor {
     /// `Invalid` if the message was not delivered; `Io` or `Full` if the acknowledgement cannot be
     /// saved: repeat the call; `Closed` if the store was closed.
     pub fn ack(&self, queue: u32, offset: QueueOffset) -> Result<()> {
-        self.change(queue, offset, &|progress| progress.acknowledge(offset.get()))
+        local!(&self.0, |remote| remote.change(&CursorRequest::Ack(queue, offset)))
+            .ack(queue, offset)
     }
 
     /// Acknowledges all messages of a queue before `end`.
@@ -196,7 +85,8 @@ impl Cursor {
     /// # Errors
     /// As [`Cursor::ack`].
     pub fn ack_up_to(&self, queue: u32, end: QueueOffset) -> Result<()> {
-        self.change(queue, end, &|progress| progress.acknowledge_below(end.get()))
+        local!(&self.0, |remote| remote.change(&CursorRequest::AckUpTo(queue, end)))
+            .ack_up_to(queue, end)
     }
 
     /// Rejects a message that could not be processed (negative acknowledgement). It is delivered
@@ -206,12 +96,8 @@ impl Cursor {
     /// # Errors
     /// As [`Cursor::ack`], and `Invalid` if the message was acknowledged.
     pub fn nack(&self, queue: u32, offset: QueueOffset, delay: Duration) -> Result<()> {
-        let due_ms = self.time_after(delay);
-        self.change(queue, offset, &|progress| {
-            let attempts = progress.pending().get(&offset.get()).map_or(0, |one| one.attempts);
-            let is_last = self.options.max_attempts.is_some_and(|most| attempts >= most);
-            progress.postpone(offset.get(), None, if is_last { 0 } else { due_ms })
-        })
+        local!(&self.0, |remote| remote.change(&CursorRequest::Nack(queue, offset, delay)))
+            .nack(queue, offset, delay)
     }
 
     /// Extends the time for processing a message: it is delivered again `time` from now, unless it
@@ -220,41 +106,8 @@ impl Cursor {
     /// # Errors
     /// As [`Cursor::nack`].
     pub fn extend(&self, queue: u32, offset: QueueOffset, time: Duration) -> Result<()> {
-        let (member, due_ms) = (Some(self.member), self.time_after(time));
-        self.change(queue, offset, &|progress| progress.postpone(offset.get(), member, due_ms))
-    }
-
-    fn time_after(&self, delay: Duration) -> i64 {
-        let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-        self.engine.clock.now_ms().saturating_add_unsigned(delay_ms)
-    }
-
-    /// Changes the progress in a queue and saves it.
-    fn change(
-        &self,
-        queue: u32,
-        offset: QueueOffset,
-        apply: &dyn Fn(&mut Progress) -> Result<()>,
-    ) -> Result<()> {
-        self.engine.check_open()?;
-        let mut state = self.entry.state();
-        state.update_time(self.engine.clock.now_ms());
-        let Some(progress) = state.queues.get_mut(&queue) else {
-            let text = format!("no message of queue {queue} was delivered");
-            return Err(Error::new(ErrorKind::Invalid, text).with_offset(offset.get()));
-        };
-        let (due_ms, load) = (progress.next_due_ms(), progress.load());
-        apply(progress)?;
-        // Waiting polls sleep until the time that was the next one before.
-        let is_sooner =
-            progress.next_due_ms().is_some_and(|now| due_ms.is_none_or(|due| now < due));
-        let has_room = progress.load() < load && mem::take(&mut progress.lacks_room);
-        let outcome = self.entry.save(&mut state);
-        drop(state);
-        if is_sooner || has_room {
-            self.entry.queues.wake(&self.engine);
-        }
-        outcome
+        local!(&self.0, |remote| remote.change(&CursorRequest::Extend(queue, offset, time)))
+            .extend(queue, offset, time)
     }
 
     /// Makes everything that the cursors of this store have saved survive a power failure, with one
@@ -264,8 +117,7 @@ impl Cursor {
     /// `Io` or `Full` if the changes cannot be saved: the call may be repeated. `Closed` if the
     /// store was closed.
     pub fn commit(&self) -> Result<()> {
-        self.engine.check_open()?;
-        self.entry.flush()
+        local!(&self.0, CursorRequest::Commit).commit()
     }
 
     /// Moves the cursor. Messages that were delivered and not acknowledged are no longer pending.
@@ -280,16 +132,7 @@ impl Cursor {
     /// With [`Seek::Time`] also the errors of [`Store::offset_at`](crate::Store::offset_at). After
     /// an error the cursor has not moved.
     pub fn seek(&self, seek: Seek) -> Result<()> {
-        self.engine.check_open()?;
-        let found = targets(&self.engine, self.topic(), &self.queues(), seek)?;
-        let mut state = self.entry.state();
-        for (queue, offset) in found {
-            state.queues.insert(queue, Progress::new(offset));
-        }
-        self.entry.save(&mut state)?;
-        drop(state);
-        self.entry.queues.wake(&self.engine);
-        Ok(())
+        local!(&self.0, |remote| remote.change(&CursorRequest::Seek(seek))).seek(seek)
     }
 
     /// Returns the cursor's lag. It includes all messages appended before the call.
@@ -306,8 +149,7 @@ impl Cursor {
     /// # Errors
     /// As [`Cursor::lag`].
     pub fn report(&self) -> Result<CursorReport> {
-        self.engine.check_open()?;
-        self.entry.report(&self.engine)
+        local!(&self.0, CursorRequest::Report).report()
     }
 
     /// Creates a watch for new messages of the topic. It does not report messages that are due
@@ -316,9 +158,7 @@ impl Cursor {
     /// # Errors
     /// `Closed` if the store was closed.
     pub fn watch(&self) -> Result<Watch> {
-        self.engine.check_open()?;
-        let condition = WaitCondition::new(WaitTarget::Topic(Arc::clone(&self.entry.queues)), 0);
-        Ok(Watch::new(&self.engine, condition, None))
+        local!(&self.0, |remote| remote.watch()).watch()
     }
 
     /// Returns when the next unacknowledged message of this handle's queues is due again, in
@@ -326,12 +166,7 @@ impl Cursor {
     /// and their own timer.
     #[must_use]
     pub fn next_due_ms(&self) -> Option<i64> {
-        self.next_due_in(&self.entry.state())
-    }
-
-    pub(super) fn next_due_in(&self, state: &CursorState) -> Option<i64> {
-        let own = state.queues.iter().filter(|(queue, _)| self.options.includes(**queue));
-        own.filter_map(|(_, progress)| progress.next_due_ms()).min()
+        local!(&self.0, |remote| or_default(remote.call(&CursorRequest::NextDue))).next_due_ms()
     }
 
     /// Commits and closes the cursor, which can then be opened again. If the store is already
@@ -340,48 +175,6 @@ impl Cursor {
     /// # Errors
     /// `Io` or `Full` if the commit fails. The cursor is closed nevertheless.
     pub fn close(self) -> Result<()> {
-        self.release()
-    }
-
-    /// Makes the messages of this handle due again, and commits. If the store was closed, that has
-    /// already committed the cursor.
-    fn release(&self) -> Result<()> {
-        for progress in self.entry.state().queues.values_mut() {
-            progress.release(|member| member == self.member);
-        }
-        self.commit().or_else(|error| match error.kind() {
-            ErrorKind::Closed => Ok(()),
-            _ => Err(error),
-        })
-    }
-}
-
-impl Drop for Cursor {
-    fn drop(&mut self) {
-        // After `close`, there is nothing left to commit.
-        if let Err(error) = self.release() {
-            log::warn!("cannot commit cursor {}: {error}", self.name());
-        }
-        self.entry.leave();
-        // The other members can process its messages.
-        self.entry.queues.wake(&self.engine);
-    }
-}
-
-/// Returns the state of a new cursor.
-fn initial_state(engine: &Engine, topic: &str, options: &CursorOptions) -> CursorState {
-    // The queues that are listed need not exist yet.
-    let listed = options.queues.iter().flatten().map(|&queue| (queue, 0));
-    let existing = engine.queues.of_topic(topic);
-    let existing = existing.iter().filter(|queue| options.includes(queue.id())).map(|queue| {
-        let Bounds { min, max } = queue.bounds();
-        (queue.id(), if options.from_end { max } else { min }.get())
-    });
-    CursorState {
-        hold_age_ms: options.hold_age_ms,
-        hold_bytes: options.hold_bytes,
-        fixed_queues: options.queues.is_some(),
-        queues: listed.chain(existing).map(|(id, offset)| (id, Progress::new(offset))).collect(),
-        ..CursorState::default()
+        local!(&self.0, |remote| remote.handle.close()).release()
     }
 }

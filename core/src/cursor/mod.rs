@@ -4,10 +4,13 @@
 mod dead_letter;
 mod delivery;
 mod handle;
+mod member;
 mod name;
+mod options;
 mod poll;
 mod progress;
 mod registry;
+mod remote;
 mod report;
 mod seek;
 mod state;
@@ -15,10 +18,13 @@ mod state;
 mod tests;
 
 pub use delivery::{Delivery, MissedRange};
-pub use handle::{Cursor, CursorOptions};
+pub use handle::Cursor;
+pub use member::Member;
 pub use name::check_name;
+pub use options::CursorOptions;
 pub use progress::{MAX_PENDING, Progress};
 pub use registry::{CursorRegistry, Entry, read_cursors, replace_corrupt_journal};
+pub use remote::{OpenRequest, RemoteCursor};
 pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
 pub use seek::{Seek, reset};
 pub use state::CursorState;

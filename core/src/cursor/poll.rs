@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::offsets::QueueOffset;
-use crate::cursor::{Cursor, Delivery, Progress};
+use crate::cursor::{Delivery, Member, Progress};
 use crate::derived::ConsumeQueue;
 use crate::disk::Deadline;
 use crate::error::{Error, ErrorKind, Result};
@@ -14,22 +14,7 @@ use crate::read::read_where;
 use crate::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue};
 use crate::tasks::{WaitCondition, WaitTarget};
 
-impl Cursor {
-    /// Delivers messages: first those that are due again, then new ones, in fair shares from all
-    /// queues, or from the queue with the highest number if the cursor is
-    /// [by priority](crate::CursorOptions::by_priority).
-    ///
-    /// Returns as soon as there is a message, or a range that the cursor has missed: see
-    /// [`Delivery::missed`]. Returns an empty delivery if `timeout` elapsed. A timeout of zero
-    /// checks without waiting.
-    ///
-    /// A missed range counts as one message towards the limit. So a poll for one message never
-    /// returns a missed range together with the message after it.
-    ///
-    /// # Errors
-    /// `Invalid` if `max_messages` is 0; `Closed` if the store was closed, or is closed during the
-    /// wait. If a queue cannot be read and there is nothing else to return, also the errors of
-    /// [`Store::read`](crate::Store::read).
+impl Member {
     pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
         if limits.max_messages == 0 {
             let error = Error::new(ErrorKind::Invalid, "max_messages is 0: it must be at least 1");
@@ -57,14 +42,14 @@ impl Cursor {
     }
 
     /// Returns the time until the next message is due again.
-    fn time_until(&self, due_ms: Option<i64>) -> Duration {
+    pub(super) fn time_until(&self, due_ms: Option<i64>) -> Duration {
         let Some(due_ms) = due_ms else { return Duration::MAX };
         let left_ms = due_ms.saturating_sub(self.engine.clock.now_ms());
         // At least 1 ms, in case the clock does not advance.
         Duration::from_millis(u64::try_from(left_ms).unwrap_or(0).max(1))
     }
 
-    fn wait_for_change(&self, seen: u64, longest: Duration) {
+    pub(super) fn wait_for_change(&self, seen: u64, longest: Duration) {
         let target = WaitTarget::Topic(Arc::clone(&self.entry.queues));
         let waiter = self.engine.register_waiter(WaitCondition::new(target, seen));
         waiter.wait(longest);

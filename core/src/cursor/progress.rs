@@ -157,6 +157,21 @@ impl Progress {
         }
     }
 
+    /// Delays the messages that were in process when the store was last open until `due_ms`, so
+    /// that their members can reclaim them.
+    pub fn start_grace_period(&mut self, due_ms: i64) {
+        for (offset, attempts) in self.due(0, usize::MAX).collect::<Vec<_>>() {
+            self.set(offset, Pending { attempts, due_ms, member: None });
+        }
+    }
+
+    /// Restores a delivery, unless the message was acknowledged or delivered again in the meantime.
+    pub fn reclaim(&mut self, offset: u64, delivery: Pending) {
+        if self.pending.get(&offset).is_some_and(|own| own.attempts == delivery.attempts) {
+            self.set(offset, delivery);
+        }
+    }
+
     /// Makes all messages due `ms` milliseconds earlier, because the clock was set back by as much.
     pub fn move_back(&mut self, ms: i64) {
         for pending in self.pending.values_mut() {

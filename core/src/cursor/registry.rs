@@ -13,8 +13,9 @@ use crate::derived::{ConsumeQueue, Queues};
 use crate::disk::Disk;
 use crate::disk::journal::{Change, Journal, Values, salvage};
 use crate::error::{Error, ErrorKind, Result};
+use crate::read::Watch;
 use crate::retention::Holder;
-use crate::tasks::{Engine, TopicQueues};
+use crate::tasks::{Engine, TopicQueues, WaitCondition, WaitTarget};
 
 /// The cursors of a store, by topic and name. Can be shared between threads.
 #[derive(Debug)]
@@ -357,6 +358,13 @@ impl Entry {
         // Copied, because counting may read files and must not hold the lock.
         let state = self.state().clone();
         CursorReport::of(engine, (&self.topic, &self.name), state, self.is_open())
+    }
+
+    /// See [`Cursor::watch`](crate::Cursor::watch).
+    pub fn watch(&self, engine: &Arc<Engine>) -> Result<Watch> {
+        engine.check_open()?;
+        let condition = WaitCondition::new(WaitTarget::Topic(Arc::clone(&self.queues)), 0);
+        Ok(Watch::new(engine, condition, None))
     }
 
     /// Locks and returns the state in memory.

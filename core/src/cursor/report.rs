@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::QueueOffset;
 use crate::cursor::{CursorState, Progress};
@@ -12,7 +12,7 @@ use crate::read::{ReadLimits, read_queue};
 use crate::tasks::Engine;
 
 /// Lag of a cursor: the messages that it has not acknowledged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lag {
     /// Number of messages.
     pub messages: u64,
@@ -23,7 +23,7 @@ pub struct Lag {
 }
 
 /// Progress of a cursor in one queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CursorQueue {
     /// Number of the queue.
     pub queue: u32,
@@ -38,7 +38,7 @@ pub struct CursorQueue {
 }
 
 /// The progress of a cursor, for [`Store::set_cursors`](crate::Store::set_cursors).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CursorOffsets {
     /// Topic of the cursor.
     pub topic: String,
@@ -49,13 +49,13 @@ pub struct CursorOffsets {
 }
 
 /// State of a cursor.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CursorReport {
     /// Topic of the cursor.
     pub topic: String,
     /// Name of the cursor.
     pub name: String,
-    /// True if the cursor is open in this process.
+    /// True if the cursor is open in this process, or in one that shares the store.
     pub is_open: bool,
     /// It keeps segments that it has not acknowledged until their last record is older than this,
     /// in milliseconds.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::offsets::QueueOffset;
 use crate::cursor::{CursorRegistry, Progress};
 use crate::derived::ConsumeQueue;
@@ -10,7 +12,7 @@ use crate::read::{Boundary, offset_at};
 use crate::tasks::Engine;
 
 /// Where a cursor continues.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Seek {
     /// At the first message kept in each queue.
     Start,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{CachePadded, Mutex};
@@ -19,7 +19,7 @@ use crate::record::DELAY_TOPIC;
 use crate::segment::Segment;
 
 /// The range of offsets of a queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bounds {
     /// Offset of the first message that still exists; equal to `max` if there is none.
     pub min: QueueOffset,

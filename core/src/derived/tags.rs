@@ -1,5 +1,7 @@
 //! Tag filters. They compare the hash in the index entry first, and then the tags of the message.
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::hash::java_hash;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -12,7 +14,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// assert!(!filter.matches(None) && TagFilter::parse("*")?.matches(None));
 /// # Ok::<(), spanlog::Error>(())
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TagFilter {
     /// Empty if every message matches.
     tags: Vec<String>,

@@ -22,7 +22,7 @@ pub use inventory::{
 };
 pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, is_lost};
 pub use reserve::RESERVE;
-pub use resolve::resolve;
+pub use resolve::{current_directories, resolve};
 pub use root::{
     check_ownership, default_directory, read_registry, refuse_dledger_root,
     refuse_segment_directory, registry_path,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::directory::PRIVATE_DIR;
 use crate::directory::registry::{Registry, parse_label};
-use crate::directory::root::{holds_segments, is_root, labels_are_lost};
+use crate::directory::root::{holds_segments, is_root, labels_are_lost, read_registry};
 use crate::disk::{Disk, EntryKind, Stat, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{DirectoryOptions, Role};
@@ -45,6 +45,28 @@ pub fn resolve(
     check_distinct(disk, &found)?;
     check_nesting(disk, root, registered, &found)?;
     Ok(found)
+}
+
+/// Returns the registered directories, with the thresholds of those in `requested`. Another process
+/// may have added or removed directories, or changed their roles, since they were requested.
+///
+/// # Errors
+/// `Invalid` if the store no longer exists, or any error of reading its registry.
+pub fn current_directories(
+    disk: &dyn Disk,
+    root: &Path,
+    requested: &[DirectoryOptions],
+) -> Result<Vec<DirectoryOptions>> {
+    let deleted = || Error::new(ErrorKind::Invalid, "the store was deleted").at(root);
+    let registered = read_registry(disk, root)?.ok_or_else(deleted)?.directories;
+    let current = |directory: &Directory| {
+        let only = std::slice::from_ref(directory);
+        let given = requested.iter().find(|given| find_path(disk, only, &given.path).is_some());
+        let thresholds = given.and_then(|given| given.thresholds);
+        DirectoryOptions { thresholds, ..DirectoryOptions::new(&directory.path) }
+    };
+    // Requesting none selects all, and does not take over directories without the store's label.
+    Ok(if requested.is_empty() { Vec::new() } else { registered.iter().map(current).collect() })
 }
 
 /// Returns the registered directory at `path`, if there is one.

@@ -21,7 +21,7 @@
 
 use std::fmt;
 use std::io;
-use std::ops::{Deref, Range};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::ptr;
 use std::slice;
@@ -30,10 +30,10 @@ use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering, compiler_fen
 
 use memmap2::{Advice, MmapMut, MmapRaw};
 
-use super::Access;
 use super::changes::Changes;
 use super::os::{populate, release_pages, unmap};
 use super::resident::{PopulatedParts, populate_once};
+use super::{Access, Slice};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::watermark::Published;
 use crate::error::{Error, Result};
@@ -133,9 +133,8 @@ impl Map {
         range: Range<u64>,
         published: Published,
     ) -> Option<Slice> {
-        let start = range.start as usize;
-        let len = self.bytes(range, published)?.len();
-        Some(Slice { start, len, map: Arc::clone(self) })
+        self.bytes(range.clone(), published)?;
+        Some(Slice::mapped(Arc::clone(self), range))
     }
 
     /// Returns the writer of this map, or `None` if the map is read-only or another writer exists.
@@ -427,35 +426,6 @@ unsafe fn store(target: *mut u8, bytes: &[u8]) {
 impl Drop for MapWriter {
     fn drop(&mut self) {
         self.map.writing.store(false, Ordering::Release);
-    }
-}
-
-/// Published bytes of a map, which the slice keeps alive. Cloning does not copy the bytes.
-#[derive(Clone)]
-pub struct Slice {
-    start: usize,
-    len: usize,
-    map: Arc<Map>,
-}
-
-impl Deref for Slice {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        // SAFETY: `Map::slice` checked the range, and `map` keeps the memory alive.
-        unsafe { slice::from_raw_parts(self.map.address(self.start), self.len) }
-    }
-}
-
-impl AsRef<[u8]> for Slice {
-    fn as_ref(&self) -> &[u8] {
-        self
-    }
-}
-
-impl fmt::Debug for Slice {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Slice").field("len", &self.len).field("map", &self.map).finish()
     }
 }
 

@@ -44,6 +44,7 @@ mod map;
 mod mem;
 mod os;
 mod resident;
+mod slice;
 pub mod slots;
 mod store_dir;
 #[cfg(test)]
@@ -51,15 +52,17 @@ mod tests;
 
 pub use clock::Clock;
 pub use lock::Lock;
-pub use map::{Map, Slice};
+pub use map::Map;
 pub use mem::MemDisk;
 pub use os::{OsDisk, is_out_of_resources};
+pub use slice::Slice;
 
 pub(crate) use map::{HEAD_BYTES, MapWriter, prefetch};
 #[cfg(test)]
 pub(crate) use os::polls_readable;
 pub(crate) use os::{
-    BorrowedFd, Deadline, EventFd, PRIVATE_DIR, UNNAMED_PREFIX, ok_unless_exhausted,
+    BorrowedFd, Deadline, EventFd, Listener, PRIVATE_DIR, Socket, UNNAMED_PREFIX, fork_count,
+    ok_unless_exhausted,
 };
 pub(crate) use store_dir::store_dir_exists;
 

@@ -5,9 +5,11 @@
 mod calls;
 mod event;
 mod file;
+mod fork;
 mod label;
 mod opening;
 mod pages;
+mod socket;
 
 use std::fs::{self, File as SystemFile, OpenOptions};
 use std::io::{self, Write};
@@ -20,8 +22,11 @@ pub use self::calls::polls_readable;
 pub(super) use self::calls::{coarse_ms, local_hour};
 pub use self::event::{Deadline, EventFd};
 use self::file::OsFile;
+use self::fork::CloseOnFork;
+pub use self::fork::fork_count;
 use self::opening::{MAX_WHOLE_FILE_BYTES, create_new, open_dir, open_file, read};
 pub(super) use self::pages::{populate, release_pages, unmap};
+pub use self::socket::{Listener, Socket};
 use super::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat, failed};
 use crate::error::{Error, ErrorKind, Result};
 pub use std::os::fd::BorrowedFd;
@@ -133,7 +138,8 @@ impl Disk for OsDisk {
         }
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
-        let file = open_file(path, &options, 0).map_err(failed("open lock file", path))?;
+        let file = CloseOnFork::new(|| open_file(path, &options, 0));
+        let file = file.map_err(failed("open lock file", path))?;
         match calls::lock(&file) {
             Ok(()) => {
                 write_lock_text(&file);
@@ -317,14 +323,15 @@ fn locked_by(pid: Option<u32>, path: &Path) -> Error {
     let message = match pid {
         Some(pid) => format!("the store is already open: its lock is held by process {pid}"),
         None => String::from(
-            "the store is already open: another handle, of this or another process, holds its lock",
+            "the store is already open: another handle, of this or another process, holds its lock \
+             (to share it, all must set the option shared)",
         ),
     };
     Error::new(ErrorKind::Locked, message).at(path)
 }
 
 fn lock_directory(path: &Path) -> Result<Lock> {
-    let dir = open_dir(path).map_err(failed("open directory", path))?;
+    let dir = CloseOnFork::new(|| open_dir(path)).map_err(failed("open directory", path))?;
     match calls::lock_directory(&dir) {
         Ok(()) => Ok(held_by(dir, calls::unlock_directory)),
         Err(error) if is_held(&error) => Err(locked_by(None, path)),
@@ -333,8 +340,8 @@ fn lock_directory(path: &Path) -> Result<Lock> {
 }
 
 /// Returns the lock that the descriptor `file` holds. `unlock` releases it: closing the descriptor
-/// would do so only after all copies of it are closed, such as those of a forked process.
-fn held_by(file: SystemFile, unlock: fn(&SystemFile) -> io::Result<()>) -> Lock {
+/// would do so only after all copies of it are closed, such as those of a child that starts.
+fn held_by(file: CloseOnFork<SystemFile>, unlock: fn(&SystemFile) -> io::Result<()>) -> Lock {
     Lock::new(move || drop(unlock(&file)))
 }
 

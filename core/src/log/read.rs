@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
@@ -41,7 +43,7 @@ struct Mapped {
 }
 
 /// A range of bytes in one of a reader's mappings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
     /// Index of the mapping.
     pub map: u32,
@@ -68,6 +70,13 @@ impl Log {
 const PREFETCH_BYTES: u32 = 256;
 
 impl LogReader {
+    /// Returns a reader without segments.
+    #[must_use]
+    pub fn empty() -> Self {
+        let (snapshot, start, gaps_are_lost, maps) = Default::default();
+        Self { snapshot, start, visible: Published::all(), gaps_are_lost, maps }
+    }
+
     /// Returns the first position that must not be read.
     #[must_use]
     pub fn end(&self) -> Position {

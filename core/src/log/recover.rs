@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
@@ -37,7 +37,7 @@ pub enum StopReason {
 }
 
 /// A range of the log that contains no valid records.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Damaged {
     /// The range, in positions of the log.
     pub range: Range<u64>,

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::choices::choices;
 use crate::error::{Error, ErrorKind, Result};
@@ -103,7 +103,7 @@ choices!(
 /// assert!(thresholds.validate().is_ok());
 /// assert!(Thresholds { refuse: 0.99, ..thresholds }.validate().is_err());
 /// ```
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Thresholds {
     /// Used ratio above which expired segments are deleted at any hour, not only during
     /// `delete_hours`. Default: 0.75; range: 0.10 to `force`.

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Map, Slice};
@@ -24,11 +26,13 @@ pub struct QueueBatch {
     maps: Vec<Arc<Map>>,
     /// The payload of each record is a range of the mapping with this index.
     records: Vec<QueueRecord<(usize, Range<u64>)>>,
+    /// The payloads of a batch from another process, which has no mappings.
+    copies: Vec<Slice>,
     payload_bytes: u64,
 }
 
 /// A popped record. Its payload stays valid as long as the record exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueRecord<P = Slice> {
     /// Position of the start of the record, in bytes.
     pub position: Position,
@@ -78,6 +82,9 @@ impl QueueBatch {
     #[must_use]
     pub fn get(&self, index: usize) -> Option<QueueRecord> {
         let record = self.records.get(index)?;
+        if let Some(copy) = self.copies.get(index) {
+            return Some(record.with_payload(copy.clone()));
+        }
         let (map, range) = &record.payload;
         let payload = self.maps[*map].slice(range.clone(), Published::all());
         Some(record.with_payload(payload.expect("popped records can be read")))
@@ -85,7 +92,10 @@ impl QueueBatch {
 
     /// Iterates over the records without copying them.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = QueueRecord<&[u8]>> {
-        self.records.iter().map(|record| {
+        self.records.iter().enumerate().map(|(index, record)| {
+            if let Some(copy) = self.copies.get(index) {
+                return record.with_payload(&**copy);
+            }
             let (map, range) = &record.payload;
             let payload = self.maps[*map].bytes(range.clone(), Published::all());
             record.with_payload(payload.expect("popped records can be read"))
@@ -95,8 +105,16 @@ impl QueueBatch {
     /// Removes all records and releases their segments.
     pub fn clear(&mut self) {
         self.maps.clear();
+        self.copies.clear();
         self.records.clear();
         self.payload_bytes = 0;
+    }
+
+    /// Adds a record that another process has sent.
+    pub(super) fn add_copy(&mut self, record: QueueRecord) {
+        self.records.push(record.with_payload(Default::default()));
+        self.payload_bytes += record.payload.len() as u64;
+        self.copies.push(record.payload);
     }
 
     /// Adds the record that `frames` has just read.
@@ -127,7 +145,7 @@ impl QueueBatch {
 
 impl<P> QueueRecord<P> {
     #[inline]
-    fn with_payload<T>(&self, payload: T) -> QueueRecord<T> {
+    pub(super) fn with_payload<T>(&self, payload: T) -> QueueRecord<T> {
         QueueRecord { position: self.position, end: self.end, number: self.number, payload }
     }
 }

@@ -9,11 +9,14 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::disk::{Clock, Disk, Lock, OsDisk};
 use crate::error::{Error, ErrorKind, Result};
+use crate::ipc::{Backend, local};
 use crate::queue::batch::{QueueBatch, QueueRecord};
+use crate::queue::local_reader::LocalReader;
 use crate::queue::open::{self, QueueRecovery};
 use crate::queue::options::QueueOptions;
 use crate::queue::reader::QueueReader;
 use crate::queue::record_queue::RecordQueue;
+use crate::queue::remote::{self, QueueRequest, RemoteQueue};
 use crate::tasks::{Next, Workers};
 
 /// Name of the reader that the methods of [`Queue`] use.
@@ -26,8 +29,9 @@ const DEFAULT_READER: &str = "default";
 /// kept. [`Queue::pop`], [`Queue::commit`] and the like use the reader `default`; [`Queue::reader`]
 /// returns others.
 ///
-/// Threads can share a `Queue`; pushes run one at a time. Only one process can have it open.
-/// Dropping the handle closes the queue, but only [`Queue::close`] returns errors.
+/// Threads can share a `Queue`; pushes run one at a time. Only one process can have it open, unless
+/// all set [`QueueOptions::shared`]. Dropping the handle closes the queue, but only
+/// [`Queue::close`] returns errors.
 ///
 /// ```
 /// use std::time::Duration;
@@ -47,7 +51,7 @@ const DEFAULT_READER: &str = "default";
 /// ```
 #[derive(Debug)]
 pub struct Queue {
-    pub(super) inner: Arc<RecordQueue>,
+    pub(super) inner: Backend<Arc<RecordQueue>, RemoteQueue>,
     pub(super) recovery: QueueRecovery,
     /// Locked while a caller runs the background work.
     pub(super) workers: Mutex<Workers>,
@@ -83,21 +87,43 @@ impl Queue {
         root: impl AsRef<Path>,
         options: QueueOptions,
     ) -> Result<Self> {
-        let queue = open::open(disk, clock, root.as_ref(), options)?;
-        if queue.inner.options.background {
-            queue.start_threads()?;
+        match options.shared {
+            true => remote::open(disk, clock, root.as_ref(), options),
+            false => open::open(disk, clock, root.as_ref(), options)?.start_threads(),
         }
-        Ok(queue)
     }
 
-    fn start_threads(&self) -> Result<()> {
-        let (queue, mut workers) = (&self.inner, self.workers.lock());
+    /// Returns the implementation. That of a shared queue is local once this handle is the owner.
+    #[inline]
+    pub(super) fn backend(&self) -> Backend<&Arc<RecordQueue>, &RemoteQueue> {
+        match &self.inner {
+            Backend::Local(queue) => Backend::Local(queue),
+            Backend::Remote(remote) => match remote.client.owned() {
+                Some(Self { inner: Backend::Local(queue), .. }) => Backend::Local(queue),
+                _ => Backend::Remote(remote),
+            },
+        }
+    }
+
+    /// Returns the local implementation, for the few operations that clients cannot request.
+    pub(super) fn local(&self) -> Result<&Arc<RecordQueue>> {
+        let text = "the operation is not available to a client of a shared queue";
+        Ok(local!(self.backend(), |_| Err(Error::new(ErrorKind::Invalid, text).at(self.root()))))
+    }
+
+    /// Starts the background threads, if the options ask for them.
+    pub(super) fn start_threads(mut self) -> Result<Self> {
+        let (queue, workers) = (&Arc::clone(self.local()?), self.workers.get_mut());
+        if !queue.options.background {
+            return Ok(self);
+        }
         let own = Arc::clone(queue);
         let prepare = Box::new(move |_| Ok(own.prepare()));
         workers.spawn("queue-prepare", &queue.prepare_notifier, prepare)?;
         let own = Arc::clone(queue);
         let flush = Box::new(move |now_ms| own.flush_if_due(now_ms));
-        workers.spawn("queue-flush", &queue.flush_notifier, flush)
+        workers.spawn("queue-flush", &queue.flush_notifier, flush)?;
+        Ok(self)
     }
 
     /// Pushes one record and returns the position of its end, in bytes.
@@ -118,7 +144,7 @@ impl Queue {
     /// * [`ErrorKind::Io`]: a disk operation failed.
     #[inline]
     pub fn push(&self, payload: &[u8]) -> Result<Position> {
-        self.inner.push(&[payload])
+        local!(self.backend(), |remote| remote.push(&[payload])).push(&[payload], Duration::MAX)
     }
 
     /// Pushes several records atomically and returns the position of the end of the last one. After
@@ -128,7 +154,7 @@ impl Queue {
     /// Same as [`Queue::push`].
     pub fn push_many<P: AsRef<[u8]>>(&self, payloads: &[P]) -> Result<Position> {
         let payloads: Vec<&[u8]> = payloads.iter().map(AsRef::as_ref).collect();
-        self.inner.push(&payloads)
+        local!(self.backend(), |remote| remote.push(&payloads)).push(&payloads, Duration::MAX)
     }
 
     /// Returns a handle of the reader `name`. Creates the reader if it does not exist; it then
@@ -142,8 +168,10 @@ impl Queue {
     /// * [`ErrorKind::Closed`]: the queue was closed.
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the new reader cannot be saved.
     pub fn reader(&self, name: &str) -> Result<QueueReader> {
-        self.inner.check_open()?;
-        Ok(QueueReader::new(&self.inner, self.inner.reader(name)?))
+        // The owner of a shared queue leases records like any client.
+        let queue = local!(&self.inner, |remote| remote.reader(name));
+        queue.check_open()?;
+        Ok(QueueReader(Backend::Local(LocalReader::new(queue, queue.reader(name)?))))
     }
 
     /// Removes a reader, so that the queue no longer keeps records for it. Its handles fail with
@@ -155,8 +183,9 @@ impl Queue {
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the removal cannot be saved. The reader exists
     ///   again once the queue is reopened.
     pub fn remove_reader(&self, name: &str) -> Result<()> {
-        self.inner.check_open()?;
-        self.inner.remove_reader(name)
+        let queue = local!(self.backend(), QueueRequest::RemoveReader(name));
+        queue.check_open()?;
+        queue.remove_reader(name)
     }
 
     /// Pops the next record of the reader `default`: see [`QueueReader::pop`].
@@ -215,8 +244,9 @@ impl Queue {
     /// * [`ErrorKind::Poisoned`]: an earlier flush failed.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn flush(&self) -> Result<()> {
-        self.inner.check_open()?;
-        self.inner.persist()
+        let queue = local!(self.backend(), QueueRequest::Flush);
+        queue.check_open()?;
+        queue.persist()
     }
 
     /// Returns what [`Queue::open`] found and recovered.
@@ -228,7 +258,7 @@ impl Queue {
     /// Returns the root directory of the queue.
     #[must_use]
     pub fn root(&self) -> &Path {
-        &self.inner.root
+        &local!(&self.inner, |remote| &remote.client.root).root
     }
 
     /// Does the work of the background threads that is due: preallocates a segment, and flushes
@@ -240,15 +270,16 @@ impl Queue {
     /// * [`ErrorKind::Closed`]: the queue was closed.
     /// * Any error of a flush: see [`Queue::flush`].
     pub fn run(&self) -> Result<Next> {
+        let queue = self.local()?;
         let _workers = self.workers.lock();
         // Checked under the lock: the queue may have been closed while this thread waited.
-        self.inner.check_open()?;
-        if self.inner.options.background {
+        queue.check_open()?;
+        if queue.options.background {
             let text = "cannot run the background work: the queue was opened with threads for it";
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        let next_flush = self.inner.flush_if_due(self.inner.clock.now_ms())?;
-        match self.inner.prepare() {
+        let next_flush = queue.flush_if_due(queue.clock.now_ms())?;
+        match queue.prepare() {
             Next::Idle => Ok(next_flush),
             next => Ok(next),
         }
@@ -266,7 +297,7 @@ impl Queue {
     /// [`ErrorKind::Poisoned`]. The queue is closed nevertheless and recovers when it is next
     /// opened.
     pub fn close(&self) -> Result<()> {
-        let queue = &self.inner;
+        let queue = local!(&self.inner, |remote| remote.client.close(&QueueRequest::Flush));
         let mut lock = self.lock.lock();
         if queue.closed.swap(true, Ordering::AcqRel) {
             return Ok(());

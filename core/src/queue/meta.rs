@@ -14,7 +14,7 @@ use crate::base::waiting::{Waiter, Waiters};
 use crate::disk::slots::Slots;
 use crate::disk::{Disk, File};
 use crate::error::Result;
-use crate::queue::reader::Reader;
+use crate::queue::local_reader::Reader;
 use crate::queue::record_queue::closed;
 use crate::record::FrameHead;
 

@@ -9,6 +9,8 @@ mod batch;
 mod flush;
 mod frame_reader;
 mod handle;
+mod lease;
+mod local_reader;
 mod meta;
 mod open;
 mod options;
@@ -17,6 +19,7 @@ mod push;
 mod reader;
 mod readers;
 mod record_queue;
+mod remote;
 mod report;
 #[cfg(test)]
 mod tests;

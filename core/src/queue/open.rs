@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::report::path_texts;
@@ -17,6 +17,7 @@ use crate::directory::{
 };
 use crate::disk::{Clock, Disk};
 use crate::error::{Error, ErrorKind, Result};
+use crate::ipc::Backend;
 use crate::log::{Poison, rewrite};
 use crate::queue::frame_reader::FrameReader;
 use crate::queue::handle::Queue;
@@ -32,7 +33,7 @@ use crate::tasks::Workers;
 const META: &str = "queue";
 
 /// The result of recovery by [`Queue::open`](crate::Queue::open).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueRecovery {
     /// True if the queue had been closed cleanly.
     pub was_clean: bool,
@@ -55,9 +56,7 @@ pub fn open(
     root: &Path,
     mut options: QueueOptions,
 ) -> Result<Queue> {
-    // Invalid options must not create anything.
-    find_registry(disk.as_ref(), root, &mut options)?;
-    let root = find_root(disk.as_ref(), root, &options)?;
+    let root = find_root(disk.as_ref(), root, &mut options)?;
     // Lock first: a second process must not change anything.
     let lock = disk.lock(&root.join("lock"))?;
     let queue = RecordQueue::new(&disk, clock, root, options)?;
@@ -83,13 +82,16 @@ pub fn open(
     queue.sync_meta(false)?;
     Ok(Queue {
         workers: Mutex::new(Workers::new(&queue.root, &queue.clock, &queue.poison)),
-        inner: Arc::new(queue),
+        inner: Backend::Local(Arc::new(queue)),
         recovery,
         lock: Mutex::new(Some(lock)),
     })
 }
 
-fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result<PathBuf> {
+/// Checks the options and returns the canonical path of the root. Creates it if necessary.
+pub fn find_root(disk: &dyn Disk, root: &Path, options: &mut QueueOptions) -> Result<PathBuf> {
+    // Invalid options must not create anything.
+    find_registry(disk, root, options)?;
     refuse_segment_directory(disk, root)?;
     // Check before locking, which would create a lock file where there is no queue.
     if !options.create && disk.stat(&root.join(PRIVATE_DIR))?.is_none() {

@@ -6,7 +6,8 @@ use crate::directory::NO_QUEUE_FILES;
 use crate::error::Result;
 use crate::options::table::{duration, option_table, values};
 use crate::options::{
-    DirectoryOptions, OptionKind, Options, Placement, Thresholds, check_range, multiple,
+    DirectoryOptions, OptionKind, Options, Placement, Thresholds, check_range, check_shared,
+    multiple,
 };
 use crate::quantity::parse_duration_ms;
 use crate::record::{MAX_FRAME_PAYLOAD_BYTES, frame_bytes};
@@ -148,6 +149,9 @@ option_table! {
     /// can; once all are above `refuse`, pushes that need a new file fail. `floor` is free space to
     /// keep on each disk.
     thresholds: Thresholds = "clean:75%,force:85%,refuse:90%,floor:0B";
+    /// Whether several processes may have the queue open for writing; all of them must set it. One
+    /// of them serves the others, with its options, and another one takes over when it ends.
+    shared: bool = "false";
     /// Whether to create the queue if it does not exist.
     create: bool = "true";
     /// Whether background threads preallocate segments and flush; otherwise the caller runs these
@@ -180,6 +184,7 @@ impl QueueOptions {
         self.thresholds.validate()?;
         self.directories.iter().try_for_each(DirectoryOptions::validate)?;
         self.check_ranges()?;
+        check_shared(self.shared, self.background)?;
         if !self.segment_size.is_multiple_of(PAGE_BYTES) {
             return Err(multiple("segment_size", self.segment_size, PAGE_BYTES));
         }

@@ -145,17 +145,18 @@ fn is_failed_write(error: &Error) -> bool {
 }
 
 impl RecordQueue {
-    /// Pushes `payloads` atomically and returns the position of the end of the last one.
+    /// Pushes `payloads` atomically and returns the position of the end of the last one. `max_wait`
+    /// shortens the timeout of [`OnFull::Block`].
     ///
     /// # Errors
     /// Same as [`Queue::push`](crate::Queue::push).
-    pub fn push(&self, payloads: &[&[u8]]) -> Result<Position> {
+    pub fn push(&self, payloads: &[&[u8]], max_wait: Duration) -> Result<Position> {
         let Some(first) = payloads.first() else { return Ok(self.appended.load()) };
         self.check_lengths(payloads)?;
         let first_checksum = checksum(first);
         let pushed = match self.try_push(payloads, first_checksum) {
             Err(error) if error.kind() == ErrorKind::Full => {
-                self.push_when_full(payloads, first_checksum, error)
+                self.push_when_full(payloads, first_checksum, max_wait, error)
             }
             pushed => pushed,
         }?;
@@ -331,11 +332,12 @@ impl RecordQueue {
         &self,
         payloads: &[&[u8]],
         first_checksum: u32,
+        max_wait: Duration,
         mut error: Error,
     ) -> Result<RecordBoundary> {
         let deadline = match self.options.on_full {
             OnFull::Refuse => return Err(error),
-            OnFull::Block(timeout) => Some(Deadline::after(timeout)),
+            OnFull::Block(timeout) => Some(Deadline::after(timeout.min(max_wait))),
             OnFull::DropOldest => None,
         };
         loop {

@@ -2,22 +2,20 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::offsets::Position;
-use crate::base::sync::{Mutex, MutexGuard};
-use crate::base::waiting::Waiter;
-use crate::base::watermark::Published;
-use crate::disk::{BorrowedFd, Deadline, EventFd};
-use crate::error::{Error, ErrorKind, Result};
+use crate::disk::{BorrowedFd, Deadline};
+use crate::error::Result;
+#[cfg(doc)]
+use crate::error::{Error, ErrorKind};
+use crate::ipc::{Backend, local, wait_in_slices};
 use crate::queue::batch::{QueueBatch, QueueRecord};
-use crate::queue::frame_reader::FrameReader;
-use crate::queue::meta::RecordBoundary;
-use crate::queue::record_queue::RecordQueue;
+use crate::queue::lease::ReaderRequest;
+use crate::queue::local_reader::LocalReader;
+use crate::queue::remote::RemoteReader;
 use crate::queue::report::ReaderStat;
-use crate::record::FrameHead;
 
 /// A named reader of a [`Queue`](crate::Queue). It pops records in the order in which they were
 /// pushed.
@@ -29,48 +27,12 @@ use crate::record::FrameHead;
 /// handle does not remove the reader: the queue keeps its uncommitted records until
 /// [`Queue::remove_reader`](crate::Queue::remove_reader). A handle can outlive the queue; its calls
 /// then fail with [`ErrorKind::Closed`].
+///
+/// In a [shared](crate::QueueOptions::shared) queue, each record is delivered to one of the
+/// processes that use the reader. A process commits and rewinds only the records that it popped. If
+/// it ends, the others get those that it has not committed.
 #[derive(Clone)]
-pub struct QueueReader {
-    queue: Arc<RecordQueue>,
-    reader: Arc<Waiter<Reader>>,
-}
-
-/// What all handles of a reader share. Its positions are in the meta page. As the condition of a
-/// [`Waiter`], it is met when there are records after `seen`.
-#[derive(Debug)]
-pub struct Reader {
-    pub name: Box<str>,
-    /// Locked during each call that reads or moves the reader.
-    pub frames: Mutex<FrameReader>,
-    seen: AtomicU64,
-    /// Readable while the condition is met. Created on first use.
-    event: OnceLock<EventFd>,
-}
-
-impl Reader {
-    pub fn new(name: &str) -> Self {
-        let (frames, seen, event) = Default::default();
-        Self { name: name.into(), frames, seen, event }
-    }
-
-    /// Returns true if the condition is met, and signals the event in that case.
-    pub fn check(&self, appended: Position) -> bool {
-        let is_met = appended.get() > self.seen.load(Ordering::Relaxed);
-        if is_met {
-            self.raise();
-        }
-        is_met
-    }
-
-    pub fn raise(&self) {
-        self.event.get().inspect(|event| event.raise());
-    }
-
-    fn reset(&self, seen: Position) {
-        self.seen.store(seen.get(), Ordering::Relaxed);
-        self.event.get().inspect(|event| event.clear());
-    }
-}
+pub struct QueueReader(pub(super) Backend<LocalReader, Arc<RemoteReader>>);
 
 impl fmt::Debug for QueueReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,14 +41,10 @@ impl fmt::Debug for QueueReader {
 }
 
 impl QueueReader {
-    pub(super) fn new(queue: &Arc<RecordQueue>, reader: Arc<Waiter<Reader>>) -> Self {
-        Self { queue: Arc::clone(queue), reader }
-    }
-
     /// Returns the name of the reader.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.reader.condition().name
+        local!(&self.0, |remote| &remote.name).name()
     }
 
     /// Pops the next record. If there is none, waits for one until `timeout` elapses and then
@@ -173,44 +131,7 @@ impl QueueReader {
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the commit cannot be saved. It is effective until
     ///   the queue is reopened.
     pub fn commit(&self, end: Position) -> Result<()> {
-        let mut frames = self.open()?;
-        let boundary = match self.known_boundary(end)? {
-            Some(known) => known,
-            None => match self.read_boundary(&mut frames, end) {
-                // The records may have been dropped in the meantime.
-                Err(error) => self.known_boundary(end)?.ok_or(error)?,
-                Ok(found) => found,
-            },
-        };
-        self.queue.commit(&self.reader, boundary)
-    }
-
-    /// Returns the boundary at `end` if it is known without reading the segments. Returns the last
-    /// commit if all records before `end` were committed or dropped.
-    fn known_boundary(&self, end: Position) -> Result<Option<RecordBoundary>> {
-        let mut meta = self.queue.meta.lock();
-        let start = meta.start;
-        let progress = meta.progress(&self.reader)?;
-        let committed = progress.committed;
-        let mut known = progress.skipped.iter().chain([&progress.next, &committed, &start]);
-        let found = known.find(|boundary| boundary.position == end).copied();
-        let is_done = end < committed.max(start).position;
-        Ok(found.or(is_done.then_some(committed)))
-    }
-
-    /// Reads the boundary at `end`, which must be the end of a popped record.
-    fn read_boundary(&self, frames: &mut FrameReader, end: Position) -> Result<RecordBoundary> {
-        let next = self.next_kept()?;
-        let head = match end < next.position {
-            true => frames.read(&self.queue, end, self.queue.appended.published())?,
-            false => None,
-        };
-        let number = head.map(|head| head.number).filter(|&number| number < next.number);
-        number.map(|number| RecordBoundary { position: end, number }).ok_or_else(|| {
-            let text = "no popped record ends at this position";
-            let error = Error::new(ErrorKind::Invalid, text).with_offset(end.get());
-            error.with_limit(next.position.get())
-        })
+        local!(&self.0, |remote| remote.commit(end)).commit(end)
     }
 
     /// Moves back to the first uncommitted record. If records from there on were dropped, the next
@@ -219,12 +140,7 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn rewind(&self) -> Result<()> {
-        let mut frames = self.open()?;
-        let mut meta = self.queue.meta.lock();
-        let progress = meta.progress(&self.reader)?;
-        progress.next = progress.committed.max(progress.reported);
-        frames.release_unless_covering(progress.next.position);
-        Ok(())
+        local!(&self.0, |remote| remote.rewind()).rewind()
     }
 
     /// Returns the reader's positions, and how much it has not popped or committed.
@@ -232,10 +148,7 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn stat(&self) -> Result<ReaderStat> {
-        self.queue.check_open()?;
-        let (mut meta, end) = self.queue.lock_with_end();
-        let start = meta.start;
-        Ok(ReaderStat::new(meta.progress(&self.reader)?, start, end))
+        local!(&self.0, ReaderRequest::Stat).stat()
     }
 
     /// Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
@@ -248,25 +161,7 @@ impl QueueReader {
     /// * [`ErrorKind::Closed`]: the queue was closed or the reader was removed.
     /// * [`ErrorKind::Io`]: a disk operation failed.
     pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
-        let (queue, mut frames) = (&self.queue, self.open()?);
-        let visible = queue.appended.published();
-        let before = queue.meta.lock().progress(&self.reader)?.next;
-        let from = before.position;
-        if from < self.next_kept()?.position
-            || from >= visible.end()
-            || frames.read(queue, from, visible)?.is_some()
-        {
-            return Ok(None);
-        }
-        let next = queue.find_record(&mut frames, from)?;
-        let mut meta = queue.meta.lock();
-        let progress = meta.progress(&self.reader)?;
-        let committed = progress.committed;
-        progress.skipped.retain(|boundary| *boundary > committed && *boundary != before);
-        progress.skipped.push(before);
-        progress.next = next;
-        frames.release_unless_covering(next.position);
-        Ok(Some(from.get()..next.position.get()))
+        local!(&self.0, |remote| remote.skip_damaged()).skip_damaged()
     }
 
     /// Blocks until there is a record to pop or until `timeout` elapses. Returns true if there is
@@ -276,26 +171,9 @@ impl QueueReader {
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed, even during the
     /// call.
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
-        self.rearm()?;
-        let is_notified = self.reader.wait(timeout);
-        if is_notified {
-            self.queue.check_open()?;
-            self.next_kept()?;
-        }
-        Ok(is_notified)
-    }
-
-    /// Sets the waiter to records after the reader's position, then checks for them. In this order
-    /// no notification is missed.
-    fn rearm(&self) -> Result<()> {
-        let (queue, frames) = (&self.queue, self.open()?);
-        let seen = queue.meta.lock().progress(&self.reader)?.next.position;
-        queue.readable.rearm(&self.reader, |reader| reader.reset(seen));
-        drop(frames);
-        drop(queue.tail.lock());
-        let appended = queue.appended.load();
-        queue.readable.notify_one(&self.reader, |reader| reader.check(appended));
-        Ok(())
+        local!(&self.0, |remote| wait_in_slices(timeout, |time| remote
+            .call(&ReaderRequest::Wait(time))))
+        .wait(timeout)
     }
 
     /// Returns a file descriptor (`eventfd`) for `poll` or `epoll`. It is readable while there are
@@ -308,17 +186,7 @@ impl QueueReader {
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed, and
     /// [`ErrorKind::Io`] if the operating system cannot create the descriptor.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
-        self.queue.check_open()?;
-        self.next_kept()?;
-        let reader = self.reader.condition();
-        if reader.event.get().is_none() {
-            let created = EventFd::new()?;
-            // Another thread may have created one first; that one is used then.
-            reader.event.get_or_init(|| created);
-            // If the queue was closed before the event existed, `close` could not signal it.
-            self.rearm().inspect_err(|_| reader.raise())?;
-        }
-        Ok(reader.event.get().expect("created above").descriptor())
+        local!(&self.0, |remote| remote.handle.event_fd()).event_fd()
     }
 
     /// Resets the descriptor of [`QueueReader::event_fd`]. It is readable again once there is a
@@ -327,30 +195,14 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn clear_event(&self) -> Result<()> {
-        self.rearm()
+        local!(&self.0, |remote| remote
+            .handle
+            .send_event()
+            .and_then(|()| self.wait(Duration::ZERO).map(drop)))
+        .rearm()
     }
 
-    /// Locks the reader.
-    ///
-    /// # Errors
-    /// `Closed` if the queue was closed.
-    fn open(&self) -> Result<MutexGuard<'_, FrameReader>> {
-        let frames = self.reader.condition().frames.lock();
-        // Checked under the lock: `close` waits for it, and the reader must not move afterwards.
-        self.queue.check_open()?;
-        Ok(frames)
-    }
-
-    /// Returns where the next existing record starts. This is past the reader's position if records
-    /// were dropped and not reported yet.
-    fn next_kept(&self) -> Result<RecordBoundary> {
-        let mut meta = self.queue.meta.lock();
-        let start = meta.start;
-        Ok(meta.progress(&self.reader)?.next.max(start))
-    }
-
-    /// Adds the records that can be read now to `batch`. Moves the reader past them if `advance` is
-    /// true.
+    #[inline]
     fn take(
         &self,
         batch: &mut QueueBatch,
@@ -358,86 +210,7 @@ impl QueueReader {
         max_bytes: u64,
         advance: bool,
     ) -> Result<usize> {
-        let mut frames = self.open()?;
-        let mut next = self.skip_dropped(&mut frames)?;
-        let visible = self.queue.appended.published();
-        while batch.len() < max_records && next.position < visible.end() {
-            match self.read_record(&mut frames, next, visible) {
-                Ok(head) => {
-                    let bytes = batch.payload_bytes() + u64::from(head.len);
-                    if !batch.is_empty() && bytes > max_bytes {
-                        break;
-                    }
-                    batch.add(&head, &frames)?;
-                    next = RecordBoundary::after(&head);
-                }
-                // Return the records before the error. The next pop reports it.
-                Err(_) if !batch.is_empty() => break,
-                Err(error) => {
-                    // The record may have been dropped in the meantime and its file reused.
-                    let kept = self.skip_dropped(&mut frames)?;
-                    if kept == next {
-                        return Err(error);
-                    }
-                    next = kept;
-                }
-            }
-        }
-        if advance && !batch.is_empty() {
-            self.queue.meta.lock().progress(&self.reader)?.next = next;
-            frames.release_unless_covering(next.position);
-        }
-        Ok(batch.len())
-    }
-
-    /// Moves past dropped records and returns the next record. Fails with `Gone` if any were
-    /// dropped that the reader would have read next; each range is reported once.
-    fn skip_dropped(&self, frames: &mut FrameReader) -> Result<RecordBoundary> {
-        let mut meta = self.queue.meta.lock();
-        let start = meta.start;
-        let progress = meta.progress(&self.reader)?;
-        let next = progress.next;
-        if start.position <= next.position {
-            return Ok(next);
-        }
-        (progress.next, progress.reported) = (start, start);
-        frames.release_unless_covering(start.position);
-        // The positions differ only by unused bytes at the end of a segment.
-        if start.number <= next.number {
-            return Ok(start);
-        }
-        let lost = start.number - next.number;
-        let text =
-            format!("the queue was full and dropped {lost} records before they were committed");
-        let range = next.position.get()..start.position.get();
-        let error = Error::new(ErrorKind::Gone, text).with_offset(next.position.get());
-        Err(error.with_limit(start.position.get()).with_range(range))
-    }
-
-    /// Returns the record at `at`. Fails if there is no valid one.
-    #[inline]
-    fn read_record(
-        &self,
-        frames: &mut FrameReader,
-        at: RecordBoundary,
-        visible: Published,
-    ) -> Result<FrameHead> {
-        match frames.read(&self.queue, at.position, visible)? {
-            Some(head) if head.number == at.number => Ok(head),
-            _ => Err(self.corrupt(at.position)),
-        }
-    }
-
-    fn corrupt(&self, at: Position) -> Error {
-        let ring = &self.queue.ring;
-        let number = ring.number_of(at);
-        match ring.get(number) {
-            Some(segment) => Error::new(ErrorKind::Corrupt, "no valid record at this position")
-                .at(segment.path())
-                .with_offset(at.get()),
-            None => Error::new(ErrorKind::Offline, "the segment file is missing")
-                .at(&self.queue.root)
-                .with_range(ring.base_of(number).get()..ring.base_of(number + 1).get()),
-        }
+        let reader = local!(&self.0, |remote| remote.take(batch, max_records, max_bytes, advance));
+        reader.take(batch, max_records, max_bytes, advance)
     }
 }

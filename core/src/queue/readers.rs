@@ -7,10 +7,10 @@ use crate::base::offsets::Position;
 use crate::base::waiting::Waiter;
 use crate::error::{Error, ErrorKind, Result};
 use crate::queue::frame_reader::FrameReader;
+use crate::queue::local_reader::Reader;
 use crate::queue::meta::{
     MAX_READER_NAME_BYTES, MAX_READERS, Meta, ReaderPositions, RecordBoundary,
 };
-use crate::queue::reader::Reader;
 use crate::queue::record_queue::RecordQueue;
 
 impl Meta {
@@ -20,8 +20,18 @@ impl Meta {
     /// `Closed` if the reader was removed.
     pub fn progress(&mut self, reader: &Arc<Waiter<Reader>>) -> Result<&mut ReaderPositions> {
         let found = self.readers.iter_mut().find(|own| Arc::ptr_eq(&own.reader, reader));
-        found.ok_or_else(|| Error::new(ErrorKind::Closed, "the reader was removed"))
+        found.ok_or_else(removed)
     }
+
+    /// Returns the reader `name`, if it exists.
+    pub fn reader(&self, name: &str) -> Option<Arc<Waiter<Reader>>> {
+        self.readers.iter().find(|own| own.name() == name).map(|own| Arc::clone(&own.reader))
+    }
+}
+
+/// Returns the error of all calls on a reader that was removed.
+pub fn removed() -> Error {
+    Error::new(ErrorKind::Closed, "the reader was removed")
 }
 
 impl RecordQueue {
@@ -33,8 +43,8 @@ impl RecordQueue {
     pub fn reader(&self, name: &str) -> Result<Arc<Waiter<Reader>>> {
         check_name(name)?;
         let mut meta = self.meta.lock();
-        if let Some(known) = meta.readers.iter().find(|own| own.name() == name) {
-            return Ok(Arc::clone(&known.reader));
+        if let Some(known) = meta.reader(name) {
+            return Ok(known);
         }
         if meta.readers.len() == MAX_READERS {
             let error =
@@ -69,10 +79,23 @@ impl RecordQueue {
         reader.condition().frames.lock().release();
         // Wakes all calls that wait for records.
         reader.condition().raise();
-        self.readable.notify_one(&reader, |_| true);
+        self.wake_reader(name);
         self.readable.unregister(&reader);
         self.notify_space();
         outcome
+    }
+
+    /// Wakes all calls that wait for records of the reader `name`.
+    pub fn wake_reader(&self, name: &str) {
+        self.readable.notify(|reader| (*reader.name == *name).then(|| reader.raise()).is_some());
+    }
+
+    /// Notifies a waiter that was just rearmed, if there are records. Taking the lock of the tail
+    /// makes sure that a concurrent push either is seen or sees the waiter.
+    pub fn check_waiter(&self, waiter: &Waiter<Reader>) {
+        drop(self.tail.lock());
+        let appended = self.appended.load();
+        self.readable.notify_one(waiter, |reader| reader.check(appended));
     }
 
     /// Commits all records before `boundary` for a reader. Does nothing if they are committed.

@@ -13,10 +13,10 @@ use crate::directory::Directories;
 use crate::disk::Clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Poison;
+use crate::queue::local_reader::Reader;
 use crate::queue::meta::{Meta, RecordBoundary};
 use crate::queue::options::QueueOptions;
 use crate::queue::push::{OpenSegment, QueueTail};
-use crate::queue::reader::Reader;
 use crate::segment::{Budget, EvictionContext, Ring, Segment};
 
 /// The state of one queue. Locks are acquired in the order of the fields, from `tail` on.

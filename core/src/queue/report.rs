@@ -1,16 +1,19 @@
 //! Statistics and verification of a queue.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::error::Result;
+use crate::ipc::{local, or_default};
 use crate::queue::frame_reader::FrameReader;
 use crate::queue::handle::Queue;
 use crate::queue::meta::{ReaderPositions, RecordBoundary};
+use crate::queue::record_queue::RecordQueue;
+use crate::queue::remote::QueueRequest;
 use crate::verify::{Finding, FindingKind, VerificationReport};
 
 /// Statistics of a [`Queue`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueStat {
     /// Position of the start of the oldest record kept.
     pub start: Position,
@@ -39,7 +42,7 @@ pub struct QueueStat {
 }
 
 /// Statistics of a [`QueueReader`](crate::QueueReader).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReaderStat {
     /// Name of the reader.
     pub name: String,
@@ -74,7 +77,7 @@ impl Queue {
     /// Returns statistics of the queue and its readers.
     #[must_use]
     pub fn stat(&self) -> QueueStat {
-        let queue = &self.inner;
+        let queue = local!(self.backend(), |remote| or_default(remote.call(&QueueRequest::Stat)));
         let (meta, end) = queue.lock_with_end();
         let start = meta.start;
         QueueStat {
@@ -101,7 +104,7 @@ impl Queue {
     /// * [`ErrorKind::Closed`](crate::ErrorKind::Closed): the queue was closed.
     /// * [`ErrorKind::Io`](crate::ErrorKind::Io): a disk operation failed.
     pub fn verify(&self) -> Result<VerificationReport> {
-        let queue = &self.inner;
+        let queue = local!(self.backend(), QueueRequest::Verify);
         queue.check_open()?;
         let visible = queue.appended.published();
         let start = queue.meta.lock().start.position;
@@ -117,17 +120,19 @@ impl Queue {
             let next = queue.find_record(&mut frames, at)?.position;
             let kept = queue.meta.lock().start.position;
             if at >= kept {
-                report.findings.push(self.corrupt_range(at, next));
+                report.findings.push(queue.corrupt_range(at, next));
             }
             at = next.max(kept);
         }
         report.is_sound = report.findings.is_empty();
         Ok(report)
     }
+}
 
+impl RecordQueue {
     fn corrupt_range(&self, from: Position, to: Position) -> Finding {
-        let segment = self.inner.ring.get(self.inner.ring.number_of(from));
-        let path = segment.as_ref().map_or(&*self.inner.root, |segment| segment.path());
+        let segment = self.ring.get(self.ring.number_of(from));
+        let path = segment.as_ref().map_or(&*self.root, |segment| segment.path());
         let base = segment.as_ref().map_or(from, |segment| segment.base());
         Finding::new(FindingKind::Record, path, "no valid record at this position")
             .repairable_if(false)

@@ -170,7 +170,7 @@ fn memory_use_is_independent_of_backlog() {
     let growing = open_with(&disk, options().capacity(2000 * 4096)).unwrap();
     push_all(&growing, 0..2000, |number| payload(number, 3000));
     assert!(growing.stat().segments > 1000, "{:?}", growing.stat());
-    let live = growing.inner.ring.live_segments();
+    let live = growing.local().unwrap().ring.live_segments();
     assert!(live <= 128, "{live} segments in memory");
     drop(growing);
 
@@ -180,7 +180,7 @@ fn memory_use_is_independent_of_backlog() {
         let end = recycling.pop(NO_WAIT).unwrap().unwrap().end;
         recycling.commit(end).unwrap();
     }
-    let registered = recycling.inner.budget.registered();
+    let registered = recycling.local().unwrap().budget.registered();
     assert!(registered <= 32, "the budget tracks {registered} segments");
 }
 
@@ -224,7 +224,7 @@ fn power_loss_resumes_after_last_commit() {
     assert_eq!(queue.pop_many(6, u64::MAX, NO_WAIT).unwrap().len(), 6);
     queue.commit(queue.stat().readers[0].reading).unwrap();
     queue.pop_many(2, u64::MAX, NO_WAIT).unwrap();
-    queue.inner.sync_meta(false).unwrap();
+    queue.local().unwrap().sync_meta(false).unwrap();
     let queue = open(&after_power_loss(&disk, queue));
     assert_eq!(pop_all(&queue), number(6, 10));
 }
@@ -239,7 +239,7 @@ fn reader_past_end_is_clamped_after_power_loss() {
     queue.push(b"lost").unwrap();
     let batch = fast.pop_many(2, u64::MAX, NO_WAIT).unwrap();
     fast.commit(batch.end().unwrap()).unwrap();
-    queue.inner.sync_meta(false).unwrap();
+    queue.local().unwrap().sync_meta(false).unwrap();
     drop((batch, fast, slow));
     let queue = open(&after_power_loss(&disk, queue));
     assert_eq!(queue.recovery().clamped, ["fast"]);
@@ -257,7 +257,7 @@ fn committed_records_lost_in_power_loss_do_not_reappear() {
     queue.push(b"lost").unwrap();
     let end = queue.pop(NO_WAIT).unwrap().unwrap().end;
     queue.commit(end).unwrap();
-    queue.inner.sync_meta(false).unwrap();
+    queue.local().unwrap().sync_meta(false).unwrap();
     let queue = open(&after_power_loss(&disk, queue));
     assert!(queue.pop(NO_WAIT).unwrap().is_none());
     queue.push(b"next").unwrap();
@@ -273,7 +273,7 @@ fn records_past_recovered_end_never_reappear() {
         queue.push(&payload(number, 1000)).unwrap();
     }
     let file = "/queue/segments/00000000000000000000";
-    drop(queue.inner.tail.lock());
+    drop(queue.local().unwrap().tail.lock());
     let disk = after_kill(&disk, queue);
     disk.flip(Path::new(file), 30, 1).expect("flip a bit of the first record");
     let queue = open(&disk);
@@ -451,11 +451,12 @@ fn dropped_records_are_neither_backlog_nor_corruption() {
 fn nothing_is_written_after_close() {
     let (disk, queue) = new();
     let end = queue.push(b"one").unwrap();
-    let late = queue.inner.reader("late").unwrap();
+    let late = queue.local().unwrap().reader("late").unwrap();
     queue.close().unwrap();
-    let committed = queue.inner.commit(&late, RecordBoundary { position: end, number: 1 });
+    let committed =
+        queue.local().unwrap().commit(&late, RecordBoundary { position: end, number: 1 });
     assert_eq!(kind(committed), ErrorKind::Closed);
-    assert_eq!(kind(queue.inner.reader("later")), ErrorKind::Closed);
+    assert_eq!(kind(queue.local().unwrap().reader("later")), ErrorKind::Closed);
     let queue = open(&disk);
     assert!(queue.recovery().was_clean);
     assert_eq!(queue.reader("late").unwrap().pop(NO_WAIT).unwrap().unwrap().number, 0);
@@ -467,13 +468,14 @@ fn nothing_is_written_after_close() {
 fn pop_blocked_during_close_returns_closed() {
     let (_disk, queue) = new();
     queue.push(b"one").unwrap();
-    let (reader, shared) = (queue.reader("late").unwrap(), queue.inner.reader("late").unwrap());
+    let (reader, shared) =
+        (queue.reader("late").unwrap(), queue.local().unwrap().reader("late").unwrap());
     let frames = shared.condition().frames.lock();
     std::thread::scope(|scope| {
         let popping = scope.spawn(|| kind(reader.pop(NO_WAIT)));
         // Gives the other thread time to start. The assertion holds in any case.
         (0..10_000).for_each(|_| std::thread::yield_now());
-        queue.inner.closed.store(true, Ordering::Release);
+        queue.local().unwrap().closed.store(true, Ordering::Release);
         drop(frames);
         assert_eq!(popping.join().unwrap(), ErrorKind::Closed);
     });
@@ -505,7 +507,7 @@ fn drop_oldest_keeps_only_whole_records() {
     let queue = open_with(&disk, options().on_full(OnFull::DropOldest)).unwrap();
     for number in 0..100 {
         queue.push(&payload(number, 9000)).unwrap();
-        let last = queue.inner.end_boundary().number - 1;
+        let last = queue.local().unwrap().end_boundary().number - 1;
         assert_eq!(last, number);
     }
     let rest = pop_all_after_gone(&queue);
@@ -533,12 +535,12 @@ fn drop_oldest_finds_next_record_without_reading() {
             let path = Path::new("/queue/segments").join(entry.name);
             disk.corrupt(&path, 0, &[0x55; 4096]).unwrap();
         }
-        while reopened.inner.drop_oldest().unwrap() {
-            assert!(queue.inner.drop_oldest().unwrap());
+        while reopened.local().unwrap().drop_oldest().unwrap() {
+            assert!(queue.local().unwrap().drop_oldest().unwrap());
             assert_eq!(queue.stat().start, reopened.stat().start, "{first}");
             assert_eq!(queue.stat().dropped, reopened.stat().dropped, "{first}");
         }
-        assert!(!queue.inner.drop_oldest().unwrap() && queue.stat().dropped > 2);
+        assert!(!queue.local().unwrap().drop_oldest().unwrap() && queue.stat().dropped > 2);
     }
 }
 
@@ -772,7 +774,7 @@ fn flushed_position_and_number_are_saved_together() {
             }
         });
         while !flushing.is_finished() {
-            let boundary = queue.inner.flushed_boundary();
+            let boundary = queue.local().unwrap().flushed_boundary();
             assert_eq!(boundary.position.get(), boundary.number * FRAME_BYTES);
         }
     });

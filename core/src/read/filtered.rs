@@ -3,7 +3,8 @@
 use crate::base::offsets::QueueOffset;
 use crate::derived::{IndexEntry, TagFilter};
 use crate::error::Result;
-use crate::read::batch::{Batch, ReadLimits, ReadStatus, read_queue, read_with};
+use crate::read::batch::{Batch, ReadLimits, ReadStatus};
+use crate::read::queue::{read_queue, read_with};
 use crate::record::MessageView;
 #[cfg(feature = "sql")]
 use crate::record::PropertyFilter;

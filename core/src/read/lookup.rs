@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::offsets::{Position, QueueOffset};
 use crate::derived::{Bounds, IndexFile, KeyIndex, KeyKind, Source, hash_record};
 use crate::error::{Error, ErrorKind, Result};
@@ -20,7 +22,7 @@ use crate::tasks::{Engine, Task};
 /// let by_tag = KeyQuery { kind: KeyKind::Tag, ..KeyQuery::default() };
 /// assert_eq!(by_tag.max_messages, 32);
 /// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyQuery {
     /// Earliest store time, in milliseconds since 1970. Default: no limit.
     pub from_ms: i64,

@@ -4,14 +4,16 @@ mod batch;
 mod filtered;
 mod follow;
 mod lookup;
+mod queue;
 mod seek_time;
 mod watch;
 
-pub use batch::{Batch, ReadLimits, ReadStatus, Stored, read_queue};
+pub use batch::{Batch, ReadLimits, ReadStatus, Stored};
 pub use filtered::read_filtered;
 #[cfg(feature = "sql")]
 pub use filtered::read_where;
 pub use follow::{Follower, retry_reading};
 pub use lookup::{KeyQuery, find_by_id, query};
+pub use queue::read_queue;
 pub use seek_time::{Boundary, offset_at};
 pub use watch::Watch;

@@ -2,13 +2,15 @@
 
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::offsets::{Position, QueueOffset};
 use crate::derived::{ConsumeQueue, EntryFile, IndexEntry, Queues, TimeRun, Times};
 use crate::disk::is_out_of_resources;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::LogReader;
 use crate::options::OnDamage;
-use crate::read::batch::matches_entry;
+use crate::read::queue::matches_entry;
 use crate::record::{STORE_TIME_PREFIX_BYTES, Stamp, store_ms_of};
 use crate::tasks::Engine;
 
@@ -23,7 +25,7 @@ const STRIDE: u64 = 32;
 const STRIDE_GROWTH: u64 = 4;
 
 /// Which message to find for a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Boundary {
     /// The first message at or after the time, or the end of the queue if all are earlier.
     Lower,

@@ -4,9 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::waiting::Waiter;
-use crate::disk::{BorrowedFd, Deadline};
+use crate::disk::{BorrowedFd, Deadline, EventFd};
 use crate::error::Result;
+use crate::ipc::{
+    Backend, Client, Handle, Service, decode, encode, local, or_default, wait_in_slices,
+};
 use crate::read::Follower;
 use crate::read::follow::POLL_INTERVAL;
 use crate::tasks::{Engine, Task, WaitCondition};
@@ -33,16 +38,26 @@ use crate::tasks::{Engine, Task, WaitCondition};
 /// assert!(!watch.wait(Duration::ZERO)?);
 /// # Ok::<(), spanlog::Error>(())
 /// ```
-pub struct Watch {
+#[derive(Debug)]
+pub struct Watch(Backend<LocalWatch, Arc<Handle>>);
+
+/// What a client of a shared store asks of its watch.
+#[derive(Serialize, Deserialize)]
+enum WatchRequest {
+    Wait(Duration),
+    Clear,
+}
+
+struct LocalWatch {
     engine: Arc<Engine>,
     waiter: Arc<Waiter<WaitCondition>>,
     /// Polls the writer. Only in a store opened read-only.
     follower: Option<Arc<Follower>>,
 }
 
-impl fmt::Debug for Watch {
+impl fmt::Debug for LocalWatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Watch").field(&self.waiter).finish()
+        self.waiter.fmt(f)
     }
 }
 
@@ -53,7 +68,16 @@ impl Watch {
         follower: Option<&Arc<Follower>>,
     ) -> Self {
         let waiter = engine.register_waiter(condition);
-        Self { engine: Arc::clone(engine), waiter, follower: follower.cloned() }
+        Self(Backend::Local(LocalWatch {
+            engine: Arc::clone(engine),
+            waiter,
+            follower: follower.cloned(),
+        }))
+    }
+
+    /// Creates a watch in the owner of a shared store.
+    pub(crate) fn remote(client: &Arc<Client>, request: &impl Serialize) -> Result<Self> {
+        Handle::open(client, request, None).map(|handle| Self(Backend::Remote(handle)))
     }
 
     /// Waits until the watch is ready. Returns true if it is, false if `timeout` elapsed. A timeout
@@ -67,6 +91,53 @@ impl Watch {
     /// `Closed` if the store was closed, or is closed during the wait. In a store opened read-only
     /// also the errors of [`Store::refresh`](crate::Store::refresh).
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
+        local!(&self.0, |handle| wait_in_slices(timeout, |time| handle
+            .call(&WatchRequest::Wait(time))))
+        .wait(timeout)
+    }
+
+    /// Returns a descriptor (`eventfd`) for `poll` or `epoll`. It is readable while the watch is
+    /// ready, and after the store was closed.
+    ///
+    /// The watch owns the descriptor. Only poll it: do not read, write or close it.
+    ///
+    /// In a store opened read-only, the first call starts a thread that polls the writer every few
+    /// milliseconds. Without background threads, [`Store::refresh`](crate::Store::refresh) makes
+    /// the descriptor readable.
+    ///
+    /// # Errors
+    /// `Io` if the operating system cannot create the descriptor or the thread.
+    pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
+        local!(&self.0, |handle| handle.event_fd()).event_fd()
+    }
+
+    /// Marks everything up to now as seen. The watch is ready again when there is more.
+    pub fn clear(&self) {
+        local!(&self.0, |handle| or_default(
+            handle.send_event().and_then(|()| handle.call(&WatchRequest::Clear))
+        ))
+        .clear();
+    }
+}
+
+impl Service for Watch {
+    fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
+        match decode(request)? {
+            WatchRequest::Wait(timeout) => encode(&self.wait(timeout)?),
+            WatchRequest::Clear => encode(&self.clear()),
+        }
+    }
+
+    fn set_event(&self, event: EventFd) -> Result<()> {
+        if let Backend::Local(LocalWatch { engine, waiter, .. }) = &self.0 {
+            engine.set_event(waiter.condition(), event);
+        }
+        Ok(())
+    }
+}
+
+impl LocalWatch {
+    fn wait(&self, timeout: Duration) -> Result<bool> {
         let Some(follower) = &self.follower else { return self.wait_once(timeout) };
         let deadline = Deadline::after(timeout);
         loop {
@@ -89,18 +160,7 @@ impl Watch {
         Ok(is_notified)
     }
 
-    /// Returns a descriptor (`eventfd`) for `poll` or `epoll`. It is readable while the watch is
-    /// ready, and after the store was closed.
-    ///
-    /// The watch owns the descriptor. Only poll it: do not read, write or close it.
-    ///
-    /// In a store opened read-only, the first call starts a thread that polls the writer every few
-    /// milliseconds. Without background threads, [`Store::refresh`](crate::Store::refresh) makes
-    /// the descriptor readable.
-    ///
-    /// # Errors
-    /// `Io` if the operating system cannot create the descriptor or the thread.
-    pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
+    fn event_fd(&self) -> Result<BorrowedFd<'_>> {
         if let Some(follower) = &self.follower {
             follower.start_polling()?;
         }
@@ -109,15 +169,14 @@ impl Watch {
         Ok(event.descriptor())
     }
 
-    /// Marks everything up to now as seen. The watch is ready again when there is more.
-    pub fn clear(&self) {
+    fn clear(&self) {
         self.engine.rearm_waiter(&self.waiter);
         // Wake the index step: it sleeps while no caller waits.
         self.engine.notifier(Task::Index).notify();
     }
 }
 
-impl Drop for Watch {
+impl Drop for LocalWatch {
     fn drop(&mut self) {
         self.engine.waiting.unregister(&self.waiter);
     }

@@ -52,7 +52,10 @@ const GREATER_OR_EQUAL: &[Ordering] = &[Ordering::Greater, Ordering::Equal];
 /// # Ok::<(), spanlog::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
-pub struct PropertyFilter(Condition);
+pub struct PropertyFilter {
+    condition: Box<Condition>,
+    text: Box<str>,
+}
 
 #[derive(Clone, Debug, PartialEq)]
 enum Condition {
@@ -104,7 +107,13 @@ impl PropertyFilter {
             let start = next.span.start;
             return Err(invalid("expected end of text", text, start.line, start.column));
         }
-        condition(&expression).map(Self).map_err(failed)
+        Ok(Self { condition: condition(&expression).map_err(failed)?.into(), text: text.into() })
+    }
+
+    /// Returns the text that was parsed.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
     }
 
     /// Returns true if the message matches the condition.
@@ -115,7 +124,7 @@ impl PropertyFilter {
 
     /// Returns true if the condition is met by the properties that the function `property` returns.
     pub fn matches_with<'a>(&'a self, property: impl Fn(&str) -> Option<&'a str>) -> bool {
-        matches!(self.0.evaluate(&property), Ok(Some(true)))
+        matches!(self.condition.evaluate(&property), Ok(Some(true)))
     }
 }
 

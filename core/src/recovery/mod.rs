@@ -7,6 +7,6 @@ mod open;
 mod scan;
 mod survey;
 
-pub use open::{Opened, open};
+pub use open::{Opened, open, unique_ids};
 pub use scan::Recovery;
-pub use survey::Survey;
+pub use survey::{Survey, find_root};

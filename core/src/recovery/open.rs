@@ -146,7 +146,7 @@ impl Survey {
                 max_record: options.segment_size - PADDING_BYTES,
                 store_host: host,
             },
-            ids: UniqueIds::new(host.ip(), std::process::id(), random_number(), clock.now_ms()),
+            ids: unique_ids(&options, clock),
             indexer: Indexer::new(log.appended(), last),
             log,
             options,
@@ -342,8 +342,9 @@ fn prepare(engine: &Engine) -> Result<()> {
     Ok(())
 }
 
-/// Returns a random number that differs between processes.
-fn random_number() -> u32 {
+/// Returns a source of message ids that differ from those of other processes and handles.
+pub fn unique_ids(options: &Options, clock: &Clock) -> UniqueIds {
     let number = RandomState::new().build_hasher().finish();
-    u32::try_from(number >> 32).expect("32 bits fit")
+    let seed = u32::try_from(number >> 32).expect("32 bits fit");
+    UniqueIds::new(options.store_host.ip(), std::process::id(), seed, clock.now_ms())
 }

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
@@ -20,7 +20,7 @@ use crate::segment::resident_from;
 const PUBLISH_RECORDS: u64 = 65_536;
 
 /// The result of recovery when a store was opened: what was found and repaired.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Recovery {
     /// True if the store had been closed cleanly.
     pub was_clean: bool,

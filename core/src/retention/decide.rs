@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::directory::Directory;
 use super::evaluate::evaluate;
@@ -53,7 +53,7 @@ impl Holder {
 
 /// The reason why a segment is deleted or kept. Ages are measured from the time at which the last
 /// record was stored, in milliseconds.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     /// Deleted: it has expired.
     Expired {
@@ -148,9 +148,11 @@ impl Reason {
     }
 }
 
-impl Serialize for Reason {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.name())
+/// Reports contain only the name of a reason. Clients of a shared store also get its fields.
+fn reason_name<S: Serializer>(reason: &Reason, serializer: S) -> Result<S::Ok, S::Error> {
+    match serializer.is_human_readable() {
+        true => serializer.serialize_str(reason.name()),
+        false => reason.serialize(serializer),
     }
 }
 
@@ -170,7 +172,7 @@ fn duration_text(duration_ms: u64) -> String {
 }
 
 /// The decision about one segment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentDecision {
     /// Position of its first byte.
     pub base: Position,
@@ -183,6 +185,7 @@ pub struct SegmentDecision {
     /// True if the segment is deleted.
     pub deletes: bool,
     /// The reason why it is deleted or kept.
+    #[serde(serialize_with = "reason_name")]
     pub reason: Reason,
     /// The reason, for people.
     pub text: String,
@@ -214,7 +217,7 @@ impl fmt::Display for SegmentDecision {
 
 /// The decisions about all segments. A dry run prints them, and a cleaning round carries them out.
 /// A plan that deletes nothing is valid, not an error.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CleanPlan {
     /// Number of segments to delete, starting with the oldest.
     pub delete_count: usize,

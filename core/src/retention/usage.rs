@@ -1,5 +1,7 @@
 //! Disk usage, and the pressure that results from the thresholds for it.
 
+use serde::{Deserialize, Serialize};
+
 use crate::choices::choices;
 use crate::options::Thresholds;
 
@@ -12,7 +14,7 @@ use crate::options::Thresholds;
 /// assert_eq!(format!("{:.3}", usage.used_ratio()), "0.917");
 /// assert_eq!(Usage::new(0, 0), None);
 /// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     used_bytes: u64,
     available_bytes: u64,

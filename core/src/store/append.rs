@@ -4,8 +4,9 @@ use crate::append::Receipt;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::cleaner::skip_first_segment;
 use crate::error::{Error, ErrorKind, Result};
+use crate::ipc::local;
 use crate::record::{Message, MessageView, Stamp, stamp};
-use crate::store::Store;
+use crate::store::{LocalStore, Store};
 use crate::tasks::Task;
 
 impl Store {
@@ -40,7 +41,8 @@ impl Store {
     /// As [`Store::append`]. Also `Invalid` if there are no messages, or if their topics, queues or
     /// transaction types differ.
     pub fn append_batch(&self, messages: &[Message<'_>]) -> Result<Receipt> {
-        self.engine.append_batch(messages)
+        let store = local!(self.backend(), |remote| remote.append(messages, false));
+        store.engine.append_batch(messages)
     }
 
     /// Like [`Store::append`], but always waits until the message is durable.
@@ -56,11 +58,12 @@ impl Store {
     /// # Errors
     /// As [`Store::append_batch`] with group durability.
     pub fn append_batch_durable(&self, messages: &[Message<'_>]) -> Result<Receipt> {
-        self.engine.append_batch_durable(messages)
+        let store = local!(self.backend(), |remote| remote.append(messages, true));
+        store.engine.append_batch_durable(messages)
     }
 }
 
-impl Store {
+impl LocalStore {
     /// Appends a record of another store. Only its position is changed; its queue continues after
     /// it. Requires: no other thread appends.
     pub(crate) fn append_raw_record(&self, view: &MessageView<'_>) -> Result<()> {

@@ -97,6 +97,11 @@ fn acknowledged(report: &CursorReport) -> Vec<(u32, u64)> {
 }
 
 /// Messages that are due again are read in one batch for each gap between them.
+fn member(cursor: &Cursor) -> &crate::cursor::Member {
+    let crate::ipc::Backend::Local(member) = &cursor.0 else { panic!("the store is shared") };
+    member
+}
+
 #[test]
 fn delivery_counts_the_messages_of_all_batches() {
     let world = World::new();
@@ -223,7 +228,7 @@ fn poll_waits_for_any_queue_until_timeout() {
         assert_eq!(summary(&poll(600_000)), [(5, 0, 2)]);
         ack(&cursor, 5, 0).unwrap();
         let waits = scope.spawn(|| cursor.poll(ReadLimits::default(), Duration::MAX));
-        while !store.engine.waiting.has_pending() && !waits.is_finished() {
+        while !store.local().unwrap().engine.waiting.has_pending() && !waits.is_finished() {
             thread::yield_now();
         }
         store.close().unwrap();
@@ -379,7 +384,7 @@ fn returned_message_wakes_the_other_handles() {
     let wait = || summary(&two.poll(ReadLimits::default(), Duration::from_secs(600)).unwrap());
     thread::scope(|scope| {
         let waits = scope.spawn(wait);
-        while !world.store.engine.waiting.has_pending() && !waits.is_finished() {
+        while !world.store.local().unwrap().engine.waiting.has_pending() && !waits.is_finished() {
             thread::yield_now();
         }
         one.nack(0, QueueOffset::ZERO, Duration::ZERO).unwrap();
@@ -927,7 +932,7 @@ fn next_due_time_is_that_of_the_own_queues() {
     let cursor = world.cursor(CursorOptions { queues: Some(vec![0]), ..quick() });
     assert_eq!(poll(&cursor, 9), [(0, 0, 2)]);
     assert_eq!(cursor.next_due_ms(), Some(NOW_MS + 1000));
-    assert_eq!(cursor.collect(ReadLimits::default()).1, Some(NOW_MS + 1000));
+    assert_eq!(member(&cursor).collect(ReadLimits::default()).1, Some(NOW_MS + 1000));
 }
 
 /// Polls `waiting` in another thread until `change` makes a message available to it.
@@ -935,7 +940,7 @@ fn poll_during(world: &World, waiting: &Cursor, change: impl FnOnce()) -> Vec<(u
     let wait = || summary(&waiting.poll(ReadLimits::default(), Duration::from_secs(600)).unwrap());
     thread::scope(|scope| {
         let waits = scope.spawn(wait);
-        while !world.store.engine.waiting.has_pending() && !waits.is_finished() {
+        while !world.store.local().unwrap().engine.waiting.has_pending() && !waits.is_finished() {
             thread::yield_now();
         }
         change();
@@ -990,7 +995,7 @@ fn missed_range_is_reported_during_cleaning() {
     world.append(0, 100);
     let cursor = world.cursor(quick());
     // What cleaning does before it removes the index entries.
-    world.store.engine.log.remove_before(crate::Position::new(2 * 4096));
+    world.store.local().unwrap().engine.log.remove_before(crate::Position::new(2 * 4096));
     let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
     let [MissedRange { queue: 0, offsets }] = delivery.missed() else { panic!("{delivery:?}") };
     assert_eq!(offsets.start, QueueOffset::ZERO);
@@ -1007,10 +1012,10 @@ fn dead_letters_are_moved_once() {
     let (one, two) = (world.cursor(once.clone()), world.cursor(once));
     poll(&one, 2);
     world.clock.advance(1000);
-    let (mut delivery, _) = one.collect(ReadLimits::default());
+    let (mut delivery, _) = member(&one).collect(ReadLimits::default());
     world.clock.advance(1000);
     assert_eq!(poll(&two, 9), []);
-    one.move_dead_letters(&mut delivery);
+    member(&one).move_dead_letters(&mut delivery);
     assert!(delivery.failures().is_empty());
     world.store.wait_indexed().unwrap();
     assert_eq!(world.store.bounds("%DLQ%billing", 0).unwrap().max, QueueOffset::new(2));

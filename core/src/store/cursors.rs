@@ -2,13 +2,14 @@
 
 use crate::base::offsets::QueueOffset;
 use crate::cursor::{
-    Cursor, CursorOffsets, CursorOptions, CursorReport, CursorState, Progress, Seek, check_name,
-    read_cursors, reset,
+    Cursor, CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Progress,
+    RemoteCursor, Seek, check_name, read_cursors, reset,
 };
 use crate::error::Result;
+use crate::ipc::{Backend, local};
 use crate::layout::{CURSORS, private_dir};
 use crate::record::check_topic;
-use crate::store::Store;
+use crate::store::{Request, Store};
 
 impl Store {
     /// Opens the cursor `name` of a topic. Creates it if it does not exist.
@@ -21,8 +22,14 @@ impl Store {
     /// - `Io`, `Full`: the cursor cannot be saved.
     /// - `Closed`: the store was closed.
     pub fn cursor(&self, name: &str, topic: &str, options: CursorOptions) -> Result<Cursor> {
-        self.engine.check_writable()?;
-        Cursor::open(&self.engine, &self.cursors, name, topic, options)
+        Ok(Cursor(match self.backend() {
+            Backend::Local(store) => {
+                Backend::Local(Member::open(&store.engine, &store.cursors, name, topic, options)?)
+            }
+            Backend::Remote(remote) => {
+                Backend::Remote(RemoteCursor::open(&remote.client, name, topic, options)?)
+            }
+        }))
     }
 
     /// Returns the state of all cursors, ordered by topic and name. In a store opened read-only,
@@ -33,8 +40,9 @@ impl Store {
     /// cannot be read; `Full` if batches and slices hold all `max_maps` mappings; `Closed` if the
     /// store was closed.
     pub fn cursors(&self) -> Result<Vec<CursorReport>> {
-        self.engine.check_open()?;
-        let engine = &self.engine;
+        let store = local!(self.backend(), Request::Cursors);
+        store.engine.check_open()?;
+        let engine = &store.engine;
         if engine.options.read_only {
             let path = private_dir(&engine.root).join(CURSORS);
             let cursors = read_cursors(engine.disk.as_ref(), &path)?;
@@ -43,7 +51,7 @@ impl Store {
             };
             return cursors.into_iter().map(report).collect();
         }
-        self.cursors.all()?.iter().map(|entry| entry.report(engine)).collect()
+        store.cursors.all()?.iter().map(|entry| entry.report(engine)).collect()
     }
 
     /// Creates the cursor `to`, durably, with the progress of the cursor `from` of the same topic.
@@ -53,8 +61,9 @@ impl Store {
     /// was opened read-only; `Corrupt` if the file with the progress of all cursors is corrupt;
     /// `Io` or `Full` if `to` cannot be saved; `Closed` if the store was closed.
     pub fn copy_cursor(&self, topic: &str, from: &str, to: &str) -> Result<()> {
-        self.engine.check_writable()?;
-        self.cursors.copy(topic, from, to)
+        let store = local!(self.backend(), Request::CopyCursor(topic, from, to));
+        store.engine.check_writable()?;
+        store.cursors.copy(topic, from, to)
     }
 
     /// Moves a cursor that is not open, durably.
@@ -64,8 +73,9 @@ impl Store {
     /// open: use [`Cursor::seek`]; `Corrupt` if the file with the progress of all cursors is
     /// corrupt; `Io` or `Full` if the change cannot be saved. Also the errors of [`Cursor::seek`].
     pub fn reset_cursor(&self, topic: &str, name: &str, seek: Seek) -> Result<()> {
-        self.engine.check_writable()?;
-        reset(&self.engine, &self.cursors, topic, name, seek)
+        let store = local!(self.backend(), Request::ResetCursor(topic, name, seek));
+        store.engine.check_writable()?;
+        reset(&store.engine, &store.cursors, topic, name, seek)
     }
 
     /// Deletes a cursor that is not open, durably.
@@ -75,8 +85,9 @@ impl Store {
     /// open; `Corrupt` if the file with the progress of all cursors is corrupt; `Io` or `Full` if
     /// the change cannot be saved; `Closed` if the store was closed.
     pub fn delete_cursor(&self, topic: &str, name: &str) -> Result<()> {
-        self.engine.check_writable()?;
-        self.cursors.remove(topic, name)
+        let store = local!(self.backend(), Request::DeleteCursor(topic, name));
+        store.engine.check_writable()?;
+        store.cursors.remove(topic, name)
     }
 
     /// Creates cursors with the given progress, durably. Replaces the progress of existing ones.
@@ -92,23 +103,24 @@ impl Store {
     ///
     /// After errors other than `Invalid`, some of the cursors may have been changed.
     pub fn set_cursors(&self, all: &[CursorOffsets]) -> Result<()> {
-        self.engine.check_writable()?;
+        let store = local!(self.backend(), Request::SetCursors(all.to_vec()));
+        store.engine.check_writable()?;
         for cursor in all {
             check_topic(&cursor.topic)?;
             check_name(&cursor.name)?;
         }
         // Otherwise the ends of the queues would not include messages that were just appended.
-        self.engine.index_appended();
+        store.engine.index_appended();
         for CursorOffsets { topic, name, offsets } in all {
             let progress = |(&queue, &offset): (&u32, &u64)| {
-                let end = self.engine.queues.find(topic, queue).map(|queue| queue.bounds().max);
+                let end = store.engine.queues.find(topic, queue).map(|queue| queue.bounds().max);
                 (queue, Progress::new(offset.min(end.map_or(0, QueueOffset::get))))
             };
-            let known = self.cursors.find(topic, name);
+            let known = store.cursors.find(topic, name);
             let known = known.map_or_else(CursorState::default, |entry| entry.state().clone());
             let state = CursorState { queues: offsets.iter().map(progress).collect(), ..known };
-            self.cursors.put(topic, name, state)?;
+            store.cursors.put(topic, name, state)?;
         }
-        self.cursors.flush()
+        store.cursors.flush()
     }
 }

@@ -1,13 +1,14 @@
 //! Changes of the directories of an open store.
 
 use std::ops::Range;
-use std::path::Path;
+use std::path::{self, Path, PathBuf};
 
 use crate::directory::Directories;
 use crate::error::{Error, ErrorKind, Result};
+use crate::ipc::local;
 use crate::options::{DirectoryOptions, Role};
 use crate::retention::{Directory, Usage};
-use crate::store::Store;
+use crate::store::{LocalStore, Request, Store};
 
 impl Store {
     /// Adds a directory to the open store, and creates it if necessary. New segments can use it.
@@ -17,7 +18,14 @@ impl Store {
     /// or if the store was opened read-only; `Foreign` if it belongs to another store; `Locked` if
     /// another process uses it; `Io` or `Full` if it cannot be written; `Closed` if the store is.
     pub fn add_directory(&self, options: &DirectoryOptions) -> Result<()> {
-        self.writable_directories()?.add(options)
+        let store = local!(
+            self.backend(),
+            Request::AddDirectory(DirectoryOptions {
+                path: absolute(&options.path)?,
+                ..options.clone()
+            })
+        );
+        store.writable_directories()?.add(options)
     }
 
     /// Changes the role of a directory. If a flush had failed in it, it is put back into use.
@@ -27,8 +35,9 @@ impl Store {
     /// contains the end of the log and would become read-only; `Io` or `Full` if the change cannot
     /// be saved; `Closed` if the store was closed.
     pub fn set_role(&self, path: impl AsRef<Path>, role: Role) -> Result<()> {
-        self.writable_directories()?.set_role(path.as_ref(), role, |directory| {
-            self.snapshot().last().is_some_and(|last| last.directory() == directory.id)
+        let store = local!(self.backend(), Request::SetRole(absolute(path.as_ref())?, role));
+        store.writable_directories()?.set_role(path.as_ref(), role, |directory| {
+            store.engine.log.snapshot().last().is_some_and(|last| last.directory() == directory.id)
         })
     }
 
@@ -40,7 +49,8 @@ impl Store {
     /// `Invalid` if the store has no such directory or was opened read-only; `Closed` if the store
     /// was closed.
     pub fn set_usage(&self, path: impl AsRef<Path>, usage: Option<Usage>) -> Result<()> {
-        self.writable_directories()?.set_usage(path.as_ref(), usage)
+        let store = local!(self.backend(), Request::SetUsage(absolute(path.as_ref())?, usage));
+        store.writable_directories()?.set_usage(path.as_ref(), usage)
     }
 
     /// Removes an empty directory or an offline one from the store.
@@ -55,18 +65,21 @@ impl Store {
     /// or `Full` if the change cannot be saved; `Io` also if only the label cannot be removed from
     /// the removed directory. `Closed` if the store was closed.
     pub fn remove_directory(&self, path: impl AsRef<Path>) -> Result<()> {
-        self.writable_directories()?.remove(path.as_ref(), |directory: &Directory| {
-            self.engine.log.wait_for_running_flush();
-            self.engine.log.wait_for_appends();
-            let snapshot = self.snapshot();
+        let store = local!(self.backend(), Request::RemoveDirectory(absolute(path.as_ref())?));
+        store.writable_directories()?.remove(path.as_ref(), |directory: &Directory| {
+            store.engine.log.wait_for_running_flush();
+            store.engine.log.wait_for_appends();
+            let snapshot = store.engine.log.snapshot();
             if snapshot.segments().iter().any(|segment| segment.directory() == directory.id) {
                 let text = "the directory still contains segments";
                 return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
             }
-            directory.is_missing().then(|| self.lost_ranges()).transpose()
+            directory.is_missing().then(|| store.lost_ranges()).transpose()
         })
     }
+}
 
+impl LocalStore {
     /// Abandons all missing segments. The next open continues without them.
     pub(crate) fn abandon_missing(&self) -> Result<()> {
         self.writable_directories()?.abandon(&self.lost_ranges()?)
@@ -80,6 +93,13 @@ impl Store {
         self.engine.check_writable()?;
         Ok(&self.engine.directories)
     }
+}
+
+/// Resolves a path for the owner of a shared store, which has another working directory.
+fn absolute(path: &Path) -> Result<PathBuf> {
+    let invalid =
+        |error| Error::new(ErrorKind::Invalid, format!("invalid directory path: {error}"));
+    path::absolute(path).map_err(|error| invalid(error).at(path))
 }
 
 #[cfg(test)]

@@ -80,7 +80,7 @@ fn checkpoints_are_written_one_at_a_time() {
         for _ in 0..2 {
             scope.spawn(|| {
                 for _ in 0..100 {
-                    store.engine.write_checkpoint(false).unwrap();
+                    store.local().unwrap().engine.write_checkpoint(false).unwrap();
                 }
             });
         }

@@ -152,7 +152,7 @@ fn reader_far_behind_continues_at_log_start() {
 fn segment_deleted_before_it_was_read_is_skipped() {
     let both = both(&options());
     both.append(0, 100);
-    let reader = both.reader.follower.as_ref().unwrap();
+    let reader = both.reader.local().unwrap().follower.as_ref().unwrap();
     // The segments are known, but not read yet.
     reader.find_segments_for_test();
     both.clean(4);
@@ -184,7 +184,7 @@ fn index_entries_in_files_are_evicted() {
         both.reader.refresh().unwrap();
     }
     for queue in 0..3 {
-        let queue = both.reader.engine.queues.find("orders", queue).unwrap();
+        let queue = both.reader.local().unwrap().engine.queues.find("orders", queue).unwrap();
         assert!(queue.in_memory() < 2 * 16_384, "{} entries", queue.in_memory());
     }
     both.check();
@@ -234,7 +234,7 @@ fn lookups_refresh_if_segments_were_deleted() {
 #[test]
 fn reader_descriptor_becomes_readable_without_refresh() {
     let both = both(&options());
-    let (disk, clock) = (both.writer.disk(), Arc::clone(&both.clock));
+    let (disk, clock) = (both.writer.local().unwrap().engine.disk.clone(), Arc::clone(&both.clock));
     let own = options().read_only(true).background(true);
     let reader = Store::open_on(disk, clock, "/store", own).unwrap();
     let watch = reader.watch("orders", None).unwrap();
@@ -275,7 +275,7 @@ fn waiting_reader_sees_appends_of_another_process() {
         both.append(0, 3);
         waits.into_iter().for_each(|wait| assert!(wait.join().unwrap().unwrap()));
         let closed = scope.spawn(|| both.reader.wait_appended(Position::new(1 << 40), long));
-        while !both.reader.engine.waiting.has_pending() && !closed.is_finished() {
+        while !both.reader.local().unwrap().engine.waiting.has_pending() && !closed.is_finished() {
             thread::yield_now();
         }
         both.reader.close().unwrap();
@@ -295,7 +295,14 @@ fn reader_notices_replaced_segment_file() {
     writer.close().unwrap();
     let reader = Store::open(dir.path(), options.clone().read_only(true)).unwrap();
     let file = dir.path().join("commitlog/00000000000000000000");
-    writer.disk().replace(&file, &writer.disk().read(&file).unwrap().unwrap()).unwrap();
+    writer
+        .local()
+        .unwrap()
+        .engine
+        .disk
+        .clone()
+        .replace(&file, &writer.local().unwrap().engine.disk.clone().read(&file).unwrap().unwrap())
+        .unwrap();
     let writer = Store::open(dir.path(), options).unwrap();
     for count in 2..99 {
         writer.append(&Message::new("orders", 0, &[b'x'; 500])).unwrap();

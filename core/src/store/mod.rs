@@ -9,12 +9,17 @@ mod directories;
 #[cfg(test)]
 mod follow_tests;
 mod handle;
+mod local;
 mod read;
+mod remote;
 mod report;
+mod serve;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod watch_tests;
 
 pub use handle::Store;
+pub(crate) use local::LocalStore;
+pub(crate) use remote::{RemoteStore, Request};
 pub use report::{DirectoryReport, Inspection, QueueReport, SegmentReport, Watermarks};

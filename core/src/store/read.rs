@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::offsets::{Position, QueueOffset};
+use crate::cursor::OpenRequest;
 use crate::derived::{Bounds, TagFilter};
 use crate::disk::Slice;
 use crate::error::{Error, ErrorKind, Result};
+use crate::ipc::{local, or_default};
 #[cfg(feature = "sql")]
 use crate::read::read_where;
 use crate::read::{
@@ -14,7 +16,7 @@ use crate::read::{
 };
 #[cfg(feature = "sql")]
 use crate::record::PropertyFilter;
-use crate::store::Store;
+use crate::store::{LocalStore, Request, Store};
 use crate::tasks::{TopicQueues, WaitCondition, WaitTarget};
 
 impl Store {
@@ -38,8 +40,12 @@ impl Store {
         from: QueueOffset,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        self.engine.check_open()?;
-        self.with_refresh(|| read_queue(&self.engine, (topic, queue), from, limits))
+        let store = local!(
+            self.backend(),
+            Request::Read(topic, queue, from, TagFilter::all(), None, limits)
+        );
+        store.engine.check_open()?;
+        store.with_refresh(|| read_queue(&store.engine, (topic, queue), from, limits))
     }
 
     /// Returns the raw bytes of the record at `position`.
@@ -52,27 +58,20 @@ impl Store {
     /// - `Io`: the disk cannot read the record.
     /// - `Closed`: the store was closed.
     pub fn get(&self, position: Position) -> Result<Slice> {
-        self.engine.check_open()?;
-        self.with_refresh(|| self.record_at(position))
-    }
-
-    fn record_at(&self, position: Position) -> Result<Slice> {
-        let mut reader = self.engine.log.reader();
-        match reader.record(position)? {
-            Some(span) => Ok(reader.slice(span)),
-            None => {
-                let text = "no record starts at this position";
-                Err(Error::new(ErrorKind::Invalid, text).with_offset(position.get()))
-            }
-        }
+        let store = local!(self.backend(), Request::Get(position));
+        store.engine.check_open()?;
+        store.with_refresh(|| store.record_at(position))
     }
 
     /// Returns the first and the next offset of a queue, or `None` if the queue never had a
     /// message.
     #[must_use]
     pub fn bounds(&self, topic: &str, queue: u32) -> Option<Bounds> {
-        let queue = self.engine.queues.find(topic, queue)?;
-        self.engine.index_queue(queue, u64::MAX);
+        let store = local!(self.backend(), |remote| or_default(
+            remote.call(&Request::Bounds(topic, queue))
+        ));
+        let queue = store.engine.queues.find(topic, queue)?;
+        store.engine.index_queue(queue, u64::MAX);
         queue.had_messages().then(|| queue.bounds())
     }
 
@@ -93,8 +92,10 @@ impl Store {
         filter: &TagFilter,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        self.engine.check_open()?;
-        self.with_refresh(|| read_filtered(&self.engine, (topic, queue), from, filter, limits))
+        let store =
+            local!(self.backend(), Request::Read(topic, queue, from, filter.clone(), None, limits));
+        store.engine.check_open()?;
+        store.with_refresh(|| read_filtered(&store.engine, (topic, queue), from, filter, limits))
     }
 
     /// Like [`Store::read_filtered`], but returns only messages whose properties also meet
@@ -113,9 +114,13 @@ impl Store {
         condition: &PropertyFilter,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        self.engine.check_open()?;
-        self.with_refresh(|| {
-            read_where(&self.engine, (topic, queue), from, (filter, condition), limits)
+        let store = local!(
+            self.backend(),
+            Request::Read(topic, queue, from, filter.clone(), Some(condition.as_str()), limits)
+        );
+        store.engine.check_open()?;
+        store.with_refresh(|| {
+            read_where(&store.engine, (topic, queue), from, (filter, condition), limits)
         })
     }
 
@@ -137,8 +142,9 @@ impl Store {
     /// - `Io`: a file cannot be read.
     /// - `Closed`: the store was closed.
     pub fn query(&self, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
-        self.engine.check_open()?;
-        self.with_refresh(|| read::query(&self.engine, topic, key, query))
+        let store = local!(self.backend(), Request::Query(topic, key, *query));
+        store.engine.check_open()?;
+        store.with_refresh(|| read::query(&store.engine, topic, key, query))
     }
 
     /// Finds the messages of `topic` with the given unique id, newest first. There is only one,
@@ -150,8 +156,9 @@ impl Store {
     /// # Errors
     /// As [`Store::query`].
     pub fn find_by_id(&self, topic: &str, id: &str) -> Result<Batch> {
-        self.engine.check_open()?;
-        self.with_refresh(|| read::find_by_id(&self.engine, topic, id))
+        let store = local!(self.backend(), Request::FindById(topic, id));
+        store.engine.check_open()?;
+        store.with_refresh(|| read::find_by_id(&store.engine, topic, id))
     }
 
     /// Finds a message by its store time, in milliseconds since 1970, and returns its queue offset.
@@ -170,8 +177,9 @@ impl Store {
         time_ms: i64,
         boundary: Boundary,
     ) -> Result<QueueOffset> {
-        self.engine.check_open()?;
-        self.with_refresh(|| offset_at(&self.engine, topic, queue, time_ms, boundary))
+        let store = local!(self.backend(), Request::OffsetAt(topic, queue, time_ms, boundary));
+        store.engine.check_open()?;
+        store.with_refresh(|| offset_at(&store.engine, topic, queue, time_ms, boundary))
     }
 
     /// Picks up new messages and deleted segments in a store that was opened read-only while
@@ -188,17 +196,9 @@ impl Store {
     /// `Io`, `Offline` or `Corrupt` if the store's files cannot be read; `Closed` if the store was
     /// closed.
     pub fn refresh(&self) -> Result<bool> {
-        self.engine.check_open()?;
-        self.follower.as_ref().map_or(Ok(false), |follower| follower.refresh())
-    }
-
-    /// Calls `read`. In a store opened read-only, refreshes and calls it again if the writer has
-    /// deleted or moved a file in the meantime.
-    fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
-        match &self.follower {
-            None => read(),
-            Some(follower) => follower.with_refresh(read),
-        }
+        let store = local!(self.backend(), |remote| remote.client.check_open().map(|()| false));
+        store.engine.check_open()?;
+        store.follower.as_ref().map_or(Ok(false), |follower| follower.refresh())
     }
 
     /// Waits until a queue has a readable message at or after offset `from`. Returns true if it
@@ -221,7 +221,9 @@ impl Store {
         from: QueueOffset,
         timeout: Duration,
     ) -> Result<bool> {
-        self.wait_for(WaitTarget::Queue(topic.into(), queue), from.get(), timeout)
+        let store = local!(self.backend(), |remote| remote
+            .wait(timeout, |time| Request::Wait(topic, queue, from, time)));
+        store.wait_for(WaitTarget::Queue(topic.into(), queue), from.get(), timeout)
     }
 
     /// Waits until the readable part of the log extends past `after`. Otherwise like
@@ -230,16 +232,9 @@ impl Store {
     /// # Errors
     /// As [`Store::wait`].
     pub fn wait_appended(&self, after: Position, timeout: Duration) -> Result<bool> {
-        self.wait_for(WaitTarget::Tail, after.get(), timeout)
-    }
-
-    fn wait_for(&self, target: WaitTarget, seen: u64, timeout: Duration) -> Result<bool> {
-        self.engine.check_open()?;
-        let condition = WaitCondition::new(target, seen);
-        if condition.is_met(&self.engine) {
-            return Ok(true);
-        }
-        Watch::new(&self.engine, condition, self.follower.as_ref()).wait(timeout)
+        let store = local!(self.backend(), |remote| remote
+            .wait(timeout, |time| Request::WaitAppended(after, time)));
+        store.wait_for(WaitTarget::Tail, after.get(), timeout)
     }
 
     /// Creates a watch for messages of a queue, which need not exist yet. With `None` for `queue`,
@@ -248,7 +243,11 @@ impl Store {
     /// # Errors
     /// `Closed` if the store was closed.
     pub fn watch(&self, topic: &str, queue: Option<u32>) -> Result<Watch> {
-        self.watch_for(match queue {
+        let store = local!(self.backend(), |remote| Watch::remote(
+            &remote.client,
+            &OpenRequest::Watch(topic, queue)
+        ));
+        store.watch_for(match queue {
             Some(queue) => WaitTarget::Queue(topic.into(), queue),
             None => WaitTarget::Topic(Arc::new(TopicQueues::new(topic))),
         })
@@ -259,7 +258,42 @@ impl Store {
     /// # Errors
     /// `Closed` if the store was closed.
     pub fn watch_appended(&self) -> Result<Watch> {
-        self.watch_for(WaitTarget::Tail)
+        let store = local!(self.backend(), |remote| Watch::remote(
+            &remote.client,
+            &OpenRequest::WatchAppended
+        ));
+        store.watch_for(WaitTarget::Tail)
+    }
+}
+
+impl LocalStore {
+    fn record_at(&self, position: Position) -> Result<Slice> {
+        let mut reader = self.engine.log.reader();
+        match reader.record(position)? {
+            Some(span) => Ok(reader.slice(span)),
+            None => {
+                let text = "no record starts at this position";
+                Err(Error::new(ErrorKind::Invalid, text).with_offset(position.get()))
+            }
+        }
+    }
+
+    /// Calls `read`. In a store opened read-only, refreshes and calls it again if the writer has
+    /// deleted or moved a file in the meantime.
+    fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
+        match &self.follower {
+            None => read(),
+            Some(follower) => follower.with_refresh(read),
+        }
+    }
+
+    fn wait_for(&self, target: WaitTarget, seen: u64, timeout: Duration) -> Result<bool> {
+        self.engine.check_open()?;
+        let condition = WaitCondition::new(target, seen);
+        if condition.is_met(&self.engine) {
+            return Ok(true);
+        }
+        Watch::new(&self.engine, condition, self.follower.as_ref()).wait(timeout)
     }
 
     fn watch_for(&self, target: WaitTarget) -> Result<Watch> {

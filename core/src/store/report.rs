@@ -3,19 +3,20 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::report::path_text;
 use crate::cleaner::DeletedSegment;
 use crate::derived::Bounds;
 use crate::error::Result;
+use crate::ipc::{local, or_default};
 use crate::options::{Role, Thresholds};
 use crate::retention::{Directory, Pressure, Usage};
-use crate::store::Store;
+use crate::store::{LocalStore, Request, Store};
 
 /// The positions that describe the progress of a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watermarks {
     /// Start of the log: the first position that retention has not deleted.
     pub start: Position,
@@ -28,7 +29,7 @@ pub struct Watermarks {
 }
 
 /// State of a directory.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DirectoryReport {
     /// Path of the directory.
     #[serde(serialize_with = "path_text")]
@@ -58,7 +59,7 @@ pub struct DirectoryReport {
 }
 
 /// State of a segment.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SegmentReport {
     /// Position of its first byte.
     pub base: Position,
@@ -76,7 +77,7 @@ pub struct SegmentReport {
 }
 
 /// State of a consume queue.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueReport {
     /// Topic of the queue.
     pub topic: String,
@@ -90,7 +91,7 @@ pub struct QueueReport {
 }
 
 /// Complete state of a store.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Inspection {
     /// Root directory of the store.
     #[serde(serialize_with = "path_text")]
@@ -121,7 +122,8 @@ impl Store {
     /// Returns the current watermarks.
     #[must_use]
     pub fn watermarks(&self) -> Watermarks {
-        let engine = &self.engine;
+        let store = local!(self.backend(), |remote| or_default(remote.call(&Request::Watermarks)));
+        let engine = &store.engine;
         // Load them in this order, so that no watermark appears to be past one that it never
         // exceeds.
         let start = engine.log.start();
@@ -135,11 +137,94 @@ impl Store {
     /// # Errors
     /// `Closed` if the store was closed.
     pub fn disks(&self) -> Result<Vec<DirectoryReport>> {
-        self.engine.check_open()?;
-        self.engine.directories.probe();
-        Ok(self.directory_reports())
+        let store = local!(self.backend(), Request::Disks);
+        store.engine.check_open()?;
+        store.engine.directories.probe();
+        Ok(store.directory_reports())
     }
 
+    /// Returns the segments, ordered by position. Deleted segments that are still in use come
+    /// first.
+    #[must_use]
+    pub fn segments(&self) -> Vec<SegmentReport> {
+        let store = local!(self.backend(), |remote| or_default(remote.call(&Request::Segments)));
+        let engine = &store.engine;
+        let report = |segment: &crate::segment::Segment, deleted| SegmentReport {
+            base: segment.base(),
+            len_bytes: segment.len_bytes(),
+            path: segment.path().to_owned(),
+            last_store_ms: segment.last_store_ms(),
+            held: segment.is_held(),
+            deleted,
+        };
+        let held = store.cleaner.held_segments();
+        let deleted = held.iter().map(|segment| report(segment, true));
+        let snapshot = engine.log.snapshot();
+        let kept = snapshot.segments().iter().map(|segment| report(segment, false));
+        deleted.chain(kept).collect()
+    }
+
+    /// Returns the consume queues, ordered by topic and number.
+    #[must_use]
+    pub fn queues(&self) -> Vec<QueueReport> {
+        let store = local!(self.backend(), |remote| or_default(remote.call(&Request::Queues)));
+        let queues = &store.engine.queues;
+        let report = |((topic, queue), bounds): ((String, u32), Bounds)| {
+            let failure = queues.find(&topic, queue).and_then(|queue| queue.failure());
+            QueueReport { topic, queue, bounds, failure }
+        };
+        queues.bounds().into_iter().map(report).collect()
+    }
+
+    /// Returns the segments that retention has deleted since the store was opened, oldest first.
+    /// Only the last 1000 are kept.
+    #[must_use]
+    pub fn deleted_segments(&self) -> Vec<DeletedSegment> {
+        let store =
+            local!(self.backend(), |remote| or_default(remote.call(&Request::DeletedSegments)));
+        store.cleaner.deleted_segments()
+    }
+
+    /// Returns the complete state of the store. This measures the disks.
+    ///
+    /// # Errors
+    /// `Closed` if the store was closed.
+    pub fn inspect(&self) -> Result<Inspection> {
+        let store = local!(self.backend(), Request::Inspect);
+        let directories = self.disks()?;
+        let refused =
+            store.engine.directories.check_accepting().err().map(|error| error.to_string());
+        Ok(Inspection {
+            root: self.root().to_owned(),
+            was_clean: store.recovery.was_clean,
+            watermarks: self.watermarks(),
+            segment_size: store.engine.directories.segment_len(),
+            directories,
+            segments: self.segments(),
+            queues: self.queues(),
+            offline: store.recovery.offline.clone(),
+            maps: store.engine.budget.in_use(),
+            refused: store.engine.log.no_appends.clone().or(refused),
+            poisoned: store.engine.log.poison().cause().map(str::to_owned),
+        })
+    }
+
+    /// Returns the queues with their next offsets, counting missing records too.
+    pub(crate) fn queue_ends(&self) -> Result<Vec<QueueReport>> {
+        let engine = &self.local()?.engine;
+        let mut queues = self.queues();
+        if engine.log.no_appends.is_some() {
+            for report in &mut queues {
+                let queue = engine.queues.find(&report.topic, report.queue);
+                let end = queue.map_or(Ok(report.bounds.max), |queue| queue.end_in_files())?;
+                report.bounds.max = report.bounds.max.max(end);
+            }
+        }
+        Ok(queues)
+    }
+}
+
+impl LocalStore {
     fn directory_reports(&self) -> Vec<DirectoryReport> {
         let engine = &self.engine;
         let snapshot = engine.log.snapshot();
@@ -164,67 +249,6 @@ impl Store {
         engine.directories.registry().directories.into_iter().map(report).collect()
     }
 
-    /// Returns the segments, ordered by position. Deleted segments that are still in use come
-    /// first.
-    #[must_use]
-    pub fn segments(&self) -> Vec<SegmentReport> {
-        let engine = &self.engine;
-        let report = |segment: &crate::segment::Segment, deleted| SegmentReport {
-            base: segment.base(),
-            len_bytes: segment.len_bytes(),
-            path: segment.path().to_owned(),
-            last_store_ms: segment.last_store_ms(),
-            held: segment.is_held(),
-            deleted,
-        };
-        let held = self.cleaner.held_segments();
-        let deleted = held.iter().map(|segment| report(segment, true));
-        let snapshot = engine.log.snapshot();
-        let kept = snapshot.segments().iter().map(|segment| report(segment, false));
-        deleted.chain(kept).collect()
-    }
-
-    /// Returns the consume queues, ordered by topic and number.
-    #[must_use]
-    pub fn queues(&self) -> Vec<QueueReport> {
-        let queues = &self.engine.queues;
-        let report = |((topic, queue), bounds): ((String, u32), Bounds)| {
-            let failure = queues.find(&topic, queue).and_then(|queue| queue.failure());
-            QueueReport { topic, queue, bounds, failure }
-        };
-        queues.bounds().into_iter().map(report).collect()
-    }
-
-    /// Returns the segments that retention has deleted since the store was opened, oldest first.
-    /// Only the last 1000 are kept.
-    #[must_use]
-    pub fn deleted_segments(&self) -> Vec<DeletedSegment> {
-        self.cleaner.deleted_segments()
-    }
-
-    /// Returns the complete state of the store. This measures the disks.
-    ///
-    /// # Errors
-    /// `Closed` if the store was closed.
-    pub fn inspect(&self) -> Result<Inspection> {
-        let directories = self.disks()?;
-        let refused =
-            self.engine.directories.check_accepting().err().map(|error| error.to_string());
-        Ok(Inspection {
-            root: self.root().to_owned(),
-            was_clean: self.recovery.was_clean,
-            watermarks: self.watermarks(),
-            segment_size: self.engine.directories.segment_len(),
-            directories,
-            segments: self.segments(),
-            queues: self.queues(),
-            offline: self.recovery.offline.clone(),
-            maps: self.engine.budget.in_use(),
-            refused: self.engine.log.no_appends.clone().or(refused),
-            poisoned: self.engine.log.poison().cause().map(str::to_owned),
-        })
-    }
-
     /// Returns the ranges of the log that no directory holds. If the end may be missing, the last
     /// range extends to the first segment in which no position was ever assigned.
     pub(super) fn missing_ranges(&self) -> Result<Vec<Range<u64>>> {
@@ -240,18 +264,5 @@ impl Store {
         }
         let gaps = engine.log.snapshot().gaps_in(engine.log.start()..end);
         Ok(gaps.into_iter().map(|gap| gap.start.get()..gap.end.get()).collect())
-    }
-
-    /// Returns the queues with their next offsets, counting missing records too.
-    pub(crate) fn queue_ends(&self) -> Result<Vec<QueueReport>> {
-        let mut queues = self.queues();
-        if self.engine.log.no_appends.is_some() {
-            for report in &mut queues {
-                let queue = self.engine.queues.find(&report.topic, report.queue);
-                let end = queue.map_or(Ok(report.bounds.max), |queue| queue.end_in_files())?;
-                report.bounds.max = report.bounds.max.max(end);
-            }
-        }
-        Ok(queues)
     }
 }

@@ -166,7 +166,7 @@ fn closed_store_keeps_its_key_index() {
     store.close().unwrap();
     let catalogue = Path::new(ROOT).join(".spanlog/keys");
     assert!(disk.stat(&catalogue).unwrap().is_some());
-    assert_eq!(store.engine.rebuild_keys().unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(store.local().unwrap().engine.rebuild_keys().unwrap_err().kind(), ErrorKind::Closed);
     assert!(disk.stat(&catalogue).unwrap().is_some());
 }
 

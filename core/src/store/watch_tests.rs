@@ -63,7 +63,7 @@ fn waiting_reader_sees_every_append() {
             }
             reader.join().unwrap();
         });
-        assert!(!store.engine.waiting.has_pending());
+        assert!(!store.local().unwrap().engine.waiting.has_pending());
     }
 }
 
@@ -162,7 +162,7 @@ fn thousand_watches_are_notified_and_removed() {
     for (queue, watch) in watches.iter().enumerate() {
         assert_eq!(watch.wait(Duration::ZERO).unwrap(), queue % 2 == 0, "{queue}");
     }
-    assert!(store.engine.waiting.has_pending());
+    assert!(store.local().unwrap().engine.waiting.has_pending());
     drop(watches);
-    assert!(!store.engine.waiting.has_pending());
+    assert!(!store.local().unwrap().engine.waiting.has_pending());
 }

@@ -17,7 +17,7 @@ pub use flush::flush_step;
 pub use index::Indexer;
 pub use pending::{PendingRecord, PendingRecords};
 pub use prepare::{STEP_BYTES as PREPARE_STEP_BYTES, prepare_step};
-pub use threads::Workers;
+pub use threads::{Workers, sleep, spawn};
 pub use watch::{TopicQueues, WaitCondition, WaitTarget};
 
 use crate::choices::choices;

@@ -84,10 +84,7 @@ impl Workers {
             stop: Arc::clone(&self.stop),
             failure: None,
         };
-        let thread = std::thread::Builder::new()
-            .name(format!("spanlog-{name}"))
-            .spawn(move || worker.work())
-            .map_err(|source| Error::io("start a thread for the store", &self.root, source))?;
+        let thread = spawn(name, &self.root, move || worker.work())?;
         self.threads.push((Arc::clone(notifier), thread));
         Ok(())
     }
@@ -189,4 +186,22 @@ impl Worker {
             self.failure = Some(text);
         }
     }
+}
+
+/// Starts a thread for the store or queue at `root`.
+///
+/// # Errors
+/// `Io` if the system cannot start a thread.
+pub fn spawn(
+    name: &str,
+    root: &Path,
+    run: impl FnOnce() + Send + 'static,
+) -> Result<JoinHandle<()>> {
+    let thread = std::thread::Builder::new().name(format!("spanlog-{name}")).spawn(run);
+    thread.map_err(|source| Error::io("start a thread for the store", root, source))
+}
+
+/// Pauses between two checks of something that sends no notification, such as another process.
+pub fn sleep(time: Duration) {
+    std::thread::sleep(time);
 }

@@ -148,14 +148,17 @@ impl Engine {
     pub fn event_of<'a>(&self, waiter: &'a Waiter<WaitCondition>) -> Result<&'a EventFd> {
         let condition = waiter.condition();
         if condition.event.get().is_none() {
-            let made = EventFd::new()?;
-            // Another thread may have created one in the meantime, which is then used.
-            let event = condition.event.get_or_init(|| made);
-            if condition.is_met(self) || self.is_closed() {
-                event.raise();
-            }
+            self.set_event(condition, EventFd::new()?);
         }
-        Ok(condition.event.get().expect("made above"))
+        Ok(condition.event.get().expect("set above"))
+    }
+
+    /// Sets the descriptor of a condition, unless it has one.
+    pub fn set_event(&self, condition: &WaitCondition, event: EventFd) {
+        let event = condition.event.get_or_init(|| event);
+        if condition.is_met(self) || self.is_closed() {
+            event.raise();
+        }
     }
 
     /// Completes the protocol of [`crate::base::waiting`] for a registered waiter: takes the append

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
 use crate::base::report::path_text;
@@ -67,7 +67,7 @@ choices!(
 );
 
 /// A finding of a verification: what is wrong, and where.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// The type of the finding.
     pub kind: FindingKind,
@@ -151,7 +151,7 @@ pub struct Progress {
 }
 
 /// Result of a verification.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerificationReport {
     /// True if no damage was found. A torn tail is not damage.
     pub is_sound: bool,

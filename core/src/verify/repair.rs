@@ -284,6 +284,7 @@ impl RepairPlan {
         let options = Options {
             adopt: self.survey.options.adopt || rewrites,
             on_damage: OnDamage::Refuse,
+            shared: false,
             ..self.survey.options.clone().read_only(false).create(false).background(false)
         };
         let clock = Arc::new(Clock::system());
@@ -293,7 +294,7 @@ impl RepairPlan {
         };
         if self.actions.iter().any(|action| matches!(action, RepairAction::Abandon { .. })) {
             let store = open(options.clone().allow_offline(true))?;
-            store.abandon_missing()?;
+            store.local()?.abandon_missing()?;
             store.close()?;
         }
         let store = open(options)?;

@@ -49,18 +49,19 @@ impl<'a> StoreCopy<'a> {
     /// empty or an earlier copy of the source.
     ///
     /// # Errors
-    /// `Invalid` if the target contains other messages or was opened read-only, or any error of
-    /// reading the two stores.
+    /// `Invalid` if the target contains other messages or was opened read-only or shared, or if the
+    /// source is a client of a shared store; or any error of reading the two stores.
     pub fn new(source: &'a Store, target: &'a Store) -> Result<Self> {
-        if target.options().read_only {
-            let text = "the target was opened read-only";
+        if target.options().read_only || target.options().shared {
+            let text = "the target was opened read-only or shared";
             return Err(Error::new(ErrorKind::Invalid, text).at(target.root()));
         }
         source.wait_indexed()?;
         target.wait_indexed()?;
-        let (limit, snapshot) = (source.visible(), source.snapshot());
+        let log = &source.local()?.engine.log;
+        let (limit, snapshot) = (log.visible(), log.snapshot());
         if source.queue_ends()?.iter().any(|queue| queue.bounds.min > QueueOffset::ZERO) {
-            target.prepare_for_later_offsets()?;
+            target.local()?.prepare_for_later_offsets()?;
         }
         let start = copied_end(source, target)?;
         let scan = Scan::new(snapshot, start).limited_to(limit);
@@ -78,7 +79,7 @@ impl<'a> StoreCopy<'a> {
         if self.is_done {
             return Ok(None);
         }
-        let (target, records) = (self.target, &mut self.records);
+        let (target, records) = (self.target.local()?, &mut self.records);
         let stopped = self.scan.step(STEP_BYTES, &mut |view| {
             *records += 1;
             target.append_raw_record(&view)
@@ -126,7 +127,7 @@ impl<'a> StoreCopy<'a> {
     fn finish(&mut self) -> Result<()> {
         self.target.wait_indexed()?;
         for queue in self.source.queue_ends()? {
-            self.target.reserve_offsets(&queue.topic, queue.queue, queue.bounds.max);
+            self.target.local()?.reserve_offsets(&queue.topic, queue.queue, queue.bounds.max);
         }
         self.target.flush()?;
         self.is_done = true;

@@ -91,8 +91,16 @@ impl Verification {
     /// # Errors
     /// See [`Verification::new`].
     pub fn of(store: &Store) -> Result<Self> {
-        let limit = || Some(store.visible());
-        Self::begin(store.disk(), store.root(), store.options(), limit)
+        let Ok(local) = store.local() else {
+            // A client of a shared store reads the files like any other process.
+            store.wait_indexed()?;
+            return Self::new(
+                store.root(),
+                &Options { directories: Vec::new(), ..store.options().clone() },
+            );
+        };
+        let limit = || Some(local.engine.log.visible());
+        Self::begin(Arc::clone(&local.engine.disk), store.root(), store.options(), limit)
     }
 
     fn begin(

@@ -19,6 +19,10 @@ use spanlog_tests::source;
 use crate::values::{bytes_of_hex, integer};
 use crate::world::World;
 
+/// Scenarios that depend on the absence of background threads, or have clients of their own.
+const NOT_FOR_CLIENTS: &[&str] =
+    &["closed", "cursors_gone", "directories", "full", "gone", "retention", "shared"];
+
 fn folder() -> PathBuf {
     source::workspace().join("tests/scenarios")
 }
@@ -78,10 +82,45 @@ scenarios! {
     read_only,
     reopen,
     retention,
+    shared,
     times,
     unicode,
     verification,
     waits,
+}
+
+/// Returns the steps that run `step` in a client: its owner opens before and closes after it.
+fn as_client(step: &Value) -> Vec<Value> {
+    let (mut client, operation) = (step.clone(), step["op"].as_str().expect("expected text"));
+    let opens = matches!(operation, "open" | "queue_open");
+    if opens {
+        (client["options"]["shared"], client["options"]["background"]) = (json!(true), json!(true));
+    }
+    if operation == "open" {
+        // Prepared segments have expired long ago.
+        client["options"]["delete_hours"] = json!("never");
+    }
+    let (mut owner, key) =
+        (client.clone(), if operation.starts_with("queue_") { "handle" } else { "store" });
+    owner[key] = json!(format!("owner of {}", step[key].as_str().unwrap_or("main")));
+    match operation {
+        _ if step["error"]["code"] == "locked" => vec![step.clone()],
+        _ if opens => vec![owner, client],
+        "close" | "queue_close" => vec![client, owner],
+        _ => vec![client],
+    }
+}
+
+#[test]
+fn clients_of_a_shared_store_get_the_same_results() {
+    let mut failures = Vec::new();
+    for name in NAMES.iter().filter(|name| !NOT_FOR_CLIENTS.contains(name)) {
+        let steps = load(name)["steps"].as_array().expect("expected steps").clone();
+        let steps: Vec<_> = steps.iter().flat_map(as_client).collect();
+        failures
+            .extend(run(&json!({ "steps": steps })).err().map(|text| format!("{name}: {text}")));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]

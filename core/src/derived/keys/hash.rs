@@ -1,6 +1,8 @@
 //! Hashes of keys, unique IDs and tags. RocketMQ hashes `topic#key` and, from version 5.4 on,
 //! `topic#T#tags`.
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::hash::extend_java_hash;
 use crate::record::{Message, MessageView, UniqueId, property, split_keys, sys_flag};
 
@@ -10,7 +12,7 @@ use crate::record::{Message, MessageView, UniqueId, property, split_keys, sys_fl
 /// use spanlog::KeyKind;
 /// assert_eq!(KeyKind::default(), KeyKind::Key);
 /// ```
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum KeyKind {
     /// One of the message's keys.
     #[default]

@@ -2,14 +2,13 @@
 
 use std::fs::File as SystemFile;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::calls;
 use super::opening::above_standard_streams;
-use crate::disk::failed;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// A Linux event descriptor (`eventfd`). Hosts can wait for it with `poll` or `epoll` together with
 /// their sockets. It is readable after [`EventFd::raise`] until [`EventFd::clear`].
@@ -22,8 +21,21 @@ impl EventFd {
     /// # Errors
     /// `Io` if the process or the system has no free file descriptor.
     pub fn new() -> Result<Self> {
-        let opened = calls::event().map(SystemFile::from).and_then(above_standard_streams);
-        opened.map(Self).map_err(failed("create event descriptor", Path::new("eventfd")))
+        calls::event().and_then(Self::adopt).map_err(failed)
+    }
+
+    pub(super) fn adopt(descriptor: OwnedFd) -> io::Result<Self> {
+        above_standard_streams(descriptor.into()).map(Self)
+    }
+
+    /// Returns another descriptor of the same event. Fails like [`EventFd::new`].
+    pub fn try_clone(&self) -> Result<Self> {
+        self.0.try_clone().map(Self).map_err(failed)
+    }
+
+    /// Returns the error for an event that did not arrive, because no descriptor was free for it.
+    pub fn not_received() -> Error {
+        failed(io::Error::from_raw_os_error(libc::EMFILE))
     }
 
     /// Makes the descriptor readable.
@@ -46,6 +58,10 @@ impl EventFd {
     pub fn descriptor(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
+}
+
+fn failed(error: io::Error) -> Error {
+    Error::io("create event descriptor", Path::new("eventfd"), error)
 }
 
 fn is_full(outcome: &io::Result<usize>) -> bool {

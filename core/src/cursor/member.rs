@@ -1,0 +1,200 @@
+//! A member of a cursor, in the process that has the store open: acknowledges, commits and seeks.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::base::offsets::QueueOffset;
+use crate::cursor::name::dead_letter_topic;
+use crate::cursor::seek::targets;
+use crate::cursor::{
+    CursorOptions, CursorRegistry, CursorReport, CursorState, Entry, Progress, Seek,
+};
+use crate::derived::{Bounds, ConsumeQueue};
+use crate::error::{Error, ErrorKind, Result};
+use crate::read::Watch;
+use crate::record::check_topic;
+use crate::tasks::Engine;
+
+/// One of the open handles of a cursor. [`Cursor`](crate::Cursor) documents the methods.
+#[derive(Debug)]
+pub struct Member {
+    pub(super) engine: Arc<Engine>,
+    pub(super) entry: Arc<Entry>,
+    pub(super) options: CursorOptions,
+    /// Identifies this handle among the open handles of the cursor.
+    pub(super) member: u32,
+}
+
+impl Member {
+    /// Opens the cursor `name` of a topic. Creates it if it does not exist.
+    pub(crate) fn open(
+        engine: &Arc<Engine>,
+        registry: &CursorRegistry,
+        name: &str,
+        topic: &str,
+        options: CursorOptions,
+    ) -> Result<Self> {
+        engine.check_writable()?;
+        options.validate()?;
+        check_topic(topic)?;
+        if options.max_attempts.is_some() {
+            check_topic(&dead_letter_topic(name)).map_err(|error| {
+                let text = format!("the name of a cursor with max_attempts: {}", error.message());
+                Error::new(ErrorKind::Invalid, text)
+            })?;
+        }
+        engine.index_appended();
+        let initial = initial_state(engine, topic, &options);
+        let (entry, member) = registry.join(topic, name, initial)?;
+        Ok(Self { engine: Arc::clone(engine), entry, options, member })
+    }
+
+    pub fn name(&self) -> &str {
+        &self.entry.name
+    }
+
+    pub fn topic(&self) -> &str {
+        &self.entry.topic
+    }
+
+    /// Returns the cursor's queues as of now.
+    pub(super) fn queues(&self) -> Vec<Arc<ConsumeQueue>> {
+        let is_own = |queue: &&Arc<ConsumeQueue>| self.options.includes(queue.id());
+        let queues = &self.entry.queues;
+        queues.with(&self.engine.queues, |all| all.iter().filter(is_own).cloned().collect())
+    }
+
+    pub fn ack(&self, queue: u32, offset: QueueOffset) -> Result<()> {
+        self.change(queue, offset, &|progress| progress.acknowledge(offset.get()))
+    }
+
+    pub fn ack_up_to(&self, queue: u32, end: QueueOffset) -> Result<()> {
+        self.change(queue, end, &|progress| progress.acknowledge_below(end.get()))
+    }
+
+    pub fn nack(&self, queue: u32, offset: QueueOffset, delay: Duration) -> Result<()> {
+        let due_ms = self.time_after(delay);
+        self.change(queue, offset, &|progress| {
+            let attempts = progress.pending().get(&offset.get()).map_or(0, |one| one.attempts);
+            let is_last = self.options.max_attempts.is_some_and(|most| attempts >= most);
+            progress.postpone(offset.get(), None, if is_last { 0 } else { due_ms })
+        })
+    }
+
+    pub fn extend(&self, queue: u32, offset: QueueOffset, time: Duration) -> Result<()> {
+        let (member, due_ms) = (Some(self.member), self.time_after(time));
+        self.change(queue, offset, &|progress| progress.postpone(offset.get(), member, due_ms))
+    }
+
+    pub(super) fn time_after(&self, delay: Duration) -> i64 {
+        let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+        self.engine.clock.now_ms().saturating_add_unsigned(delay_ms)
+    }
+
+    /// Changes the progress in a queue and saves it.
+    fn change(
+        &self,
+        queue: u32,
+        offset: QueueOffset,
+        apply: &dyn Fn(&mut Progress) -> Result<()>,
+    ) -> Result<()> {
+        self.engine.check_open()?;
+        let mut state = self.entry.state();
+        state.update_time(self.engine.clock.now_ms());
+        let Some(progress) = state.queues.get_mut(&queue) else {
+            let text = format!("no message of queue {queue} was delivered");
+            return Err(Error::new(ErrorKind::Invalid, text).with_offset(offset.get()));
+        };
+        let (due_ms, load) = (progress.next_due_ms(), progress.load());
+        apply(progress)?;
+        // Waiting polls sleep until the time that was the next one before.
+        let is_sooner =
+            progress.next_due_ms().is_some_and(|now| due_ms.is_none_or(|due| now < due));
+        let has_room = progress.load() < load && mem::take(&mut progress.lacks_room);
+        let outcome = self.entry.save(&mut state);
+        drop(state);
+        if is_sooner || has_room {
+            self.entry.queues.wake(&self.engine);
+        }
+        outcome
+    }
+
+    pub fn commit(&self) -> Result<()> {
+        self.engine.check_open()?;
+        self.entry.flush()
+    }
+
+    pub fn seek(&self, seek: Seek) -> Result<()> {
+        self.engine.check_open()?;
+        let found = targets(&self.engine, self.topic(), &self.queues(), seek)?;
+        let mut state = self.entry.state();
+        for (queue, offset) in found {
+            state.queues.insert(queue, Progress::new(offset));
+        }
+        self.entry.save(&mut state)?;
+        drop(state);
+        self.entry.queues.wake(&self.engine);
+        Ok(())
+    }
+
+    pub fn report(&self) -> Result<CursorReport> {
+        self.engine.check_open()?;
+        self.entry.report(&self.engine)
+    }
+
+    pub fn watch(&self) -> Result<Watch> {
+        self.entry.watch(&self.engine)
+    }
+
+    pub fn next_due_ms(&self) -> Option<i64> {
+        self.next_due_in(&self.entry.state())
+    }
+
+    pub(super) fn next_due_in(&self, state: &CursorState) -> Option<i64> {
+        let own = state.queues.iter().filter(|(queue, _)| self.options.includes(**queue));
+        own.filter_map(|(_, progress)| progress.next_due_ms()).min()
+    }
+
+    /// Makes the messages of this handle due again, and commits. If the store was closed, that has
+    /// already committed the cursor.
+    pub(super) fn release(&self) -> Result<()> {
+        for progress in self.entry.state().queues.values_mut() {
+            progress.release(|member| member == self.member);
+        }
+        self.commit().or_else(|error| match error.kind() {
+            ErrorKind::Closed => Ok(()),
+            _ => Err(error),
+        })
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        // After `close`, there is nothing left to commit.
+        if let Err(error) = self.release() {
+            log::warn!("cannot commit cursor {}: {error}", self.name());
+        }
+        self.entry.leave();
+        // The other members can process its messages.
+        self.entry.queues.wake(&self.engine);
+    }
+}
+
+/// Returns the state of a new cursor.
+fn initial_state(engine: &Engine, topic: &str, options: &CursorOptions) -> CursorState {
+    // The queues that are listed need not exist yet.
+    let listed = options.queues.iter().flatten().map(|&queue| (queue, 0));
+    let existing = engine.queues.of_topic(topic);
+    let existing = existing.iter().filter(|queue| options.includes(queue.id())).map(|queue| {
+        let Bounds { min, max } = queue.bounds();
+        (queue.id(), if options.from_end { max } else { min }.get())
+    });
+    CursorState {
+        hold_age_ms: options.hold_age_ms,
+        hold_bytes: options.hold_bytes,
+        fixed_queues: options.queues.is_some(),
+        queues: listed.chain(existing).map(|(id, offset)| (id, Progress::new(offset))).collect(),
+        ..CursorState::default()
+    }
+}

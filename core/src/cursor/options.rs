@@ -1,0 +1,94 @@
+//! The options of a cursor.
+
+use crate::cursor::MAX_PENDING;
+use crate::derived::TagFilter;
+use crate::error::{Error, ErrorKind, Result};
+#[cfg(feature = "sql")]
+use crate::record::PropertyFilter;
+
+/// Options for [`Store::cursor`](crate::Store::cursor).
+///
+/// The store saves `hold_age_ms`, `hold_bytes`, and whether the cursor consumes all queues, until
+/// it is opened with other options.
+///
+/// ```
+/// use spanlog::CursorOptions;
+/// let options = CursorOptions { visibility_ms: 5000, ..CursorOptions::default() };
+/// assert_eq!(options.max_pending, 1024);
+/// ```
+#[derive(Clone, Debug, PartialEq)]
+pub struct CursorOptions {
+    /// Queues to consume, by number. Default `None`: all queues of the topic, including those
+    /// created later.
+    pub queues: Option<Vec<u32>>,
+    /// Whether a new cursor starts at the end of its queues instead of at their start. Queues
+    /// created later are read from their start in either case. Default false.
+    pub from_end: bool,
+    /// Time after which a message that was not acknowledged is delivered again, in milliseconds. At
+    /// least 1. Default 30,000.
+    pub visibility_ms: u64,
+    /// Maximum number of messages per queue that may be in process: delivered, and neither
+    /// acknowledged nor rejected. From 1 to 65,536. Default 1024.
+    pub max_pending: usize,
+    /// Keeps retention from deleting segments that the cursor has not acknowledged, until their
+    /// last record is older than this, in milliseconds. Default `None`: the saved value, or no hold
+    /// for a new cursor.
+    pub hold_age_ms: Option<u64>,
+    /// Like `hold_age_ms`, until the segments start farther than this from the end of the log, in
+    /// bytes. If both are set, the limit that is reached first ends the hold. Default `None`.
+    pub hold_bytes: Option<u64>,
+    /// Maximum number of times that a message is delivered, at least 1. After that it is moved to
+    /// the topic `%DLQ%NAME`, where NAME is the name of the cursor, as RocketMQ does. Default
+    /// `None`: no limit.
+    pub max_attempts: Option<u32>,
+    /// Whether queues with higher numbers are served first, like the priority topics of RocketMQ
+    /// 5.5. Default false: all queues are served in fair shares.
+    pub by_priority: bool,
+    /// Tags of the messages to deliver. Others are skipped, so all handles of a cursor should have
+    /// the same filter. Default: all messages.
+    pub tags: TagFilter,
+    /// Condition on the properties of the messages to deliver. Default `None`.
+    #[cfg(feature = "sql")]
+    pub condition: Option<PropertyFilter>,
+}
+
+impl Default for CursorOptions {
+    fn default() -> Self {
+        Self {
+            queues: None,
+            from_end: false,
+            visibility_ms: 30_000,
+            max_pending: 1024,
+            hold_age_ms: None,
+            hold_bytes: None,
+            max_attempts: None,
+            by_priority: false,
+            tags: TagFilter::all(),
+            #[cfg(feature = "sql")]
+            condition: None,
+        }
+    }
+}
+
+impl CursorOptions {
+    pub(super) fn validate(&self) -> Result<()> {
+        let most = MAX_PENDING as u64;
+        let rows = [
+            ("visibility_ms", self.visibility_ms, i64::MAX.unsigned_abs()),
+            ("max_pending", self.max_pending as u64, most),
+            ("max_attempts", self.max_attempts.unwrap_or(1).into(), u32::MAX.into()),
+        ];
+        if let Some((name, value, most)) =
+            rows.into_iter().find(|&(_, value, most)| value == 0 || value > most)
+        {
+            let text = format!("{name} is {value}: it must be from 1 to {most}");
+            return Err(Error::new(ErrorKind::Invalid, text).with_offset(value).with_limit(most));
+        }
+        Ok(())
+    }
+
+    /// Returns true if the cursor consumes the queue.
+    pub(super) fn includes(&self, queue: u32) -> bool {
+        self.queues.as_ref().is_none_or(|own| own.contains(&queue))
+    }
+}

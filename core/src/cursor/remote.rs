@@ -1,0 +1,219 @@
+//! Cursors of a shared store. For each cursor that a client opens, the owner has a [`Member`].
+//!
+//! The journal does not record which member processes a message. A new owner therefore delays all
+//! such messages for a grace period, in which the clients reclaim theirs, as NFS does with locks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::QueueOffset;
+use crate::base::sync::Mutex;
+use crate::cursor::progress::Pending;
+use crate::cursor::{CursorOptions, CursorRegistry, Delivery, MAX_PENDING, Member, Seek};
+use crate::derived::TagFilter;
+use crate::disk::Deadline;
+use crate::error::Result;
+use crate::ipc::{Client, Handle, Service, WAIT_SLICE, decode, encode};
+use crate::read::{ReadLimits, Watch};
+
+/// Time for clients to reclaim their messages from a new owner, in milliseconds.
+const GRACE_MS: i64 = 2000;
+
+/// A handle that a client opens in the owner of a store. Topics come before names.
+#[derive(Serialize, Deserialize)]
+pub enum OpenRequest<'a> {
+    /// The last field is the condition, which the options have only with the feature `sql`.
+    Cursor(&'a str, &'a str, #[serde(with = "SentOptions")] CursorOptions, Option<String>),
+    WatchCursor(&'a str, &'a str),
+    Watch(&'a str, Option<u32>),
+    WatchAppended,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "CursorOptions")]
+struct SentOptions {
+    queues: Option<Vec<u32>>,
+    from_end: bool,
+    visibility_ms: u64,
+    max_pending: usize,
+    hold_age_ms: Option<u64>,
+    hold_bytes: Option<u64>,
+    max_attempts: Option<u32>,
+    by_priority: bool,
+    tags: TagFilter,
+    #[cfg(feature = "sql")]
+    #[serde(skip)]
+    condition: Option<crate::record::PropertyFilter>,
+}
+
+/// What a client asks of its member. Most are the methods of [`Cursor`](crate::Cursor).
+#[derive(Serialize, Deserialize)]
+pub enum CursorRequest {
+    /// Never waits, so that a client that was killed while it waited is not given a message. Also
+    /// returns the number of events so far.
+    Poll(ReadLimits),
+    /// Waits for more events than the given number, or until a message is due.
+    Wait(u64, Duration),
+    /// Queue, offset, attempt and remaining time of the messages that the client processes.
+    Reclaim(Vec<(u32, QueueOffset, u32, Duration)>),
+    Ack(u32, QueueOffset),
+    AckUpTo(u32, QueueOffset),
+    Nack(u32, QueueOffset, Duration),
+    Extend(u32, QueueOffset, Duration),
+    Seek(Seek),
+    Commit,
+    Report,
+    NextDue,
+}
+
+/// The messages that a client processes, by queue and offset, with their attempts and deadlines.
+type Held = Mutex<BTreeMap<(u32, QueueOffset), (u32, Deadline)>>;
+
+/// A cursor of a client.
+#[derive(Debug)]
+pub struct RemoteCursor {
+    pub(super) name: String,
+    pub(super) topic: String,
+    pub(super) handle: Arc<Handle>,
+    visibility: Duration,
+    /// Locked during the calls that change it, so that no reclaim misses their results.
+    held: Arc<Held>,
+}
+
+impl RemoteCursor {
+    /// See [`Store::cursor`](crate::Store::cursor).
+    pub fn open(
+        client: &Arc<Client>,
+        name: &str,
+        topic: &str,
+        options: CursorOptions,
+    ) -> Result<Self> {
+        #[cfg(feature = "sql")]
+        let condition = options.condition.as_ref().map(|condition| condition.as_str().to_owned());
+        #[cfg(not(feature = "sql"))]
+        let condition = None;
+        let (visibility, held) = (Duration::from_millis(options.visibility_ms), Arc::default());
+        let request = OpenRequest::Cursor(topic, name, options, condition);
+        let own = Arc::clone(&held);
+        let handle = Handle::open(client, &request, Some(Box::new(move |to| reclaim(to, &own))))?;
+        Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, visibility, held })
+    }
+
+    pub(super) fn call<T: DeserializeOwned>(&self, request: &CursorRequest) -> Result<T> {
+        self.handle.call(request)
+    }
+
+    pub(super) fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
+        let deadline = Deadline::after(timeout);
+        loop {
+            let (delivery, seen) = self.poll_once(limits)?;
+            if !delivery.has_nothing() || deadline.remaining().is_zero() {
+                return Ok(delivery);
+            }
+            self.call::<()>(&CursorRequest::Wait(seen, deadline.remaining().min(WAIT_SLICE)))?;
+        }
+    }
+
+    fn poll_once(&self, limits: ReadLimits) -> Result<(Delivery, u64)> {
+        let mut held = self.held.lock();
+        let (delivery, seen): (Delivery, u64) = self.call(&CursorRequest::Poll(limits))?;
+        let (before, deadline) = (held.len(), Deadline::after(self.visibility));
+        for one in delivery.iter() {
+            held.insert((one.queue(), one.queue_offset()), (one.attempt(), deadline));
+        }
+        // Messages that other handles have finished would otherwise accumulate.
+        if held.len() / MAX_PENDING > before / MAX_PENDING {
+            held.retain(|_, (_, deadline)| !deadline.remaining().is_zero());
+        }
+        Ok((delivery, seen))
+    }
+
+    /// Sends a request that changes which messages this client processes.
+    pub(super) fn change(&self, request: &CursorRequest) -> Result<()> {
+        let mut held = self.held.lock();
+        self.call::<()>(request)?;
+        match *request {
+            CursorRequest::Ack(queue, offset) | CursorRequest::Nack(queue, offset, _) => {
+                held.remove(&(queue, offset));
+            }
+            CursorRequest::Extend(queue, offset, time) => {
+                held.entry((queue, offset)).and_modify(|one| one.1 = Deadline::after(time));
+            }
+            CursorRequest::AckUpTo(queue, end) => held.retain(|at, _| at.0 != queue || at.1 >= end),
+            CursorRequest::Seek(Seek::Offset { queue, .. }) => held.retain(|at, _| at.0 != queue),
+            _ => held.clear(),
+        }
+        Ok(())
+    }
+
+    pub(super) fn watch(&self) -> Result<Watch> {
+        Watch::remote(&self.handle.client, &OpenRequest::WatchCursor(&self.topic, &self.name))
+    }
+}
+
+fn reclaim(handle: &Handle, held: &Held) -> Result<()> {
+    let held = held.lock();
+    let all = held.iter().map(|(at, (attempt, due))| (at.0, at.1, *attempt, due.remaining()));
+    handle.call(&CursorRequest::Reclaim(all.collect()))
+}
+
+impl Service for Member {
+    fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
+        match decode(request)? {
+            CursorRequest::Poll(limits) => {
+                let seen = self.entry.queues.total(&self.engine.queues);
+                encode(&(self.poll(limits.for_client(), Duration::ZERO)?, seen))
+            }
+            CursorRequest::Wait(seen, time) => {
+                encode(&self.wait_for_change(seen, time.min(self.time_until(self.next_due_ms()))))
+            }
+            CursorRequest::Reclaim(held) => encode(&self.reclaim(held)?),
+            CursorRequest::Ack(queue, offset) => encode(&self.ack(queue, offset)?),
+            CursorRequest::AckUpTo(queue, end) => encode(&self.ack_up_to(queue, end)?),
+            CursorRequest::Nack(queue, offset, delay) => encode(&self.nack(queue, offset, delay)?),
+            CursorRequest::Extend(queue, at, time) => encode(&self.extend(queue, at, time)?),
+            CursorRequest::Seek(seek) => encode(&self.seek(seek)?),
+            CursorRequest::Commit => encode(&self.commit()?),
+            CursorRequest::Report => encode(&self.report()?),
+            CursorRequest::NextDue => encode(&self.next_due_ms()),
+        }
+    }
+
+    fn shut_down(&self) -> Result<()> {
+        self.release()
+    }
+}
+
+impl Member {
+    fn reclaim(&self, held: Vec<(u32, QueueOffset, u32, Duration)>) -> Result<()> {
+        let mut state = self.entry.state();
+        for (queue, offset, attempts, time) in held {
+            let (due_ms, member) = (self.time_after(time), Some(self.member));
+            if let Some(progress) = state.queues.get_mut(&queue) {
+                progress.reclaim(offset.get(), Pending { attempts, due_ms, member });
+            }
+        }
+        let outcome = self.entry.save(&mut state);
+        drop(state);
+        // Some may be due before the end of the grace period.
+        self.entry.queues.wake(&self.engine);
+        outcome
+    }
+}
+
+impl CursorRegistry {
+    /// Gives the clients of the previous owner time to reclaim the messages that they process.
+    pub fn start_grace_period(&self, now_ms: i64) {
+        for entry in self.all().unwrap_or_default() {
+            let mut state = entry.state();
+            state.update_time(now_ms);
+            for progress in state.queues.values_mut() {
+                progress.start_grace_period(now_ms.saturating_add(GRACE_MS));
+            }
+        }
+    }
+}

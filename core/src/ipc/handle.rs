@@ -1,0 +1,125 @@
+//! A client's handle of a cursor, watch or reader, which stays valid when the owner changes.
+
+use std::fmt;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::base::sync::Mutex;
+use crate::disk::{BorrowedFd, EventFd};
+use crate::error::{ErrorKind, Result};
+use crate::ipc::wire::{CALL, CLOSE, EVENT, Frame, OPEN};
+use crate::ipc::{Client, decode, encode, or_default};
+
+/// Tells a new owner about the state of a handle.
+pub type Restore = Box<dyn Fn(&Handle) -> Result<()> + Send + Sync>;
+
+/// Refers to an object of the owner. Dropping it closes the object.
+pub struct Handle {
+    pub client: Arc<Client>,
+    id: u64,
+    /// The request that opens the object. It is sent to each new owner.
+    open: Vec<u8>,
+    restore: Option<Restore>,
+    /// The owner has a copy of this descriptor, which it raises and clears. Created on first use.
+    event: OnceLock<EventFd>,
+    is_event_sent: Mutex<bool>,
+}
+
+impl Handle {
+    /// Opens an object with [`Service::open_handle`](crate::ipc::Service::open_handle).
+    pub fn open(
+        client: &Arc<Client>,
+        request: &impl Serialize,
+        restore: Option<Restore>,
+    ) -> Result<Arc<Self>> {
+        client.check_open()?;
+        let (id, open) = (client.next_handle.fetch_add(1, Ordering::Relaxed), encode(request)?);
+        let (event, is_event_sent) = Default::default();
+        let handle = Self { client: Arc::clone(client), id, open, restore, event, is_event_sent };
+        let handle = Arc::new(handle);
+        client.handles.lock().insert(id, Arc::downgrade(&handle));
+        handle.reopen()?;
+        Ok(handle)
+    }
+
+    fn reopen(&self) -> Result<()> {
+        self.client.exchange(&|_| Ok(Frame::new(OPEN, self.id, self.open.clone()))).map(drop)
+    }
+
+    /// Sends a request. If the owner is new, this opens the object first.
+    fn exchange(&self, request: &dyn Fn(bool) -> Result<Frame>) -> Result<Vec<u8>> {
+        loop {
+            match self.client.exchange(request)? {
+                Some(result) => return Ok(result),
+                None => self.reopen()?,
+            }
+        }
+    }
+
+    /// Calls the object. If the owner ends before it answers, the request is repeated.
+    pub fn call<T: DeserializeOwned>(&self, request: &impl Serialize) -> Result<T> {
+        decode(&self.exchange(&|_| Ok(Frame::new(CALL, self.id, encode(request)?)))?)
+    }
+
+    /// Returns the descriptor that the object signals.
+    pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
+        let mut is_sent = self.is_event_sent.lock();
+        if self.event.get().is_none() {
+            let created = EventFd::new()?;
+            self.event.get_or_init(|| created);
+        }
+        let event = self.event.get().expect("created above");
+        if !*is_sent {
+            let copy = |event| Frame { event: Some(event), ..Frame::new(EVENT, self.id, vec![]) };
+            // After an error the caller must wake up, in order to try again.
+            self.exchange(&|_| event.try_clone().map(copy)).inspect_err(|_| event.raise())?;
+            *is_sent = true;
+        }
+        Ok(event.descriptor())
+    }
+
+    /// Makes sure that the owner has the descriptor, if there is one.
+    pub fn send_event(&self) -> Result<()> {
+        self.event.get().map_or(Ok(()), |_| self.event_fd().map(drop))
+    }
+
+    /// Makes the descriptor readable, if there is one.
+    pub fn raise(&self) {
+        self.event.get().inspect(|event| event.raise());
+    }
+
+    /// Continues with a new owner. Wakes the callers that wait, which may have missed events.
+    pub(super) fn resume(&self) {
+        or_default(self.restore.as_ref().map_or(Ok(()), |restore| restore(self)));
+        *self.is_event_sent.lock() = false;
+        or_default(self.send_event());
+        self.raise();
+    }
+
+    /// Closes the object. Does nothing if it or the client is closed.
+    pub fn close(&self) -> Result<()> {
+        match self.client.exchange(&|_| Ok(Frame::new(CLOSE, self.id, Vec::new()))) {
+            Err(error) if error.kind() != ErrorKind::Closed => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        // In a forked child, a thread of the parent may have left the list locked.
+        if self.client.check_open().is_ok() {
+            self.client.handles.lock().remove(&self.id);
+            or_default(self.close());
+        }
+    }
+}
+
+impl fmt::Debug for Handle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Handle").field(&self.client).field(&self.id).finish()
+    }
+}

@@ -1,0 +1,131 @@
+//! Frames on a connection. The client sends one, and the owner answers with one.
+//!
+//! | bytes | content |
+//! |---|---|
+//! | 0 | kind |
+//! | 1-8 | id of the handle, or of the client in a `HELLO` |
+//! | 9-16 | length of the payload |
+//! | 17- | payload, encoded by postcard |
+
+use std::io;
+
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::base::bytes::array;
+use crate::disk::{EventFd, Socket};
+use crate::error::{Error, ErrorKind, Result};
+
+/// The first request of a connection: the client's [`VERSION`], and "store" or "queue".
+pub const HELLO: u8 = 0;
+/// Opens a handle, unless it is open.
+pub const OPEN: u8 = 1;
+/// Calls a method of a handle.
+pub const CALL: u8 = 2;
+/// Passes the descriptor that a handle signals.
+pub const EVENT: u8 = 3;
+/// Closes a handle, or all handles of the client if the id is [`ROOT`].
+pub const CLOSE: u8 = 4;
+/// Response with a result.
+pub const VALUE: u8 = 5;
+/// Response with an [`Error`].
+pub const ERROR: u8 = 6;
+/// Response: the handle is not open, because the owner has changed.
+pub const UNKNOWN: u8 = 7;
+
+/// Id of the store or queue itself.
+pub const ROOT: u64 = 0;
+
+/// The encoding of requests follows their Rust types, so all processes need the same release.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Limit on the records that the owner copies for one read, apart from the first.
+pub const MAX_RESULT_BYTES: u64 = 64 << 20;
+
+const HEADER_BYTES: usize = 17;
+
+/// Frames up to this length are received with one system call.
+const FIRST_BYTES: usize = 2048;
+
+/// A request or a response.
+#[derive(Debug)]
+pub struct Frame {
+    pub kind: u8,
+    pub id: u64,
+    pub payload: Vec<u8>,
+    pub event: Option<EventFd>,
+}
+
+impl Frame {
+    pub fn new(kind: u8, id: u64, payload: Vec<u8>) -> Self {
+        Self { kind, id, payload, event: None }
+    }
+
+    /// Returns the response for a result, which is `None` if the handle is not open.
+    pub fn response(outcome: Result<Option<Vec<u8>>>) -> Self {
+        match outcome {
+            Ok(Some(value)) => Self::new(VALUE, ROOT, value),
+            Ok(None) => Self::new(UNKNOWN, ROOT, Vec::new()),
+            Err(error) => Self::new(ERROR, ROOT, encode(&error).expect("errors can be encoded")),
+        }
+    }
+
+    /// The inverse of [`Frame::response`].
+    pub fn into_outcome(self) -> Result<Option<Vec<u8>>> {
+        match self.kind {
+            VALUE => Ok(Some(self.payload)),
+            UNKNOWN => Ok(None),
+            _ => Err(decode(&self.payload)?),
+        }
+    }
+
+    pub fn send(&self, socket: &Socket) -> io::Result<()> {
+        let (id, len) = (self.id.to_be_bytes(), (self.payload.len() as u64).to_be_bytes());
+        socket.send(&[&[self.kind][..], &id, &len, &self.payload].concat(), self.event.as_ref())
+    }
+
+    pub fn receive(socket: &Socket) -> io::Result<Self> {
+        let (mut first, mut received, mut event) = ([0; FIRST_BYTES], 0, None);
+        while received < HEADER_BYTES {
+            received += socket.receive(&mut first[received..], &mut event)?;
+        }
+        let number = |at| u64::from_be_bytes(array(&first, at).expect("it is in the header"));
+        let mut payload = first[HEADER_BYTES..received].to_vec();
+        let (len, mut filled) = (number(9) as usize, payload.len());
+        while filled < len {
+            // It grows with the bytes that arrive, so that a wrong length costs no memory.
+            payload.resize(len.min(2 * filled + (1 << 16)), 0);
+            filled += socket.receive(&mut payload[filled..], &mut event)?;
+        }
+        Ok(Self { kind: first[0], id: number(1), payload, event })
+    }
+}
+
+/// Bytes that are encoded with one copy. serde would encode a plain slice byte by byte.
+#[derive(Deserialize)]
+pub struct Bytes<'a>(pub &'a [u8]);
+
+impl Serialize for Bytes<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
+/// Encodes a request or a result.
+///
+/// # Errors
+/// `Invalid` if it contains a path that is not UTF-8.
+pub fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
+    postcard::to_extend(value, Vec::with_capacity(512)).map_err(|error| {
+        Error::new(ErrorKind::Invalid, format!("cannot encode a call of another process: {error}"))
+    })
+}
+
+/// Decodes a request or a result.
+///
+/// # Errors
+/// `Version` if the bytes are not a value of this type.
+pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
+    postcard::from_bytes(bytes).map_err(|error| {
+        Error::new(ErrorKind::Version, format!("cannot decode data from another process: {error}"))
+    })
+}

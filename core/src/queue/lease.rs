@@ -1,0 +1,207 @@
+//! A reader that several processes use. The owner records which client has popped each record, and
+//! commits the reader only up to the first record that is still in process.
+//!
+//! Leases are not saved: a new owner delivers everything from that record on again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::Position;
+use crate::base::sync::MutexGuard;
+use crate::base::waiting::Waiter;
+use crate::disk::EventFd;
+use crate::error::Result;
+use crate::ipc::{MAX_RESULT_BYTES, Service, decode, encode};
+use crate::queue::batch::{QueueBatch, QueueRecord};
+use crate::queue::local_reader::{LocalReader, Reader};
+use crate::queue::meta::RecordBoundary;
+use crate::queue::readers::removed;
+use crate::queue::record_queue::RecordQueue;
+use crate::queue::report::ReaderStat;
+
+/// What a client asks of a reader. See [`QueueReader`](crate::QueueReader).
+#[derive(Serialize, Deserialize)]
+pub enum ReaderRequest {
+    /// Returns records without waiting, and the start of the queue.
+    Take {
+        max_records: usize,
+        max_bytes: u64,
+        advance: bool,
+    },
+    Commit(Vec<QueueRecord<()>>),
+    Rewind,
+    SkipDamaged,
+    Stat,
+    Wait(Duration),
+}
+
+/// The records of a reader that were popped and not committed, by number.
+#[derive(Debug, Default)]
+pub struct Leases {
+    /// Records in process. The payload identifies the client.
+    held: BTreeMap<u64, QueueRecord<u64>>,
+    /// Records whose client has ended or rewound. They are delivered first.
+    returned: BTreeMap<u64, QueueRecord<u64>>,
+    /// Number of clients that ever opened the reader.
+    clients: u64,
+}
+
+/// The owner's side of one client's reader.
+#[derive(Debug)]
+pub struct LeasingReader {
+    local: LocalReader,
+    client: u64,
+    /// Each client has its own waiter, because it has its own descriptor.
+    waiter: Arc<Waiter<Reader>>,
+}
+
+impl LeasingReader {
+    /// Opens an existing reader.
+    pub fn open(queue: &Arc<RecordQueue>, name: &str) -> Result<Self> {
+        let reader = queue.meta.lock().reader(name).ok_or_else(removed)?;
+        let local = LocalReader::new(queue, Arc::clone(&reader));
+        let mut leases = reader.condition().leases.lock();
+        leases.clients += 1;
+        let waiter = queue.readable.register(Reader::new(name));
+        Ok(Self { local, client: leases.clients, waiter })
+    }
+
+    fn leases(&self) -> MutexGuard<'_, Leases> {
+        self.local.reader.condition().leases.lock()
+    }
+
+    /// Returns the reader's position. Fails if the reader was removed.
+    fn next(&self) -> Result<RecordBoundary> {
+        self.move_next(|next| next)
+    }
+
+    /// Changes the reader's position, and returns the previous one.
+    fn move_next(&self, to: impl Fn(RecordBoundary) -> RecordBoundary) -> Result<RecordBoundary> {
+        let mut meta = self.local.queue.meta.lock();
+        let next = &mut meta.progress(&self.local.reader)?.next;
+        Ok(std::mem::replace(next, to(*next)))
+    }
+
+    /// Calls `read` with the reader at the first returned record, if there is one.
+    fn read_returned<T>(&self, leases: &mut Leases, read: impl FnOnce() -> Result<T>) -> Result<T> {
+        let Some(first) = first_of(&leases.returned) else { return read() };
+        let unread = self.move_next(|_| first)?;
+        let outcome = read();
+        let reached = self.move_next(|reached| reached.max(unread))?;
+        leases.returned = leases.returned.split_off(&reached.number);
+        outcome
+    }
+
+    fn take(&self, max: usize, bytes: u64, advance: bool) -> Result<(Vec<QueueRecord>, Position)> {
+        let (mut leases, mut batch) = (self.leases(), QueueBatch::new());
+        // Other clients have the records between runs of returned ones.
+        let max = first_of(&leases.returned).map_or(max, |first| {
+            let numbers = leases.returned.keys().zip(first.number..).take(max);
+            numbers.take_while(|(number, next)| *number == next).count()
+        });
+        let bytes = bytes.min(MAX_RESULT_BYTES);
+        self.read_returned(&mut leases, || self.local.take(&mut batch, max, bytes, advance))?;
+        let popped = batch.iter().filter(|_| advance);
+        leases.held.extend(popped.map(|record| (record.number, record.with_payload(self.client))));
+        // A full queue may drop records that are never committed.
+        let start = self.local.queue.meta.lock().start;
+        while let Some(dropped) = leases.held.first_entry().filter(|at| *at.key() < start.number) {
+            dropped.remove();
+        }
+        Ok(((0..).map_while(|at| batch.get(at)).collect(), start.position))
+    }
+
+    fn commit(&self, records: &[QueueRecord<()>]) -> Result<()> {
+        let mut leases = self.leases();
+        for &QueueRecord { number, end, .. } in records {
+            if leases.held.remove(&number).or(leases.returned.remove(&number)).is_none() {
+                // An earlier owner delivered it. If it is next, it need not be delivered again.
+                let after = RecordBoundary { position: end, number: number + 1 };
+                self.move_next(|next| if next.number == number { after } else { next })?;
+            }
+        }
+        let open = first_of(&leases.held).into_iter().chain(first_of(&leases.returned));
+        let first = open.fold(self.next()?, Ord::min);
+        self.local.queue.commit(&self.local.reader, first)
+    }
+
+    /// Returns the records of this client to the reader.
+    fn rewind(&self) -> Result<()> {
+        self.next()?;
+        let mut leases = self.leases();
+        let Leases { held, returned, .. } = &mut *leases;
+        returned.extend(held.iter().filter(|(_, record)| record.payload == self.client));
+        held.retain(|_, record| record.payload != self.client);
+        let has_returned = !returned.is_empty();
+        // The last ones are simply unread again, so that one batch can continue past them.
+        while let Some(last) = returned.last_entry()
+            && last.key() + 1 == self.next()?.number
+        {
+            let QueueRecord { position, number, .. } = last.remove();
+            self.move_next(|_| RecordBoundary { position, number })?;
+        }
+        if has_returned {
+            self.local.queue.wake_reader(self.local.name());
+        }
+        Ok(())
+    }
+
+    fn stat(&self) -> Result<ReaderStat> {
+        let leases = self.leases();
+        let mut stat = self.local.stat()?;
+        for record in leases.returned.values().filter(|one| one.position >= stat.committed) {
+            stat.reading = stat.reading.min(record.position);
+            stat.unread_records += 1;
+            stat.unread_bytes += record.end - record.position;
+        }
+        Ok(stat)
+    }
+
+    fn wait(&self, timeout: Duration) -> Result<bool> {
+        let (queue, leases) = (&self.local.queue, self.leases());
+        let next = first_of(&leases.returned).unwrap_or(self.next()?);
+        queue.readable.rearm(&self.waiter, |reader| reader.reset(next.position));
+        drop(leases);
+        queue.check_waiter(&self.waiter);
+        let is_notified = self.waiter.wait(timeout);
+        self.local.next_kept().map(|_| is_notified)
+    }
+}
+
+fn first_of(records: &BTreeMap<u64, QueueRecord<u64>>) -> Option<RecordBoundary> {
+    let &QueueRecord { position, number, .. } = records.values().next()?;
+    Some(RecordBoundary { position, number })
+}
+
+impl Service for LeasingReader {
+    fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
+        match decode(request)? {
+            ReaderRequest::Take { max_records, max_bytes, advance } => {
+                encode(&self.take(max_records, max_bytes, advance)?)
+            }
+            ReaderRequest::Commit(records) => encode(&self.commit(&records)?),
+            ReaderRequest::Rewind => encode(&self.rewind()?),
+            ReaderRequest::SkipDamaged => {
+                encode(&self.read_returned(&mut self.leases(), || self.local.skip_damaged())?)
+            }
+            ReaderRequest::Stat => encode(&self.stat()?),
+            ReaderRequest::Wait(timeout) => encode(&self.wait(timeout)?),
+        }
+    }
+
+    fn set_event(&self, event: EventFd) -> Result<()> {
+        self.waiter.condition().event.get_or_init(|| event);
+        self.wait(Duration::ZERO).map(drop)
+    }
+}
+
+impl Drop for LeasingReader {
+    fn drop(&mut self) {
+        self.local.queue.readable.unregister(&self.waiter);
+        // This fails only if the reader was removed.
+        drop(self.rewind());
+    }
+}

@@ -1,0 +1,305 @@
+//! A reader in the process that has the queue open.
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use crate::base::offsets::Position;
+use crate::base::sync::{Mutex, MutexGuard};
+use crate::base::waiting::Waiter;
+use crate::base::watermark::Published;
+use crate::disk::{BorrowedFd, EventFd};
+use crate::error::{Error, ErrorKind, Result};
+use crate::queue::batch::QueueBatch;
+use crate::queue::frame_reader::FrameReader;
+use crate::queue::lease::Leases;
+use crate::queue::meta::RecordBoundary;
+use crate::queue::record_queue::RecordQueue;
+use crate::queue::report::ReaderStat;
+use crate::record::FrameHead;
+
+/// A handle of a reader. [`QueueReader`](crate::QueueReader) documents the methods.
+#[derive(Clone, Debug)]
+pub struct LocalReader {
+    pub queue: Arc<RecordQueue>,
+    pub reader: Arc<Waiter<Reader>>,
+}
+
+/// What all handles of a reader share. Its positions are in the meta page. As the condition of a
+/// [`Waiter`], it is met when there are records after `seen`.
+#[derive(Debug)]
+pub struct Reader {
+    pub name: Box<str>,
+    /// Locked during each call that reads or moves the reader.
+    pub frames: Mutex<FrameReader>,
+    /// Locked before `frames`. Only used if the queue is shared.
+    pub leases: Mutex<Leases>,
+    seen: AtomicU64,
+    /// Readable while the condition is met. Created on first use.
+    pub event: OnceLock<EventFd>,
+}
+
+impl Reader {
+    pub fn new(name: &str) -> Self {
+        let (frames, seen, event, leases) = Default::default();
+        Self { name: name.into(), frames, seen, event, leases }
+    }
+
+    /// Returns true if the condition is met, and signals the event in that case.
+    pub fn check(&self, appended: Position) -> bool {
+        let is_met = appended.get() > self.seen.load(Ordering::Relaxed);
+        if is_met {
+            self.raise();
+        }
+        is_met
+    }
+
+    pub fn raise(&self) {
+        self.event.get().inspect(|event| event.raise());
+    }
+
+    pub fn reset(&self, seen: Position) {
+        self.seen.store(seen.get(), Ordering::Relaxed);
+        self.event.get().inspect(|event| event.clear());
+    }
+}
+
+impl LocalReader {
+    pub(super) fn new(queue: &Arc<RecordQueue>, reader: Arc<Waiter<Reader>>) -> Self {
+        Self { queue: Arc::clone(queue), reader }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.reader.condition().name
+    }
+
+    pub fn commit(&self, end: Position) -> Result<()> {
+        let mut frames = self.open()?;
+        let boundary = match self.known_boundary(end)? {
+            Some(known) => known,
+            None => match self.read_boundary(&mut frames, end) {
+                // The records may have been dropped in the meantime.
+                Err(error) => self.known_boundary(end)?.ok_or(error)?,
+                Ok(found) => found,
+            },
+        };
+        self.queue.commit(&self.reader, boundary)
+    }
+
+    /// Returns the boundary at `end` if it is known without reading the segments. Returns the last
+    /// commit if all records before `end` were committed or dropped.
+    fn known_boundary(&self, end: Position) -> Result<Option<RecordBoundary>> {
+        let mut meta = self.queue.meta.lock();
+        let start = meta.start;
+        let progress = meta.progress(&self.reader)?;
+        let committed = progress.committed;
+        let mut known = progress.skipped.iter().chain([&progress.next, &committed, &start]);
+        let found = known.find(|boundary| boundary.position == end).copied();
+        let is_done = end < committed.max(start).position;
+        Ok(found.or(is_done.then_some(committed)))
+    }
+
+    /// Reads the boundary at `end`, which must be the end of a popped record.
+    fn read_boundary(&self, frames: &mut FrameReader, end: Position) -> Result<RecordBoundary> {
+        let next = self.next_kept()?;
+        let head = match end < next.position {
+            true => frames.read(&self.queue, end, self.queue.appended.published())?,
+            false => None,
+        };
+        let number = head.map(|head| head.number).filter(|&number| number < next.number);
+        number
+            .map(|number| RecordBoundary { position: end, number })
+            .ok_or_else(|| not_popped(end, next.position))
+    }
+
+    pub fn rewind(&self) -> Result<()> {
+        let mut frames = self.open()?;
+        let mut meta = self.queue.meta.lock();
+        let progress = meta.progress(&self.reader)?;
+        progress.next = progress.committed.max(progress.reported);
+        frames.release_unless_covering(progress.next.position);
+        Ok(())
+    }
+
+    pub fn stat(&self) -> Result<ReaderStat> {
+        self.queue.check_open()?;
+        let (mut meta, end) = self.queue.lock_with_end();
+        let start = meta.start;
+        Ok(ReaderStat::new(meta.progress(&self.reader)?, start, end))
+    }
+
+    pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
+        let (queue, mut frames) = (&self.queue, self.open()?);
+        let visible = queue.appended.published();
+        let before = queue.meta.lock().progress(&self.reader)?.next;
+        let from = before.position;
+        if from < self.next_kept()?.position
+            || from >= visible.end()
+            || frames.read(queue, from, visible)?.is_some()
+        {
+            return Ok(None);
+        }
+        let next = queue.find_record(&mut frames, from)?;
+        let mut meta = queue.meta.lock();
+        let progress = meta.progress(&self.reader)?;
+        let committed = progress.committed;
+        progress.skipped.retain(|boundary| *boundary > committed && *boundary != before);
+        progress.skipped.push(before);
+        progress.next = next;
+        frames.release_unless_covering(next.position);
+        Ok(Some(from.get()..next.position.get()))
+    }
+
+    pub fn wait(&self, timeout: Duration) -> Result<bool> {
+        self.rearm()?;
+        let is_notified = self.reader.wait(timeout);
+        if is_notified {
+            self.queue.check_open()?;
+            self.next_kept()?;
+        }
+        Ok(is_notified)
+    }
+
+    /// Sets the waiter to records after the reader's position, then checks for them. In this order
+    /// no notification is missed.
+    pub fn rearm(&self) -> Result<()> {
+        let (queue, frames) = (&self.queue, self.open()?);
+        let seen = queue.meta.lock().progress(&self.reader)?.next.position;
+        queue.readable.rearm(&self.reader, |reader| reader.reset(seen));
+        drop(frames);
+        queue.check_waiter(&self.reader);
+        Ok(())
+    }
+
+    pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
+        self.queue.check_open()?;
+        self.next_kept()?;
+        let reader = self.reader.condition();
+        if reader.event.get().is_none() {
+            let created = EventFd::new()?;
+            // Another thread may have created one first; that one is used then.
+            reader.event.get_or_init(|| created);
+            // If the queue was closed before the event existed, `close` could not signal it.
+            self.rearm().inspect_err(|_| reader.raise())?;
+        }
+        Ok(reader.event.get().expect("created above").descriptor())
+    }
+
+    /// Locks the reader.
+    ///
+    /// # Errors
+    /// `Closed` if the queue was closed.
+    fn open(&self) -> Result<MutexGuard<'_, FrameReader>> {
+        let frames = self.reader.condition().frames.lock();
+        // Checked under the lock: `close` waits for it, and the reader must not move afterwards.
+        self.queue.check_open()?;
+        Ok(frames)
+    }
+
+    /// Returns where the next existing record starts. This is past the reader's position if records
+    /// were dropped and not reported yet.
+    pub fn next_kept(&self) -> Result<RecordBoundary> {
+        let mut meta = self.queue.meta.lock();
+        let start = meta.start;
+        Ok(meta.progress(&self.reader)?.next.max(start))
+    }
+
+    /// Adds the records that can be read now to `batch`. Moves the reader past them if `advance` is
+    /// true.
+    pub fn take(
+        &self,
+        batch: &mut QueueBatch,
+        max_records: usize,
+        max_bytes: u64,
+        advance: bool,
+    ) -> Result<usize> {
+        let mut frames = self.open()?;
+        let mut next = self.skip_dropped(&mut frames)?;
+        let visible = self.queue.appended.published();
+        while batch.len() < max_records && next.position < visible.end() {
+            match self.read_record(&mut frames, next, visible) {
+                Ok(head) => {
+                    let bytes = batch.payload_bytes() + u64::from(head.len);
+                    if !batch.is_empty() && bytes > max_bytes {
+                        break;
+                    }
+                    batch.add(&head, &frames)?;
+                    next = RecordBoundary::after(&head);
+                }
+                // Return the records before the error. The next pop reports it.
+                Err(_) if !batch.is_empty() => break,
+                Err(error) => {
+                    // The record may have been dropped in the meantime and its file reused.
+                    let kept = self.skip_dropped(&mut frames)?;
+                    if kept == next {
+                        return Err(error);
+                    }
+                    next = kept;
+                }
+            }
+        }
+        if advance && !batch.is_empty() {
+            self.queue.meta.lock().progress(&self.reader)?.next = next;
+            frames.release_unless_covering(next.position);
+        }
+        Ok(batch.len())
+    }
+
+    /// Moves past dropped records and returns the next record. Fails with `Gone` if any were
+    /// dropped that the reader would have read next; each range is reported once.
+    fn skip_dropped(&self, frames: &mut FrameReader) -> Result<RecordBoundary> {
+        let mut meta = self.queue.meta.lock();
+        let start = meta.start;
+        let progress = meta.progress(&self.reader)?;
+        let next = progress.next;
+        if start.position <= next.position {
+            return Ok(next);
+        }
+        (progress.next, progress.reported) = (start, start);
+        frames.release_unless_covering(start.position);
+        // The positions differ only by unused bytes at the end of a segment.
+        if start.number <= next.number {
+            return Ok(start);
+        }
+        let lost = start.number - next.number;
+        let text =
+            format!("the queue was full and dropped {lost} records before they were committed");
+        let range = next.position.get()..start.position.get();
+        let error = Error::new(ErrorKind::Gone, text).with_offset(next.position.get());
+        Err(error.with_limit(start.position.get()).with_range(range))
+    }
+
+    /// Returns the record at `at`. Fails if there is no valid one.
+    #[inline]
+    fn read_record(
+        &self,
+        frames: &mut FrameReader,
+        at: RecordBoundary,
+        visible: Published,
+    ) -> Result<FrameHead> {
+        match frames.read(&self.queue, at.position, visible)? {
+            Some(head) if head.number == at.number => Ok(head),
+            _ => Err(self.corrupt(at.position)),
+        }
+    }
+
+    fn corrupt(&self, at: Position) -> Error {
+        let ring = &self.queue.ring;
+        let number = ring.number_of(at);
+        match ring.get(number) {
+            Some(segment) => Error::new(ErrorKind::Corrupt, "no valid record at this position")
+                .at(segment.path())
+                .with_offset(at.get()),
+            None => Error::new(ErrorKind::Offline, "the segment file is missing")
+                .at(&self.queue.root)
+                .with_range(ring.base_of(number).get()..ring.base_of(number + 1).get()),
+        }
+    }
+}
+
+/// Returns the error for a commit at `end` by a reader that pops at `next`.
+pub fn not_popped(end: Position, next: Position) -> Error {
+    let error = Error::new(ErrorKind::Invalid, "no popped record ends at this position");
+    error.with_offset(end.get()).with_limit(next.get())
+}

@@ -1,0 +1,205 @@
+//! A shared record queue: the clients' handles, and the owner's answers to their requests.
+
+use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::directory::current_directories;
+use crate::disk::{Clock, Disk};
+use crate::error::{ErrorKind, Result};
+use crate::ipc::{Backend, Bytes, Client, Handle, Service, WAIT_SLICE, decode, encode};
+use crate::log::Poison;
+use crate::queue::lease::{LeasingReader, ReaderRequest};
+use crate::queue::local_reader::not_popped;
+use crate::queue::{
+    OnFull, Queue, QueueBatch, QueueOptions, QueueReader, QueueRecord, ReaderStat, open,
+};
+use crate::tasks::Workers;
+
+/// What a client asks of the queue. Most are methods of [`Queue`].
+#[derive(Serialize, Deserialize)]
+pub enum QueueRequest<'a> {
+    /// The payloads, and how long the client has waited for space. Returns `None` if it has to
+    /// continue to wait.
+    Push(Vec<Bytes<'a>>, Duration),
+    CreateReader(&'a str),
+    RemoveReader(&'a str),
+    Flush,
+    Recovery,
+    Stat,
+    Verify,
+}
+
+/// A handle of a shared queue.
+#[derive(Debug)]
+pub struct RemoteQueue {
+    pub client: Arc<Client>,
+    /// All handles of a reader in this client share its records.
+    readers: Mutex<HashMap<String, Arc<RemoteReader>>>,
+}
+
+/// Opens a shared queue.
+pub fn open(
+    disk: Arc<dyn Disk>,
+    clock: Arc<Clock>,
+    root: &Path,
+    mut options: QueueOptions,
+) -> Result<Queue> {
+    let root = open::find_root(disk.as_ref(), root, &mut options)?;
+    let workers = Mutex::new(Workers::new(&root, &clock, &Poison::default()));
+    let opener = move |root: &Path, is_takeover| -> Result<Arc<dyn Service>> {
+        let mut options = options.clone();
+        if is_takeover {
+            options.directories = current_directories(disk.as_ref(), root, &options.directories)?;
+        }
+        let queue = open::open(Arc::clone(&disk), Arc::clone(&clock), root, options)?;
+        Ok(Arc::new(queue.start_threads()?))
+    };
+    let client = Client::open(root, "queue", Box::new(opener))?;
+    let (readers, recovery, lock) = Default::default();
+    let inner = Backend::Remote(RemoteQueue { client: Arc::clone(&client), readers });
+    let mut queue = Queue { inner, recovery, workers, lock };
+    queue.recovery = client.call(&QueueRequest::Recovery)?;
+    Ok(queue)
+}
+
+impl RemoteQueue {
+    pub fn call<T: DeserializeOwned>(&self, request: &QueueRequest<'_>) -> Result<T> {
+        self.client.call(request)
+    }
+
+    pub fn push(&self, payloads: &[&[u8]]) -> Result<Position> {
+        let mut waited = Duration::ZERO;
+        loop {
+            let payloads = payloads.iter().copied().map(Bytes).collect();
+            if let Some(end) = self.call(&QueueRequest::Push(payloads, waited))? {
+                return Ok(end);
+            }
+            waited += WAIT_SLICE;
+        }
+    }
+
+    pub fn reader(&self, name: &str) -> Result<QueueReader> {
+        let mut readers = self.readers.lock();
+        match readers.get(name).map(|known| known.call::<ReaderStat>(&ReaderRequest::Stat)) {
+            Some(Ok(_)) => {}
+            Some(Err(error)) if error.kind() != ErrorKind::Closed => return Err(error),
+            // It is new, or was removed in the meantime.
+            _ => {
+                self.call::<()>(&QueueRequest::CreateReader(name))?;
+                let handle = Handle::open(&self.client, &name, None)?;
+                let (popped, committed) = Default::default();
+                let reader = RemoteReader { name: name.to_owned(), handle, popped, committed };
+                readers.insert(name.to_owned(), Arc::new(reader));
+            }
+        }
+        Ok(QueueReader(Backend::Remote(Arc::clone(&readers[name]))))
+    }
+}
+
+/// A client's reader. [`QueueReader`] documents the methods.
+#[derive(Debug)]
+pub struct RemoteReader {
+    pub name: String,
+    pub handle: Arc<Handle>,
+    /// The ends of the uncommitted records, in the order in which they were popped. A corrupt range
+    /// that was skipped has an end but no record. Locked during the calls that change it.
+    popped: Mutex<VecDeque<(Position, Option<QueueRecord<()>>)>>,
+    /// The highest position that this client has committed.
+    committed: Mutex<Position>,
+}
+
+impl RemoteReader {
+    pub fn call<T: DeserializeOwned>(&self, request: &ReaderRequest) -> Result<T> {
+        self.handle.call(request)
+    }
+
+    pub fn take(
+        &self,
+        batch: &mut QueueBatch,
+        max_records: usize,
+        max_bytes: u64,
+        advance: bool,
+    ) -> Result<usize> {
+        let mut popped = self.popped.lock();
+        let request = ReaderRequest::Take { max_records, max_bytes, advance };
+        let (records, start): (Vec<QueueRecord>, Position) = self.call(&request)?;
+        let dropped = popped.iter().take_while(|(end, _)| *end <= start).count();
+        popped.drain(..dropped);
+        for record in records {
+            popped.extend(advance.then(|| (record.end, Some(record.with_payload(())))));
+            batch.add_copy(record);
+        }
+        Ok(batch.len())
+    }
+
+    pub fn commit(&self, end: Position) -> Result<()> {
+        let (mut popped, mut committed) = (self.popped.lock(), self.committed.lock());
+        let Some(last) = popped.iter().position(|own| own.0 == end) else {
+            let stat: ReaderStat = self.call(&ReaderRequest::Stat)?;
+            let is_done = end <= stat.committed.max(*committed);
+            return if is_done { Ok(()) } else { Err(not_popped(end, stat.reading)) };
+        };
+        let records = popped.range(..=last).filter_map(|own| own.1).collect();
+        self.call::<()>(&ReaderRequest::Commit(records))?;
+        *committed = popped.drain(..=last).map(|own| own.0).fold(*committed, Ord::max);
+        Ok(())
+    }
+
+    pub fn rewind(&self) -> Result<()> {
+        let mut popped = self.popped.lock();
+        self.call(&ReaderRequest::Rewind).map(|()| popped.clear())
+    }
+
+    pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
+        let mut popped = self.popped.lock();
+        let skipped: Option<Range<u64>> = self.call(&ReaderRequest::SkipDamaged)?;
+        popped.extend(skipped.iter().map(|range| (Position::new(range.end), None)));
+        Ok(skipped)
+    }
+}
+
+impl Service for Queue {
+    fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
+        match decode(request)? {
+            QueueRequest::Push(payloads, waited) => encode(&self.push_sent(&payloads, waited)?),
+            QueueRequest::CreateReader(name) => encode(&self.reader(name).map(drop)?),
+            QueueRequest::RemoveReader(name) => encode(&self.remove_reader(name)?),
+            QueueRequest::Flush => encode(&self.flush()?),
+            QueueRequest::Recovery => encode(self.recovery()),
+            QueueRequest::Stat => encode(&self.stat()),
+            QueueRequest::Verify => encode(&self.verify()?),
+        }
+    }
+
+    fn open_handle(&self, request: &[u8]) -> Result<Arc<dyn Service>> {
+        Ok(Arc::new(LeasingReader::open(self.local()?, decode(request)?)?))
+    }
+
+    fn shut_down(&self) -> Result<()> {
+        self.close()
+    }
+}
+
+impl Queue {
+    /// See [`QueueRequest::Push`].
+    fn push_sent(&self, payloads: &[Bytes<'_>], waited: Duration) -> Result<Option<Position>> {
+        let queue = self.local()?;
+        let left = match queue.options.on_full {
+            OnFull::Block(timeout) => timeout.saturating_sub(waited),
+            _ => Duration::ZERO,
+        };
+        let payloads: Vec<_> = payloads.iter().map(|payload| payload.0).collect();
+        match queue.push(&payloads, left.min(WAIT_SLICE)) {
+            Err(error) if error.kind() == ErrorKind::Full && left > WAIT_SLICE => Ok(None),
+            outcome => outcome.map(Some),
+        }
+    }
+}

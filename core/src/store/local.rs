@@ -1,0 +1,170 @@
+//! A store whose files this process has open: starts and stops its parts.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, mem};
+
+use crate::base::sync::Mutex;
+use crate::cleaner::{Cleaner, clean_step};
+use crate::cursor::CursorRegistry;
+use crate::disk::{Clock, Disk, Lock};
+use crate::error::Result;
+use crate::layout::ABORT;
+use crate::options::Options;
+use crate::read::Follower;
+use crate::recovery::{self, Opened, Recovery};
+use crate::tasks::{Engine, Next, Step, Task, Workers, checkpoint_step, flush_step, prepare_step};
+
+/// The parts of an open store.
+pub struct LocalStore {
+    pub engine: Arc<Engine>,
+    pub(super) cursors: Arc<CursorRegistry>,
+    pub(super) cleaner: Arc<Cleaner>,
+    pub(super) recovery: Recovery,
+    workers: Mutex<Workers>,
+    /// The background steps by task, for `Store::run`. Empty if background threads run them.
+    pub(super) steps: Mutex<Vec<Step>>,
+    /// Follows the writing process. Only in a store opened read-only.
+    pub(super) follower: Option<Arc<Follower>>,
+    /// The lock on the root directory. Released last when the store closes.
+    lock: Mutex<Option<Lock>>,
+}
+
+impl LocalStore {
+    /// See [`Store::open_on`](crate::Store::open_on).
+    pub fn open(
+        disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+    ) -> Result<Self> {
+        let opened = recovery::open(disk, clock, root, options)?;
+        let store = Self::new(opened);
+        if !store.engine.options.read_only {
+            store.engine.log.save_watermarks(false)?;
+            store.engine.directories.refill_reserve();
+            if store.engine.options.background {
+                store.start_threads()?;
+            }
+        }
+        Ok(store)
+    }
+
+    fn new(opened: Opened) -> Self {
+        let Opened { engine, cursors, recovery, lock } = opened;
+        let cursors = Arc::new(cursors);
+        let cleaner = Arc::new(Cleaner::new(Arc::clone(&engine), Arc::clone(&cursors)));
+        Self {
+            recovery,
+            workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
+            steps: Mutex::new(Task::ALL.map(|task| new_step(task, &engine, &cleaner)).into()),
+            follower: engine.options.read_only.then(|| Arc::new(Follower::new(&engine))),
+            lock: Mutex::new(lock),
+            cursors,
+            cleaner,
+            engine,
+        }
+    }
+
+    /// Starts a thread for each background step.
+    fn start_threads(&self) -> Result<()> {
+        let steps = mem::take(&mut *self.steps.lock());
+        let mut workers = self.workers.lock();
+        let mut rows = Task::ALL.into_iter().zip(steps);
+        rows.try_for_each(|(task, step)| {
+            workers.spawn(task.name(), self.engine.notifier(task), step)
+        })
+    }
+
+    /// See [`Store::close`](crate::Store::close).
+    pub fn close(&self) -> Result<()> {
+        let mut lock = self.lock.lock();
+        if !self.engine.close() {
+            return Ok(());
+        }
+        self.workers.lock().stop();
+        // Wait for a step that a caller is running.
+        drop(self.steps.lock());
+        self.follower.iter().for_each(|follower| follower.stop());
+        // Wait for a change of directories that began before the store was closed.
+        let locks = self.engine.directories.close();
+        let outcome = if self.engine.options.read_only { Ok(()) } else { self.close_cleanly() };
+        self.close_files();
+        drop(locks);
+        *lock = None;
+        outcome
+    }
+
+    fn close_files(&self) {
+        let engine = &self.engine;
+        engine.log.close_files();
+        engine.keys.close_files();
+        engine.budget.close();
+    }
+
+    /// Makes everything durable and marks the store as closed cleanly.
+    fn close_cleanly(&self) -> Result<()> {
+        let engine = &self.engine;
+        // Waits for running appends, and accepts no more.
+        engine.log.seal();
+        let target = engine.log.appended();
+        engine.log.flush_to(target)?;
+        engine.index_to(target)?;
+        engine.queues.raise_min(engine.log.start())?;
+        if let Err(error) = engine.wait_keys_indexed() {
+            log::warn!("the key index is incomplete: {error}");
+        }
+        // An empty last segment was not flushed, so make its file name durable here.
+        engine.sync_last_name()?;
+        self.cursors.close()?;
+        engine.write_checkpoint(true)?;
+        if engine.log.no_appends.is_some() && !self.recovery.was_clean {
+            // The log must be recovered once its end is back online.
+            return Ok(());
+        }
+        if engine.queues.unpublished() > 0 {
+            // Some index entries could not be written. RocketMQ only rebuilds them after a crash.
+            return Ok(());
+        }
+        let abort = engine.root.join(ABORT);
+        engine.disk.remove(&abort)?;
+        engine.disk.sync_dir(&engine.root)?;
+        // Refill the reserve: the next open needs an inode.
+        engine.directories.refill_reserve();
+        Ok(())
+    }
+}
+
+impl fmt::Debug for LocalStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store")
+            .field("root", &self.engine.root)
+            .field("appended", &self.engine.log.appended())
+            .field("closed", &self.engine.is_closed())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Drop for LocalStore {
+    fn drop(&mut self) {
+        if let Err(error) = self.close() {
+            log::warn!("the store was not closed cleanly: {error}");
+        }
+    }
+}
+
+/// Creates the step that does the work of `task`.
+fn new_step(task: Task, engine: &Arc<Engine>, cleaner: &Arc<Cleaner>) -> Step {
+    let engine = Arc::clone(engine);
+    match task {
+        Task::Flush => flush_step(engine),
+        Task::Index => Box::new(move |now_ms| engine.run_index_step(now_ms)),
+        Task::Checkpoint => checkpoint_step(engine),
+        // On a timer of its own, so that slow deletions do not delay it.
+        Task::Probe => Box::new(move |now_ms| {
+            Ok(Next::At(now_ms.saturating_add_unsigned(engine.directories.probe())))
+        }),
+        Task::Clean => clean_step(Arc::clone(cleaner)),
+        Task::Prepare => prepare_step(engine),
+    }
+}

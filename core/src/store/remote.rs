@@ -1,0 +1,240 @@
+//! A shared store as its clients see it: the requests, and appends that are safe to repeat.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::append::Receipt;
+use crate::base::offsets::{Position, QueueOffset};
+use crate::base::sync::Mutex;
+use crate::cursor::{CursorOffsets, Seek};
+use crate::derived::TagFilter;
+use crate::directory::current_directories;
+use crate::disk::{Clock, Deadline, Disk};
+use crate::error::Result;
+use crate::ipc::{Bytes, Client, Service, encode, wait_in_slices};
+use crate::layout::socket_path;
+use crate::options::{DirectoryOptions, Options, Role};
+use crate::read::{Boundary, KeyQuery, ReadLimits};
+use crate::record::{Message, UniqueIds, property};
+use crate::recovery::{Recovery, find_root, unique_ids};
+use crate::retention::Usage;
+use crate::store::LocalStore;
+
+/// How long a client uses the last end of the log that it learned. A repeated append makes the
+/// owner read the log from there.
+const END_LIFETIME: Duration = Duration::from_secs(1);
+
+/// What a client asks of the store. Most are methods of [`Store`](crate::Store) with their
+/// arguments; `serve.rs` calls them.
+#[derive(Serialize, Deserialize)]
+pub enum Request<'a> {
+    /// Returns the result of recovery and the lengths of files.
+    Describe,
+    /// Returns the end of the log.
+    End,
+    /// The position is set if the messages may already be stored after it.
+    Append {
+        messages: Vec<SentMessage<'a>>,
+        durable: bool,
+        repeated: Option<Position>,
+    },
+    Flush,
+    WaitIndexed,
+    WaitKeysIndexed,
+    Read(&'a str, u32, QueueOffset, TagFilter, Option<&'a str>, ReadLimits),
+    Get(Position),
+    Bounds(&'a str, u32),
+    Query(&'a str, &'a str, KeyQuery),
+    FindById(&'a str, &'a str),
+    OffsetAt(&'a str, u32, i64, Boundary),
+    Wait(&'a str, u32, QueueOffset, Duration),
+    WaitAppended(Position, Duration),
+    Cursors,
+    CopyCursor(&'a str, &'a str, &'a str),
+    ResetCursor(&'a str, &'a str, Seek),
+    DeleteCursor(&'a str, &'a str),
+    SetCursors(Vec<CursorOffsets>),
+    AddDirectory(DirectoryOptions),
+    SetRole(PathBuf, Role),
+    SetUsage(PathBuf, Option<Usage>),
+    RemoveDirectory(PathBuf),
+    CleanNow,
+    PlanClean(bool),
+    Watermarks,
+    Disks,
+    Segments,
+    Queues,
+    DeletedSegments,
+    Inspect,
+}
+
+/// A [`Message`] that owns its lists, so that it can be decoded.
+#[derive(Serialize, Deserialize)]
+pub struct SentMessage<'a> {
+    topic: &'a str,
+    queue: u32,
+    body: Bytes<'a>,
+    tags: Option<&'a str>,
+    keys: Vec<&'a str>,
+    properties: Vec<(&'a str, &'a str)>,
+    flag: i32,
+    sys_flag: i32,
+    born_ms: Option<i64>,
+    born_host: SocketAddr,
+    reconsume_times: i32,
+    prepared_position: u64,
+}
+
+impl<'a> SentMessage<'a> {
+    fn new(message: &Message<'a>) -> Self {
+        Self {
+            topic: message.topic,
+            queue: message.queue,
+            body: Bytes(message.body),
+            tags: message.tags,
+            keys: message.keys.to_vec(),
+            properties: message.properties.to_vec(),
+            flag: message.flag,
+            sys_flag: message.sys_flag,
+            born_ms: message.born_ms,
+            born_host: message.born_host,
+            reconsume_times: message.reconsume_times,
+            prepared_position: message.prepared_position,
+        }
+    }
+
+    pub fn message(&self) -> Message<'_> {
+        Message {
+            topic: self.topic,
+            queue: self.queue,
+            body: self.body.0,
+            tags: self.tags,
+            keys: &self.keys,
+            properties: &self.properties,
+            flag: self.flag,
+            sys_flag: self.sys_flag,
+            born_ms: self.born_ms,
+            born_host: self.born_host,
+            reconsume_times: self.reconsume_times,
+            prepared_position: self.prepared_position,
+        }
+    }
+
+    pub fn unique_id(&self) -> Option<&'a str> {
+        self.properties.iter().rfind(|(name, _)| *name == property::UNIQ_KEY).map(|pair| pair.1)
+    }
+}
+
+/// A handle of a shared store.
+#[derive(Debug)]
+pub struct RemoteStore {
+    pub client: Arc<Client>,
+    pub options: Options,
+    pub recovery: Recovery,
+    clock: Arc<Clock>,
+    ids: UniqueIds,
+    /// A recent end of the log, and when it is too old to be used.
+    end: Mutex<(Position, Deadline)>,
+}
+
+impl RemoteStore {
+    /// Opens a shared store. `serve` is called if this handle becomes the owner.
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        clock: Arc<Clock>,
+        root: &Path,
+        options: Options,
+        serve: fn(LocalStore) -> Arc<dyn Service>,
+    ) -> Result<Self> {
+        options.validate()?;
+        let root = find_root(disk.as_ref(), root, &options)?;
+        let own = (Arc::clone(&clock), options.clone());
+        let opener = move |root: &Path, is_takeover| {
+            open_as_owner(&disk, &own.0, root, own.1.clone(), is_takeover).map(serve)
+        };
+        let client = Client::open(root, "store", Box::new(opener))?;
+        let (ids, end) =
+            (unique_ids(&options, &clock), (Position::ZERO, Deadline::after(Duration::ZERO)));
+        let (recovery, end) = (Recovery::default(), Mutex::new(end));
+        let mut store = Self { client, options, recovery, clock, ids, end };
+        (store.recovery, store.options.segment_size, store.options.queue_file_size) =
+            store.call(&Request::Describe)?;
+        Ok(store)
+    }
+
+    pub fn call<T: DeserializeOwned>(&self, request: &Request<'_>) -> Result<T> {
+        self.client.call(request)
+    }
+
+    /// Sends a request that waits, until its result is true or `timeout` has elapsed.
+    pub fn wait<'a>(
+        &self,
+        timeout: Duration,
+        request: impl Fn(Duration) -> Request<'a>,
+    ) -> Result<bool> {
+        wait_in_slices(timeout, |time| self.call(&request(time)))
+    }
+
+    /// Appends messages once, even if the owner ends before it answers: the next owner looks for
+    /// the unique id of the first one.
+    pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let (id, before) = (self.ids.next(self.clock.now_ms()), self.recent_end()?);
+        let receipt: Receipt = self.client.call_with(&|is_repeated| {
+            let mut messages: Vec<_> = messages.iter().map(SentMessage::new).collect();
+            if let Some(first) = messages.first_mut().filter(|first| first.unique_id().is_none()) {
+                first.properties.insert(0, (property::UNIQ_KEY, id.as_str()));
+            }
+            encode(&Request::Append { messages, durable, repeated: is_repeated.then_some(before) })
+        })?;
+        self.learn_end(receipt.end);
+        Ok(receipt)
+    }
+
+    fn recent_end(&self) -> Result<Position> {
+        let (end, deadline) = *self.end.lock();
+        match deadline.remaining().is_zero() {
+            true => self.call(&Request::End).inspect(|&end| self.learn_end(end)),
+            false => Ok(end),
+        }
+    }
+
+    fn learn_end(&self, end: Position) {
+        let mut known = self.end.lock();
+        *known = (end.max(known.0), Deadline::after(END_LIFETIME));
+    }
+
+    pub fn close(&self) -> Result<()> {
+        self.client.close(&Request::Flush)
+    }
+}
+
+impl Drop for RemoteStore {
+    fn drop(&mut self) {
+        if let Err(error) = self.close() {
+            log::warn!("the store was not closed cleanly: {error}");
+        }
+    }
+}
+
+fn open_as_owner(
+    disk: &Arc<dyn Disk>,
+    clock: &Arc<Clock>,
+    root: &Path,
+    mut options: Options,
+    is_takeover: bool,
+) -> Result<LocalStore> {
+    if is_takeover {
+        options.directories = current_directories(disk.as_ref(), root, &options.directories)?;
+    }
+    let may_have_clients = is_takeover || disk.stat(&socket_path(root))?.is_some();
+    let store = LocalStore::open(disk, clock, root, &options)?;
+    if may_have_clients {
+        store.cursors.start_grace_period(clock.now_ms());
+    }
+    Ok(store)
+}

@@ -1,0 +1,137 @@
+//! Executes the requests of clients in the owner of a shared store.
+
+use std::sync::Arc;
+
+use crate::append::Receipt;
+use crate::base::offsets::{Position, QueueOffset};
+use crate::cursor::{Member, OpenRequest};
+use crate::error::Result;
+use crate::ipc::{Service, decode, encode};
+#[cfg(feature = "sql")]
+use crate::record::PropertyFilter;
+use crate::store::remote::SentMessage;
+use crate::store::{LocalStore, Request, Store};
+use crate::tasks::Engine;
+
+impl Service for Store {
+    fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
+        let options = self.options();
+        match decode(request)? {
+            Request::Describe => {
+                encode(&(self.recovery(), options.segment_size, options.queue_file_size))
+            }
+            Request::End => encode(&self.local()?.engine.log.visible().end()),
+            Request::Append { messages, durable, repeated } => {
+                encode(&self.append_once(&messages, durable, repeated)?)
+            }
+            Request::Flush => encode(&self.flush()?),
+            Request::WaitIndexed => encode(&self.wait_indexed()?),
+            Request::WaitKeysIndexed => encode(&self.wait_keys_indexed()?),
+            Request::Read(topic, queue, from, tags, None, limits) => {
+                encode(&self.read_filtered(topic, queue, from, &tags, limits.for_client())?)
+            }
+            #[cfg(feature = "sql")]
+            Request::Read(topic, queue, from, tags, Some(text), limits) => {
+                let (condition, limits) = (PropertyFilter::parse(text)?, limits.for_client());
+                encode(&self.read_where(topic, queue, from, &tags, &condition, limits)?)
+            }
+            #[cfg(not(feature = "sql"))]
+            Request::Read(..) => without_conditions(),
+            Request::Get(position) => encode(&self.get(position)?),
+            Request::Bounds(topic, queue) => encode(&self.bounds(topic, queue)),
+            Request::Query(topic, key, query) => encode(&self.query(topic, key, &query)?),
+            Request::FindById(topic, id) => encode(&self.find_by_id(topic, id)?),
+            Request::OffsetAt(topic, id, ms, side) => encode(&self.offset_at(topic, id, ms, side)?),
+            Request::Wait(topic, id, from, time) => encode(&self.wait(topic, id, from, time)?),
+            Request::WaitAppended(after, time) => encode(&self.wait_appended(after, time)?),
+            Request::Cursors => encode(&self.cursors()?),
+            Request::CopyCursor(topic, from, to) => encode(&self.copy_cursor(topic, from, to)?),
+            Request::ResetCursor(topic, name, to) => encode(&self.reset_cursor(topic, name, to)?),
+            Request::DeleteCursor(topic, name) => encode(&self.delete_cursor(topic, name)?),
+            Request::SetCursors(all) => encode(&self.set_cursors(&all)?),
+            Request::AddDirectory(directory) => encode(&self.add_directory(&directory)?),
+            Request::SetRole(path, role) => encode(&self.set_role(path, role)?),
+            Request::SetUsage(path, usage) => encode(&self.set_usage(path, usage)?),
+            Request::RemoveDirectory(path) => encode(&self.remove_directory(path)?),
+            Request::CleanNow => encode(&self.clean_now()?),
+            Request::PlanClean(manual) => encode(&self.plan_clean(manual)?),
+            Request::Watermarks => encode(&self.watermarks()),
+            Request::Disks => encode(&self.disks()?),
+            Request::Segments => encode(&self.segments()),
+            Request::Queues => encode(&self.queues()),
+            Request::DeletedSegments => encode(&self.deleted_segments()),
+            Request::Inspect => encode(&self.inspect()?),
+        }
+    }
+
+    fn open_handle(&self, request: &[u8]) -> Result<Arc<dyn Service>> {
+        let LocalStore { engine, cursors, .. } = self.local()?;
+        Ok(match decode(request)? {
+            OpenRequest::Cursor(topic, name, options, None) => {
+                Arc::new(Member::open(engine, cursors, name, topic, options)?)
+            }
+            #[cfg(feature = "sql")]
+            OpenRequest::Cursor(topic, name, mut options, Some(text)) => {
+                options.condition = Some(PropertyFilter::parse(&text)?);
+                Arc::new(Member::open(engine, cursors, name, topic, options)?)
+            }
+            #[cfg(not(feature = "sql"))]
+            OpenRequest::Cursor(..) => return without_conditions(),
+            OpenRequest::WatchCursor(topic, name) => {
+                Arc::new(cursors.get(topic, name)?.watch(engine)?)
+            }
+            OpenRequest::Watch(topic, queue) => Arc::new(self.watch(topic, queue)?),
+            OpenRequest::WatchAppended => Arc::new(self.watch_appended()?),
+        })
+    }
+
+    fn shut_down(&self) -> Result<()> {
+        self.close()
+    }
+}
+
+impl Store {
+    /// Appends messages, unless an earlier owner has stored them after the position `repeated`.
+    fn append_once(
+        &self,
+        sent: &[SentMessage<'_>],
+        durable: bool,
+        repeated: Option<Position>,
+    ) -> Result<Receipt> {
+        if let Some(from) = repeated
+            && let Some(receipt) = find_appended(&self.local()?.engine, sent, from)?
+        {
+            return self.flush().map(|()| receipt);
+        }
+        let messages: Vec<_> = sent.iter().map(SentMessage::message).collect();
+        if durable { self.append_batch_durable(&messages) } else { self.append_batch(&messages) }
+    }
+}
+
+/// Searches the log for a batch. A killed process leaves all of its records or none.
+fn find_appended(
+    engine: &Engine,
+    sent: &[SentMessage<'_>],
+    from: Position,
+) -> Result<Option<Receipt>> {
+    let Some(first) = sent.first() else { return Ok(None) };
+    let (id, body) = (first.unique_id(), first.message().body);
+    let (mut found, mut count) = (None, 0);
+    engine.log.walk(from..engine.log.visible().end(), &mut |view| {
+        let is_first = || view.unique_id() == id && view.stored_body() == body;
+        if count < sent.len() && (count > 0 || is_first()) {
+            let (position, store_ms) = (Position::new(view.position()), view.store_ms());
+            let queue_offset = QueueOffset::new(view.queue_offset());
+            let end = position + u64::from(view.size());
+            found.get_or_insert(Receipt { position, queue_offset, end, store_ms }).end = end;
+            count += 1;
+        }
+    })?;
+    Ok(found)
+}
+
+#[cfg(not(feature = "sql"))]
+fn without_conditions<T>() -> Result<T> {
+    let text = "cannot use a condition: the owner of the store was built without the feature sql";
+    Err(crate::error::Error::new(crate::error::ErrorKind::Invalid, text))
+}

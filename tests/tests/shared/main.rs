@@ -1,0 +1,60 @@
+//! Stores and record queues with the option `shared`. The first handle is the owner, and further
+//! ones are clients even in the same process.
+
+mod processes;
+mod queue;
+mod store;
+
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::path::Path;
+use std::time::Duration;
+
+use spanlog::{
+    Cursor, CursorOptions, ErrorKind, Message, Options, QueueOffset, ReadLimits, Result, Store,
+};
+
+const NOW: Duration = Duration::ZERO;
+const LONG: Duration = Duration::from_secs(120);
+
+fn options() -> Options {
+    Options::new().segment_size(1 << 20).shared(true)
+}
+
+fn open(root: impl AsRef<Path>) -> Store {
+    Store::open(root, options()).unwrap()
+}
+
+fn workers(store: &Store) -> Cursor {
+    let options = CursorOptions { visibility_ms: 3_600_000, ..CursorOptions::default() };
+    store.cursor("workers", "jobs", options).unwrap()
+}
+
+fn put(store: &Store, body: &str) -> u64 {
+    store.append(&Message::new("jobs", 0, body.as_bytes())).unwrap().queue_offset.get()
+}
+
+/// Takes a job, and returns its offset and attempt.
+fn take(cursor: &Cursor, timeout: Duration) -> Option<(u64, u32)> {
+    let delivery = cursor.poll(ReadLimits { max_messages: 1, max_bytes: 1 }, timeout).unwrap();
+    delivery.iter().next().map(|job| (job.queue_offset().get(), job.attempt()))
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8(bytes.to_vec()).unwrap()
+}
+
+fn bodies(store: &Store) -> Vec<String> {
+    let all = ReadLimits { max_messages: usize::MAX, max_bytes: u64::MAX };
+    let batch = store.read("jobs", 0, QueueOffset::ZERO, all).unwrap();
+    batch.iter().map(|job| text(job.decode_verified().unwrap().stored_body())).collect()
+}
+
+fn kind<T>(outcome: Result<T>) -> ErrorKind {
+    outcome.err().expect("expected an error").kind()
+}
+
+fn is_readable(descriptor: BorrowedFd<'_>, timeout: Duration) -> bool {
+    let mut asked = libc::pollfd { fd: descriptor.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+    // SAFETY: `asked` is a single structure that outlives the call.
+    unsafe { libc::poll(&raw mut asked, 1, timeout.as_millis() as i32) == 1 }
+}

@@ -1,0 +1,92 @@
+//! Real processes that share a store or a queue, and are killed at random moments.
+
+use std::collections::{HashSet, VecDeque};
+use std::io::{BufRead, BufReader};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, Command, Stdio};
+
+use spanlog::{Queue, QueueOptions};
+use spanlog_tests::rounds::rounds;
+use tempfile::tempdir;
+
+use super::*;
+
+fn start(mode: &str, root: &Path, output: impl Into<Stdio>) -> Child {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_sharer"));
+    command.arg(mode).arg(root).stdin(Stdio::piped()).stdout(output).spawn().unwrap()
+}
+
+fn kill(mut child: Child) {
+    child.kill().unwrap();
+    assert_eq!(child.wait().unwrap().signal(), Some(libc::SIGKILL), "a call has failed");
+}
+
+/// Runs four processes, and keeps replacing the oldest. Returns the words of the lines that they
+/// printed.
+fn run_with_kills(mode: &str, root: &Path) -> Vec<Vec<String>> {
+    let (output, input) = std::io::pipe().unwrap();
+    let start = || start(mode, root, input.try_clone().unwrap());
+    let mut children: VecDeque<_> = (0..4).map(|_| start()).collect();
+    let (mut output, mut lines) = (BufReader::new(output).lines(), Vec::new());
+    for _ in 0..rounds(40) {
+        lines.extend(output.by_ref().take(fastrand::usize(1..2000)));
+        kill(children.pop_front().unwrap());
+        children.push_back(start());
+    }
+    children.into_iter().for_each(kill);
+    drop(input);
+    let lines = lines.into_iter().chain(output);
+    lines.map(|line| line.unwrap().split(' ').map(str::to_owned).collect()).collect()
+}
+
+#[test]
+fn kills_neither_lose_jobs_nor_repeat_appends() {
+    let dir = tempdir().unwrap();
+    let lines = run_with_kills("store", dir.path());
+    let store = open(&dir);
+    let (stored, cursor) = (bodies(&store), workers(&store));
+    let mut unseen: HashSet<_> = stored.iter().collect();
+    assert_eq!(unseen.len(), stored.len(), "a message was stored twice");
+    let mut done = HashSet::new();
+    for line in &lines {
+        match &*line[0] {
+            "put" => assert_eq!(stored[line[2].parse::<usize>().unwrap()], line[1]),
+            "got" => _ = unseen.remove(&line[1]),
+            _ => _ = done.insert(&line[1]),
+        }
+    }
+    for _ in 0..cursor.lag().unwrap().messages {
+        let (offset, _) = take(&cursor, LONG).expect("the job is delivered again");
+        assert!(!done.contains(&stored[offset as usize]), "job {offset} was acknowledged");
+        unseen.remove(&stored[offset as usize]);
+        cursor.ack(0, QueueOffset::new(offset)).unwrap();
+    }
+    assert_eq!(unseen, HashSet::new());
+}
+
+#[test]
+fn kills_lose_no_records() {
+    let dir = tempdir().unwrap();
+    let lines = run_with_kills("queue", dir.path());
+    let left = queue::pop_all(&Queue::open(&dir, QueueOptions::new()).unwrap());
+    let of = |step| lines.iter().filter(move |line| line[0] == step).map(|line| &line[1]);
+    let delivered: HashSet<_> = of("got").chain(&left).collect();
+    assert_eq!(of("put").find(|body| !delivered.contains(body)), None);
+}
+
+#[test]
+fn the_job_of_a_killed_process_returns_although_its_forked_child_lives() {
+    for kills_owner in [false, true] {
+        let dir = tempdir().unwrap();
+        put(&open(&dir), "job");
+        let _owner = (!kills_owner).then(|| open(&dir));
+        let mut holder = start("hold", dir.path(), Stdio::piped());
+        let _keeps_child_alive = holder.stdin.take();
+        BufReader::new(holder.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let store = open(&dir);
+        let cursor = workers(&store);
+        assert_eq!(take(&cursor, NOW), None);
+        kill(holder);
+        assert_eq!(take(&cursor, LONG), Some((0, 2)));
+    }
+}

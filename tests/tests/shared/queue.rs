@@ -1,0 +1,100 @@
+//! A shared record queue with several handles.
+
+use std::thread;
+
+use spanlog::{OnFull, Queue, QueueOptions};
+use tempfile::tempdir;
+
+use super::*;
+
+fn open<const N: usize>(root: &Path, on_full: OnFull) -> [Queue; N] {
+    let options = QueueOptions::new().segment_size(4096).capacity(16384).on_full(on_full);
+    [(); N].map(|()| Queue::open(root, options.clone().shared(true)).unwrap())
+}
+
+/// Pops all records without committing them.
+pub fn pop_all(queue: &Queue) -> Vec<String> {
+    std::iter::from_fn(|| queue.pop(NOW).unwrap()).map(|record| text(&record.payload)).collect()
+}
+
+#[test]
+fn a_commit_does_not_cover_the_records_of_other_clients() {
+    let dir = tempdir().unwrap();
+    let [owner, client] = open(dir.path(), OnFull::Refuse);
+    client.push_many(&["a", "b", "c", "d"]).unwrap();
+    let popped = [&client, &owner, &client, &owner].map(|queue| queue.pop(NOW).unwrap().unwrap());
+    assert_eq!(kind(owner.commit(popped[0].end)), ErrorKind::Invalid);
+    owner.commit(popped[1].end).unwrap();
+    let reader = owner.reader("default").unwrap();
+    assert!(!is_readable(reader.event_fd().unwrap(), NOW));
+    client.close().unwrap();
+    assert!(is_readable(reader.event_fd().unwrap(), NOW));
+    assert_eq!(reader.stat().unwrap().unread_records, 2);
+    assert_eq!(owner.pop_many(9, 99, NOW).unwrap().len(), 1, "b is not delivered again");
+    assert_eq!(pop_all(&owner), ["c"]);
+    // These two were popped after d, so its commit does not cover them.
+    owner.commit(popped[3].end).unwrap();
+    assert_eq!(owner.stat().records, 4);
+    owner.commit(popped[2].end).unwrap();
+    assert_eq!(owner.stat().records, 0);
+}
+
+#[test]
+fn a_record_can_be_committed_after_a_takeover() {
+    let dir = tempdir().unwrap();
+    let [owner, client] = open(dir.path(), OnFull::Refuse);
+    owner.push_many(&["a", "b", "c"]).unwrap();
+    let first = client.pop(NOW).unwrap().unwrap();
+    owner.pop(NOW).unwrap().unwrap();
+    owner.close().unwrap();
+    client.commit(first.end).unwrap();
+    assert_eq!(pop_all(&client), ["b", "c"]);
+}
+
+#[test]
+fn a_blocked_push_survives_a_takeover() {
+    let dir = tempdir().unwrap();
+    let [owner, producer, consumer] = open(dir.path(), OnFull::Block(LONG));
+    thread::scope(|scope| {
+        scope.spawn(|| (0..50).for_each(|number| _ = producer.push(&[number; 2000]).unwrap()));
+        for number in 0..50 {
+            let end = consumer.pop(LONG).unwrap().inspect(|one| assert_eq!(one.payload[0], number));
+            consumer.commit(end.unwrap().end).unwrap();
+            if number == 10 {
+                owner.close().unwrap();
+            }
+        }
+    });
+}
+
+#[test]
+fn a_blocked_push_times_out() {
+    let dir = tempdir().unwrap();
+    let [_owner, client] = open(dir.path(), OnFull::Block(Duration::from_millis(250)));
+    assert_eq!(kind((0..9).try_for_each(|_| client.push(&[0; 2000]).map(drop))), ErrorKind::Full);
+}
+
+#[test]
+fn returned_records_that_were_dropped_are_reported() {
+    let dir = tempdir().unwrap();
+    let [owner, client] = open(dir.path(), OnFull::DropOldest);
+    owner.push(b"a").unwrap();
+    assert_eq!(pop_all(&client), ["a"]);
+    client.close().unwrap();
+    (0..20).for_each(|_| _ = owner.push(&[b'b'; 2000]).unwrap());
+    assert_eq!(kind(owner.pop(NOW)), ErrorKind::Gone);
+    assert_eq!(pop_all(&owner).len() as u64, owner.stat().records);
+}
+
+#[test]
+fn a_takeover_does_not_restore_a_removed_reader() {
+    let dir = tempdir().unwrap();
+    let [owner, client] = open(dir.path(), OnFull::Refuse);
+    let reader = client.reader("old").unwrap();
+    owner.remove_reader("old").unwrap();
+    assert_eq!(kind(reader.pop(LONG)), ErrorKind::Closed);
+    assert!(client.verify().unwrap().is_sound);
+    owner.close().unwrap();
+    assert_eq!(kind(reader.pop(LONG)), ErrorKind::Closed);
+    assert_eq!(client.stat().readers, []);
+}

@@ -1,0 +1,212 @@
+//! A shared store with several handles.
+
+use std::io::{Read, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+use std::{fs, thread};
+
+use spanlog::{Clock, OsDisk, Queue, QueueOptions, Role, Verification};
+use tempfile::tempdir;
+
+use super::*;
+
+const SOCKET: &str = ".spanlog/socket";
+
+fn wait_until(is_met: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !is_met() {
+        assert!(start.elapsed() < LONG, "timed out");
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn handles_that_start_and_end_together_append_each_message_once() {
+    let dir = tempdir().unwrap();
+    let root = dir.path().join("new");
+    thread::scope(|scope| {
+        for number in 0..8 {
+            let root = &root;
+            scope.spawn(move || {
+                let store = open(root);
+                (0..100).for_each(|at| _ = put(&store, &format!("{number} {at:02}")));
+                store.close().unwrap();
+            });
+        }
+    });
+    let mut found = bodies(&open(&root));
+    found.sort();
+    let expected = (0..800).map(|at| format!("{} {:02}", at / 100, at % 100));
+    assert_eq!(found, expected.collect::<Vec<_>>());
+    assert!(!root.join(SOCKET).exists());
+}
+
+#[test]
+fn clients_keep_their_jobs_when_the_owner_changes() {
+    let (dir, clock) = (tempdir().unwrap(), Arc::new(Clock::manual(1 << 40)));
+    let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
+    let stores = [open(), open(), open()];
+    let cursors = [0, 1, 2].map(|at| workers(&stores[at]));
+    for (store, cursor) in stores.iter().zip(&cursors) {
+        let offset = put(store, "job");
+        assert_eq!(take(cursor, NOW), Some((offset, 1)));
+    }
+    stores[0].close().unwrap();
+    assert_eq!(take(&cursors[1], NOW), None, "nothing is delivered in the grace period");
+    cursors[1].extend(0, QueueOffset::ZERO, LONG).unwrap();
+    wait_until(|| cursors[1].next_due_ms() > Some(clock.now_ms() + 60_000));
+    clock.advance(60_000);
+    assert_eq!(take(&cursors[1], NOW), None, "the jobs were reclaimed");
+    cursors[1].ack_up_to(0, QueueOffset::new(2)).unwrap();
+    stores[2].close().unwrap();
+    cursors[1].lag().unwrap();
+    clock.advance(60_000);
+    assert_eq!(take(&cursors[1], NOW), Some((2, 2)));
+}
+
+/// Forwards requests to `owner`, but loses the response to the first one that contains "lost".
+fn forward(mut client: UnixStream, owner: &Path, was_lost: &AtomicBool) {
+    let (mut owner, mut bytes) = (UnixStream::connect(owner).unwrap(), [0; 4096]);
+    while let Ok(len @ 1..) = client.read(&mut bytes) {
+        let is_marked = bytes[..len].windows(4).any(|part| part == b"lost");
+        owner.write_all(&bytes[..len]).unwrap();
+        let len = owner.read(&mut bytes).unwrap();
+        if is_marked && !was_lost.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        client.write_all(&bytes[..len]).unwrap();
+    }
+}
+
+/// Returns a client that loses one response, and whether it has.
+fn lossy_client(root: &Path) -> (Store, Arc<AtomicBool>) {
+    let (real, was_lost) = (root.join("real"), Arc::new(AtomicBool::new(false)));
+    fs::rename(root.join(SOCKET), &real).unwrap();
+    let (proxy, flag) = (UnixListener::bind(root.join(SOCKET)).unwrap(), was_lost.clone());
+    thread::spawn(move || {
+        for client in proxy.incoming() {
+            let (real, flag) = (real.clone(), flag.clone());
+            thread::spawn(move || forward(client.unwrap(), &real, &flag));
+        }
+    });
+    (open(root), was_lost)
+}
+
+#[test]
+fn a_batch_whose_response_was_lost_is_stored_once() {
+    let dir = tempdir().unwrap();
+    let owner = open(&dir);
+    let (client, was_lost) = lossy_client(dir.path());
+    put(&owner, "lost");
+    let batch = [Message::new("jobs", 0, b"lost"), Message::new("jobs", 0, b"too")];
+    let receipt = client.append_batch(&batch).unwrap();
+    assert!(was_lost.load(Ordering::Relaxed));
+    assert_eq!((receipt.queue_offset.get(), receipt.end), (1, owner.watermarks().appended));
+    assert_eq!(bodies(&client), ["lost", "lost", "too"]);
+}
+
+#[test]
+fn the_descriptor_of_a_watch_outlives_the_owner() {
+    let dir = tempdir().unwrap();
+    let (owner, client) = (open(&dir), open(&dir));
+    let watch = workers(&client).watch().unwrap();
+    let descriptor = watch.event_fd().unwrap();
+    let is_quiet = || {
+        watch.clear();
+        !is_readable(descriptor, NOW)
+    };
+    assert!(is_quiet());
+    put(&owner, "first");
+    assert!(is_readable(descriptor, LONG) && watch.wait(NOW).unwrap());
+    assert!(is_quiet());
+    owner.close().unwrap();
+    wait_until(is_quiet);
+    put(&open(&dir), "second");
+    assert!(is_readable(descriptor, LONG));
+    client.close().unwrap();
+    assert!(!is_quiet());
+    assert_eq!(kind(watch.wait(LONG)), ErrorKind::Closed);
+}
+
+#[test]
+fn a_waiting_poll_survives_a_takeover_and_ends_with_its_store() {
+    let dir = tempdir().unwrap();
+    let (owner, client) = (open(&dir), open(&dir));
+    let cursor = workers(&client);
+    thread::scope(|scope| {
+        let waiting = scope.spawn(|| take(&cursor, LONG));
+        owner.close().unwrap();
+        put(&client, "job");
+        assert_eq!(waiting.join().unwrap(), Some((0, 1)));
+        let waiting = scope.spawn(|| kind(cursor.poll(ReadLimits::default(), LONG)));
+        client.close().unwrap();
+        assert_eq!(waiting.join().unwrap(), ErrorKind::Closed);
+    });
+}
+
+#[test]
+fn a_takeover_keeps_changes_of_the_directories() {
+    let dir = tempdir().unwrap();
+    let [root, old, new] = ["root", "old", "new"].map(|name| dir.path().join(name));
+    let open = || Store::open(&root, options().directory(&old)).unwrap();
+    let (owner, client) = (open(), open());
+    client.add_directory(&new.into()).unwrap();
+    client.set_role(&old, Role::Draining).unwrap();
+    owner.close().unwrap();
+    let roles: Vec<_> = client.disks().unwrap().iter().map(|disk| disk.role).collect();
+    assert_eq!(roles, [Role::Draining, Role::ReadWrite]);
+}
+
+#[test]
+fn a_client_gets_large_messages_and_reports_in_a_deep_directory() {
+    let dir = tempdir().unwrap();
+    let root = dir.path().join("long".repeat(50));
+    let (owner, client) = (open(&root), open(&root));
+    let large = "x".repeat(900_000);
+    assert_eq!([put(&client, &large), put(&client, &large)], [0, 1]);
+    assert_eq!(bodies(&client), [&*large, &large]);
+    assert_eq!(client.inspect().unwrap().queues, owner.queues());
+    assert_eq!(client.plan_clean(true).unwrap().decisions.len(), 2);
+    client.flush().unwrap();
+    let mut verification = Verification::of(&client).unwrap();
+    verification.run().unwrap();
+    assert_eq!((verification.is_sound(), verification.report().records), (true, 2));
+}
+
+#[test]
+fn all_handles_must_agree_to_share() {
+    let dir = tempdir().unwrap();
+    let alone = Store::open(&dir, options().shared(false)).unwrap();
+    assert_eq!(kind(Store::open(&dir, options())), ErrorKind::Locked);
+    drop(alone);
+    let _owner = open(&dir);
+    assert_eq!(kind(Store::open(&dir, options().shared(false))), ErrorKind::Locked);
+    assert_eq!(kind(Store::open(&dir, options().background(false))), ErrorKind::Invalid);
+    assert_eq!(kind(Queue::open(&dir, QueueOptions::new().shared(true))), ErrorKind::Invalid);
+}
+
+#[test]
+fn a_link_to_the_socket_of_another_store_is_not_followed() {
+    let (dir, other) = (tempdir().unwrap(), tempdir().unwrap());
+    let victim = open(&other);
+    drop(open(&dir));
+    std::os::unix::fs::symlink(other.path().join(SOCKET), dir.path().join(SOCKET)).unwrap();
+    put(&open(&dir), "job");
+    assert_eq!(bodies(&victim), [""; 0]);
+}
+
+#[test]
+fn the_owner_survives_random_and_incomplete_requests() {
+    let dir = tempdir().unwrap();
+    let (owner, mut random) = (open(&dir), fastrand::Rng::with_seed(7));
+    let send = |len| {
+        let mut stream = UnixStream::connect(dir.path().join(SOCKET)).unwrap();
+        stream.write_all(&(0..len).map(|_| random.u8(..)).collect::<Vec<_>>()).unwrap();
+        stream
+    };
+    let _streams: Vec<_> = (0..40).map(send).collect();
+    assert_eq!(put(&open(&dir), "job"), 0);
+    owner.close().unwrap();
+}

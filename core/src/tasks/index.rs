@@ -148,7 +148,12 @@ impl Engine {
     pub fn run_index_step(&self, now_ms: i64) -> Result<Next> {
         let visible = self.log.visible().end();
         if self.indexed() >= visible {
-            return Ok(self.index_keys(now_ms, STEP_BATCHES));
+            // Consumers that keep up index the messages themselves. If this step became idle then,
+            // each append would have to wake it.
+            return Ok(match self.index_keys(now_ms, STEP_BATCHES) {
+                Next::Again if self.keys.indexed() >= visible => Next::Soon,
+                other => other,
+            });
         }
         // `index_to` lets only one thread index at a time, so this step never runs beside a caller
         // that waits for the index.

@@ -39,10 +39,7 @@ impl Listener {
 
     /// Waits for a connection. Returns `None` after [`Listener::stop`].
     pub fn next(&self) -> io::Result<Option<Socket>> {
-        let mut asked = libc::pollfd { fd: self.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-        // SAFETY: `asked` is a single structure that outlives the call.
-        retry(|| unsafe { libc::poll(&raw mut asked, 1, -1) } as isize)?;
-        let is_open = asked.revents & libc::POLLHUP == 0;
+        let is_open = wait_readable(self.as_raw_fd())? & libc::POLLHUP == 0;
         is_open.then(|| Socket::new(|| Ok(self.accept()?.0))).transpose()
     }
 
@@ -84,6 +81,9 @@ impl Socket {
     /// Waits for bytes and returns their number. Sets `event` if one was sent with them, unless the
     /// process has no free descriptor. Fails with `UnexpectedEof` if the peer has closed its end.
     pub fn receive(&self, bytes: &mut [u8], event: &mut Option<EventFd>) -> io::Result<usize> {
+        // A thread that blocks in `recvmsg` is also woken when the peer reads, which costs a tenth
+        // of the throughput.
+        wait_readable(self.as_raw_fd())?;
         let mut data = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
         let mut rights = rights(-1);
         let (fd, mut message) = (self.as_raw_fd(), message(&mut data, Some(&mut rights)));
@@ -131,6 +131,14 @@ fn message(data: &mut libc::iovec, rights: Option<&mut Rights>) -> libc::msghdr 
         message.msg_controllen = RIGHTS_BYTES as _;
     }
     message
+}
+
+/// Waits until a socket is readable or has ended. Returns the events of `poll`.
+fn wait_readable(fd: RawFd) -> io::Result<i16> {
+    let mut asked = libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
+    // SAFETY: `asked` is a single structure that outlives the call.
+    retry(|| unsafe { libc::poll(&raw mut asked, 1, -1) } as isize)?;
+    Ok(asked.revents)
 }
 
 /// Repeats a system call while signals interrupt it.

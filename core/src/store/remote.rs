@@ -20,7 +20,7 @@ use crate::ipc::{Bytes, Client, Service, encode, wait_in_slices};
 use crate::layout::socket_path;
 use crate::options::{DirectoryOptions, Options, Role};
 use crate::read::{Boundary, KeyQuery, ReadLimits};
-use crate::record::{Message, UniqueIds, property};
+use crate::record::{Message, MessageView, UniqueIds, property};
 use crate::recovery::{Recovery, find_root, unique_ids};
 use crate::retention::Usage;
 use crate::store::LocalStore;
@@ -125,9 +125,15 @@ impl<'a> SentMessage<'a> {
         }
     }
 
-    pub fn unique_id(&self) -> Option<&'a str> {
-        self.properties.iter().rfind(|(name, _)| *name == property::UNIQ_KEY).map(|pair| pair.1)
+    /// Returns true if the record has this message's queue and body, and its id if it has one.
+    pub fn is_stored_as(&self, view: &MessageView<'_>) -> bool {
+        (view.topic(), view.queue(), view.stored_body()) == (self.topic, self.queue, self.body.0)
+            && unique_id(&self.properties).is_none_or(|id| view.unique_id() == Some(id))
     }
+}
+
+fn unique_id<'a>(properties: &[(&str, &'a str)]) -> Option<&'a str> {
+    properties.iter().rfind(|(name, _)| *name == property::UNIQ_KEY).map(|pair| pair.1)
 }
 
 /// A handle of a shared store.
@@ -183,10 +189,13 @@ impl RemoteStore {
     /// Appends messages once, even if the owner ends before it answers: the next owner looks for
     /// the unique id of the first one.
     pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        let (id, before) = (self.ids.next(self.clock.now_ms()), self.recent_end()?);
+        // Earlier messages can have an id that the caller supplies, so they must not be searched.
+        let has_id = messages.first().is_some_and(|first| unique_id(first.properties).is_some());
+        let before = if has_id { self.call(&Request::End)? } else { self.recent_end()? };
+        let id = self.ids.next(self.clock.now_ms());
         let receipt: Receipt = self.client.call_with(&|is_repeated| {
             let mut messages: Vec<_> = messages.iter().map(SentMessage::new).collect();
-            if let Some(first) = messages.first_mut().filter(|first| first.unique_id().is_none()) {
+            if let Some(first) = messages.first_mut().filter(|_| !has_id) {
                 first.properties.insert(0, (property::UNIQ_KEY, id.as_str()));
             }
             encode(&Request::Append { messages, durable, repeated: is_repeated.then_some(before) })

@@ -114,12 +114,12 @@ fn find_appended(
     sent: &[SentMessage<'_>],
     from: Position,
 ) -> Result<Option<Receipt>> {
-    let Some(first) = sent.first() else { return Ok(None) };
-    let (id, body) = (first.unique_id(), first.message().body);
     let (mut found, mut count) = (None, 0);
     engine.log.walk(from..engine.log.visible().end(), &mut |view| {
-        let is_first = || view.unique_id() == id && view.stored_body() == body;
-        if count < sent.len() && (count > 0 || is_first()) {
+        if sent.get(count).is_some_and(|next| !next.is_stored_as(view)) {
+            (found, count) = (None, 0);
+        }
+        if sent.get(count).is_some_and(|next| next.is_stored_as(view)) {
             let (position, store_ms) = (Position::new(view.position()), view.store_ms());
             let queue_offset = QueueOffset::new(view.queue_offset());
             let end = position + u64::from(view.size());
@@ -127,7 +127,7 @@ fn find_appended(
             count += 1;
         }
     })?;
-    Ok(found)
+    Ok(found.filter(|_| count == sent.len()))
 }
 
 #[cfg(not(feature = "sql"))]

@@ -66,11 +66,16 @@ fn clients_keep_their_jobs_when_the_owner_changes() {
     assert_eq!(take(&cursors[1], NOW), Some((2, 2)));
 }
 
-/// Forwards requests to `owner`, but loses the response to the first one that contains "lost".
+/// Forwards requests to `owner`, but loses the response to the first one that contains "lost". If
+/// it contains "unsent", the request is lost too.
 fn forward(mut client: UnixStream, owner: &Path, was_lost: &AtomicBool) {
     let (mut owner, mut bytes) = (UnixStream::connect(owner).unwrap(), [0; 4096]);
     while let Ok(len @ 1..) = client.read(&mut bytes) {
         let is_marked = bytes[..len].windows(4).any(|part| part == b"lost");
+        let is_unsent = bytes[..len].windows(6).any(|part| part == b"unsent");
+        if is_unsent && !was_lost.swap(true, Ordering::Relaxed) {
+            return;
+        }
         owner.write_all(&bytes[..len]).unwrap();
         let len = owner.read(&mut bytes).unwrap();
         if is_marked && !was_lost.swap(true, Ordering::Relaxed) {
@@ -105,6 +110,20 @@ fn a_batch_whose_response_was_lost_is_stored_once() {
     assert!(was_lost.load(Ordering::Relaxed));
     assert_eq!((receipt.queue_offset.get(), receipt.end), (1, owner.watermarks().appended));
     assert_eq!(bodies(&client), ["lost", "lost", "too"]);
+}
+
+#[test]
+fn a_repeated_append_is_not_mistaken_for_an_earlier_message_with_its_id() {
+    for topic in ["inbox", "jobs"] {
+        let dir = tempdir().unwrap();
+        let owner = open(&dir);
+        let (client, was_lost) = lossy_client(dir.path());
+        put(&client, "first");
+        let message = |topic| Message::new(topic, 0, b"unsent").properties(&[("UNIQ_KEY", "17")]);
+        let original = owner.append(&message(topic)).unwrap();
+        assert_eq!(client.append(&message("jobs")).unwrap().position, original.end);
+        assert!(was_lost.load(Ordering::Relaxed));
+    }
 }
 
 #[test]

@@ -214,6 +214,10 @@ impl CursorRegistry {
             for progress in state.queues.values_mut() {
                 progress.start_grace_period(now_ms.saturating_add(GRACE_MS));
             }
+            // This owner may close before the clients connect, and the next one then expects none.
+            if let Err(error) = entry.save(&mut state) {
+                log::warn!("cannot save the deliveries of cursor {}: {error}", entry.name);
+            }
         }
     }
 }

@@ -181,9 +181,12 @@ impl Server {
         let Some((listener, thread)) = self.acceptor.lock().take() else { return Ok(()) };
         listener.stop();
         drop((thread.join(), listener));
+        // Locked first: a client that has just connected can still take a message until then.
+        let mut ownership = self.ownership.write();
         // The handles of clients outlive the store, so that their messages are not returned.
         let sessions: Vec<_> = self.sessions.lock().values().filter_map(Weak::upgrade).collect();
-        let lock = self.ownership.write().take();
+        let lock = ownership.take();
+        drop(ownership);
         let outcome = self.root.shut_down();
         // A socket that remains tells the next owner to expect clients with messages in process.
         if sessions.iter().all(|session| session.lock().is_empty())

@@ -126,6 +126,47 @@ fn a_repeated_append_is_not_mistaken_for_an_earlier_message_with_its_id() {
     }
 }
 
+/// Opens a store whose clock stands still, so that a grace period does not end.
+fn open_frozen(root: &Path) -> Store {
+    Store::open_on(Arc::new(OsDisk), Arc::new(Clock::manual(1 << 40)), root, options()).unwrap()
+}
+
+/// Leaves the files of an owner whose client processes a job and has not reconnected yet.
+fn leave_job_in_process(root: &Path) {
+    let store = open_frozen(root);
+    put(&store, "job");
+    take(&workers(&store), NOW).unwrap();
+    store.close().unwrap();
+    fs::write(root.join(SOCKET), "").unwrap();
+}
+
+#[test]
+fn the_grace_period_outlasts_an_owner_that_closes_at_once() {
+    let dir = tempdir().unwrap();
+    leave_job_in_process(dir.path());
+    open_frozen(dir.path()).close().unwrap();
+    assert_eq!(take(&workers(&open_frozen(dir.path())), NOW), None);
+}
+
+#[test]
+fn no_job_runs_twice_while_owners_come_and_go() {
+    let dir = tempdir().unwrap();
+    let work = |round| {
+        let store = open_frozen(dir.path());
+        put(&store, "job");
+        if round % 2 == 0 {
+            let cursor = workers(&store);
+            let (offset, attempt) = take(&cursor, LONG).unwrap();
+            assert_eq!(attempt, 1);
+            thread::sleep(Duration::from_millis(fastrand::u64(..10)));
+            cursor.ack(0, QueueOffset::new(offset)).unwrap();
+        }
+        store.close().unwrap();
+    };
+    thread::scope(|scope| (0..4).for_each(|_| _ = scope.spawn(|| (0..30).for_each(work))));
+    assert_eq!(workers(&open_frozen(dir.path())).lag().unwrap().messages, 60);
+}
+
 #[test]
 fn the_descriptor_of_a_watch_outlives_the_owner() {
     let dir = tempdir().unwrap();

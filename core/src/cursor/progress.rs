@@ -9,6 +9,9 @@ use crate::error::{Error, ErrorKind, Result};
 /// are saved together.
 pub const MAX_PENDING: usize = 1 << 16;
 
+/// The member of messages in a grace period, which count as in process.
+pub const UNCLAIMED: u32 = u32::MAX;
+
 /// Progress in one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
@@ -161,7 +164,7 @@ impl Progress {
     /// that their members can reclaim them.
     pub fn start_grace_period(&mut self, due_ms: i64) {
         for (offset, attempts) in self.due(0, usize::MAX).collect::<Vec<_>>() {
-            self.set(offset, Pending { attempts, due_ms, member: None });
+            self.set(offset, Pending { attempts, due_ms, member: Some(UNCLAIMED) });
         }
     }
 

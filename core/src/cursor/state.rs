@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::bytes::{array, put};
-use crate::cursor::progress::Pending;
+use crate::cursor::progress::{Pending, UNCLAIMED};
 use crate::cursor::{MAX_PENDING, Progress};
 
 const SETTINGS_BYTES: usize = 17;
@@ -111,9 +111,10 @@ pub fn encode_progress(progress: &Progress) -> Vec<u8> {
 }
 
 /// Returns what is saved of a pending message: the attempts, and when it is due. No member outlives
-/// the process, so the messages of all members are due immediately.
+/// the process, so the messages of all members are due immediately. The end of a grace period is
+/// saved, so that frequent takeovers cannot extend it forever.
 fn saved(pending: &Pending) -> (u64, u64) {
-    let due_ms = if pending.member.is_none() { pending.due_ms } else { 0 };
+    let due_ms = if matches!(pending.member, None | Some(UNCLAIMED)) { pending.due_ms } else { 0 };
     (u64::from(pending.attempts), due_ms.max(0).unsigned_abs())
 }
 

@@ -168,6 +168,16 @@ fn no_job_runs_twice_while_owners_come_and_go() {
 }
 
 #[test]
+fn jobs_count_as_in_process_during_the_grace_period() {
+    let dir = tempdir().unwrap();
+    leave_job_in_process(dir.path());
+    let store = open_frozen(dir.path());
+    put(&store, "next");
+    let in_order = CursorOptions { max_pending: 1, ..CursorOptions::default() };
+    assert_eq!(take(&store.cursor("workers", "jobs", in_order).unwrap(), NOW), None);
+}
+
+#[test]
 fn the_descriptor_of_a_watch_outlives_the_owner() {
     let dir = tempdir().unwrap();
     let (owner, client) = (open(&dir), open(&dir));

@@ -39,6 +39,11 @@ pub trait Service: Any + Debug + Send + Sync {
         Err(unsupported())
     }
 
+    /// Calls `create`, which creates a file in the root. Makes room for it if the disk is full.
+    fn create_file(&self, create: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+        create()
+    }
+
     /// Closes the object. Unlike dropping it, this returns errors.
     fn shut_down(&self) -> Result<()> {
         Ok(())
@@ -76,7 +81,10 @@ impl Server {
         let server = Self { root, noun, path, ownership, sessions, acceptor, connections };
         let server = Arc::new(server);
         let failed = |error| Error::io("create socket", &server.path, error);
-        let listener = Arc::new(Listener::bind(&server.path).map_err(failed)?);
+        let mut bound = None;
+        let mut bind = || Listener::bind(&server.path).map(|new| bound = Some(new)).map_err(failed);
+        server.root.create_file(&mut bind)?;
+        let listener = Arc::new(bound.expect("created above"));
         let own = (Arc::clone(&server), Arc::clone(&listener));
         let thread = spawn("accept", &server.path, move || own.0.accept(&own.1))?;
         *server.acceptor.lock() = Some((listener, thread));

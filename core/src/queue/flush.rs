@@ -119,7 +119,8 @@ impl RecordQueue {
         file.sync().inspect_err(|error| {
             self.fail(&format!("cannot flush the meta page: {error}"));
         })?;
-        if !file.overwrites_in_place() {
+        // The next owner of a shared queue needs an inode for its socket.
+        if !file.overwrites_in_place() || self.options.shared {
             self.directories.refill_reserve();
         }
         self.free_below.fetch_max(self.ring.number_of(start.position), Ordering::AcqRel);

@@ -183,6 +183,10 @@ impl Service for Queue {
         Ok(Arc::new(LeasingReader::open(self.local()?, decode(request)?)?))
     }
 
+    fn create_file(&self, create: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+        self.local()?.directories.write_with_reserve(create)
+    }
+
     fn shut_down(&self) -> Result<()> {
         self.close()
     }

@@ -85,6 +85,10 @@ impl Service for Store {
         })
     }
 
+    fn create_file(&self, create: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+        self.local()?.engine.directories.write_with_reserve(create)
+    }
+
     fn shut_down(&self) -> Result<()> {
         self.close()
     }

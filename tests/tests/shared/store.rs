@@ -8,6 +8,7 @@ use std::time::Instant;
 use std::{fs, thread};
 
 use spanlog::{Clock, OsDisk, Queue, QueueOptions, Role, Verification};
+use spanlog_tests::mounts::{Mount, mounted};
 use tempfile::tempdir;
 
 use super::*;
@@ -175,6 +176,23 @@ fn jobs_count_as_in_process_during_the_grace_period() {
     put(&store, "next");
     let in_order = CursorOptions { max_pending: 1, ..CursorOptions::default() };
     assert_eq!(take(&store.cursor("workers", "jobs", in_order).unwrap(), NOW), None);
+}
+
+#[test]
+fn the_socket_is_created_on_a_disk_without_free_inodes() {
+    let dir = tempdir().unwrap();
+    let Some(disk) = mounted("no inodes", Mount::tmpfs(dir.path(), 64 << 20)) else { return };
+    disk.remount("nr_inodes=200").unwrap();
+    let fill = || while fs::write(dir.path().join(fastrand::u64(..).to_string()), "").is_ok() {};
+    let options = QueueOptions::new().segment_size(4096).shared(true);
+    let queue = || Queue::open(dir.path().join("queue"), options.clone()).unwrap();
+    let store = || open(dir.path().join("store"));
+    put(&store(), "job");
+    queue().push(b"job").unwrap();
+    fill();
+    assert_eq!(bodies(&store()), ["job"]);
+    fill();
+    assert_eq!(queue::pop_all(&queue()), ["job"]);
 }
 
 #[test]

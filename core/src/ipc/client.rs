@@ -38,6 +38,9 @@ const CONNECT_RETRY: Duration = Duration::from_millis(5);
 /// Delay before the standby thread repeats a takeover that failed.
 const TAKEOVER_RETRY: Duration = Duration::from_secs(1);
 
+/// Limit on the unused connections of a client. Each costs the owner a thread and a descriptor.
+const MAX_IDLE: usize = 16;
+
 /// Opens the files in a root. The flag is true if the client has already used another owner.
 pub type Opener = Box<dyn Fn(&Path, bool) -> Result<Arc<dyn Service>> + Send + Sync>;
 
@@ -152,7 +155,12 @@ impl Client {
             }
             is_repeated = true;
             if let Some(response) = self.none_if_ended(Frame::receive(&socket))? {
-                self.idle.lock().push(socket);
+                let mut idle = self.idle.lock();
+                idle.push(socket);
+                // The oldest ones may belong to an earlier owner.
+                if idle.len() > MAX_IDLE {
+                    idle.remove(0);
+                }
                 return response.into_outcome();
             }
         }

@@ -196,6 +196,21 @@ fn the_socket_is_created_on_a_disk_without_free_inodes() {
 }
 
 #[test]
+fn a_client_closes_most_connections_after_many_concurrent_calls() {
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
+    let (owner, client) = (open(&dir), open(&dir));
+    let name = dir.path().file_name().unwrap().to_str().unwrap();
+    let sockets =
+        || String::from_utf8_lossy(&fs::read("/proc/net/unix").unwrap()).matches(name).count();
+    thread::scope(|scope| {
+        (0..40).for_each(|_| _ = scope.spawn(|| client.wait("jobs", 0, QueueOffset::ZERO, LONG)));
+        wait_until(|| sockets() > 30);
+        put(&owner, "job");
+    });
+    wait_until(|| sockets() < 20);
+}
+
+#[test]
 fn the_descriptor_of_a_watch_outlives_the_owner() {
     let dir = tempdir().unwrap();
     let (owner, client) = (open(&dir), open(&dir));

@@ -10,8 +10,8 @@ use std::fs::File;
 use std::io;
 use std::ops::Deref;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::opening::above_standard_streams;
 
@@ -67,18 +67,21 @@ fn descriptors() -> MutexGuard<'static, Vec<RawFd>> {
 }
 
 fn install_handlers() -> io::Result<()> {
-    static OUTCOME: OnceLock<i32> = OnceLock::new();
-    // SAFETY: the handlers do not unwind, and that of the child is async-signal-safe.
-    let install = || unsafe { libc::pthread_atfork(Some(before), Some(in_parent), Some(in_child)) };
-    match *OUTCOME.get_or_init(install) {
-        0 => Ok(()),
-        code => Err(io::Error::from_raw_os_error(code)),
+    // Not a `Once`: a child that is forked meanwhile would wait for it forever. The handlers may
+    // therefore be installed twice.
+    static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
+    if IS_INSTALLED.load(Ordering::Acquire) {
+        return Ok(());
     }
+    // SAFETY: the handlers do not unwind, and that of the child is async-signal-safe.
+    let code = unsafe { libc::pthread_atfork(Some(before), Some(in_parent), Some(in_child)) };
+    IS_INSTALLED.fetch_or(code == 0, Ordering::Release);
+    if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code)) }
 }
 
 extern "C" fn before() {
     // This fails only if the thread forks while it exits.
-    let _ = FORKING.try_with(|guard| guard.set(Some(descriptors())));
+    let _ = FORKING.try_with(|guard| guard.set(Some(guard.take().unwrap_or_else(descriptors))));
 }
 
 extern "C" fn in_parent() {

@@ -62,8 +62,11 @@ impl Directories {
         self.is_reserve_complete.store(false, Ordering::Relaxed);
         for path in self.reserve_paths() {
             if self.disk.stat(&path)?.is_some() {
-                self.disk.remove(&path)?;
-                return Ok(true);
+                return match self.disk.remove(&path) {
+                    // Another thread has just released the same file.
+                    Err(_) if self.disk.stat(&path)?.is_none() => Ok(true),
+                    outcome => outcome.map(|()| true),
+                };
             }
         }
         Ok(false)

@@ -39,6 +39,11 @@ pub trait Service: Any + Debug + Send + Sync {
         Err(unsupported())
     }
 
+    /// Calls `create`, which creates a file in the root. Makes room for it if the disk is full.
+    fn create_file(&self, create: &mut dyn FnMut() -> Result<()>) -> Result<()> {
+        create()
+    }
+
     /// Closes the object. Unlike dropping it, this returns errors.
     fn shut_down(&self) -> Result<()> {
         Ok(())
@@ -76,7 +81,10 @@ impl Server {
         let server = Self { root, noun, path, ownership, sessions, acceptor, connections };
         let server = Arc::new(server);
         let failed = |error| Error::io("create socket", &server.path, error);
-        let listener = Arc::new(Listener::bind(&server.path).map_err(failed)?);
+        let mut bound = None;
+        let mut bind = || Listener::bind(&server.path).map(|new| bound = Some(new)).map_err(failed);
+        server.root.create_file(&mut bind)?;
+        let listener = Arc::new(bound.expect("created above"));
         let own = (Arc::clone(&server), Arc::clone(&listener));
         let thread = spawn("accept", &server.path, move || own.0.accept(&own.1))?;
         *server.acceptor.lock() = Some((listener, thread));
@@ -181,9 +189,12 @@ impl Server {
         let Some((listener, thread)) = self.acceptor.lock().take() else { return Ok(()) };
         listener.stop();
         drop((thread.join(), listener));
+        // Locked first: a client that has just connected can still take a message until then.
+        let mut ownership = self.ownership.write();
         // The handles of clients outlive the store, so that their messages are not returned.
         let sessions: Vec<_> = self.sessions.lock().values().filter_map(Weak::upgrade).collect();
-        let lock = self.ownership.write().take();
+        let lock = ownership.take();
+        drop(ownership);
         let outcome = self.root.shut_down();
         // A socket that remains tells the next owner to expect clients with messages in process.
         if sessions.iter().all(|session| session.lock().is_empty())

@@ -8,6 +8,7 @@ use std::time::Instant;
 use std::{fs, thread};
 
 use spanlog::{Clock, OsDisk, Queue, QueueOptions, Role, Verification};
+use spanlog_tests::mounts::{Mount, mounted};
 use tempfile::tempdir;
 
 use super::*;
@@ -66,11 +67,16 @@ fn clients_keep_their_jobs_when_the_owner_changes() {
     assert_eq!(take(&cursors[1], NOW), Some((2, 2)));
 }
 
-/// Forwards requests to `owner`, but loses the response to the first one that contains "lost".
+/// Forwards requests to `owner`, but loses the response to the first one that contains "lost". If
+/// it contains "unsent", the request is lost too.
 fn forward(mut client: UnixStream, owner: &Path, was_lost: &AtomicBool) {
     let (mut owner, mut bytes) = (UnixStream::connect(owner).unwrap(), [0; 4096]);
     while let Ok(len @ 1..) = client.read(&mut bytes) {
         let is_marked = bytes[..len].windows(4).any(|part| part == b"lost");
+        let is_unsent = bytes[..len].windows(6).any(|part| part == b"unsent");
+        if is_unsent && !was_lost.swap(true, Ordering::Relaxed) {
+            return;
+        }
         owner.write_all(&bytes[..len]).unwrap();
         let len = owner.read(&mut bytes).unwrap();
         if is_marked && !was_lost.swap(true, Ordering::Relaxed) {
@@ -105,6 +111,103 @@ fn a_batch_whose_response_was_lost_is_stored_once() {
     assert!(was_lost.load(Ordering::Relaxed));
     assert_eq!((receipt.queue_offset.get(), receipt.end), (1, owner.watermarks().appended));
     assert_eq!(bodies(&client), ["lost", "lost", "too"]);
+}
+
+#[test]
+fn a_repeated_append_is_not_mistaken_for_an_earlier_message_with_its_id() {
+    for topic in ["inbox", "jobs"] {
+        let dir = tempdir().unwrap();
+        let owner = open(&dir);
+        let (client, was_lost) = lossy_client(dir.path());
+        put(&client, "first");
+        let message = |topic| Message::new(topic, 0, b"unsent").properties(&[("UNIQ_KEY", "17")]);
+        let original = owner.append(&message(topic)).unwrap();
+        assert_eq!(client.append(&message("jobs")).unwrap().position, original.end);
+        assert!(was_lost.load(Ordering::Relaxed));
+    }
+}
+
+/// Opens a store whose clock stands still, so that a grace period does not end.
+fn open_frozen(root: &Path) -> Store {
+    Store::open_on(Arc::new(OsDisk), Arc::new(Clock::manual(1 << 40)), root, options()).unwrap()
+}
+
+/// Leaves the files of an owner whose client processes a job and has not reconnected yet.
+fn leave_job_in_process(root: &Path) {
+    let store = open_frozen(root);
+    put(&store, "job");
+    take(&workers(&store), NOW).unwrap();
+    store.close().unwrap();
+    fs::write(root.join(SOCKET), "").unwrap();
+}
+
+#[test]
+fn the_grace_period_outlasts_an_owner_that_closes_at_once() {
+    let dir = tempdir().unwrap();
+    leave_job_in_process(dir.path());
+    open_frozen(dir.path()).close().unwrap();
+    assert_eq!(take(&workers(&open_frozen(dir.path())), NOW), None);
+}
+
+#[test]
+fn no_job_runs_twice_while_owners_come_and_go() {
+    let dir = tempdir().unwrap();
+    let work = |round| {
+        let store = open_frozen(dir.path());
+        put(&store, "job");
+        if round % 2 == 0 {
+            let cursor = workers(&store);
+            let (offset, attempt) = take(&cursor, LONG).unwrap();
+            assert_eq!(attempt, 1);
+            thread::sleep(Duration::from_millis(fastrand::u64(..10)));
+            cursor.ack(0, QueueOffset::new(offset)).unwrap();
+        }
+        store.close().unwrap();
+    };
+    thread::scope(|scope| (0..4).for_each(|_| _ = scope.spawn(|| (0..30).for_each(work))));
+    assert_eq!(workers(&open_frozen(dir.path())).lag().unwrap().messages, 60);
+}
+
+#[test]
+fn jobs_count_as_in_process_during_the_grace_period() {
+    let dir = tempdir().unwrap();
+    leave_job_in_process(dir.path());
+    let store = open_frozen(dir.path());
+    put(&store, "next");
+    let in_order = CursorOptions { max_pending: 1, ..CursorOptions::default() };
+    assert_eq!(take(&store.cursor("workers", "jobs", in_order).unwrap(), NOW), None);
+}
+
+#[test]
+fn the_socket_is_created_on_a_disk_without_free_inodes() {
+    let dir = tempdir().unwrap();
+    let Some(disk) = mounted("no inodes", Mount::tmpfs(dir.path(), 64 << 20)) else { return };
+    disk.remount("nr_inodes=200").unwrap();
+    let fill = || while fs::write(dir.path().join(fastrand::u64(..).to_string()), "").is_ok() {};
+    let options = QueueOptions::new().segment_size(4096).shared(true);
+    let queue = || Queue::open(dir.path().join("queue"), options.clone()).unwrap();
+    let store = || open(dir.path().join("store"));
+    put(&store(), "job");
+    queue().push(b"job").unwrap();
+    fill();
+    assert_eq!(bodies(&store()), ["job"]);
+    fill();
+    assert_eq!(queue::pop_all(&queue()), ["job"]);
+}
+
+#[test]
+fn a_client_closes_most_connections_after_many_concurrent_calls() {
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
+    let (owner, client) = (open(&dir), open(&dir));
+    let name = dir.path().file_name().unwrap().to_str().unwrap();
+    let sockets =
+        || String::from_utf8_lossy(&fs::read("/proc/net/unix").unwrap()).matches(name).count();
+    thread::scope(|scope| {
+        (0..40).for_each(|_| _ = scope.spawn(|| client.wait("jobs", 0, QueueOffset::ZERO, LONG)));
+        wait_until(|| sockets() > 30);
+        put(&owner, "job");
+    });
+    wait_until(|| sockets() < 20);
 }
 
 #[test]

@@ -85,6 +85,8 @@ export declare class NativeStore {
    * array of numbers.
    */
   calls(bytes: Uint8Array, words: Uint32Array, numbers: BigUint64Array): NativeCalls
+  /** Prepares a packed message, and returns the id of its transaction. */
+  prepare(bytes: Uint8Array, words: Uint32Array): Promise<unknown>
   /** Appends packed messages and flushes once: atomically, or one by one with a result for each. */
   appendDurable(bytes: Uint8Array, words: Uint32Array, count: number, atomic: boolean): Promise<unknown>
   /** Calls a method by name. Arguments and result are JSON. */

@@ -577,6 +577,41 @@ export class Store {
    */
   deleteCursor(topic: string, name: string): Promise<void>;
 
+  /**
+   * Returns up to `maxMessages` (default: 256) delayed messages that were not delivered yet,
+   * earliest first: those of one topic, or of all.
+   */
+  delayed(options?: { topic?: string; maxMessages?: number }): ParkedMessage[];
+  /** Cancels the delayed messages with this key or unique id, and returns their number. */
+  cancel(topic: string, key: string): Promise<number>;
+  /**
+   * Stores a message that only appears in its topic after {@link Store.commit}. Returns the id of
+   * the transaction: the message's property `UNIQ_KEY`, or else a new unique id.
+   *
+   * The transaction stays open until it is decided, across restarts and regardless of retention.
+   * Preparing and deciding are as durable as an append.
+   *
+   * @throws `SPANLOG_INVALID` if the message has a delay, or any error of {@link Store.append}.
+   */
+  prepare(message: NewMessage): Promise<string>;
+  /**
+   * Appends a prepared message to its topic.
+   *
+   * @throws `SPANLOG_INVALID` if the transaction is unknown or was already decided.
+   */
+  commit(id: string): Promise<void>;
+  /**
+   * Discards a prepared message.
+   *
+   * @throws `SPANLOG_INVALID` if the transaction is unknown or was already decided.
+   */
+  rollback(id: string): Promise<void>;
+  /**
+   * Returns up to `maxMessages` (default: 256) open transactions that are at least `minAgeMs` old,
+   * oldest first. Call this periodically to decide those that were abandoned.
+   */
+  transactions(options?: { minAgeMs?: number; maxMessages?: number }): ParkedMessage[];
+
   /** Returns the current watermarks. */
   watermarks(): Watermarks;
   /** Returns the complete state of the store. This measures the disks. */
@@ -709,6 +744,13 @@ export interface NewMessage {
   reconsumeTimes?: number;
   /** Position of the prepared message if this message commits a transaction. */
   preparedPosition?: Offset;
+  /**
+   * Time from the append until the message appears in its topic: at most 3,650 days. Until then it
+   * is parked in a system topic, to which the receipt refers. Default: 0.
+   */
+  delayMs?: number;
+  /** When the message appears in its topic. With `delayMs`, the later time applies. */
+  deliverAtMs?: number;
 }
 
 /**
@@ -1203,6 +1245,11 @@ export interface Options {
    */
   background?: boolean;
   /**
+   * Whether delayed messages are delivered when they are due; otherwise they stay pending, and
+   * retention keeps the log from the first pending message on. Default: `true`.
+   */
+  deliver?: boolean;
+  /**
    * Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
    * index entry); an existing store keeps its length. Default: `6MB`; range: `20B` to `2147483647`.
    */
@@ -1308,7 +1355,9 @@ export type Task =
   /** Deletes segments that retention no longer keeps, one per run. */
   | 'clean'
   /** Preallocates the next segment and prefaults the pages ahead of the writer. */
-  | 'prepare';
+  | 'prepare'
+  /** Appends delayed messages that are due to their topics. */
+  | 'deliver';
 
 /**
  * Reads and compares all files of the store at `root`: records, index entries, watermarks and
@@ -1633,6 +1682,24 @@ export interface MissedRange {
   queue: number;
   /** The deleted offsets. Some of them may have been acknowledged out of order. */
   offsets: Range;
+}
+
+/** A delayed or prepared message that is not in its topic yet. */
+export interface ParkedMessage {
+  /** Its unique id. For a prepared message, this is the id of the transaction. */
+  id: string;
+  /** The topic to which it will be appended. */
+  topic: string;
+  /** The queue to which it will be appended. */
+  queue: number;
+  /** Its keys. */
+  keys: string[];
+  /**
+   * When a delayed message is due, or when a prepared one was created, in milliseconds since 1970.
+   */
+  timeMs: number;
+  /** Current position of its record in the log, at which the whole message can be read. */
+  position: bigint;
 }
 
 /** The highest threshold in effect on a disk. Each level includes the lower ones. */

@@ -27,10 +27,11 @@
  * 2. Stores: open, append, read, close
  * 3. Record queues: open, push, pop, commit
  * 4. Cursors: named consumers
- * 5. Waiting for messages
- * 6. Lookups by key, id, position and time
- * 7. Operation: reports, directories, background work
- * 8. Verification
+ * 5. Delayed messages and transactions
+ * 6. Waiting for messages
+ * 7. Lookups by key, id, position and time
+ * 8. Operation: reports, directories, background work
+ * 9. Verification
  *
  * The following applies to all functions.
  *
@@ -75,6 +76,7 @@
  *   read_only=false
  *   create=true
  *   background=true
+ *   deliver=true
  *   queue_file_size=6MB (20B to 2147483647)
  *   index_slots=auto (1 to 536870811)
  *   index_entries=auto (2 to 107374082)
@@ -477,6 +479,16 @@ typedef struct spanlog_message {
     int32_t reserved;
     /** Must be 0. */
     int32_t reserved2;
+    /**
+     * Time from the append until the message appears in its topic, in milliseconds: at most 3,650
+     * days. Until then it is parked in a system topic, to which the receipt refers.
+     */
+    uint64_t delay_ms;
+    /**
+     * When the message appears in its topic, in milliseconds since 1970. 0 and other times in the
+     * past stand for now. If `delay_ms` is set too, the later time applies.
+     */
+    int64_t deliver_at_ms;
 } spanlog_message;
 #define SPANLOG_MESSAGE_INIT SPANLOG_SIZED(spanlog_message)
 
@@ -1383,7 +1395,69 @@ SPANLOG_API void spanlog_delivery_free(spanlog_delivery *delivery);
 SPANLOG_API spanlog_status spanlog_store_delete_cursor(
     spanlog_store *store, const char *topic, const char *name, spanlog_error **error);
 
-/* 5. Waiting for messages ===================================================================== */
+/* 5. Delayed messages and transactions ======================================================== */
+
+typedef struct spanlog_report spanlog_report;
+
+/**
+ * Returns a report with up to `max_messages` delayed messages that were not delivered yet,
+ * earliest first. `topic` can be NULL for all topics.
+ *
+ * Errors: as spanlog_store_read().
+ */
+SPANLOG_API spanlog_status spanlog_store_delayed(
+    spanlog_store *store, const char *topic, size_t max_messages, spanlog_report **report,
+    spanlog_error **error);
+
+/**
+ * Cancels the delayed messages of `topic` that have `key` as one of their keys or as their unique
+ * id. `count` receives their number, and can be NULL.
+ *
+ * Errors: as spanlog_store_append() and spanlog_store_read().
+ */
+SPANLOG_API spanlog_status spanlog_store_cancel(
+    spanlog_store *store, const char *topic, const char *key, size_t *count, spanlog_error **error);
+
+/**
+ * Stores a message that only appears in its topic after spanlog_store_commit(). `id` identifies
+ * the transaction, and becomes the unique id of the message.
+ *
+ * The transaction stays open until it is decided, across restarts and regardless of retention.
+ * Preparing and deciding are as durable as an append.
+ *
+ * Errors: as spanlog_store_append(). Also SPANLOG_STATUS_INVALID if the message has a delay.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_prepare(
+    spanlog_store *store, const char *id, const spanlog_message *message, spanlog_error **error);
+
+/**
+ * Appends a prepared message to its topic.
+ *
+ * Errors: SPANLOG_STATUS_INVALID if the transaction is unknown or was already decided. Otherwise
+ * as spanlog_store_append() and spanlog_store_read().
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_commit(
+    spanlog_store *store, const char *id, spanlog_error **error);
+
+/**
+ * Discards a prepared message.
+ *
+ * Errors: as spanlog_store_commit().
+ */
+SPANLOG_API spanlog_status spanlog_store_rollback(
+    spanlog_store *store, const char *id, spanlog_error **error);
+
+/**
+ * Returns a report with up to `max_messages` open transactions whose messages were created at
+ * least `min_age_ms` ago, oldest first. Call it periodically to decide those that were abandoned.
+ *
+ * Errors: as spanlog_store_read().
+ */
+SPANLOG_API spanlog_status spanlog_store_transactions(
+    spanlog_store *store, uint64_t min_age_ms, size_t max_messages, spanlog_report **report,
+    spanlog_error **error);
+
+/* 6. Waiting for messages ===================================================================== */
 
 /**
  * Waits until a queue has a readable message at or after offset `from`. Returns
@@ -1470,7 +1544,7 @@ SPANLOG_API void spanlog_watch_free(spanlog_watch *watch);
  */
 SPANLOG_API spanlog_status spanlog_store_refresh(spanlog_store *store, spanlog_error **error);
 
-/* 6. Lookups by key, id, position and time ==================================================== */
+/* 7. Lookups by key, id, position and time ==================================================== */
 
 /** What a key is. */
 SPANLOG_ENUM(spanlog_key_kind) {
@@ -1569,7 +1643,7 @@ SPANLOG_API spanlog_status spanlog_store_offset_at(
     spanlog_store *store, const char *topic, uint32_t queue, int64_t time_ms, int32_t boundary,
     uint64_t *offset, spanlog_error **error);
 
-/* 7. Operation: reports, directories, background work ========================================= */
+/* 8. Operation: reports, directories, background work ========================================= */
 
 /** The positions that describe the progress of a store. */
 typedef struct spanlog_watermarks {
@@ -1591,7 +1665,7 @@ SPANLOG_API spanlog_status spanlog_store_watermarks(
  * A report on a store or a queue, as JSON text. docs/reports.md describes the fields. Free it with
  * spanlog_report_free().
  */
-typedef struct spanlog_report spanlog_report;
+struct spanlog_report;
 
 /**
  * Returns a report on a store. `name` selects it:
@@ -1712,6 +1786,8 @@ SPANLOG_ENUM(spanlog_task) {
     SPANLOG_TASK_CLEAN = 5,
     /** Preallocates the next segment and prefaults the pages ahead of the writer. */
     SPANLOG_TASK_PREPARE = 6,
+    /** Appends delayed messages that are due to their topics. */
+    SPANLOG_TASK_DELIVER = 7,
 };
 
 /**
@@ -1736,7 +1812,7 @@ SPANLOG_API spanlog_status spanlog_store_run(
  */
 SPANLOG_API spanlog_status spanlog_store_clean_now(spanlog_store *store, spanlog_error **error);
 
-/* 8. Verification ============================================================================= */
+/* 9. Verification ============================================================================= */
 
 /**
  * Reads and compares all files of a store: record checksums and positions, the sequence of

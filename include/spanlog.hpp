@@ -198,6 +198,13 @@ public:
     Message &flag(std::int32_t flag) { return raw_.flag = flag, *this; }
     /// Sets when the message was created, in milliseconds since 1970.
     Message &born_ms(std::int64_t born_ms) { return raw_.born_ms = born_ms, *this; }
+    /// Sets the time from the append until the message appears in its topic.
+    Message &delay(std::chrono::milliseconds delay) {
+        raw_.delay_ms = delay.count() > 0 ? static_cast<std::uint64_t>(delay.count()) : 0;
+        return *this;
+    }
+    /// Sets when the message appears in its topic, in milliseconds since 1970.
+    Message &deliver_at_ms(std::int64_t time_ms) { return raw_.deliver_at_ms = time_ms, *this; }
 
     /// Returns the C structure. It is valid until this message changes.
     spanlog_message raw() const noexcept {
@@ -734,6 +741,44 @@ public:
                                         error);
         });
         return Cursor(cursor);
+    }
+
+    /// Returns the delayed messages of a topic or of all topics as JSON text, earliest first.
+    std::string delayed(const char *topic = nullptr, std::size_t max_messages = 256) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_delayed(store_.get(), topic, max_messages, report, error);
+        });
+    }
+    /// Cancels the delayed messages with this key or unique id, and returns their number.
+    std::size_t cancel(const std::string &topic, const std::string &key) {
+        std::size_t count = 0;
+        call([&](auto error) {
+            return spanlog_store_cancel(store_.get(), topic.c_str(), key.c_str(), &count, error);
+        });
+        return count;
+    }
+    /// Stores a message that only appears in its topic after commit() with the same id.
+    void prepare(const std::string &id, const Message &message) {
+        const spanlog_message raw = message.raw();
+        call([&](auto error) {
+            return spanlog_store_prepare(store_.get(), id.c_str(), &raw, error);
+        });
+    }
+    /// Appends a prepared message to its topic.
+    void commit(const std::string &id) {
+        call([&](auto error) { return spanlog_store_commit(store_.get(), id.c_str(), error); });
+    }
+    /// Discards a prepared message.
+    void rollback(const std::string &id) {
+        call([&](auto error) { return spanlog_store_rollback(store_.get(), id.c_str(), error); });
+    }
+    /// Returns the open transactions that are at least `min_age` old as JSON text, oldest first.
+    std::string transactions(std::chrono::milliseconds min_age = {},
+                             std::size_t max_messages = 256) {
+        const auto age_ms = static_cast<std::uint64_t>(min_age.count() > 0 ? min_age.count() : 0);
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_transactions(store_.get(), age_ms, max_messages, report, error);
+        });
     }
 
     /// Deletes a cursor that is not open.

@@ -37,6 +37,9 @@ const LOOKING_UP: [&str; 6] =
 
 const JOBS: [&str; 4] = ["job", "job_batches_of_256", "open_2000_cursors", "commit_2000_cursors"];
 
+const PARKED: [&str; 5] =
+    ["delayed_append", "deliver_in_order", "deliver_shuffled", "deliver_lateness", "transaction"];
+
 const QUEUES: [&str; 12] = [
     "queue_push_8k",
     "queue_pair_8k",
@@ -60,6 +63,11 @@ fn run(dir: &Path, names: &[&str]) -> Output {
         .env("BENCH_JSON", dir.join("bench.json"))
         .output()
         .expect("cannot start the benchmarks")
+}
+
+#[test]
+fn delay_benchmarks_run() {
+    check_figures(&PARKED);
 }
 
 #[test]
@@ -129,7 +137,9 @@ fn an_unknown_benchmark_is_refused() {
     let output = run(&dir, &["append_129"]);
     assert!(!output.status.success());
     // The error lists all benchmarks. Each must be in one of the tests above.
-    let all = [&APPENDING[..], &READING, &FROM_C, &LOOKING_UP, &JOBS, &QUEUES].concat().join(", ");
+    let all = [&APPENDING[..], &READING, &FROM_C, &LOOKING_UP, &PARKED, &JOBS, &QUEUES]
+        .concat()
+        .join(", ");
     let text = String::from_utf8_lossy(&output.stderr);
     assert_eq!(text.trim(), format!("bench: unknown benchmark append_129, expected one of: {all}"));
     assert!(!dir.exists(), "the data directory was created");

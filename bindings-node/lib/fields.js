@@ -15,7 +15,7 @@ const ITERATION = 'signal persistent';
 const VERIFY = 'signal onProgress';
 const POP = 'maxRecords maxBytes';
 const MESSAGE = 'queue tags keys properties flag sysFlag bornMs bornHost reconsumeTimes'
-  + ' preparedPosition';
+  + ' preparedPosition delayMs deliverAtMs';
 
 const THRESHOLDS = fields('clean force refuse floorBytes hysteresis');
 const DIRECTORY = fields('path role thresholds', { thresholds: THRESHOLDS });
@@ -25,9 +25,9 @@ const STORE = [
   // Generated from Options::LIST (fields):
   'placement', 'segmentSize', 'keyIndex', 'durability', 'thresholds', 'cleanOn', 'forceOn',
   'refuseOn', 'retention', 'deleteHours', 'forcedClean', 'recordChecksum', 'maxBody', 'storeHost',
-  'onDamage', 'allowOffline', 'adopt', 'readOnly', 'create', 'background', 'queueFileSize',
-  'indexSlots', 'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval', 'probeInterval',
-  'cleanInterval', 'maxForcedPerRound',
+  'onDamage', 'allowOffline', 'adopt', 'readOnly', 'create', 'background', 'deliver',
+  'queueFileSize', 'indexSlots', 'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval',
+  'probeInterval', 'cleanInterval', 'maxForcedPerRound',
   // End of the generated lines.
 ].join(' ');
 const QUEUE = [
@@ -61,6 +61,8 @@ const FIELDS = {
   FindByIdOptions: fields('verify'),
   PlanCleanOptions: fields('manual'),
   Usage: fields('usedBytes availableBytes'),
+  DelayedOptions: fields('topic maxMessages'),
+  TransactionsOptions: fields('minAgeMs maxMessages'),
   PutFields: fields(MESSAGE),
   NackOptions: fields('delayMs'),
   CursorMessagesOptions: fields(`verify ${ITERATION}`),

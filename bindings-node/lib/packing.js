@@ -8,7 +8,7 @@ const { outOfRange, wrongType } = require('./errors');
 const { checkMessage } = require('./fields');
 
 /** Number of 32-bit words of a message before the lengths of its keys and properties. */
-const HEAD_WORDS = 14;
+const HEAD_WORDS = 18;
 
 /** Blocks up to this size are reused. Larger ones are replaced after the call. */
 const MAX_REUSED_BYTES = 4 << 20;
@@ -242,16 +242,22 @@ class Packer extends Writer {
     if (reconsumeTimes !== undefined) {
       words[head + 3] = toInteger('reconsumeTimes', reconsumeTimes, 0, MAX_I32, MIN_I32);
     }
-    if (bornMs !== undefined) {
-      const born = toInteger('bornMs', bornMs, 0);
-      words[head + 4] = born;
-      words[head + 5] = born / WORD;
-    }
+    const { delayMs, deliverAtMs } = message;
+    if (bornMs !== undefined) this.#time(head + 4, 'bornMs', bornMs);
+    if (delayMs !== undefined) this.#time(head + 14, 'delayMs', delayMs);
+    if (deliverAtMs !== undefined) this.#time(head + 16, 'deliverAtMs', deliverAtMs);
     if (preparedPosition !== undefined) {
       const position = toOffset('preparedPosition', preparedPosition);
       words[head + 6] = Number(position & 0xffff_ffffn);
       words[head + 7] = Number(position >> 32n);
     }
+  }
+
+  /** Writes a number of milliseconds as two words. */
+  #time(word, name, value) {
+    const { words } = this.block;
+    words[word] = toInteger(name, value);
+    words[word + 1] = value / WORD;
   }
 
   /** Writes both strings from `start` on and their lengths at `word`. Returns the end. */

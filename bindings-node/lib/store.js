@@ -75,6 +75,36 @@ class Store {
     return this.#batcher.addAll(messages, 'appendManyDurable');
   }
 
+  delayed(options) {
+    return this.#call('delayed', checkOptions('delayed', options, FIELDS.DelayedOptions));
+  }
+
+  cancel(topic, key) {
+    return this.#callAsync('cancel', () => ({ topic, key }));
+  }
+
+  async prepare(message) {
+    this.#packer.begin();
+    this.#packer.add(message, 'prepare');
+    const { block: { bytes, words }, at } = this.#packer;
+    const packed = [bytes.subarray(0, at), words.subarray(0, at / 4)];
+    return JSON.parse(await nativeAsync(() => this.#native.prepare(...packed)));
+  }
+
+  commit(id) {
+    return this.#callAsync('commit', () => ({ id }));
+  }
+
+  rollback(id) {
+    return this.#callAsync('rollback', () => ({ id }));
+  }
+
+  transactions(options) {
+    const { minAgeMs = 0, maxMessages } =
+      checkOptions('transactions', options, FIELDS.TransactionsOptions);
+    return this.#call('transactions', { minAgeMs, maxMessages });
+  }
+
   /** Looks up messages. `create` creates the result: a batch or a message. */
   #find(method, args, create) {
     const json = toJson(args);

@@ -46,6 +46,13 @@ pub fn call(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
                 json!(store.wait(topic.text()?, queue, from, Duration::ZERO)?)
             }
         },
+        "delayed" => {
+            let topic = args.get("topic").map(|field| field.text()).transpose()?;
+            json!(store.delayed(topic, args.limits()?.max_messages)?)
+        }
+        "transactions" => {
+            json!(store.transactions(args.duration("minAgeMs")?, args.limits()?.max_messages)?)
+        }
         "offsetAt" => {
             let (topic, queue) = (args.text("topic")?, args.queue()?);
             let time_ms = args.required("timeMs")?.integer()? as i64;
@@ -76,6 +83,9 @@ pub fn call_blocking(store: &Store, method: &str, args: &Arguments) -> Result<Va
     let text = |field| args.text(field);
     match method {
         "flush" => store.flush()?,
+        "cancel" => return Ok(json!(store.cancel(text("topic")?, text("key")?)?)),
+        "commit" => store.commit(text("id")?)?,
+        "rollback" => store.rollback(text("id")?)?,
         "waitIndexed" => store.wait_indexed()?,
         "addDirectory" => {
             store.add_directory(&directory(args.required("directory")?, Thresholds::default())?)?;

@@ -12,7 +12,8 @@
 //! | 4 to 7 | born time and prepared position, each with the lower half first |
 //! | 8 to 11 | lengths of body, topic, tags and born host |
 //! | 12, 13 | number of keys, number of properties |
-//! | 14 on | length of each key, then of each property's name and value |
+//! | 14 to 17 | delay and delivery time, each with the lower half first |
+//! | 18 on | length of each key, then of each property's name and value |
 //!
 //! The bytes follow: topic, tags, born host, keys, names and values, body. The length `u32::MAX`
 //! stands for the topic and tags at the start of the block, which are not repeated.
@@ -28,7 +29,7 @@ use spanlog::{Message, Result};
 use crate::errors::invalid;
 
 /// Number of words of a message before the lengths of its keys and properties.
-const HEAD_WORDS: usize = 14;
+const HEAD_WORDS: usize = 18;
 
 /// Length that stands for the topic and tags at the start of the block.
 const SAME: usize = u32::MAX as usize;
@@ -135,7 +136,9 @@ impl<B: AsRef<[u8]>, W: AsRef<[u32]>> Scratch<B, W> {
         let words = self.words().get(*at / 4..).unwrap_or_default();
         let (head, lens) = words.split_first_chunk::<HEAD_WORDS>().ok_or_else(too_short)?;
         let [queue, flag, sys_flag, times, born, born_high, prepared, prepared_high, ..] = *head;
-        let [.., body, topic, tags, host, keys, properties] = head.map(|word| word as usize);
+        let [.., delay, delay_high, due, due_high] = *head;
+        let [.., body, topic, tags, host, keys, properties, _, _, _, _] =
+            head.map(|word| word as usize);
         let (keys, lens) = lens.split_at_checked(keys).ok_or_else(too_short)?;
         let pairs = lens.get(..2 * properties).ok_or_else(too_short)?;
         let start = *at + 4 * (HEAD_WORDS + keys.len() + pairs.len());
@@ -159,6 +162,8 @@ impl<B: AsRef<[u8]>, W: AsRef<[u32]>> Scratch<B, W> {
             .reconsume_times(times as i32)
             .born_ms(wide(born, born_high) as i64);
         message.tags = tags;
+        message.delay_ms = wide(delay, delay_high);
+        message.deliver_at_ms = wide(due, due_high) as i64;
         message.prepared_position = wide(prepared, prepared_high);
         if !host.is_empty() {
             let bad = |_| invalid(format!("bornHost is {host:?}: it must be address:port"));

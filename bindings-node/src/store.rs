@@ -130,6 +130,13 @@ impl NativeStore {
         })
     }
 
+    /// Prepares a packed message, and returns the id of its transaction.
+    #[napi(catch_unwind)]
+    pub fn prepare(&self, bytes: Uint8Array, words: Uint32Array) -> AsyncTask<Work> {
+        let packed = Scratch::new(bytes, words).to_owned();
+        self.work(move |store| packed.with_messages(1, |one| Ok(json!(store.prepare(&one[0])?))))
+    }
+
     /// Appends packed messages and flushes once: atomically, or one by one with a result for each.
     #[napi(catch_unwind)]
     pub fn append_durable(

@@ -204,6 +204,14 @@ const OPERATIONS = {
     receiptResult(store.appendMany(messages.map(toMessage))),
   append_batch_durable: async (world, { messages }, store) =>
     receiptResult(await store.appendManyDurable(messages.map(toMessage))),
+  delayed: (world, { topic, max_messages: maxMessages }, store) =>
+    reportResult(world, { messages: store.delayed({ topic, maxMessages }) }),
+  cancel: async (world, { topic, key }, store) => ({ count: await store.cancel(topic, key) }),
+  prepare: async (world, { message }, store) => ({ id: await store.prepare(toMessage(message)) }),
+  commit_transaction: (world, { id }, store) => store.commit(id),
+  rollback: (world, { id }, store) => store.rollback(id),
+  transactions: (world, { min_age_ms: minAgeMs, max_messages: maxMessages }, store) =>
+    reportResult(world, { messages: store.transactions({ minAgeMs, maxMessages }) }),
   wait_indexed: (world, step, store) => store.waitIndexed(),
   flush: (world, step, store) => store.flush(),
   clean_now: (world, step, store) => store.cleanNow(),

@@ -6,7 +6,7 @@ use pyo3::pybacked::PyBackedStr;
 
 use crate::arguments::{self, Properties, items};
 use crate::errors::into_exception;
-use crate::new_message::{MessageArgument, PropertyLists};
+use crate::new_message::{MessageArgument, PropertyLists, delay_ms};
 use crate::receipt::Receipt;
 use crate::store::Store;
 
@@ -48,6 +48,10 @@ impl Store {
     ///     tags: The tags, by which consumers filter messages. Default: None.
     ///     keys: A list of keys, by which the message can be looked up. Default: None.
     ///     properties: Additional properties, a dict of str to str. Default: None.
+    ///     delay: Time until the message appears in its topic, in seconds: at most 3,650 days. The
+    ///         receipt then refers to the system topic in which it waits. Default: None.
+    ///     deliver_at_ms: When the message appears in its topic, in milliseconds since 1970.
+    ///         Default: None.
     ///     durable: Whether to wait until the message is durable. Default: False.
     ///
     /// Returns:
@@ -62,7 +66,8 @@ impl Store {
     ///     PoisonedError: A flush has failed. Reopen the store.
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
-        topic, body, *, queue=0, tags=None, keys=None, properties=None, durable=false
+        topic, body, *, queue=0, tags=None, keys=None, properties=None, delay=None,
+        deliver_at_ms=None, durable=false
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     pub fn append(
@@ -74,19 +79,26 @@ impl Store {
         #[pyo3(from_py_with = arguments::tags)] tags: Option<&str>,
         #[pyo3(from_py_with = arguments::keys)] keys: Option<Vec<PyBackedStr>>,
         #[pyo3(from_py_with = arguments::properties)] properties: Option<Properties>,
+        #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
+        #[pyo3(from_py_with = arguments::deliver_at_ms)] deliver_at_ms: Option<i64>,
         #[pyo3(from_py_with = arguments::durable)] durable: bool,
     ) -> PyResult<Receipt> {
         let has_more = tags.is_some()
             || keys.is_some()
+            || delay.is_some()
+            || deliver_at_ms.is_some()
             || properties.as_ref().is_some_and(|properties| !properties.is_empty());
         let (keys, properties) = (keys.unwrap_or_default(), properties.unwrap_or_default());
         match MessageArgument::new("body", body)? {
             MessageArgument::Body(body) => {
                 let lists = PropertyLists::new(&keys, &properties);
-                self.put(py, &lists.apply_to(body.message(topic, queue, tags)), durable)
+                let mut message = lists.apply_to(body.message(topic, queue, tags));
+                (message.delay_ms, message.deliver_at_ms) =
+                    (delay_ms(delay)?, deliver_at_ms.unwrap_or(0));
+                self.put(py, &message, durable)
             }
             MessageArgument::NewMessage(_) if has_more => {
-                let text = "pass tags, keys and properties to the NewMessage instead";
+                let text = "pass tags, keys, properties and delays to the NewMessage instead";
                 Err(PyTypeError::new_err(text))
             }
             MessageArgument::NewMessage(new_message) => {

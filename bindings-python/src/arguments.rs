@@ -98,6 +98,7 @@ macro_rules! arguments {
 }
 
 arguments! {
+    deliver_at_ms min_age
     allow_offline available_bytes born_host born_ms boundary by_priority copy delay durable end flag
     from_end from_ms hold_age_ms hold_bytes id index key keys kind manual max_attempts max_bytes
     max_messages max_pending max_records name offset path position prepared_position queues

@@ -21,6 +21,8 @@ impl Cursor {
     ///     tags: The tags, by which consumers filter messages. Default: None.
     ///     keys: A list of keys, by which the message can be looked up. Default: None.
     ///     properties: Additional properties, a dict of str to str. Default: None.
+    ///     delay: Time until the job can be taken, in seconds. Default: None.
+    ///     deliver_at_ms: When the job can be taken, in milliseconds since 1970. Default: None.
     ///     durable: Whether to wait until the message is durable. Default: False.
     ///
     /// Returns:
@@ -29,7 +31,10 @@ impl Cursor {
     /// Raises:
     ///     SpanlogError: Any error of Store.append.
     ///     ClosedError: The cursor or its store was closed.
-    #[pyo3(signature = (body, *, queue=0, tags=None, keys=None, properties=None, durable=false))]
+    #[pyo3(signature = (
+        body, *, queue=0, tags=None, keys=None, properties=None, delay=None, deliver_at_ms=None,
+        durable=false
+    ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     fn put(
         &self,
@@ -39,10 +44,13 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::tags)] tags: Option<&str>,
         #[pyo3(from_py_with = arguments::keys)] keys: Option<Vec<PyBackedStr>>,
         #[pyo3(from_py_with = arguments::properties)] properties: Option<Properties>,
+        #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
+        #[pyo3(from_py_with = arguments::deliver_at_ms)] deliver_at_ms: Option<i64>,
         #[pyo3(from_py_with = arguments::durable)] durable: bool,
     ) -> PyResult<Receipt> {
         let cursor = self.inner()?;
-        self.store().append(py, cursor.topic(), body, queue, tags, keys, properties, durable)
+        let (store, topic) = (self.store(), cursor.topic());
+        store.append(py, topic, body, queue, tags, keys, properties, delay, deliver_at_ms, durable)
     }
 
     /// Returns the next message: one that is due again, or else a new one.

@@ -21,6 +21,7 @@ mod new_message;
 mod opening;
 mod operating;
 mod options;
+mod parked;
 mod queue;
 mod queue_reader;
 mod reading;

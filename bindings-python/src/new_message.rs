@@ -70,6 +70,10 @@ impl Body {
 ///     reconsume_times: How many times the message was sent back for redelivery. Default: 0.
 ///     prepared_position: Position of the prepared message if this message commits a transaction.
 ///         Default: 0.
+///     delay: Time until the message appears in its topic, in seconds: at most 3,650 days. The
+///         receipt then refers to the system topic in which it waits. Default: None.
+///     deliver_at_ms: When the message appears in its topic, in milliseconds since 1970.
+///         Default: None.
 ///
 /// Raises:
 ///     ValueError: born_host is not an address with a port.
@@ -85,6 +89,8 @@ pub struct NewMessage {
     born_host: Option<SocketAddr>,
     reconsume_times: i32,
     prepared_position: u64,
+    delay_ms: u64,
+    deliver_at_ms: i64,
 }
 
 #[pymethods]
@@ -92,7 +98,7 @@ impl NewMessage {
     #[new]
     #[pyo3(signature = (
         body, *, tags=None, keys=None, properties=None, flag=0, sys_flag=0, born_ms=None,
-        born_host=None, reconsume_times=0, prepared_position=0
+        born_host=None, reconsume_times=0, prepared_position=0, delay=None, deliver_at_ms=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     fn new(
@@ -106,6 +112,8 @@ impl NewMessage {
         #[pyo3(from_py_with = arguments::born_host)] born_host: Option<&str>,
         #[pyo3(from_py_with = arguments::reconsume_times)] reconsume_times: i32,
         #[pyo3(from_py_with = arguments::prepared_position)] prepared_position: u64,
+        #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
+        #[pyo3(from_py_with = arguments::deliver_at_ms)] deliver_at_ms: Option<i64>,
     ) -> PyResult<Self> {
         let born_host = born_host.map(|host| parse_host("born_host", host)).transpose()?;
         Ok(Self {
@@ -119,11 +127,22 @@ impl NewMessage {
             born_host,
             reconsume_times,
             prepared_position,
+            delay_ms: delay_ms(delay)?,
+            deliver_at_ms: deliver_at_ms.unwrap_or(0),
         })
     }
 
     fn __repr__(&self) -> String {
         format!("<spanlog.NewMessage body={} bytes>", self.body.len())
+    }
+}
+
+/// Converts the argument `delay`. A negative delay stands for a time in the past.
+pub fn delay_ms(delay: Option<f64>) -> PyResult<u64> {
+    match delay {
+        None => Ok(0),
+        Some(delay) if delay.is_nan() => Err(PyValueError::new_err("delay must not be NaN")),
+        Some(delay) => Ok((delay * 1000.0).round() as u64),
     }
 }
 
@@ -208,6 +227,8 @@ impl NewMessage {
             born_host: self.born_host.unwrap_or(default.born_host),
             reconsume_times: self.reconsume_times,
             prepared_position: self.prepared_position,
+            delay_ms: self.delay_ms,
+            deliver_at_ms: self.deliver_at_ms,
             ..default
         }
     }

@@ -66,6 +66,8 @@ use crate::store::Store;
 ///     create: Whether to create the store if it does not exist. Default: True.
 ///     background: Whether the store runs its background tasks in threads of its own; otherwise the
 ///         caller runs them by calling `run`. Default: True.
+///     deliver: Whether delayed messages are delivered when they are due; otherwise they stay
+///         pending, and retention keeps the log from the first pending message on. Default: True.
 ///     queue_file_size: Length of the consume queue files of a new store, a multiple of 20 bytes
 ///         (the length of an index entry); an existing store keeps its length. Default: "6MB";
 ///         range: "20B" to "2147483647".
@@ -109,8 +111,8 @@ use crate::store::Store;
         key_index=None, durability=None, thresholds=None, clean_on=None, force_on=None, \
         refuse_on=None, retention=None, delete_hours=None, forced_clean=None, \
         record_checksum=None, max_body=None, store_host=None, on_damage=None, allow_offline=None, \
-        adopt=None, read_only=None, create=None, background=None, queue_file_size=None, \
-        index_slots=None, index_entries=None, max_maps=None, prefault=None, \
+        adopt=None, read_only=None, create=None, background=None, deliver=None, \
+        queue_file_size=None, index_slots=None, index_entries=None, max_maps=None, prefault=None, \
         checkpoint_interval=None, probe_interval=None, clean_interval=None, \
         max_forced_per_round=None)"
     // End of the generated lines.

@@ -191,7 +191,8 @@ impl Store {
     /// Runs one step of background work, in a store opened with background=False.
     ///
     /// Args:
-    ///     task: "flush", "index", "checkpoint", "probe" (measure disk usage), "clean" or "prepare"
+    ///     task: "flush", "index", "checkpoint", "probe" (measure disk usage), "clean", "deliver"
+    ///         (delayed messages) or "prepare"
     ///         (preallocate the next segment).
     ///
     /// Returns:

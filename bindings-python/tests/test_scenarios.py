@@ -36,6 +36,12 @@ def body(value: Any) -> bytes:
     )
 
 
+def new_message(given: Step) -> spanlog.NewMessage:
+    names = ("tags", "keys", "properties", "flag", "sys_flag", "born_ms", "deliver_at_ms")
+    others = {name: given[name] for name in names if name in given}
+    return spanlog.NewMessage(body(given["body"]), delay=given.get("delay_ms", 0) / 1000, **others)
+
+
 def mismatch(expected: Any, found: Any, at: str) -> str | None:
     """Returns a description of the first difference, or None."""
     if at.endswith("body") and expected is not None:
@@ -149,18 +155,7 @@ class World:
             assert step["error"] == {"code": "invalid"}
             raise spanlog.InvalidError("several queues")
         topic, queue = queues.pop() if queues else ("orders", 0)
-        messages = [
-            spanlog.NewMessage(
-                body(message["body"]),
-                tags=message.get("tags"),
-                keys=message.get("keys"),
-                properties=message.get("properties"),
-                flag=message.get("flag", 0),
-                sys_flag=message.get("sys_flag", 0),
-                born_ms=message.get("born_ms"),
-            )
-            for message in given
-        ]
+        messages = [new_message(message) for message in given]
         store = self.store(step)
         if "message" in step:
             receipt = store.append(topic, messages[0], queue=integer(queue), durable=durable)
@@ -177,6 +172,29 @@ class World:
 
     op_append_batch = op_append
     op_append_batch_durable = op_append_durable
+
+    def op_delayed(self, step: Step) -> Step:
+        count = step.get("max_messages", 256)
+        found = self.store(step).delayed(step.get("topic"), max_messages=count)
+        return {"messages": self.report(found)}
+
+    def op_cancel(self, step: Step) -> Step:
+        return {"count": self.store(step).cancel(step["topic"], step["key"])}
+
+    def op_prepare(self, step: Step) -> Step:
+        store, given = self.store(step), step["message"]
+        return {"id": store.prepare(given["topic"], new_message(given), queue=given["queue"])}
+
+    def op_commit_transaction(self, step: Step) -> None:
+        self.store(step).commit(step["id"])
+
+    def op_rollback(self, step: Step) -> None:
+        self.store(step).rollback(step["id"])
+
+    def op_transactions(self, step: Step) -> Step:
+        age, count = step.get("min_age_ms", 0) / 1000, step.get("max_messages", 256)
+        found = self.store(step).transactions(min_age=age, max_messages=count)
+        return {"messages": self.report(found)}
 
     def op_wait_indexed(self, step: Step) -> None:
         self.store(step).wait_indexed()

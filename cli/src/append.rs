@@ -75,6 +75,13 @@ pub struct AppendArgs {
     #[arg(long, value_name = "N", conflicts_with_all = ["body", "body_file"],
         value_parser = value_parser!(u16).range(1..))]
     pub key_column: Option<u16>,
+    /// Time until the messages appear in their topic; see `spanlog pending`. The printed offsets
+    /// are then those in the system topic in which they wait
+    #[arg(long, value_name = "DURATION", value_parser = spanlog::quantity::parse_duration_ms)]
+    pub delay: Option<u64>,
+    /// Like --delay, with the time at which the messages appear
+    #[arg(long, value_name = "TIME", value_parser = crate::message::time_ms)]
+    pub deliver_at: Option<i64>,
     /// Flush each batch to disk before acknowledging it
     #[arg(long)]
     pub durable: bool,

@@ -8,7 +8,7 @@ use clap::{ArgAction, ColorChoice, CommandFactory, FromArgMatches, Parser, Subco
 use crate::failure::Failure;
 use crate::{
     append, bench, clean, copy, cursors, destroy, disks, dump, export, generate, import, inspect,
-    map, query, queue, read, recover, repair, tail, verify,
+    map, pending, query, queue, read, recover, repair, tail, verify,
 };
 
 const AFTER_HELP: &str = "\
@@ -78,6 +78,8 @@ pub enum Command {
     Get(query::GetArgs),
     /// Print the last messages, and optionally follow new ones
     Tail(tail::TailArgs),
+    /// List, cancel and deliver delayed messages; list and decide open transactions
+    Pending(pending::PendingArgs),
     /// List, reset, copy, import and export named consumers
     Cursors(cursors::CursorsArgs),
     /// Show watermarks, directories, segments and consume queues

@@ -59,7 +59,7 @@ pub struct CopyArgs {
 pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let source = args.store.target()?.open_read_only(output)?;
     let options = args.options(source.options())?;
-    let target = Store::open(&args.to, options.clone())?;
+    let target = Store::open(&args.to, options.clone().deliver(false))?;
     let is_new = target.watermarks().appended == Position::ZERO;
     let records = copy(&source, &target, output)?;
     copy_cursors(&source, &target)?;

@@ -28,6 +28,7 @@ mod message;
 mod opening;
 mod options;
 mod output;
+mod pending;
 mod progress;
 mod properties;
 mod query;
@@ -72,6 +73,7 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Tail(args) => tail::run(args, output),
         Command::Cursors(args) => cursors::run(args, output),
         Command::Append(args) => append::run(args, output),
+        Command::Pending(args) => pending::run(args, output),
         Command::Read(args) => read::run(args, output),
         Command::Query(args) => query::query(args, output),
         Command::Get(args) => query::get(args, output),

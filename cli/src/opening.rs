@@ -80,6 +80,8 @@ impl StoreArgs {
 
     /// Applies the options of the command line.
     fn configured(&self, root: PathBuf, mut options: Options) -> Outcome<Target> {
+        // A command that maintains a store must not append to its topics.
+        options.deliver = false;
         self.options.apply(&mut options)?;
         Ok(Target { root, options, has_segment_size: self.options.has("segment_size") })
     }

@@ -8,7 +8,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use spanlog::{OptionInfo, OptionKind, Options, QueueOptions, Result};
 
 /// Options that have no flag, because each command sets them itself.
-const WITHOUT_FLAG: [&str; 2] = ["create", "background"];
+const WITHOUT_FLAG: [&str; 3] = ["create", "background", "deliver"];
 
 /// The options of a store or a record queue.
 pub trait Configure: Clone + Debug + Default + Send + Sync + 'static {

@@ -1,5 +1,7 @@
 //! Appending messages: encode them first, then stamp and copy them under the append lock.
 
+mod park;
+
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
@@ -98,6 +100,24 @@ impl Engine {
     fn put(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         self.check_appendable()?;
         check_batch(messages)?;
+        if messages.iter().any(Message::has_delay) {
+            return self.put_delayed(messages, durable);
+        }
+        self.put_accepted(messages, durable)
+    }
+
+    /// Completes calls of [`Engine::put_accepted`]: flushes if appends must, and wakes readers.
+    pub fn publish_appended(&self) -> Result<()> {
+        if self.options.durability == Durability::Group {
+            self.log.flush_to(self.log.appended())?;
+        }
+        self.notify_appended();
+        Ok(())
+    }
+
+    /// Writes a valid batch to the log, regardless of its delays and of disk usage.
+    #[inline]
+    pub fn put_accepted(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         self.check_topic(messages[0].topic)?;
         DRAFT.with_borrow_mut(|draft| {
             // A caller may have caught a panic during an earlier append, which left data in the

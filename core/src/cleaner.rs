@@ -14,8 +14,9 @@ use crate::cursor::CursorRegistry;
 use crate::disk::is_out_of_resources;
 use crate::error::{ErrorKind, Result};
 use crate::options::millis;
+use crate::parking::{Parking, move_before};
 use crate::record::MessageView;
-use crate::retention::{CleanPlan, Directory, Round, SegmentDecision, SegmentInfo};
+use crate::retention::{CleanPlan, Directory, Holder, Round, SegmentDecision, SegmentInfo};
 use crate::segment::{Segment, SegmentList, resident_from};
 use crate::tasks::{Engine, Next, Step, Task};
 
@@ -45,6 +46,8 @@ pub struct DeletedSegment {
 pub struct Cleaner {
     engine: Arc<Engine>,
     cursors: Arc<CursorRegistry>,
+    /// The delayed and prepared messages, which must not be deleted while they are pending.
+    pub parking: Arc<Mutex<Parking>>,
     /// A caller has requested a round of cleaning.
     is_requested: AtomicBool,
     /// Deleted segments that were still mapped by readers. Their space is free once the readers
@@ -61,6 +64,7 @@ impl Cleaner {
     #[must_use]
     pub fn new(engine: Arc<Engine>, cursors: Arc<CursorRegistry>) -> Self {
         Self {
+            parking: Arc::new(Mutex::new(Parking::new(&engine))),
             engine,
             cursors,
             is_requested: AtomicBool::new(false),
@@ -92,6 +96,30 @@ impl Cleaner {
     /// caller requested the round.
     #[must_use]
     pub fn plan(&self, now_ms: i64, manual: bool) -> CleanPlan {
+        self.plan_for(now_ms, manual, Self::holders)
+    }
+
+    /// Returns everything that keeps segments from being deleted.
+    fn holders(&self) -> Vec<Holder> {
+        // In this order, a message that is delivered in between is held by one of the two.
+        let pending = self.parking.lock().holder();
+        self.cursor_holders().into_iter().chain(pending).collect()
+    }
+
+    fn cursor_holders(&self) -> Vec<Holder> {
+        // Otherwise the cursors would not hold messages that were just appended.
+        self.engine.index_appended();
+        self.cursors.holders(&self.engine.queues, self.engine.log.start())
+    }
+
+    /// Moves pending messages out of the segments that only they keep.
+    fn move_pending(&self, now_ms: i64, manual: bool) -> Result<()> {
+        let is_held = self.parking.lock().holder().is_some();
+        let plan = is_held.then(|| self.plan_for(now_ms, manual, Self::cursor_holders));
+        plan.and_then(|plan| plan.start).map_or(Ok(()), |end| move_before(&self.parking, end))
+    }
+
+    fn plan_for(&self, now_ms: i64, manual: bool, holders: fn(&Self) -> Vec<Holder>) -> CleanPlan {
         let engine = &self.engine;
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
@@ -126,9 +154,7 @@ impl Cleaner {
                 disk.usage = disk.usage.map(|usage| usage.freed(held.len_bytes()));
             }
         }
-        // Otherwise the cursors would not hold messages that were just appended.
-        engine.index_appended();
-        let holders = &self.cursors.holders(&engine.queues, engine.log.start());
+        let holders = &holders(self);
         let local_hour = engine.clock.local_hour(now_ms);
         Round { now_ms, local_hour, manual, options, directories, holders }.decide(&infos)
     }
@@ -156,6 +182,9 @@ impl Cleaner {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
         self.held.lock().retain(|segment| !segment.unmap_if_unused());
+        if let Err(error) = self.move_pending(now_ms, manual) {
+            log::warn!("cannot move pending messages out of old segments: {error}");
+        }
         self.plan(now_ms, manual).deleted().iter().rev().cloned().collect()
     }
 

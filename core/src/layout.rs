@@ -34,6 +34,9 @@ pub const CATALOGUE: &str = "keys";
 /// The journal of the cursors, under `.spanlog/`.
 pub const CURSORS: &str = "progress";
 
+/// The snapshot of the pending delayed and prepared messages, under `.spanlog/`.
+pub const PARKED: &str = "parked";
+
 /// The directory of bytes that were saved before they were truncated or overwritten, under
 /// `.spanlog/`.
 pub const SAVED: &str = "saved";

@@ -77,6 +77,7 @@ mod error;
 mod layout;
 mod log;
 mod options;
+mod parking;
 pub mod quantity;
 mod queue;
 mod read;
@@ -105,6 +106,7 @@ pub use options::{
     DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, Options,
     Placement, Quantifier, Role, Thresholds,
 };
+pub use parking::ParkedMessage;
 pub use queue::{
     MAX_READER_NAME_BYTES, MAX_READERS, OnFull, Queue, QueueBatch, QueueDurability, QueueOptions,
     QueueReader, QueueRecord, QueueRecovery, QueueStat, ReaderStat,

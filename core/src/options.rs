@@ -266,6 +266,9 @@ option_table! {
     /// Whether the store runs its background tasks in threads of its own; otherwise the caller runs
     /// them by calling `run`.
     background: bool = "true";
+    /// Whether delayed messages are delivered when they are due; otherwise they stay pending, and
+    /// retention keeps the log from the first pending message on.
+    deliver: bool = "true";
     /// Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
     /// index entry); an existing store keeps its length.
     queue_file_size: u64 = "6MB" from "20B" to "2147483647";

@@ -25,15 +25,18 @@ pub enum spanlog_task {
     Clean = 5,
     /// Preallocates the next segment and prefaults the pages ahead of the writer.
     Prepare = 6,
+    /// Appends delayed messages that are due to their topics.
+    Deliver = 7,
 }
 
-const TASKS: [(i32, Task); 6] = [
+const TASKS: [(i32, Task); 7] = [
     (spanlog_task::Flush as i32, Task::Flush),
     (spanlog_task::Index as i32, Task::Index),
     (spanlog_task::Checkpoint as i32, Task::Checkpoint),
     (spanlog_task::Probe as i32, Task::Probe),
     (spanlog_task::Clean as i32, Task::Clean),
     (spanlog_task::Prepare as i32, Task::Prepare),
+    (spanlog_task::Deliver as i32, Task::Deliver),
 ];
 
 /// Converts the time of the next run for C.

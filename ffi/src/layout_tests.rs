@@ -50,7 +50,7 @@ fn layouts() -> Vec<Layout> {
         spanlog_message {
             struct_size, topic, body, body_len, tags, keys, key_count, properties, property_count,
             born_host, born_ms, prepared_position, queue, flag, sys_flag, reconsume_times,
-            reserved, reserved2,
+            reserved, reserved2, delay_ms, deliver_at_ms,
         }
         spanlog_message_view {
             topic, body, stored_body, tags, keys, unique_id, record, queue_offset, position,

@@ -24,6 +24,7 @@ mod lookup;
 mod message;
 mod options;
 mod output;
+mod parked;
 mod queue;
 mod read;
 mod reader;

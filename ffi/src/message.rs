@@ -60,6 +60,12 @@ pub struct spanlog_message<'a> {
     pub reserved: i32,
     /// Must be 0.
     pub reserved2: i32,
+    /// Time from the append until the message appears in its topic, in milliseconds: at most 3,650
+    /// days. Until then it is parked in a system topic, to which the receipt refers.
+    pub delay_ms: u64,
+    /// When the message appears in its topic, in milliseconds since 1970. 0 and other times in the
+    /// past stand for now. If `delay_ms` is set too, the later time applies.
+    pub deliver_at_ms: i64,
 }
 
 versioned!(spanlog_message<'_>);
@@ -109,6 +115,8 @@ impl<'a> spanlog_message<'a> {
         message.sys_flag = self.sys_flag;
         message.reconsume_times = self.reconsume_times;
         message.prepared_position = self.prepared_position;
+        message.delay_ms = self.delay_ms;
+        message.deliver_at_ms = self.deliver_at_ms;
         message.born_ms = Some(self.born_ms);
         if !self.born_host.is_null() {
             let born_host = host(self.born_host, "born_host")?;

@@ -57,7 +57,7 @@ pub struct spanlog_report {
 static REPORTS: Table<Box<CString>> = Table::new(4, "report");
 
 /// Converts a report to JSON and writes its handle to `out`.
-fn write(out: Out<'_, *mut spanlog_report>, report: &impl Serialize) -> Result<()> {
+pub fn write(out: Out<'_, *mut spanlog_report>, report: &impl Serialize) -> Result<()> {
     let text = serde_json::to_vec(report).expect("the fields of reports have names");
     out.write(REPORTS.put(Box::new(c_text(&text)))?);
     Ok(())

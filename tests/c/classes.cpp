@@ -305,6 +305,17 @@ static void verification_finds_damage(const std::string &folder) {
     CHECK(contains(found.report(), "\"kind\":\"record\",\"is_damage\":true") && steps > 0);
 }
 
+static void messages_are_delayed_and_prepared(const std::string &folder) {
+    spanlog::Store store(folder + "/parked", SMALL);
+    store.append(spanlog::Message("orders", 0, "later").key("k").delay(std::chrono::hours(24)));
+    CHECK(contains(store.delayed(), "[\"k\"]") && store.cancel("orders", "k") == 1);
+    for (const auto *id : {"one", "two"}) store.prepare(id, {"orders", 0, id});
+    store.rollback("one");
+    CHECK(contains(store.transactions(), "two"));
+    store.commit("two");
+    CHECK(store.read("orders", 0, 0).size() == 1);
+}
+
 int main(int argc, char **argv) {
     if (argc != 2) FAIL("usage: %s FOLDER", argv[0]);
     batch_outlives_its_store(argv[1]);
@@ -316,6 +327,7 @@ int main(int argc, char **argv) {
     cursor_destructor_commits(argv[1]);
     rejected_jobs_become_dead_letters(argv[1]);
     uncommitted_records_are_popped_again(argv[1]);
+    messages_are_delayed_and_prepared(argv[1]);
     lookups_find_messages(argv[1]);
     cursors_are_listed_and_deleted(argv[1]);
     reports_describe_the_store(argv[1]);

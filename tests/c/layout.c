@@ -13,7 +13,7 @@ SIZE(spanlog_property, 16);
 AT(spanlog_property, name, 0);
 AT(spanlog_property, value, 8);
 
-SIZE(spanlog_message, 120);
+SIZE(spanlog_message, 136);
 AT(spanlog_message, struct_size, 0);
 AT(spanlog_message, topic, 8);
 AT(spanlog_message, body, 16);
@@ -32,6 +32,8 @@ AT(spanlog_message, sys_flag, 104);
 AT(spanlog_message, reconsume_times, 108);
 AT(spanlog_message, reserved, 112);
 AT(spanlog_message, reserved2, 116);
+AT(spanlog_message, delay_ms, 120);
+AT(spanlog_message, deliver_at_ms, 128);
 
 SIZE(spanlog_message_view, 176);
 AT(spanlog_message_view, topic, 0);

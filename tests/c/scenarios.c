@@ -165,7 +165,7 @@ static spanlog_status get(spanlog_store *store, const cJSON *step, cJSON *result
 
 static spanlog_status run(spanlog_store *store, const cJSON *step, spanlog_error **error) {
     static const char *const tasks[] = {"flush", "index", "checkpoint", "probe", "clean",
-                                        "prepare", NULL};
+                                        "prepare", "deliver", NULL};
     int32_t task = word(text(step, "task"), tasks);
     spanlog_status status = SPANLOG_STATUS_OK;
     for (uint64_t times = number(step, "times", 1); times > 0 && status >= 0; times--) {
@@ -199,6 +199,40 @@ static spanlog_status add_directory(spanlog_store *store, const cJSON *step,
     return spanlog_store_add_directory(store, directory, error);
 }
 
+static spanlog_status prepare(spanlog_store *store, const cJSON *step, cJSON *result,
+                              spanlog_error **error) {
+    struct draft draft;
+    spanlog_message message = draft_message(field(step, "message"), &draft);
+    const char *id = text(field(field(step, "message"), "properties"), "UNIQ_KEY");
+    spanlog_status status = spanlog_store_prepare(store, id, &message, error);
+    cJSON_AddStringToObject(result, "id", id);
+    free(draft.body);
+    return status;
+}
+
+static spanlog_status cancel(spanlog_store *store, const cJSON *step, cJSON *result,
+                             spanlog_error **error) {
+    size_t canceled = 0;
+    spanlog_status status =
+        spanlog_store_cancel(store, text(step, "topic"), text(step, "key"), &canceled, error);
+    put_number(result, "count", canceled);
+    return status;
+}
+
+static spanlog_status parked(spanlog_store *store, const char *op, const cJSON *step,
+                             cJSON *result, spanlog_error **error) {
+    spanlog_report *found = NULL;
+    size_t max = number(step, "max_messages", 256);
+    spanlog_status status =
+        strcmp(op, "delayed") == 0
+            ? spanlog_store_delayed(store, text(step, "topic"), max, &found, error)
+            : spanlog_store_transactions(store, number(step, "min_age_ms", 0), max, &found, error);
+    if (status < 0) return status;
+    cJSON_AddItemToObject(result, "messages", cJSON_Parse(spanlog_report_json(found)));
+    spanlog_report_free(found);
+    return status;
+}
+
 static spanlog_status on_store(const char *op, const cJSON *step, cJSON *result,
                                spanlog_error **error) {
     spanlog_store *store = *handle(step, 0);
@@ -217,6 +251,11 @@ static spanlog_status on_store(const char *op, const cJSON *step, cJSON *result,
     }
     if (strncmp(op, "append", 6) == 0) return append(store, op, step, result, error);
     if (strncmp(op, "read", 4) == 0) return read_queue(store, step, result, error);
+    if (IS("delayed") || IS("transactions")) return parked(store, op, step, result, error);
+    if (IS("cancel")) return cancel(store, step, result, error);
+    if (IS("prepare")) return prepare(store, step, result, error);
+    if (IS("commit_transaction")) return spanlog_store_commit(store, text(step, "id"), error);
+    if (IS("rollback")) return spanlog_store_rollback(store, text(step, "id"), error);
     if (IS("get")) return get(store, step, result, error);
     if (IS("query")) return query(store, step, result, error);
     if (IS("find_by_id")) return find_by_id(store, step, result, error);

@@ -106,6 +106,8 @@ spanlog_message draft_message(const cJSON *given, struct draft *draft) {
     }
     message.flag = (int32_t)(int64_t)number(given, "flag", 0);
     message.sys_flag = (int32_t)number(given, "sys_flag", 0);
+    message.delay_ms = number(given, "delay_ms", 0);
+    message.deliver_at_ms = (int64_t)number(given, "deliver_at_ms", 0);
     message.born_ms = (int64_t)number(given, "born_ms", 0);
     return message;
 }

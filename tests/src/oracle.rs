@@ -122,6 +122,11 @@ impl Oracle {
         self.run(version, "read", layout.arguments(None))
     }
 
+    /// Runs the timer of RocketMQ 5 until it has delivered all overdue messages.
+    pub fn deliver(&self, layout: &Layout) {
+        self.run(Version::V55, "deliver", layout.arguments(None));
+    }
+
     /// Executes a `script` of puts; the Java class `Writing` documents its format. Returns
     /// `minPhyOffset`, `maxPhyOffset`, `abortBefore` and one row of `results` per put. Panics with
     /// RocketMQ's output if the process fails.

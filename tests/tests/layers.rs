@@ -7,7 +7,7 @@ use spanlog_tests::source::{self, Source};
 
 /// The modules that a module may use; `*` allows all. The most specific row applies, and every
 /// module may use itself.
-const ALLOWED: [(&str, &[&str]); 27] = [
+const ALLOWED: [(&str, &[&str]); 28] = [
     ("", &["*"]),
     ("base", &[]),
     ("base::watermark", &["base", "error"]),
@@ -31,6 +31,7 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     ("append", &["base", "error", "derived", "options", "record", "tasks"]),
     ("cleaner", &["*"]),
     ("cursor", &["*"]),
+    ("parking", &["*"]),
     ("queue", &["*"]),
     ("read", &["*"]),
     ("recovery", &["*"]),

@@ -17,6 +17,7 @@ from .reports import (
     DirectoryReport,
     Inspection,
     Lag,
+    ParkedMessage,
     QueueRecovery,
     QueueReport,
     QueueStat,
@@ -56,7 +57,7 @@ _Status = Literal[
     "found", "no_queue", "empty", "too_small", "at_end", "too_large", "removed", "no_match"
 ]
 _QueueEnd = Literal["start", "end"]
-_Task = Literal["flush", "index", "checkpoint", "probe", "clean", "prepare"]
+_Task = Literal["flush", "index", "checkpoint", "probe", "clean", "prepare", "deliver"]
 
 def open(
     root: _Path,
@@ -83,6 +84,7 @@ def open(
     read_only: bool | None = None,
     create: bool | None = None,
     background: bool | None = None,
+    deliver: bool | None = None,
     queue_file_size: int | str | None = None,
     index_slots: int | Literal["auto"] | None = None,
     index_entries: int | Literal["auto"] | None = None,
@@ -119,6 +121,8 @@ class NewMessage:
         born_host: str | None = None,
         reconsume_times: int = 0,
         prepared_position: int = 0,
+        delay: float | None = None,
+        deliver_at_ms: int | None = None,
     ) -> Self: ...
 
 @final
@@ -212,6 +216,8 @@ class Store:
         tags: str | None = None,
         keys: Sequence[str] | None = None,
         properties: dict[str, str] | None = None,
+        delay: float | None = None,
+        deliver_at_ms: int | None = None,
         durable: bool = False,
     ) -> Receipt: ...
     def append_many(
@@ -223,6 +229,16 @@ class Store:
         tags: str | None = None,
         durable: bool = False,
     ) -> Receipt: ...
+    def delayed(
+        self, topic: str | None = None, *, max_messages: int = 256
+    ) -> list[ParkedMessage]: ...
+    def cancel(self, topic: str, key: str) -> int: ...
+    def prepare(self, topic: str, body: Buffer | NewMessage, *, queue: int = 0) -> str: ...
+    def commit(self, id: str) -> None: ...
+    def rollback(self, id: str) -> None: ...
+    def transactions(
+        self, *, min_age: float = 0.0, max_messages: int = 256
+    ) -> list[ParkedMessage]: ...
     def read(
         self,
         topic: str,
@@ -341,6 +357,8 @@ class Cursor(Iterator[Message]):
         tags: str | None = None,
         keys: Sequence[str] | None = None,
         properties: dict[str, str] | None = None,
+        delay: float | None = None,
+        deliver_at_ms: int | None = None,
         durable: bool = False,
     ) -> Receipt: ...
     def get(self, *, timeout: float | None = None) -> Message | None: ...

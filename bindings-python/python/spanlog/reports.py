@@ -340,6 +340,28 @@ class MissedRange:
     offsets: range
 
 
+@dataclass(frozen=True, slots=True)
+class ParkedMessage:
+    """A delayed or prepared message that is not in its topic yet.
+
+    Attributes:
+        id: Its unique id. For a prepared message, this is the id of the transaction.
+        topic: The topic to which it will be appended.
+        queue: The queue to which it will be appended.
+        keys: Its keys.
+        time_ms: When a delayed message is due, or when a prepared one was created, in milliseconds
+            since 1970.
+        position: Current position of its record in the log, at which the whole message can be read.
+    """
+
+    id: str
+    topic: str
+    queue: int
+    keys: list[str]
+    time_ms: int
+    position: int
+
+
 # The highest threshold in effect on a disk. Each level includes the lower ones.
 Pressure = Literal[
     "none",

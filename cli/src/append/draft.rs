@@ -135,7 +135,12 @@ impl<'a> Appender<'a> {
             let message = Message::new(&self.args.topic, queue, &draft.body)
                 .keys(keys)
                 .properties(&self.properties);
-            messages.push(Message { tags: draft.tags.as_deref(), ..message });
+            messages.push(Message {
+                tags: draft.tags.as_deref(),
+                delay_ms: self.args.delay.unwrap_or(0),
+                deliver_at_ms: self.args.deliver_at.unwrap_or(0),
+                ..message
+            });
         }
         match self.args.durable {
             true => self.store.append_batch_durable(&messages),

@@ -6,7 +6,7 @@ use crate::cursor::name::dead_letter_topic;
 use crate::cursor::{Cursor, Delivery};
 use crate::error::{ErrorKind, Result};
 use crate::read::{ReadLimits, read_queue};
-use crate::record::{Message, offset_id, property, sys_flag};
+use crate::record::{Message, offset_id, property};
 
 /// Properties that the broker adds: where the message came from.
 const ORIGIN: [&str; 4] =
@@ -57,15 +57,10 @@ impl Cursor {
         let properties: Vec<_> = kept.iter().copied().chain(origin).collect();
         let keys: Vec<_> = view.keys().collect();
         let message = Message {
-            tags: view.tags(),
             keys: &keys,
             properties: &properties,
-            flag: view.flag(),
-            sys_flag: view.sys_flag() & !sys_flag::TRANSACTION_MASK,
-            born_ms: Some(view.born_ms()),
-            born_host: view.born_host(),
             reconsume_times: view.reconsume_times().saturating_add(1),
-            ..Message::new(&topic, 0, view.stored_body())
+            ..view.to_message(&topic, 0)
         };
         // The acknowledgement must not become durable before the copy.
         let append = |message| self.engine.append_batch_durable(&[message]).map(drop);

@@ -373,7 +373,7 @@ proptest! {
         let message = Message {
             topic: &topic, queue, body: &body, tags: tags.as_deref(), keys: &keys,
             properties: &pairs, flag, sys_flag, born_ms: Some(born_ms), born_host,
-            reconsume_times, prepared_position,
+            reconsume_times, prepared_position, delay_ms: 0, deliver_at_ms: 0,
         };
         let encoding = Encoding { store_host, ..encoding(record_checksum, V4) };
         let mut record = stamped(&message, &encoding);

@@ -1,6 +1,7 @@
 //! The message type that callers append.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::time::Duration;
 
 use super::layout::MAX_TOPIC_BYTES;
 use crate::error::{Error, ErrorKind, Result};
@@ -92,6 +93,13 @@ pub struct Message<'a> {
     pub reconsume_times: i32,
     /// The position of the prepared message if this message commits a transaction, otherwise 0.
     pub prepared_position: u64,
+    /// Time from the append until the message appears in its topic, in ms: at most
+    /// [`MAX_DELAY_MS`](super::MAX_DELAY_MS), or 0 for no delay. Until then it is parked in a
+    /// system topic, to which the receipt refers.
+    pub delay_ms: u64,
+    /// When the message appears in its topic, in ms since 1970. 0 and other times in the past stand
+    /// for now. If `delay_ms` is set too, the later time applies.
+    pub deliver_at_ms: i64,
 }
 
 impl<'a> Message<'a> {
@@ -111,6 +119,8 @@ impl<'a> Message<'a> {
             born_host: SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0)),
             reconsume_times: 0,
             prepared_position: 0,
+            delay_ms: 0,
+            deliver_at_ms: 0,
         }
     }
 
@@ -132,6 +142,20 @@ impl<'a> Message<'a> {
     #[must_use]
     pub const fn properties(mut self, properties: &'a [(&'a str, &'a str)]) -> Self {
         self.properties = properties;
+        self
+    }
+
+    /// Sets the time from the append until the message appears in its topic.
+    #[must_use]
+    pub fn delay(mut self, delay: Duration) -> Self {
+        self.delay_ms = delay.as_millis().try_into().unwrap_or(u64::MAX);
+        self
+    }
+
+    /// Sets when the message appears in its topic, in ms since 1970.
+    #[must_use]
+    pub const fn deliver_at_ms(mut self, time_ms: i64) -> Self {
+        self.deliver_at_ms = time_ms;
         self
     }
 

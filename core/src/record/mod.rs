@@ -18,6 +18,7 @@ mod frame;
 mod layout;
 mod message;
 mod offset_id;
+pub(crate) mod parked;
 mod properties;
 mod scan;
 mod unique_id;
@@ -37,6 +38,7 @@ pub use layout::{
 };
 pub use message::{Message, sys_flag};
 pub use offset_id::{offset_id, parse_offset_id};
+pub use parked::MAX_DELAY_MS;
 pub use properties::{find_properties, property, split_properties};
 pub use scan::{Content, classify, classify_structure, resync, resync_within};
 pub use unique_id::{UniqueId, UniqueIds};

@@ -11,8 +11,8 @@ use crate::directory::{
 use crate::disk::{Disk, Entry, EntryKind, OsDisk, store_dir_exists};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
-    ABORT, CATALOGUE, CURSORS, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, QUEUES, SAVED, WATERMARKS,
-    private_dir,
+    ABORT, CATALOGUE, CURSORS, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, PARKED, QUEUES, SAVED,
+    WATERMARKS, private_dir,
 };
 use crate::options::Options;
 use crate::segment::name::parse_segment_name;
@@ -132,6 +132,7 @@ fn remove_private_files(disk: &dyn Disk, dir: &Path) -> Result<()> {
     remove_files(disk, &dir.join(QUEUES), 2, &is_segment)?;
     remove_files(disk, &dir.join(SAVED), 0, &is_saved)?;
     remove_named(disk, dir, &RESERVE)?;
+    remove_named(disk, dir, &[PARKED])?;
     remove_named(disk, dir, &PRIVATE_FILES)?;
     remove_unnamed(disk, dir)?;
     remove_if_empty(disk, dir)

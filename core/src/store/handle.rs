@@ -12,6 +12,7 @@ use crate::disk::{Clock, Disk, Lock, OsDisk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::ABORT;
 use crate::options::Options;
+use crate::parking::{Parking, deliver_step, remove_stale_snapshot};
 use crate::read::Follower;
 use crate::recovery::{self, Opened, Recovery};
 use crate::retention::CleanPlan;
@@ -40,6 +41,7 @@ pub struct Store {
     pub(super) engine: Arc<Engine>,
     pub(super) cursors: Arc<CursorRegistry>,
     pub(super) cleaner: Arc<Cleaner>,
+    pub(super) parking: Arc<Mutex<Parking>>,
     pub(super) recovery: Recovery,
     workers: Mutex<Workers>,
     /// The background steps by task, for [`Store::run`]. Empty if background threads run them.
@@ -87,6 +89,7 @@ impl Store {
         let opened = recovery::open(&disk, &clock, root.as_ref(), &options)?;
         let store = Self::new(opened);
         if !store.engine.options.read_only {
+            remove_stale_snapshot(&store.engine)?;
             store.engine.log.save_watermarks(false)?;
             store.engine.directories.refill_reserve();
             if store.engine.options.background {
@@ -106,6 +109,7 @@ impl Store {
             steps: Mutex::new(Task::ALL.map(|task| new_step(task, &engine, &cleaner)).into()),
             follower: engine.options.read_only.then(|| Arc::new(Follower::new(&engine))),
             lock: Mutex::new(lock),
+            parking: Arc::clone(&cleaner.parking),
             cursors,
             cleaner,
             engine,
@@ -254,13 +258,14 @@ impl Store {
         // Wait for a step that a caller is running.
         drop(self.steps.lock());
         self.follower.iter().for_each(|follower| follower.stop());
+        let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories.close();
         let outcome = if self.engine.options.read_only { Ok(()) } else { self.close_cleanly() };
         self.close_files();
         drop(locks);
         *lock = None;
-        outcome
+        outcome.and(handed_over)
     }
 
     fn close_files(&self) {
@@ -334,5 +339,6 @@ fn new_step(task: Task, engine: &Arc<Engine>, cleaner: &Arc<Cleaner>) -> Step {
         }),
         Task::Clean => clean_step(Arc::clone(cleaner)),
         Task::Prepare => prepare_step(engine),
+        Task::Deliver => deliver_step(engine, Arc::clone(&cleaner.parking)),
     }
 }

@@ -9,6 +9,7 @@ mod directories;
 #[cfg(test)]
 mod follow_tests;
 mod handle;
+mod parked;
 mod read;
 mod report;
 #[cfg(test)]

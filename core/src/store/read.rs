@@ -194,7 +194,7 @@ impl Store {
 
     /// Calls `read`. In a store opened read-only, refreshes and calls it again if the writer has
     /// deleted or moved a file in the meantime.
-    fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
+    pub(super) fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
         match &self.follower {
             None => read(),
             Some(follower) => follower.with_refresh(read),

@@ -39,10 +39,12 @@ pub enum Task {
     Clean,
     /// Preallocates the next segment and prefaults the pages ahead of the writer.
     Prepare,
+    /// Appends delayed messages that are due to their topics.
+    Deliver,
 }
 
 choices!(Task, "task": Flush = "flush", Index = "index", Checkpoint = "checkpoint",
-    Probe = "probe", Clean = "clean", Prepare = "prepare");
+    Probe = "probe", Clean = "clean", Prepare = "prepare", Deliver = "deliver");
 
 /// The background work of one task. Given the current time in milliseconds since 1970, it does a
 /// limited amount of work and returns when to run it again. It may also run again after an error:

@@ -284,6 +284,7 @@ impl RepairPlan {
         let options = Options {
             adopt: self.survey.options.adopt || rewrites,
             on_damage: OnDamage::Refuse,
+            deliver: false,
             ..self.survey.options.clone().read_only(false).create(false).background(false)
         };
         let clock = Arc::new(Clock::system());

@@ -18,7 +18,8 @@ const STEP_BYTES: u64 = 4 << 20;
 ///
 /// If the target is an earlier copy of the source, only the new records are copied, so a repeated
 /// copy serves as an incremental backup. The source may be written by another process at the same
-/// time.
+/// time. Open such a target with the option `deliver` off, or it delivers delayed messages itself
+/// and is no longer a copy.
 ///
 /// ```
 /// use spanlog::{Message, Options, Store, StoreCopy};
@@ -56,6 +57,7 @@ impl<'a> StoreCopy<'a> {
             let text = "the target was opened read-only";
             return Err(Error::new(ErrorKind::Invalid, text).at(target.root()));
         }
+        target.stop_delivering();
         source.wait_indexed()?;
         target.wait_indexed()?;
         let (limit, snapshot) = (source.visible(), source.snapshot());

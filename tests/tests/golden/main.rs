@@ -8,5 +8,6 @@ mod corrupt;
 mod intact;
 mod lookups;
 mod offline;
+mod parked;
 mod store;
 mod verify;

@@ -5,6 +5,7 @@
 mod alternating;
 mod contents;
 mod lookups;
+mod parked;
 mod repaired;
 mod rocketmq_writes;
 mod spanlog_writes;

@@ -40,6 +40,8 @@ struct Draft<'a> {
     flag: i32,
     sys_flag: i32,
     born_ms: Option<i64>,
+    delay_ms: u64,
+    deliver_at_ms: i64,
 }
 
 impl<'a> Draft<'a> {
@@ -56,6 +58,8 @@ impl<'a> Draft<'a> {
             properties: pairs.map(|(name, value)| (&**name, value.as_str().unwrap())).collect(),
             flag: int("flag").unwrap_or(0),
             sys_flag: int("sys_flag").unwrap_or(0) & !(sys_flag::BORN_V6 | sys_flag::STORE_V6),
+            delay_ms: number(value, "delay_ms", 0),
+            deliver_at_ms: number(value, "deliver_at_ms", 0) as i64,
             born_ms: integer(&value["born_ms"])
                 .map(|ms| i64::try_from(ms).expect("expected 64 bits")),
         }
@@ -69,6 +73,8 @@ impl<'a> Draft<'a> {
             flag: self.flag,
             sys_flag: self.sys_flag,
             born_ms: self.born_ms,
+            delay_ms: self.delay_ms,
+            deliver_at_ms: self.deliver_at_ms,
             ..Message::new(self.topic, self.queue, &self.body)
         }
     }
@@ -191,7 +197,7 @@ impl World {
                 .and_then(|directory| store.add_directory(&directory))
                 .map(null),
             "remove_directory" => store.remove_directory(self.path_of(step)).map(null),
-            _ => return Err(format!("unknown operation {operation}")),
+            _ => parked(store, operation, step).ok_or(format!("unknown operation {operation}"))?,
         })
     }
 
@@ -240,6 +246,25 @@ fn append(store: &Store, operation: &str, step: &Value) -> Result<Receipt> {
         "append_batch" => store.append_batch(&messages),
         _ => store.append_batch_durable(&messages),
     }
+}
+
+/// Performs an operation on delayed messages or transactions.
+fn parked(store: &Store, operation: &str, step: &Value) -> Option<Result<Value>> {
+    let (max, list) = (limits(step).max_messages, |found| json!({ "messages": found }));
+    let min_age = Duration::from_millis(number(step, "min_age_ms", 0));
+    Some(match operation {
+        "delayed" => store.delayed(step["topic"].as_str(), max).map(list),
+        "cancel" => store
+            .cancel(text(step, "topic"), text(step, "key"))
+            .map(|count| json!({ "count": count })),
+        "prepare" => {
+            store.prepare(&Draft::new(&step["message"]).message()).map(|id| json!({ "id": id }))
+        }
+        "commit_transaction" => store.commit(text(step, "id")).map(|()| Value::Null),
+        "rollback" => store.rollback(text(step, "id")).map(|()| Value::Null),
+        "transactions" => store.transactions(min_age, max).map(list),
+        _ => return None,
+    })
 }
 
 pub fn limits(step: &Value) -> ReadLimits {

@@ -13,11 +13,12 @@ import java.util.List;
  *
  * <pre>
  * read  ROOT PATHS SEGMENT_LEN QUEUE_FILE_LEN [name=value...]
+ * deliver ROOT PATHS SEGMENT_LEN QUEUE_FILE_LEN [name=value...]
  * write ROOT PATHS SEGMENT_LEN QUEUE_FILE_LEN SCRIPT [--halt] [name=value...]
  * </pre>
  *
  * PATHS are the directories of the commit log, separated by commas. Lengths are in bytes.
- * {@code name=value} sets any other property of MessageStoreConfig. Both commands start the store
+ * {@code name=value} sets any other property of MessageStoreConfig. All commands start the store
  * like a broker, print a single JSON document to standard output, and shut the store down. With
  * --halt the process ends without a shutdown, as in a crash. The exit code is 0 on success.
  */
@@ -48,6 +49,10 @@ public final class Oracle {
         JsonObject answer = switch (command) {
             case "read" -> Reading.all(store);
             case "write" -> Writing.run(store, script);
+            case "deliver" -> {
+                Version.deliver(store.store());
+                yield new JsonObject();
+            }
             default -> throw new IllegalArgumentException("unknown command " + command);
         };
         if (!halt) {

@@ -27,6 +27,10 @@ final class Version {
         };
     }
 
+    static void deliver(DefaultMessageStore store) {
+        throw new UnsupportedOperationException("RocketMQ 4.9 has no timer");
+    }
+
     /** Schedules a delayed message. In 4.9, the store itself changes its topic. */
     static void schedule(Draft draft, int level) {
         draft.setDelayTimeLevel(level);

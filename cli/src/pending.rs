@@ -1,0 +1,144 @@
+//! `spanlog pending`: delayed messages and open transactions.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use spanlog::{Next, ParkedMessage, Store, Task, quantity};
+
+use crate::failure::Outcome;
+use crate::message::time_text;
+use crate::opening::StoreArgs;
+use crate::output::{Output, counted};
+use crate::table::{Cell, Table};
+
+const AFTER_HELP: &str = "\
+Examples:
+  spanlog append --root /data/log --topic reminders --key order-7 --delay 2h 'please pay'
+  spanlog pending delayed --root /data/log
+  spanlog pending cancel --root /data/log --topic reminders order-7
+  spanlog pending transactions --root /data/log --min-age 1m
+
+A program delivers delayed messages while it has the store open. Commands other than
+`spanlog pending deliver` do not.";
+
+/// The arguments of `spanlog pending`.
+#[derive(Args, Debug)]
+#[command(after_help = AFTER_HELP)]
+pub struct PendingArgs {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List delayed messages, earliest first
+    Delayed {
+        /// List only messages of this topic
+        #[arg(long)]
+        topic: Option<String>,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Cancel delayed messages
+    Cancel {
+        /// Topic of the messages
+        #[arg(long)]
+        topic: String,
+        /// Key or unique ID of the messages
+        key: String,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    /// Deliver the delayed messages that are due
+    Deliver(StoreArgs),
+    /// List open transactions, oldest first
+    Transactions {
+        /// List only transactions that are at least this old
+        #[arg(long, value_name = "DURATION", default_value = "0s",
+            value_parser = quantity::parse_duration_ms)]
+        min_age: u64,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Append a prepared message to its topic
+    Commit(DecisionArgs),
+    /// Discard a prepared message
+    Rollback(DecisionArgs),
+    /// Write the files that a RocketMQ broker needs to deliver only the pending messages
+    HandOver(StoreArgs),
+}
+
+#[derive(Args, Debug)]
+struct ListArgs {
+    /// List at most N messages
+    #[arg(long, value_name = "N", default_value_t = 256)]
+    count: usize,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+#[derive(Args, Debug)]
+struct DecisionArgs {
+    /// ID of the transaction
+    id: String,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+/// Runs `spanlog pending`.
+pub fn run(args: &PendingArgs, output: &mut Output) -> Outcome<()> {
+    match &args.action {
+        Action::Delayed { topic, list } => {
+            let store = list.store.target()?.open_read_only(output)?;
+            print(store.delayed(topic.as_deref(), list.count)?, "due", output)
+        }
+        Action::Transactions { min_age, list } => {
+            let store = list.store.target()?.open_read_only(output)?;
+            let open = store.transactions(Duration::from_millis(*min_age), list.count)?;
+            print(open, "created", output)
+        }
+        Action::Cancel { topic, key, store } => {
+            let count = change(store, output, |store| store.cancel(topic, key))?;
+            match output.is_json() {
+                true => output.object(&json!({ "canceled": count })),
+                false => output.line(format!("canceled {}", counted(count as u64, "message"))),
+            }
+        }
+        Action::Deliver(store) => change(store, output, deliver),
+        Action::Commit(own) => change(&own.store, output, |store| store.commit(&own.id)),
+        Action::Rollback(own) => change(&own.store, output, |store| store.rollback(&own.id)),
+        Action::HandOver(store) => change(store, output, Store::hand_over),
+    }
+}
+
+fn change<T>(
+    args: &StoreArgs,
+    output: &Output,
+    work: impl FnOnce(&Store) -> spanlog::Result<T>,
+) -> Outcome<T> {
+    let mut target = args.target()?;
+    // Without background threads, only `work` can deliver. Closing updates the files of a broker.
+    target.options = target.options.background(false).deliver(true);
+    let store = target.open_existing(output)?;
+    let result = work(&store)?;
+    store.close()?;
+    Ok(result)
+}
+
+fn deliver(store: &Store) -> spanlog::Result<()> {
+    while store.run(Task::Deliver)? == Next::Again {}
+    Ok(())
+}
+
+fn print(messages: Vec<ParkedMessage>, time: &'static str, output: &mut Output) -> Outcome<()> {
+    if output.is_json() {
+        return messages.iter().try_for_each(|message| output.object(message));
+    }
+    let mut table = Table::new(&[time, "topic", "queue", "position", "id", "keys"]);
+    for ParkedMessage { id, topic, queue, keys, time_ms, position } in messages {
+        let (queue, position) = (queue.to_string(), position.to_string());
+        table.row([time_text(time_ms), topic, queue, position, id, keys.join(" ")].map(Cell::from));
+    }
+    table.write(output)
+}

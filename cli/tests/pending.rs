@@ -1,0 +1,49 @@
+//! Tests for delayed messages and transactions.
+#![allow(clippy::disallowed_methods)]
+
+mod command;
+
+use std::sync::Arc;
+
+use command::Cli;
+use spanlog::{Clock, Message, Options, OsDisk, Store};
+
+/// Creates a store with an overdue message and the open transactions `a` and `b`.
+fn filled() -> Cli {
+    let cli = Cli::new();
+    let root = cli.path("store");
+    let (disk, clock) = (Arc::new(OsDisk::new()), Arc::new(Clock::manual(1_700_000_000_000)));
+    let store = Store::open_on(disk, clock, root, Options::new().segment_size(1 << 16)).unwrap();
+    store.append(&Message { delay_ms: 1, ..Message::new("t", 0, b"overdue") }).unwrap();
+    for id in ["a", "b"] {
+        store
+            .prepare(&Message::new("t", 0, id.as_bytes()).properties(&[("UNIQ_KEY", id)]))
+            .unwrap();
+    }
+    cli
+}
+
+#[test]
+fn messages_are_only_delivered_on_request() {
+    let cli = filled();
+    let copy = format!("copy --to {}", cli.text("copy"));
+    let append = "append --topic t --key k --delay 2d later";
+    for line in [append, "recover", "clean", "repair --apply", &copy, &copy, "pending hand-over"] {
+        cli.run(line).text();
+        assert_eq!(cli.run("pending delayed --json").objects().len(), 2, "{line}");
+    }
+    cli.run("pending deliver").text();
+    assert_eq!(cli.run("read --topic t --json").object()["body"], "overdue");
+    assert_eq!(cli.run("pending cancel --topic t k").text().trim(), "canceled 1 message");
+    assert!(cli.run("pending delayed --json").objects().is_empty());
+}
+
+#[test]
+fn transactions_are_listed_and_decided() {
+    let cli = filled();
+    cli.run("pending rollback a").text();
+    assert!(cli.run("pending transactions --min-age 1d").text().contains("2023-11-14"));
+    cli.run("pending commit b").text();
+    assert_eq!(cli.run("pending commit a --json").error(3)["kind"], "invalid");
+    assert_eq!(cli.run("read --topic t --json").object()["body"], "b");
+}

@@ -1,0 +1,156 @@
+//! Background work: delivers messages that are due, and moves pending ones out of old segments.
+
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::error::{ErrorKind, Result};
+use crate::parking::pending::{HALF, TIMER};
+use crate::parking::replay::read_parked;
+use crate::parking::state::{Parking, append_copy, append_moved, unparked};
+use crate::record::MessageView;
+use crate::tasks::{Engine, Next, Step};
+
+/// Blocks that one step reads.
+const STEP_BLOCKS: usize = 16;
+
+/// The longest sleep while messages are pending. It limits their lateness if the clock jumps, or if
+/// an appender did not notice that the thread was going to sleep.
+const POLL_MS: i64 = 50;
+
+/// Time until a message that could not be delivered is tried again.
+const RETRY_MS: i64 = 10_000;
+
+/// Minimum time between two snapshots.
+const SAVE_MS: u64 = 10_000;
+
+/// Growth of the log after which an unchanged set is saved again, to shorten the next replay.
+const SAVE_BYTES: u64 = 64 << 20;
+
+/// Returns the step that delivers messages and saves the snapshot.
+pub fn deliver_step(engine: Arc<Engine>, parking: Arc<Mutex<Parking>>) -> Step {
+    let mut saved_ms = engine.clock.now_ms();
+    Box::new(move |now_ms| {
+        let mut parking = parking.lock();
+        if !parking.delivers {
+            return Ok(Next::Idle);
+        }
+        parking.refresh()?;
+        let is_due = parking.next_run(now_ms) == Next::Again;
+        if is_due {
+            let outcome = (0..STEP_BLOCKS).try_for_each(|_| parking.deliver_block(now_ms));
+            engine.publish_appended().and(outcome)?;
+        }
+        parking.mark_ended()?;
+        if now_ms.abs_diff(saved_ms) >= SAVE_MS && parking.needs_saving() {
+            saved_ms = now_ms;
+            parking.save()?;
+        }
+        Ok(match parking.next_run(now_ms) {
+            Next::At(_) | Next::Idle if is_due => Next::Soon,
+            next => next,
+        })
+    })
+}
+
+/// Moves pending messages before `end` to the end of the log, so that retention can delete their
+/// segments. Stops after half a segment, because the copies need space before any is freed.
+pub fn move_before(parking: &Mutex<Parking>, end: Position) -> Result<()> {
+    let mut left = parking.lock().engine.options.segment_size / 2;
+    while left > 0 {
+        // Deliveries continue between two messages.
+        let Some(len) = parking.lock().move_oldest(end)? else { break };
+        left = left.saturating_sub(len.max(1));
+    }
+    Ok(())
+}
+
+impl Parking {
+    fn move_oldest(&mut self, end: Position) -> Result<Option<u64>> {
+        if !self.delivers || self.engine.is_closed() {
+            return Ok(None);
+        }
+        self.refresh()?;
+        match self.pending.oldest(&self.engine)? {
+            // Messages with a delay level are due within hours, and moving would postpone them.
+            Some((position, lane @ TIMER..)) if position < end => {
+                let first = self.pending.ids(lane..=lane).next();
+                first.map(|id| self.end(id, append_moved)).transpose()
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn needs_saving(&self) -> bool {
+        let has_grown = self.engine.log.appended().since(self.pending.position) >= SAVE_BYTES;
+        self.pending.is_dirty || has_grown && self.pending.blocks(0..=HALF).next().is_some()
+    }
+
+    fn next_run(&self, now_ms: i64) -> Next {
+        match self.pending.by_time().next() {
+            None => Next::Idle,
+            Some((due_ms, _)) if due_ms <= now_ms => Next::Again,
+            Some((due_ms, _)) => Next::At(due_ms.min(now_ms.saturating_add(POLL_MS))),
+        }
+    }
+
+    /// Delivers the due messages of the earliest block, until another block has an earlier one.
+    fn deliver_block(&mut self, now_ms: i64) -> Result<()> {
+        let first = self.pending.by_time().next().filter(|&(due_ms, _)| due_ms <= now_ms);
+        let Some((_, block)) = first else { return Ok(()) };
+        let second = self.pending.by_time().nth(1);
+        let mut next_ms = i64::MAX;
+        for (due_ms, offset) in self.due_times(block) {
+            match due_ms {
+                Some(ms) if ms > now_ms || second.is_some_and(|other| other < (ms, block)) => {
+                    next_ms = next_ms.min(ms);
+                    break;
+                }
+                Some(_) if self.deliver((block.0, offset))? => {}
+                _ => next_ms = now_ms.saturating_add(RETRY_MS),
+            }
+        }
+        self.pending.set_time(block, next_ms);
+        Ok(())
+    }
+
+    /// Returns false if the message cannot be delivered, though others may.
+    fn deliver(&mut self, id: (u64, u64)) -> Result<bool> {
+        let Err(error) = self.end(id, append_delivered) else { return Ok(true) };
+        if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Invalid | ErrorKind::TooLarge) {
+            return Err(error);
+        }
+        log::warn!("cannot deliver a delayed message: {error}");
+        Ok(false)
+    }
+
+    /// Returns the delivery times and offsets of a block, earliest first. The time is `None` if the
+    /// record cannot be read. Cancellations and deleted records are due at once, which removes
+    /// them.
+    fn due_times(&self, block: (u64, u64)) -> Vec<(Option<i64>, u64)> {
+        let offsets: Vec<_> = self.pending.offsets(block).collect();
+        let mut times = [Some(i64::MIN); 64];
+        let read = |offsets: &[u64], times: &mut [_; 64]| {
+            read_parked(&self.engine, block.0, offsets, |stored| {
+                let due_ms = stored.decode()?.parked_ms().unwrap_or(i64::MIN);
+                times[(stored.queue_offset().get() % 64) as usize] = Some(due_ms);
+                Ok(())
+            })
+        };
+        if let Err(error) = read(&offsets, &mut times) {
+            log::warn!("cannot read a delayed message: {error}");
+            for &offset in &offsets {
+                if read(&[offset], &mut times).is_err() {
+                    times[(offset % 64) as usize] = None;
+                }
+            }
+        }
+        let mut due: Vec<_> = offsets.iter().map(|&at| (times[(at % 64) as usize], at)).collect();
+        due.sort_unstable();
+        due
+    }
+}
+
+fn append_delivered(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    append_copy(engine, parked, unparked(parked), |_| true)
+}

@@ -1,0 +1,105 @@
+//! Delayed messages and transactions.
+
+use std::time::Duration;
+
+use crate::error::Result;
+use crate::options::millis;
+use crate::parking::{HALF, ParkedMessage, TIMER};
+use crate::record::Message;
+use crate::store::Store;
+
+impl Store {
+    /// Returns up to `max_messages` delayed messages that were not delivered yet, earliest first:
+    /// those of one topic, or of all.
+    ///
+    /// # Errors
+    /// As [`Store::read`].
+    pub fn delayed(&self, topic: Option<&str>, max_messages: usize) -> Result<Vec<ParkedMessage>> {
+        let is_wanted = |own: &ParkedMessage| topic.is_none_or(|topic| own.topic == topic);
+        self.with_refresh(|| self.parking.lock().list(TIMER, max_messages, is_wanted))
+    }
+
+    /// Cancels the delayed messages of `topic` that have `key` as one of their keys or as their
+    /// unique id, and returns their number. It is as durable as an append. Messages that were
+    /// delivered, and those with a delay level of a RocketMQ broker, are not affected.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use spanlog::{Message, Options, Store};
+    /// let dir = tempfile::tempdir().unwrap();
+    /// let store = Store::open(dir.path(), Options::new().segment_size(1 << 20))?;
+    /// let reminder = Message::new("reminders", 0, b"please pay").keys(&["order-7"]);
+    /// store.append(&reminder.delay(Duration::from_secs(3600)))?;
+    /// assert_eq!(store.cancel("reminders", "order-7")?, 1);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Store::append`] and [`Store::read`]. Some of the messages may have been canceled.
+    pub fn cancel(&self, topic: &str, key: &str) -> Result<usize> {
+        let count = self.parking.lock().cancel(topic, key)?;
+        self.engine.publish_appended().map(|()| count)
+    }
+
+    /// Stores a message that only appears in its topic after [`Store::commit`], and returns the id
+    /// of this transaction. That is the message's unique id, which the caller can set as property
+    /// `UNIQ_KEY`.
+    ///
+    /// The transaction stays open until it is decided, across restarts and regardless of retention.
+    /// Preparing and deciding are as durable as an append: without group durability, call
+    /// [`Store::flush`] to protect them from a power failure.
+    ///
+    /// # Errors
+    /// As [`Store::append`]. Also `Invalid` if the message has a delay.
+    pub fn prepare(&self, message: &Message<'_>) -> Result<String> {
+        self.engine.prepare(message)
+    }
+
+    /// Appends a prepared message to its topic. If several have this id, only one is committed.
+    ///
+    /// # Errors
+    /// `Invalid` if the transaction is unknown or was already decided. Otherwise as
+    /// [`Store::append`] and [`Store::read`].
+    pub fn commit(&self, id: &str) -> Result<()> {
+        self.parking.lock().commit(id)?;
+        self.engine.publish_appended()
+    }
+
+    /// Discards a prepared message.
+    ///
+    /// # Errors
+    /// As [`Store::commit`].
+    pub fn rollback(&self, id: &str) -> Result<()> {
+        self.parking.lock().rollback(id)?;
+        self.engine.publish_appended()
+    }
+
+    /// Returns up to `max_messages` open transactions whose messages were created at least
+    /// `min_age` ago, oldest first. Call this periodically to decide those that were abandoned.
+    ///
+    /// # Errors
+    /// As [`Store::read`].
+    pub fn transactions(
+        &self,
+        min_age: Duration,
+        max_messages: usize,
+    ) -> Result<Vec<ParkedMessage>> {
+        let latest_ms = self.engine.clock.now_ms().saturating_sub_unsigned(millis(min_age));
+        let is_wanted = |own: &ParkedMessage| min_age.is_zero() || own.time_ms <= latest_ms;
+        self.with_refresh(|| self.parking.lock().list(HALF, max_messages, is_wanted))
+    }
+
+    /// Writes the files that a RocketMQ broker needs to deliver exactly the delayed messages that
+    /// are still pending, and stops delivering. Close the store afterwards.
+    ///
+    /// # Errors
+    /// As [`Store::append_durable`] and [`Store::read`].
+    pub fn hand_over(&self) -> Result<()> {
+        self.parking.lock().hand_over()
+    }
+
+    /// Stops delivering until the store is closed.
+    pub(crate) fn stop_delivering(&self) {
+        self.parking.lock().stop_delivering();
+    }
+}

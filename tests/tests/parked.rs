@@ -1,0 +1,349 @@
+//! Delayed messages and transactions, on an in-memory disk with a manual clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fastrand::Rng;
+use spanlog::record::{MAX_DELAY_MS, MAX_PROPERTIES_BYTES};
+use spanlog::{
+    Clock, Durability, ErrorKind, MemDisk, Message, Next, OnDamage, Options, QueueOffset,
+    ReadLimits, Receipt, Result, Store, StoreCopy, Task, Usage,
+};
+use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
+use spanlog_tests::rounds::seeds;
+use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, bare_options};
+
+const SNAPSHOT: &str = "/store/.spanlog/parked";
+const FIRST_SEGMENT: &str = "/store/commitlog/00000000000000000000";
+const DAY_MS: i64 = 86_400_000;
+
+struct Machine {
+    disk: Arc<MemDisk>,
+    faults: Arc<FaultDisk>,
+    clock: Arc<Clock>,
+    store: Store,
+}
+
+impl Machine {
+    fn new(options: Options) -> Self {
+        Self::boot(MemDisk::new(), NOW_MS, options)
+    }
+
+    fn boot(disk: MemDisk, now_ms: i64, options: Options) -> Self {
+        let (disk, clock) = (Arc::new(disk), Arc::new(Clock::manual(now_ms)));
+        let faults = Arc::new(FaultDisk::new(Arc::clone(&disk) as _));
+        let store = Store::open_on(Arc::clone(&faults) as _, Arc::clone(&clock), ROOT, options);
+        Self { disk, faults, clock, store: store.unwrap() }
+    }
+
+    fn restart(&self, options: Options) -> Self {
+        Self::boot(self.disk.kill(), self.clock.now_ms(), options)
+    }
+
+    /// Appends a message whose key and body are `name`.
+    fn delay(&self, name: &str, delay_ms: i64) -> Result<Receipt> {
+        let due_ms = self.clock.now_ms() + delay_ms;
+        self.store.append(&message(name).keys(&[name]).deliver_at_ms(due_ms))
+    }
+
+    /// Advances the clock, delivers, and returns the bodies in the topic.
+    fn after(&self, ms: i64) -> Vec<String> {
+        self.clock.advance(ms);
+        while self.store.run(Task::Deliver).unwrap() == Next::Again {}
+        bodies(&self.store).into_values().collect()
+    }
+
+    fn clean(&self) -> Result<()> {
+        self.store.clean_now()?;
+        (0..self.store.segments().len()).try_for_each(|_| self.store.run(Task::Clean).map(drop))
+    }
+
+    fn fill(&self) -> Result<Receipt> {
+        self.store.append(&Message::new("other", 0, &[7; 3000]))
+    }
+}
+
+fn message(body: &str) -> Message<'_> {
+    Message::new(TOPIC, 0, body.as_bytes())
+}
+
+fn bodies(store: &Store) -> BTreeMap<QueueOffset, String> {
+    let from = store.bounds(TOPIC, 0).unwrap_or_default().min;
+    let all = ReadLimits { max_messages: usize::MAX, max_bytes: 1 << 30 };
+    let batch = store.read(TOPIC, 0, from, all).unwrap();
+    let rows = batch.iter().map(|own| (own.queue_offset(), own.decode_verified().unwrap()));
+    rows.map(|(at, view)| (at, String::from_utf8_lossy(view.stored_body()).into())).collect()
+}
+
+/// Returns the keys of all pending messages.
+fn pending(store: &Store) -> Vec<String> {
+    let open = store.transactions(Duration::ZERO, usize::MAX).unwrap();
+    let all = store.delayed(None, usize::MAX).unwrap().into_iter().chain(open);
+    all.flat_map(|message| message.keys).collect()
+}
+
+#[test]
+fn messages_are_delivered_on_time_and_in_order() {
+    let (machine, mut rng) = (Machine::new(bare_options()), Rng::with_seed(1));
+    let mut all: Vec<_> = (0..300).map(|at| (rng.i64(1..=40), at.to_string())).collect();
+    for (delay_ms, name) in &all {
+        machine.delay(name, *delay_ms).unwrap();
+    }
+    all.sort_by_key(|own| own.0);
+    for now_ms in (4..=40).step_by(4) {
+        let (due, later) = all.split_at(all.partition_point(|own| own.0 <= now_ms));
+        assert!(machine.after(4).iter().eq(due.iter().map(|own| &own.1)));
+        let next = machine.store.delayed(Some(TOPIC), 5).unwrap();
+        assert!(next.iter().map(|own| &own.keys[0]).eq(later.iter().take(5).map(|own| &own.1)));
+    }
+}
+
+#[test]
+fn background_thread_delivers_and_wakes_readers() {
+    for durability in [Durability::default(), Durability::Group] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = bare_options().background(true).durability(durability);
+        let store = Store::open(dir.path(), options).unwrap();
+        store.append(&message("a").delay(Duration::from_millis(20))).unwrap();
+        assert!(store.wait(TOPIC, 0, QueueOffset::ZERO, Duration::from_secs(60)).unwrap());
+    }
+}
+
+#[test]
+fn identical_messages_are_each_delivered_once() {
+    let machine = Machine::new(bare_options());
+    let twin = message("a").properties(&[("UNIQ_KEY", "same")]);
+    let twins = [1, 2, 2].map(|delay_ms| Message { delay_ms, ..twin.clone() });
+    machine.store.append_batch(&twins).unwrap();
+    assert_eq!(machine.after(1), ["a"]);
+    assert_eq!(machine.restart(bare_options()).after(1), ["a"; 3]);
+}
+
+#[test]
+fn every_accepted_message_can_be_moved_and_delivered() {
+    let machine = Machine::new(bare_options().segment_size(1 << 16));
+    let append = |len| {
+        let value = "x".repeat(len);
+        let message = Message { delay_ms: MAX_DELAY_MS, ..message("a") };
+        machine.store.append(&message.properties(&[("p", &value)]))
+    };
+    (0..MAX_PROPERTIES_BYTES).rev().find(|&len| append(len).is_ok()).unwrap();
+    (0..20).try_for_each(|_| machine.fill().map(drop)).unwrap();
+    machine.clock.advance(4 * DAY_MS);
+    machine.clean().unwrap();
+    assert!(machine.store.watermarks().start.get() > 0);
+    assert_eq!(machine.after(3650 * DAY_MS), ["a"]);
+}
+
+#[test]
+fn retention_moves_pending_messages_or_keeps_their_segments() {
+    for deliver in [true, false] {
+        let machine = Machine::new(bare_options().deliver(deliver));
+        machine.delay("late", 30 * DAY_MS).unwrap();
+        let id = machine.store.prepare(&message("open")).unwrap();
+        for _ in 0..3 {
+            let last = machine.fill().and_then(|_| machine.fill()).unwrap();
+            machine.clock.advance(4 * DAY_MS);
+            machine.clean().unwrap();
+            assert_eq!(last.position.since(machine.store.watermarks().start) == 0, deliver);
+        }
+        let machine = machine.restart(bare_options());
+        machine.store.commit(&id).unwrap();
+        assert_eq!(machine.after(18 * DAY_MS), ["open", "late"]);
+    }
+}
+
+#[test]
+fn delivery_continues_while_appends_are_refused() {
+    let machine = Machine::new(bare_options());
+    machine.delay("a", 1).unwrap();
+    machine.store.set_usage("/store/commitlog", Usage::new(95 << 20, 5 << 20)).unwrap();
+    assert_eq!(machine.delay("b", 1).unwrap_err().kind(), ErrorKind::Full);
+    assert_eq!(machine.after(1), ["a"]);
+}
+
+#[test]
+fn transactions_are_offered_after_their_timeout() {
+    let machine = Machine::new(bare_options());
+    let id = machine.store.prepare(&message("a")).unwrap();
+    let overdue = || machine.store.transactions(Duration::from_secs(6), 10).unwrap();
+    assert!(machine.after(5999).is_empty() && overdue().is_empty());
+    assert!(machine.after(1).is_empty() && overdue()[0].id == id);
+}
+
+#[test]
+fn corrupt_message_does_not_affect_others() {
+    let whole = Machine::new(bare_options());
+    let end = whole.delay("a", 1).unwrap().end.get();
+    whole.delay("b", 1).unwrap();
+    whole.store.close().unwrap();
+    for (at, on_damage) in (0..end).flat_map(|at| [(at, OnDamage::Refuse), (at, OnDamage::Skip)]) {
+        let machine = whole.restart(bare_options().on_damage(on_damage));
+        machine.disk.flip(Path::new(FIRST_SEGMENT), at, 0x10).unwrap();
+        assert_eq!(machine.after(1), ["b"], "byte {at}");
+    }
+}
+
+#[test]
+fn snapshot_of_a_truncated_log_is_discarded() {
+    let machine = Machine::new(bare_options());
+    let end = machine.delay("a", 1).unwrap().end;
+    assert_eq!(machine.after(1), ["a"]);
+    machine.store.close().unwrap();
+    machine.disk.flip(Path::new(FIRST_SEGMENT), end.get() + 88, 1).unwrap();
+    machine.disk.lose(Path::new("/store/.spanlog/queues"));
+    let machine = machine.restart(bare_options().on_damage(OnDamage::Truncate));
+    assert_eq!(machine.store.watermarks().appended, end);
+    machine.fill().unwrap();
+    assert_eq!(machine.restart(bare_options()).after(0), ["a"]);
+}
+
+#[test]
+fn copy_has_the_same_pending_messages() {
+    let source = Machine::new(bare_options());
+    for (name, delay_ms) in [("early", 1), ("canceled", 2), ("late", 3)] {
+        source.fill().and_then(|_| source.delay(name, delay_ms)).unwrap();
+    }
+    source.store.cancel(TOPIC, "canceled").unwrap();
+    source.after(1);
+    let target = Machine::new(bare_options().segment_size(1 << 16));
+    let mut copy = StoreCopy::new(&source.store, &target.store).unwrap();
+    while copy.step().unwrap().is_some() {}
+    assert_eq!(target.after(9), ["early"]);
+    assert_eq!(target.restart(bare_options()).after(0), ["early", "late"]);
+}
+
+/// The expected messages of the simulation, by name.
+#[derive(Clone, Default)]
+struct Model {
+    /// Messages that must be pending or delivered.
+    kept: BTreeSet<String>,
+    /// Messages that must be neither.
+    discarded: BTreeSet<String>,
+    /// Messages that must be delivered.
+    committed: BTreeSet<String>,
+}
+
+struct Simulation {
+    rng: Rng,
+    machine: Machine,
+    /// The expectation after a kill, and after a power failure.
+    models: [Model; 2],
+    /// The messages of the topic, including those that retention has deleted.
+    delivered: BTreeMap<QueueOffset, String>,
+}
+
+impl Simulation {
+    fn operate(&mut self, name: String, old: Option<String>) -> Result<()> {
+        let (machine, store) = (&self.machine, &self.machine.store);
+        let [model, durable] = &mut self.models;
+        match (self.rng.u32(..20), old) {
+            (0..5, _) => {
+                let name = format!("d{name}");
+                machine.delay(&name, self.rng.i64(1..200_000))?;
+                model.kept.insert(name);
+            }
+            (5..7, _) => {
+                let (keys, id) = ([&*name], [("UNIQ_KEY", &*name)]);
+                model.kept.insert(store.prepare(&message(&name).keys(&keys).properties(&id))?);
+            }
+            (7..9, Some(old)) => {
+                model.kept.remove(&old);
+                durable.kept.remove(&old);
+                match old.starts_with('d') {
+                    true => assert_eq!(store.cancel(TOPIC, &old)?, 1),
+                    false => store.rollback(&old)?,
+                }
+                model.discarded.insert(old);
+            }
+            (9..12, Some(old)) if !old.starts_with('d') => {
+                store.commit(&old)?;
+                model.committed.insert(old);
+            }
+            (12, _) => store.flush().map(|()| *durable = model.clone())?,
+            (13, _) => machine.clean()?,
+            (14, _) => store.run(Task::Checkpoint).and_then(|_| machine.fill()).map(drop)?,
+            _ => {
+                machine.clock.advance(self.rng.i64(-10_000..20_000));
+                store.run(Task::Deliver)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs an operation, during which a call of the disk may fail or the process may end.
+    fn step(&mut self, number: u32, old: Option<String>) {
+        let (nth, persistent) = (self.rng.u64(1..12), self.rng.bool());
+        let faults = Arc::clone(&self.machine.faults);
+        if self.rng.u32(..6) == 0 {
+            faults.fail(Fault { operation: None, nth, failure: Failure::Io, persistent });
+        }
+        let outcome = self.operate(number.to_string(), old);
+        faults.heal();
+        let has_failed = !faults.fired().is_empty();
+        assert!(outcome.is_ok() || has_failed, "{outcome:?}");
+        let is_over = has_failed && (persistent || self.machine.store.flush().is_err());
+        if is_over || self.rng.u32(..15) == 0 {
+            self.restart(has_failed);
+        }
+    }
+
+    fn restart(&mut self, has_failed: bool) {
+        let (machine, rng) = (&self.machine, &mut self.rng);
+        if !has_failed && rng.u32(..4) == 0 {
+            if rng.bool() {
+                machine.store.hand_over().unwrap();
+            }
+            machine.store.close().unwrap();
+        }
+        let mut disk = machine.disk.kill();
+        if rng.bool() {
+            disk = disk.crash(&mut || rng.bool());
+            self.models[0] = self.models[1].clone();
+        }
+        if rng.u32(..4) == 0 {
+            disk.lose(Path::new(SNAPSHOT));
+        }
+        let options = machine.store.options().clone().deliver(rng.u32(..5) > 0);
+        self.machine = Machine::boot(disk, machine.clock.now_ms(), options);
+    }
+
+    /// Compares the store with the model, and returns the pending messages.
+    fn check(&mut self) -> Vec<String> {
+        let (store, model) = (&self.machine.store, &self.models[0]);
+        let first = store.bounds(TOPIC, 0).unwrap_or_default().min;
+        self.delivered.retain(|&offset, _| offset < first);
+        self.delivered.extend(bodies(store));
+        let (pending, mut all) = (pending(store), BTreeSet::new());
+        for name in self.delivered.values().chain(&pending) {
+            assert!(all.insert(name.clone()), "{name} exists twice");
+        }
+        assert_eq!(model.kept.difference(&all).next(), None, "lost");
+        assert_eq!(model.discarded.intersection(&all).next(), None, "discarded");
+        assert_eq!(pending.iter().find(|name| model.committed.contains(*name)), None, "committed");
+        pending
+    }
+}
+
+#[test]
+fn each_message_is_delivered_once_despite_crashes_faults_and_retention() {
+    for seed in seeds(40) {
+        println!("seed {seed}");
+        let mut rng = Rng::with_seed(seed);
+        let durability = if rng.bool() { Durability::Group } else { Durability::default() };
+        let options = bare_options().durability(durability).key_index(rng.bool());
+        let machine = Machine::new(options.retention(Duration::from_secs(20)));
+        let (models, delivered) = Default::default();
+        let mut simulation = Simulation { rng, machine, models, delivered };
+        for number in 0..300 {
+            let pending = simulation.check();
+            let old = simulation.rng.choice(pending);
+            simulation.step(number, old);
+        }
+        simulation.machine = simulation.machine.restart(bare_options());
+        simulation.machine.after(DAY_MS);
+        assert!(simulation.check().iter().all(|name| !name.starts_with('d')));
+    }
+}

@@ -81,6 +81,9 @@ impl StoreArgs {
     /// Applies the options of the command line.
     fn configured(&self, root: PathBuf, mut options: Options) -> Outcome<Target> {
         self.options.apply(&mut options)?;
+        // A command that maintains a store must not append to its topics, but the owner of a shared
+        // store delivers for all processes.
+        options.deliver = options.shared;
         Ok(Target { root, options, has_segment_size: self.options.has("segment_size") })
     }
 }

@@ -78,6 +78,7 @@ mod ipc;
 mod layout;
 mod log;
 mod options;
+mod parking;
 pub mod quantity;
 mod queue;
 mod read;
@@ -106,6 +107,7 @@ pub use options::{
     DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, Options,
     Placement, Quantifier, Role, Thresholds,
 };
+pub use parking::ParkedMessage;
 pub use queue::{
     MAX_READER_NAME_BYTES, MAX_READERS, OnFull, Queue, QueueBatch, QueueDurability, QueueOptions,
     QueueReader, QueueRecord, QueueRecovery, QueueStat, ReaderStat,

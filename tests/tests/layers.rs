@@ -7,7 +7,7 @@ use spanlog_tests::source::{self, Source};
 
 /// The modules that a module may use; `*` allows all. The most specific row applies, and every
 /// module may use itself.
-const ALLOWED: [(&str, &[&str]); 28] = [
+const ALLOWED: [(&str, &[&str]); 29] = [
     ("", &["*"]),
     ("base", &[]),
     ("base::watermark", &["base", "error"]),
@@ -32,6 +32,7 @@ const ALLOWED: [(&str, &[&str]); 28] = [
     ("ipc", &["base", "error", "disk", "layout", "tasks"]),
     ("cleaner", &["*"]),
     ("cursor", &["*"]),
+    ("parking", &["*"]),
     ("queue", &["*"]),
     ("read", &["*"]),
     ("recovery", &["*"]),

@@ -11,8 +11,8 @@ use crate::directory::{
 use crate::disk::{Disk, Entry, EntryKind, OsDisk, store_dir_exists};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
-    ABORT, CATALOGUE, CURSORS, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, QUEUES, SAVED, SOCKET,
-    WATERMARKS, private_dir,
+    ABORT, CATALOGUE, CURSORS, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, PARKED, QUEUES, SAVED,
+    SOCKET, WATERMARKS, private_dir,
 };
 use crate::options::Options;
 use crate::segment::name::parse_segment_name;
@@ -22,11 +22,12 @@ use crate::store::Store;
 const ROOT_FILES: [&str; 4] = [ABORT, "abort.bak", "checkpoint", "lock"];
 
 /// Files in the `.spanlog` directory. The marker of an unfinished deletion is removed last.
-const PRIVATE_FILES: [&str; 10] = [
+const PRIVATE_FILES: [&str; 11] = [
     CATALOGUE,
     CURSORS,
     FLOORS,
     OFFSET_TABLE,
+    PARKED,
     SOCKET,
     WATERMARKS,
     "label",

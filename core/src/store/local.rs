@@ -11,6 +11,7 @@ use crate::disk::{Clock, Disk, Lock};
 use crate::error::Result;
 use crate::layout::ABORT;
 use crate::options::Options;
+use crate::parking::{Parking, deliver_step, remove_stale_snapshot};
 use crate::read::Follower;
 use crate::recovery::{self, Opened, Recovery};
 use crate::tasks::{Engine, Next, Step, Task, Workers, checkpoint_step, flush_step, prepare_step};
@@ -20,6 +21,7 @@ pub struct LocalStore {
     pub engine: Arc<Engine>,
     pub(super) cursors: Arc<CursorRegistry>,
     pub(super) cleaner: Arc<Cleaner>,
+    pub parking: Arc<Mutex<Parking>>,
     pub(super) recovery: Recovery,
     workers: Mutex<Workers>,
     /// The background steps by task, for `Store::run`. Empty if background threads run them.
@@ -41,6 +43,7 @@ impl LocalStore {
         let opened = recovery::open(disk, clock, root, options)?;
         let store = Self::new(opened);
         if !store.engine.options.read_only {
+            remove_stale_snapshot(&store.engine)?;
             store.engine.log.save_watermarks(false)?;
             store.engine.directories.refill_reserve();
             if store.engine.options.background {
@@ -60,6 +63,7 @@ impl LocalStore {
             steps: Mutex::new(Task::ALL.map(|task| new_step(task, &engine, &cleaner)).into()),
             follower: engine.options.read_only.then(|| Arc::new(Follower::new(&engine))),
             lock: Mutex::new(lock),
+            parking: Arc::clone(&cleaner.parking),
             cursors,
             cleaner,
             engine,
@@ -86,13 +90,14 @@ impl LocalStore {
         // Wait for a step that a caller is running.
         drop(self.steps.lock());
         self.follower.iter().for_each(|follower| follower.stop());
+        let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories.close();
         let outcome = if self.engine.options.read_only { Ok(()) } else { self.close_cleanly() };
         self.close_files();
         drop(locks);
         *lock = None;
-        outcome
+        outcome.and(handed_over)
     }
 
     fn close_files(&self) {
@@ -166,5 +171,6 @@ fn new_step(task: Task, engine: &Arc<Engine>, cleaner: &Arc<Cleaner>) -> Step {
         }),
         Task::Clean => clean_step(Arc::clone(cleaner)),
         Task::Prepare => prepare_step(engine),
+        Task::Deliver => deliver_step(engine, Arc::clone(&cleaner.parking)),
     }
 }

@@ -10,6 +10,7 @@ mod directories;
 mod follow_tests;
 mod handle;
 mod local;
+mod parked;
 mod read;
 mod remote;
 mod report;

@@ -20,6 +20,7 @@ use crate::ipc::{Bytes, Client, Service, encode, wait_in_slices};
 use crate::layout::socket_path;
 use crate::options::{DirectoryOptions, Options, Role};
 use crate::read::{Boundary, KeyQuery, ReadLimits};
+use crate::record::parked::is_parking_topic;
 use crate::record::{Message, MessageView, UniqueIds, property};
 use crate::recovery::{Recovery, find_root, unique_ids};
 use crate::retention::Usage;
@@ -37,12 +38,24 @@ pub enum Request<'a> {
     Describe,
     /// Returns the end of the log.
     End,
-    /// The position is set if the messages may already be stored after it.
+    /// `repeated` is set if an earlier owner may have executed the request, after this position.
     Append {
         messages: Vec<SentMessage<'a>>,
         durable: bool,
         repeated: Option<Position>,
     },
+    Prepare {
+        message: SentMessage<'a>,
+        repeated: Option<Position>,
+    },
+    Decide {
+        id: &'a str,
+        commits: bool,
+        repeated: Option<Position>,
+    },
+    Transactions(Duration, usize),
+    Delayed(Option<&'a str>, usize),
+    Cancel(&'a str, &'a str),
     Flush,
     WaitIndexed,
     WaitKeysIndexed,
@@ -88,6 +101,8 @@ pub struct SentMessage<'a> {
     born_host: SocketAddr,
     reconsume_times: i32,
     prepared_position: u64,
+    delay_ms: u64,
+    deliver_at_ms: i64,
 }
 
 impl<'a> SentMessage<'a> {
@@ -105,6 +120,8 @@ impl<'a> SentMessage<'a> {
             born_host: message.born_host,
             reconsume_times: message.reconsume_times,
             prepared_position: message.prepared_position,
+            delay_ms: message.delay_ms,
+            deliver_at_ms: message.deliver_at_ms,
         }
     }
 
@@ -122,17 +139,22 @@ impl<'a> SentMessage<'a> {
             born_host: self.born_host,
             reconsume_times: self.reconsume_times,
             prepared_position: self.prepared_position,
+            delay_ms: self.delay_ms,
+            deliver_at_ms: self.deliver_at_ms,
         }
     }
 
     /// Returns true if the record has this message's queue and body, and its id if it has one.
     pub fn is_stored_as(&self, view: &MessageView<'_>) -> bool {
-        (view.topic(), view.queue(), view.stored_body()) == (self.topic, self.queue, self.body.0)
+        let parked_for = is_parking_topic(view.topic()).then(|| view.destination()).flatten();
+        [Some((view.topic(), view.queue())), parked_for].contains(&Some((self.topic, self.queue)))
+            && view.stored_body() == self.body.0
             && unique_id(&self.properties).is_none_or(|id| view.unique_id() == Some(id))
     }
 }
 
-fn unique_id<'a>(properties: &[(&str, &'a str)]) -> Option<&'a str> {
+/// Returns the unique id that is set in the properties of a message.
+pub fn unique_id<'a>(properties: &[(&str, &'a str)]) -> Option<&'a str> {
     properties.iter().rfind(|(name, _)| *name == property::UNIQ_KEY).map(|pair| pair.1)
 }
 
@@ -186,22 +208,46 @@ impl RemoteStore {
         wait_in_slices(timeout, |time| self.call(&request(time)))
     }
 
-    /// Appends messages once, even if the owner ends before it answers: the next owner looks for
-    /// the unique id of the first one.
     pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let receipt: Receipt = self.send_once(messages, &|messages, repeated| {
+            encode(&Request::Append { messages, durable, repeated })
+        })?;
+        self.learn_end(receipt.end);
+        Ok(receipt)
+    }
+
+    pub fn prepare(&self, message: &Message<'_>) -> Result<String> {
+        self.send_once(std::slice::from_ref(message), &|mut messages, repeated| {
+            encode(&Request::Prepare { message: messages.remove(0), repeated })
+        })
+    }
+
+    /// Commits a transaction, or rolls it back.
+    pub fn decide(&self, id: &str, commits: bool) -> Result<()> {
+        let before = self.recent_end()?;
+        self.client.call_with(&|is_repeated| {
+            encode(&Request::Decide { id, commits, repeated: is_repeated.then_some(before) })
+        })
+    }
+
+    /// Stores messages once, even if the owner ends before it answers: the next owner looks for
+    /// the unique id of the first one.
+    fn send_once<T: DeserializeOwned>(
+        &self,
+        messages: &[Message<'_>],
+        request: &impl Fn(Vec<SentMessage<'_>>, Option<Position>) -> Result<Vec<u8>>,
+    ) -> Result<T> {
         // Earlier messages can have an id that the caller supplies, so they must not be searched.
         let has_id = messages.first().is_some_and(|first| unique_id(first.properties).is_some());
         let before = if has_id { self.call(&Request::End)? } else { self.recent_end()? };
         let id = self.ids.next(self.clock.now_ms());
-        let receipt: Receipt = self.client.call_with(&|is_repeated| {
+        self.client.call_with(&|is_repeated| {
             let mut messages: Vec<_> = messages.iter().map(SentMessage::new).collect();
             if let Some(first) = messages.first_mut().filter(|_| !has_id) {
                 first.properties.insert(0, (property::UNIQ_KEY, id.as_str()));
             }
-            encode(&Request::Append { messages, durable, repeated: is_repeated.then_some(before) })
-        })?;
-        self.learn_end(receipt.end);
-        Ok(receipt)
+            request(messages, is_repeated.then_some(before))
+        })
     }
 
     fn recent_end(&self) -> Result<Position> {

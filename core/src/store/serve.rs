@@ -5,11 +5,11 @@ use std::sync::Arc;
 use crate::append::Receipt;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::cursor::{Member, OpenRequest};
-use crate::error::Result;
+use crate::error::{ErrorKind, Result};
 use crate::ipc::{Service, decode, encode};
 #[cfg(feature = "sql")]
 use crate::record::PropertyFilter;
-use crate::store::remote::SentMessage;
+use crate::store::remote::{SentMessage, unique_id};
 use crate::store::{LocalStore, Request, Store};
 use crate::tasks::Engine;
 
@@ -24,6 +24,15 @@ impl Service for Store {
             Request::Append { messages, durable, repeated } => {
                 encode(&self.append_once(&messages, durable, repeated)?)
             }
+            Request::Prepare { message, repeated } => {
+                encode(&self.prepare_once(&message, repeated)?)
+            }
+            Request::Decide { id, commits, repeated } => {
+                encode(&self.decide_once(id, commits, repeated)?)
+            }
+            Request::Transactions(min_age, max) => encode(&self.transactions(min_age, max)?),
+            Request::Delayed(topic, max) => encode(&self.delayed(topic, max)?),
+            Request::Cancel(topic, key) => encode(&self.cancel(topic, key)?),
             Request::Flush => encode(&self.flush()?),
             Request::WaitIndexed => encode(&self.wait_indexed()?),
             Request::WaitKeysIndexed => encode(&self.wait_keys_indexed()?),
@@ -110,6 +119,28 @@ impl Store {
         let messages: Vec<_> = sent.iter().map(SentMessage::message).collect();
         if durable { self.append_batch_durable(&messages) } else { self.append_batch(&messages) }
     }
+
+    fn prepare_once(&self, sent: &SentMessage<'_>, repeated: Option<Position>) -> Result<String> {
+        let message = sent.message();
+        if let Some((from, id)) = repeated.zip(unique_id(message.properties))
+            && find_appended(&self.local()?.engine, std::slice::from_ref(sent), from)?.is_some()
+        {
+            return self.flush().map(|()| id.to_owned());
+        }
+        self.prepare(&message)
+    }
+
+    /// Decides a transaction. Also succeeds if an earlier owner has made the same decision.
+    fn decide_once(&self, id: &str, commits: bool, repeated: Option<Position>) -> Result<()> {
+        let outcome = if commits { self.commit(id) } else { self.rollback(id) };
+        let is_unknown = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Invalid);
+        let Some(from) = repeated.filter(|_| is_unknown) else { return outcome };
+        let (log, mut is_committed) = (&self.local()?.engine.log, false);
+        log.walk(from..log.visible().end(), &mut |view| {
+            is_committed |= view.is_commit() && view.unique_id() == Some(id);
+        })?;
+        if is_committed == commits { self.flush() } else { outcome }
+    }
 }
 
 /// Searches the log for a batch. A killed process leaves all of its records or none.
@@ -137,5 +168,5 @@ fn find_appended(
 #[cfg(not(feature = "sql"))]
 fn without_conditions<T>() -> Result<T> {
     let text = "cannot use a condition: the owner of the store was built without the feature sql";
-    Err(crate::error::Error::new(crate::error::ErrorKind::Invalid, text))
+    Err(crate::error::Error::new(ErrorKind::Invalid, text))
 }

@@ -285,6 +285,7 @@ impl RepairPlan {
             adopt: self.survey.options.adopt || rewrites,
             on_damage: OnDamage::Refuse,
             shared: false,
+            deliver: false,
             ..self.survey.options.clone().read_only(false).create(false).background(false)
         };
         let clock = Arc::new(Clock::system());

@@ -211,6 +211,26 @@ fn a_client_closes_most_connections_after_many_concurrent_calls() {
 }
 
 #[test]
+fn delays_and_transactions_survive_lost_responses() {
+    let dir = tempdir().unwrap();
+    let owner = open(&dir);
+    let (client, was_lost) = lossy_client(dir.path());
+    let lose_next = || assert!(was_lost.swap(false, Ordering::Relaxed));
+    client.append(&Message::new("jobs", 0, b"lost").delay(LONG * 100)).unwrap();
+    assert_eq!(client.delayed(None, 9).unwrap().len(), 1);
+    for (id, decide) in [("lost-1", Store::commit as fn(_, _) -> _), ("lost-2", Store::rollback)] {
+        lose_next();
+        let properties = [("UNIQ_KEY", id)];
+        let message = Message::new("jobs", 0, id.as_bytes()).properties(&properties);
+        assert_eq!(client.prepare(&message).unwrap(), id);
+        assert_eq!(owner.transactions(NOW, 9).unwrap().len(), 1);
+        lose_next();
+        decide(&client, id).unwrap();
+    }
+    assert_eq!(bodies(&client), ["lost-1"]);
+}
+
+#[test]
 fn the_descriptor_of_a_watch_outlives_the_owner() {
     let dir = tempdir().unwrap();
     let (owner, client) = (open(&dir), open(&dir));

@@ -151,6 +151,13 @@ export class Queue {
    * once the queue is reopened.
    */
   removeReader(name: string): void;
+  /** Returns the metrics as OpenMetrics text, for Prometheus. */
+  metricsText(): string;
+  /**
+   * Waits until there is space again after a push failed with `SPANLOG_FULL`. Resolves to false
+   * if the timeout elapsed. The space is not reserved, so the next attempt may fail again.
+   */
+  waitSpace(options?: WaitOptions): Promise<boolean>;
 
   /** Returns statistics of the queue and its readers. */
   stat(): QueueStat;
@@ -581,6 +588,53 @@ export class Store {
   watermarks(): Watermarks;
   /** Returns the complete state of the store. This measures the disks. */
   inspect(): Inspection;
+  /** Returns counters, flush times, the lag of each cursor and the usage of each disk. */
+  metrics(): Metrics;
+  /** Returns the metrics as OpenMetrics text, for Prometheus. */
+  metricsText(): string;
+  /**
+   * Waits until there is space again after an append failed with `SPANLOG_FULL`. Resolves to false
+   * if the timeout elapsed. The space is not reserved, so the next attempt may fail again.
+   */
+  waitSpace(options?: WaitOptions): Promise<boolean>;
+  /**
+   * Sets a value of the state, or removes it with `null`, atomically and durably. The state is for
+   * small data that retention must never delete. Changes of one key are made in order.
+   *
+   * @throws `SPANLOG_INVALID` unless the key has 1 to 1024 bytes and no NUL.
+   * @throws `SPANLOG_TOO_LARGE` if the state would exceed 8 MiB.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved. The key then has its old
+   * or its new value.
+   */
+  setState(key: string, value: string | Uint8Array | null): Promise<void>;
+  /**
+   * Returns a value of the state, if the key exists.
+   *
+   * @throws `SPANLOG_CORRUPT` or `SPANLOG_IO` if the file of the state cannot be read.
+   */
+  state(key: string): Buffer | undefined;
+  /** Returns the keys of the state that start with `prefix`, ordered by their bytes. */
+  stateKeys(prefix?: string): string[];
+  /**
+   * Deletes the segments that end at or before a position, durably and whatever their age. Resolves
+   * to the new start of the log.
+   *
+   * Like retention, this keeps the last segment, segments in read-only directories and those that a
+   * cursor holds, and all segments after them. Call again once they are released.
+   *
+   * @throws `SPANLOG_INVALID` if the position is past the end of the log.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
+   */
+  trim(before: bigint | number): Promise<bigint>;
+  /**
+   * Deletes the messages and the cursors of a topic, durably. Later messages continue with the next
+   * queue offsets. The records stay in the log until their segments are deleted.
+   *
+   * @throws `SPANLOG_INVALID` if the topic is invalid or a system topic of RocketMQ.
+   * @throws `SPANLOG_LOCKED` if a cursor of the topic is open.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved. Call again to finish.
+   */
+  deleteTopic(topic: string): Promise<void>;
   /** Measures the disks and returns the state of all directories. */
   disks(): DirectoryReport[];
   /** Returns the queues, ordered by topic and number. */
@@ -1343,6 +1397,35 @@ export function verify(
  */
 export function destroy(root: string | URL, options?: Options): Promise<void>;
 
+/**
+ * Converts any name to a topic: `a/b.c` becomes `a%2Fb%2Ec`. Different names give different topics.
+ *
+ * @throws `SPANLOG_INVALID` if the name is empty, or the topic would exceed 255 bytes.
+ */
+export function escapeTopic(name: string): string;
+
+/**
+ * Returns the name that `escapeTopic` converts to `topic`.
+ *
+ * @throws `SPANLOG_INVALID` if there is no such name.
+ */
+export function unescapeTopic(topic: string): string;
+
+/** The severity of a log message. */
+export type LogLevel = 'error' | 'warn' | 'info' | 'debug';
+
+/**
+ * Sets the function that receives the log messages of all stores and queues of the process, up to
+ * `level` (default: `info`). `undefined` removes it. Each worker thread can have its own.
+ *
+ * It is called from the event loop and at exit, and does not keep the process running. If 1024
+ * messages are waiting, further ones are dropped and counted.
+ */
+export function setLogger(
+  logger: ((level: LogLevel, message: string) => void) | undefined,
+  level?: LogLevel,
+): void;
+
 /** Options for verifying a store. */
 export interface VerifyOptions {
   /** Stops the verification. */
@@ -1586,7 +1669,11 @@ export type FindingKind =
   /** A file of the key index that is unusable. */
   | 'key_file'
   /** The file with the progress of all cursors. */
-  | 'cursor';
+  | 'cursor'
+  /** The file with the state of the host. */
+  | 'state'
+  /** The list of deleted topics. */
+  | 'deletions';
 
 /** Complete state of a store. */
 export interface Inspection {
@@ -1622,6 +1709,55 @@ export interface Lag {
   bytes: number;
   /** Time since the oldest message was stored, in milliseconds, or `None` if there is none. */
   ageMs?: number;
+}
+
+/**
+ * The metrics of a store. Counters start at 0 when the store is opened, except for those of
+ * appended messages and bytes.
+ */
+export interface Metrics {
+  /**
+   * True if the metrics come from the writing process. A store opened read-only counts only its own
+   * reads.
+   */
+  isWriter: boolean;
+  /** True if appends are refused because the disks are full. */
+  isFull: boolean;
+  /** True if the store is poisoned. It must then be reopened. */
+  isPoisoned: boolean;
+  /** Number of messages that were ever appended to queues. */
+  appendedMessages: number;
+  /** Number of bytes that were ever appended to the log, including the padding of segments. */
+  appendedBytes: number;
+  /** Number of appends that failed for lack of space. A batch counts once. */
+  refusedAppends: number;
+  /** Number of messages that reads and lookups returned. */
+  readMessages: number;
+  /** Total length of the records that reads and lookups returned, in bytes. */
+  readBytes: number;
+  /** Number of messages that cursors delivered, including redeliveries. */
+  deliveredMessages: number;
+  /** Total length of the records that cursors delivered, in bytes. */
+  deliveredBytes: number;
+  /** Number of deliveries of messages that the same cursor had delivered before. */
+  redeliveredMessages: number;
+  /** Number of messages that cursors moved to dead-letter topics. */
+  deadLetters: number;
+  /** Number of flushes of the log. */
+  flushes: number;
+  /** Total duration of the flushes, in microseconds. */
+  flushTimeUs: number;
+  /**
+   * Number of flushes by duration: up to 0.1 ms, 1 ms, 10 ms, 100 ms, 1 s, 10 s, and longer. Each
+   * flush counts once.
+   */
+  flushBuckets: number[];
+  /** The watermarks. */
+  watermarks: Watermarks;
+  /** The cursors with their lag. */
+  cursors: CursorReport[];
+  /** The directories with their disk usage. */
+  directories: DirectoryReport[];
 }
 
 /**
@@ -1741,6 +1877,8 @@ export type Reason =
   | 'expired'
   /** Deleted before it expired, because disks are full. */
   | 'forced'
+  /** Deleted: the caller has trimmed the log. */
+  | 'trimmed'
   /** Kept: it is the last segment, which receives appends. */
   | 'kept_last'
   /** Kept: an earlier segment is kept, and only the oldest segments are deleted. */

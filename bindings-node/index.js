@@ -4,12 +4,15 @@
 const { Batch, Delivery, Message } = require('./lib/batch');
 const { Cursor } = require('./lib/cursor');
 const { SpanlogError } = require('./lib/errors');
+const { setLogger } = require('./lib/logging');
 const {
   Queue, QueueReader, QueueRecord, attachQueue, openQueue, openQueueAsync,
 } = require('./lib/queue');
 const { Store, attach, destroy, open, openAsync, verify } = require('./lib/store');
+const { escapeTopic, unescapeTopic } = require('./lib/topics');
 
 module.exports = {
   Batch, Cursor, Delivery, Message, Queue, QueueReader, QueueRecord, SpanlogError, Store,
   attach, attachQueue, destroy, open, openAsync, openQueue, openQueueAsync, verify,
+  escapeTopic, setLogger, unescapeTopic,
 };

@@ -168,10 +168,46 @@ private:
     const Row *at_;
 };
 
+/// Returns a C string. Throws if that would be only the first part of `text`.
+inline const char *without_nul(const std::string &text) {
+    if (text.find('\0') != std::string::npos) throw Error(SPANLOG_STATUS_INVALID);
+    return text.c_str();
+}
+
 inline std::string_view view(spanlog_bytes bytes) noexcept { return {bytes.data, bytes.len}; }
 
 }  // namespace detail
 /// @endcond
+
+/// Passes log messages to `logger(spanlog_log_level, std::string_view)`, which must outlive all
+/// stores and queues. Its exceptions are ignored. See spanlog_set_logger().
+template <typename Logger>
+void set_logger(Logger &logger, spanlog_log_level level = SPANLOG_LOG_LEVEL_INFO) {
+    const auto forward = [](void *context, std::int32_t own, const char *text) noexcept {
+        try {
+            (*(Logger *)context)(static_cast<spanlog_log_level>(own), std::string_view(text));
+        } catch (...) {
+        }
+    };
+    spanlog_set_logger(level, forward, (void *)std::addressof(logger));
+}
+/// Turns logging off.
+inline void set_logger(std::nullptr_t) noexcept { spanlog_set_logger(0, nullptr, nullptr); }
+
+/// Converts any name without NUL to a topic: "a/b.c" becomes "a%2Fb%2Ec".
+inline std::string escape_topic(const std::string &name) {
+    const char *text = detail::without_nul(name);
+    spanlog_name topic;
+    detail::called([&](auto error) { return spanlog_escape_topic(text, &topic, error); }).value();
+    return topic.text;
+}
+/// Returns the name that escape_topic() converts to `topic`.
+inline std::string unescape_topic(const std::string &topic) {
+    const char *text = detail::without_nul(topic);
+    spanlog_name name;
+    detail::called([&](auto error) { return spanlog_unescape_topic(text, &name, error); }).value();
+    return name.text;
+}
 
 /// A message to append. It refers to the caller's strings and body, which must exist until the
 /// message was appended.
@@ -803,6 +839,66 @@ public:
         });
         return watermarks;
     }
+    /// Returns the metrics as OpenMetrics text, for Prometheus.
+    std::string metrics_text() { return report("metrics_text"); }
+    /// Waits until there is space again after an append failed with SPANLOG_STATUS_FULL. Returns
+    /// false if `timeout` elapsed. A negative timeout waits forever.
+    bool wait_space(std::chrono::milliseconds timeout) {
+        return detail::called([&](auto error) {
+                   return spanlog_store_wait_space(store_.get(), timeout.count(), error);
+               }).value() == SPANLOG_STATUS_OK;
+    }
+    /// Returns a descriptor that is readable whenever wait_space() would not wait.
+    int space_fd() {
+        std::int32_t fd = -1;
+        detail::called([&](auto error) {
+            return spanlog_store_space_fd(store_.get(), &fd, error);
+        }).value();
+        return fd;
+    }
+    /// Returns the metrics as JSON text.
+    std::string metrics() { return report("metrics"); }
+    /// Sets a value that retention never deletes, or removes it with std::nullopt, durably.
+    void set_state(const std::string &key, std::optional<std::string_view> value) {
+        const spanlog_bytes bytes{value ? value->data() : nullptr, value ? value->size() : 0};
+        call([&](auto error) {
+            return spanlog_store_set_state(store_.get(), detail::without_nul(key),
+                                           value ? &bytes : nullptr, error);
+        });
+    }
+    /// Returns a value of the state, if the key exists.
+    std::optional<std::string> state(const std::string &key) {
+        for (std::string value(256, '\0');;) {
+            std::size_t len = 0;
+            auto status = detail::called([&](auto error) {
+                return spanlog_store_state(store_.get(), detail::without_nul(key), value.data(),
+                                           value.size(), &len, error);
+            });
+            const bool fits = len <= value.size();
+            value.resize(len);
+            if (fits && status.value() == SPANLOG_STATUS_END) return std::nullopt;
+            if (fits) return value;
+        }
+    }
+    /// Returns the keys of the state that start with `prefix`, as a sorted JSON array.
+    std::string state_keys(const std::string &prefix = "") {
+        return detail::report([&](auto keys, auto error) {
+            return spanlog_store_state_keys(store_.get(), detail::without_nul(prefix), keys, error);
+        });
+    }
+    /// Deletes the segments that end at or before a position, and returns the new start of the log.
+    /// See spanlog_store_trim().
+    std::uint64_t trim(std::uint64_t before) {
+        std::uint64_t start = 0;
+        call([&](auto error) { return spanlog_store_trim(store_.get(), before, &start, error); });
+        return start;
+    }
+    /// Deletes the messages and the cursors of a topic. See spanlog_store_delete_topic().
+    void delete_topic(const std::string &topic) {
+        call([&](auto error) {
+            return spanlog_store_delete_topic(store_.get(), detail::without_nul(topic), error);
+        });
+    }
     /// Returns a report as JSON text: "inspection", "recovery", "clean_plan", "deleted_segments" or
     /// "cursors". See spanlog_store_report().
     std::string report(const std::string &name) {
@@ -1065,6 +1161,23 @@ public:
         detail::called([&](auto error) {
             return spanlog_queue_remove_reader(queue_.get(), name.c_str(), error);
         }).value();
+    }
+    /// Returns the metrics as OpenMetrics text, for Prometheus.
+    std::string metrics_text() { return report("metrics_text"); }
+    /// Waits until there is space again after a push failed with SPANLOG_STATUS_FULL. Returns
+    /// false if `timeout` elapsed. A negative timeout waits forever.
+    bool wait_space(std::chrono::milliseconds timeout) {
+        return detail::called([&](auto error) {
+                   return spanlog_queue_wait_space(queue_.get(), timeout.count(), error);
+               }).value() == SPANLOG_STATUS_OK;
+    }
+    /// Returns a descriptor that is readable whenever wait_space() would not wait.
+    int space_fd() {
+        std::int32_t fd = -1;
+        detail::called([&](auto error) {
+            return spanlog_queue_space_fd(queue_.get(), &fd, error);
+        }).value();
+        return fd;
     }
     /// Makes all records pushed and all commits made before the call durable.
     void flush() {

@@ -52,7 +52,7 @@ symbols() {
 
 sources_of() {
     case $1 in
-    scenarios) echo tests/c/scenarios.c tests/c/values.c tests/c/results.c tests/c/consumers.c tests/c/verify.c ;;
+    scenarios) echo tests/c/scenarios.c tests/c/values.c tests/c/results.c tests/c/consumers.c tests/c/verify.c tests/c/hosting.c ;;
     classes) echo tests/c/classes.cpp ;;
     *) echo "tests/c/$1.c" ;;
     esac
@@ -269,6 +269,7 @@ check "example quickstart" prints quickstart '^2: cocoa \[drink\]$'
 check "example durable" prints durable 'messages up to 101 are durable'
 check "example many_disks" prints many_disks '"used_ratio":0.75,.*"pressure":"refuse","offline":null,"takes_segments":false'
 check "example tail" tails
+check "example epoll" prints epoll '^record 99$'
 check "example line_collector" collects
 check "example jobs" jobs
 check "example quickstart in C++" prints quickstart '^1: coffee$' cpp

@@ -20,6 +20,7 @@ mod queue;
 mod read;
 mod rebuild;
 mod reopen;
+mod state;
 mod verify;
 mod wake;
 
@@ -29,7 +30,7 @@ use std::process::ExitCode;
 use harness::{Figure, Outcome, Row, Setup, report, write_json};
 
 /// The benchmarks, in the order of the table.
-const ROWS: [Row; 39] = [
+const ROWS: [Row; 40] = [
     Row { name: "encode_128", unit: "ns" },
     Row { name: "append_128", unit: "msgs/s" },
     Row { name: "append_128_no_keys", unit: "msgs/s" },
@@ -53,6 +54,7 @@ const ROWS: [Row; 39] = [
     Row { name: "append_1k_two_keys", unit: "msgs/s" },
     Row { name: "rebuild_4g", unit: "s" },
     Row { name: "verify", unit: "B/s" },
+    Row { name: "set_state", unit: "changes/s" },
     Row { name: "job", unit: "jobs/s" },
     Row { name: "job_batches_of_256", unit: "jobs/s" },
     Row { name: "open_2000_cursors", unit: "ms" },
@@ -74,7 +76,7 @@ const ROWS: [Row; 39] = [
 /// Measures one or more rows.
 type Measure = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const GROUPS: [(&[&str], Measure); 29] = [
+const GROUPS: [(&[&str], Measure); 30] = [
     (&["encode_128"], append::encodings),
     (&["append_128", "append_128_no_keys"], append::small),
     (&["append_1k", "append_1k_no_keys"], append::large),
@@ -92,6 +94,7 @@ const GROUPS: [(&[&str], Measure); 29] = [
     (&["append_1k_two_keys"], append::two_keys),
     (&["rebuild_4g"], rebuild::measure),
     (&["verify"], verify::measure),
+    (&["set_state"], state::measure),
     (&["job", "job_batches_of_256"], jobs::measure),
     (&["open_2000_cursors", "commit_2000_cursors"], jobs::many),
     (&["queue_push_8k"], queue::push_8k),

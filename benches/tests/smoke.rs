@@ -35,7 +35,8 @@ const FROM_C: [&str; 1] = ["c_append_128"];
 const LOOKING_UP: [&str; 6] =
     ["tag_filter", "key_lookup", "time_lookup", "append_1k_two_keys", "rebuild_4g", "verify"];
 
-const JOBS: [&str; 4] = ["job", "job_batches_of_256", "open_2000_cursors", "commit_2000_cursors"];
+const JOBS: [&str; 5] =
+    ["set_state", "job", "job_batches_of_256", "open_2000_cursors", "commit_2000_cursors"];
 
 const QUEUES: [&str; 12] = [
     "queue_push_8k",

@@ -260,6 +260,16 @@ class Queue {
     return this.#call('run');
   }
 
+  metricsText() {
+    return this.#call('metricsText');
+  }
+
+  async waitSpace(options) {
+    const watch = (notifier, id) => this.#native.watchSpace(notifier, id);
+    const checked = checkOptions('waitSpace', options, FIELDS.WaitOptions);
+    return this.#waiters.waitUntil({ watch, isMet: () => this.#call('hasSpace') }, checked);
+  }
+
   get recovery() {
     return this.#call('recovery');
   }

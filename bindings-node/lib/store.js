@@ -1,6 +1,7 @@
 'use strict';
 // Stores: appending, reading, waiting, cursors and administration.
 
+const { isUint8Array } = require('node:util/types');
 const binding = require('../binding');
 const { createBatch, createMessage } = require('./batch');
 const { Batcher } = require('./batcher');
@@ -10,6 +11,7 @@ const { FIELDS, checkFields, checkOptions } = require('./fields');
 const { MAX_U32, parseResult, toInteger, toJson, toOffset } = require('./numbers');
 const { checkBoolean, checkString, optionsToJson, toDirectory, toPath } = require('./options');
 const { Packer } = require('./packing');
+const { checkName } = require('./topics');
 const verification = require('./verification');
 const { CloseOnce, Waiters, yieldToEventLoop } = require('./waiting');
 
@@ -22,6 +24,8 @@ class Store {
   #batcher;
   #waiters = new Waiters();
   #cursors = new Set();
+  /** The last pending change of each key of the state. The promises never reject. */
+  #changes = new Map();
   #closing = new CloseOnce();
 
   constructor(handle) {
@@ -166,6 +170,53 @@ class Store {
     return this.#call('deletedSegments');
   }
 
+  async setState(key, value) {
+    checkName('key', key);
+    if (value !== null && typeof value !== 'string' && !isUint8Array(value)) {
+      throw wrongType('value must be a string, a Uint8Array or null');
+    }
+    const bytes = value === null ? null : Buffer.from(value);
+    const set = () => nativeAsync(() => this.#native.setState(key, bytes));
+    // The thread pool could reorder the changes of one key.
+    const done = this.#changes.get(key)?.then(set) ?? set();
+    const settled = done.catch(() => {}).then(() => {
+      if (this.#changes.get(key) === settled) this.#changes.delete(key);
+    });
+    this.#changes.set(key, settled);
+    await done;
+  }
+
+  state(key) {
+    checkName('key', key);
+    return native(() => this.#native.state(key)) ?? undefined;
+  }
+
+  stateKeys(prefix = '') {
+    return this.#call('stateKeys', { prefix: checkName('prefix', prefix) });
+  }
+
+  async trim(before) {
+    return (await this.#callAsync('trim', () => ({ before: toOffset('before', before) }))).start;
+  }
+
+  deleteTopic(topic) {
+    return this.#callAsync('deleteTopic', () => ({ topic }));
+  }
+
+  metrics() {
+    return this.#call('metrics');
+  }
+
+  metricsText() {
+    return this.#call('metricsText');
+  }
+
+  async waitSpace(options) {
+    const watch = (notifier, id) => this.#native.watchSpace(notifier, id);
+    const checked = checkOptions('waitSpace', options, FIELDS.WaitOptions);
+    return this.#waiters.waitUntil({ watch, isMet: () => this.#call('hasSpace') }, checked);
+  }
+
   get recovery() {
     return this.#call('recovery');
   }
@@ -300,6 +351,7 @@ class Store {
       this.#waiters.close('store');
       const cursors = await Promise.allSettled([...this.#cursors].map((cursor) => cursor.close()));
       await this.#batcher.settled();
+      await Promise.all(this.#changes.values());
       await nativeAsync(() => this.#native.close());
       const failed = cursors.find(({ status }) => status === 'rejected');
       if (failed !== undefined) throw failed.reason;

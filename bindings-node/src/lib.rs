@@ -19,6 +19,7 @@ mod calls;
 mod cursors;
 mod errors;
 mod handle;
+mod logging;
 mod notifier;
 mod queue;
 mod requests;

@@ -12,7 +12,7 @@ use napi::bindgen_prelude::Function;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi_derive::napi;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
-use rustix::fd::{BorrowedFd, OwnedFd};
+use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::io::{read, write};
 use spanlog::{Error, ErrorKind, QueueReader, Result, Watch};
 
@@ -39,6 +39,18 @@ impl Waitable for QueueReader {
     fn descriptor(&self) -> Result<BorrowedFd<'_>> {
         self.event_fd()
     }
+}
+
+impl Waitable for OwnedFd {
+    fn descriptor(&self) -> Result<BorrowedFd<'_>> {
+        Ok(self.as_fd())
+    }
+}
+
+/// Returns a source for a descriptor of a store or queue. It stays valid after they are closed.
+pub fn duplicate(descriptor: BorrowedFd<'_>) -> Result<Arc<dyn Waitable>> {
+    let failed = |source| Error::io("duplicate a descriptor", "eventfd".as_ref(), source);
+    Ok(Arc::new(descriptor.try_clone_to_owned().map_err(failed)?))
 }
 
 /// A wait and its id.

@@ -16,7 +16,7 @@ use crate::block;
 use crate::calls::Calls;
 use crate::errors::{error_to_json, guarded, invalid};
 use crate::handle::{Handle, Shared};
-use crate::notifier::NativeNotifier;
+use crate::notifier::{NativeNotifier, duplicate};
 use crate::requests::{next, unknown};
 use crate::scratch::Scratch;
 use crate::work::{Outcome, Work};
@@ -135,6 +135,8 @@ impl NativeQueue {
         let call = |queue: &Queue| {
             Ok(match &*method {
                 "stat" => json!(queue.stat()),
+                "metricsText" => json!(queue.stat().metrics_text()),
+                "hasSpace" => json!(queue.wait_space(Duration::ZERO)?),
                 "recovery" => json!(queue.recovery()),
                 "root" => json!(queue.root().to_string_lossy()),
                 "removeReader" => {
@@ -157,6 +159,12 @@ impl NativeQueue {
             ("verify", queue) => Ok(json!(queue.verify()?)),
             _ => Err(unknown(&method)),
         })
+    }
+
+    /// Requests one notification with `id` once there is space.
+    #[napi(catch_unwind)]
+    pub fn watch_space(&self, notifier: &NativeNotifier, id: u32) -> Result<()> {
+        notifier.add(id, || self.handle.with(|queue| duplicate(queue.space_fd()?)))
     }
 
     /// Returns the token for `attachQueue`.

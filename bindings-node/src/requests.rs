@@ -53,6 +53,10 @@ pub fn call(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
         }
         "watermarks" => json!(store.watermarks()),
         "inspect" => json!(store.inspect()?),
+        "metrics" => json!(store.metrics()?),
+        "metricsText" => json!(store.metrics()?.metrics_text()),
+        "hasSpace" => json!(store.wait_space(Duration::ZERO)?),
+        "stateKeys" => json!(store.state_keys(args.text("prefix")?)?),
         "disks" => json!(store.disks()?),
         "queues" => json!(store.queues()),
         "segments" => json!(store.segments()),
@@ -80,6 +84,8 @@ pub fn call_blocking(store: &Store, method: &str, args: &Arguments) -> Result<Va
         "addDirectory" => {
             store.add_directory(&directory(args.required("directory")?, Thresholds::default())?)?;
         }
+        "trim" => return Ok(json!({ "start": store.trim(args.position("before")?)? })),
+        "deleteTopic" => store.delete_topic(text("topic")?)?,
         "setRole" => store.set_role(text("path")?, text("role")?.parse()?)?,
         "setUsage" => store.set_usage(text("path")?, args.usage()?)?,
         "removeDirectory" => store.remove_directory(text("path")?)?,

@@ -12,7 +12,7 @@ use crate::arguments::{self, Arguments};
 use crate::calls::{Calls, FillArgs, FindArgs, ReadArgs};
 use crate::errors::{error_to_json, guarded, invalid};
 use crate::handle::{Handle, Shared};
-use crate::notifier::NativeNotifier;
+use crate::notifier::{NativeNotifier, duplicate};
 use crate::requests;
 use crate::scratch::Scratch;
 use crate::verification::NativeVerification;
@@ -70,6 +70,18 @@ pub fn destroy(root: String, options: String) -> AsyncTask<Work> {
         Store::destroy(root, &arguments::options(&Arguments::parse(&options)?)?)
             .map(|()| Value::Null)
     })
+}
+
+/// Converts any name to a topic.
+#[napi(catch_unwind)]
+pub fn escape_topic(name: String) -> Result<String> {
+    guarded(|| spanlog::escape_topic(&name))
+}
+
+/// Returns the name that a topic stands for.
+#[napi(catch_unwind)]
+pub fn unescape_topic(topic: String) -> Result<String> {
+    guarded(|| spanlog::unescape_topic(&topic))
 }
 
 /// Returns the fields of a record that are not in its row, as JSON.
@@ -163,6 +175,25 @@ impl NativeStore {
     #[napi(catch_unwind)]
     pub fn call_async(&self, method: String, args: String) -> AsyncTask<Work> {
         self.work(move |store| requests::call_blocking(store, &method, &Arguments::parse(&args)?))
+    }
+
+    /// Requests one notification with `id` once there is space.
+    #[napi(catch_unwind)]
+    pub fn watch_space(&self, notifier: &NativeNotifier, id: u32) -> Result<()> {
+        notifier.add(id, || self.handle.with(|store| duplicate(store.space_fd()?)))
+    }
+
+    /// Returns a value of the state.
+    #[napi(catch_unwind)]
+    pub fn state(&self, key: String) -> Result<Option<Buffer>> {
+        guarded(|| self.handle.with(|store| Ok(store.state(&key)?.map(Buffer::from))))
+    }
+
+    /// Sets or removes a value of the state.
+    #[napi(catch_unwind)]
+    pub fn set_state(&self, key: String, value: Option<Uint8Array>) -> AsyncTask<Work> {
+        let value = value.map(|bytes| bytes.to_vec());
+        self.work(move |store| store.set_state(&key, value.as_deref()).map(|()| Value::Null))
     }
 
     /// Returns the token for `attach`.

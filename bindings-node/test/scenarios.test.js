@@ -321,9 +321,25 @@ const QUEUES = {
     return { ready: record !== undefined };
   },
   queue_stat: (world, step) => queueOf(world, step).stat(),
+  queue_run: (world, step) => queueOf(world, step).run(),
+  queue_wait_space: async (world, step) =>
+    ({ ready: await queueOf(world, step).waitSpace({ timeoutMs: 0 }) }),
 };
 
-Object.assign(OPERATIONS, CURSORS, QUEUES);
+const HOSTING = {
+  set_state: (world, { key, body }, store) =>
+    store.setState(key, body === undefined ? null : toBytes(body)),
+  state: (world, { key }, store) => ({ body: store.state(key) }),
+  state_keys: (world, { prefix }, store) => ({ keys: store.stateKeys(prefix) }),
+  trim: async (world, { before }, store) => ({ start: await store.trim(before) }),
+  delete_topic: (world, { topic }, store) => store.deleteTopic(topic),
+  escape_topic: (world, { name }) => ({ topic: spanlog.escapeTopic(name) }),
+  unescape_topic: (world, { topic }) => ({ name: spanlog.unescapeTopic(topic) }),
+  metrics: (world, step, store) => reportResult(world, store.metrics()),
+  wait_space: async (world, step, store) => ({ ready: await store.waitSpace({ timeoutMs: 0 }) }),
+};
+
+Object.assign(OPERATIONS, CURSORS, QUEUES, HOSTING);
 
 const worlds = [];
 after(() => Promise.all(worlds.flatMap(({ stores, queues }) =>

@@ -16,6 +16,7 @@ static FORKS: AtomicU64 = AtomicU64::new(0);
 #[pyo3(name = "_forked")]
 pub fn note_fork() {
     FORKS.fetch_add(1, Ordering::Relaxed);
+    crate::logging::reset_after_fork();
 }
 
 /// An open store or queue.

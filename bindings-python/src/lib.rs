@@ -15,7 +15,9 @@ mod consumers;
 mod cursors;
 mod errors;
 mod handle;
+mod hosting;
 mod jobs;
+mod logging;
 mod message;
 mod new_message;
 mod opening;
@@ -47,6 +49,8 @@ mod _spanlog {
     #[pymodule_export]
     use super::handle::note_fork;
     #[pymodule_export]
+    use super::hosting::{escape_topic, unescape_topic};
+    #[pymodule_export]
     use super::message::{Message, QueueRecord};
     #[pymodule_export]
     use super::new_message::NewMessage;
@@ -76,5 +80,5 @@ fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
     let hooks = PyDict::new(module.py());
     hooks.set_item("after_in_child", module.getattr("_forked")?)?;
     module.py().import("os")?.call_method("register_at_fork", (), Some(&hooks))?;
-    Ok(())
+    logging::start(module.py())
 }

@@ -121,6 +121,7 @@ pub fn open(
     directories: Option<&Bound<'_, PyAny>>,
     options: Option<&Bound<'_, PyDict>>,
 ) -> PyResult<Store> {
+    crate::logging::update_level(py)?;
     let mut given = Options::new();
     set_options("open", Options::LIST, options, |name, value| given.set(name, value))?;
     given.directories = parse_directories(directories)?;

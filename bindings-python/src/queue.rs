@@ -67,7 +67,7 @@ use crate::reports;
 ///     CorruptError: A file of the queue is corrupt.
 ///     StorageError, FullError: A disk operation failed.
 #[pyclass(frozen, module = "spanlog")]
-pub struct Queue(Arc<Handle<spanlog::Queue>>);
+pub struct Queue(pub Arc<Handle<spanlog::Queue>>);
 
 #[pymethods]
 impl Queue {
@@ -86,6 +86,7 @@ impl Queue {
         directories: Option<&Bound<'_, PyAny>>,
         options: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
+        crate::logging::update_level(py)?;
         let mut given = QueueOptions::new();
         set_options("Queue", QueueOptions::LIST, options, |name, value| given.set(name, value))?;
         given.directories = parse_directories(directories)?;

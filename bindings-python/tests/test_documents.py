@@ -94,6 +94,7 @@ EXAMPLES = {
     ),
     "jobs": "squares: [1, 4, 16]\nfailed three times: three\n",
     "tail": "".join(f"{number} event {number}\n" for number in range(20)),
+    "backpressure": "".join(f"{number}\n" for number in range(100)),
     "many_disks": (
         "new segments alternate between the disks:\n"
         "  small: 2 segments, pressure none\n"

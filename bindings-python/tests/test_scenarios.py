@@ -413,6 +413,41 @@ class World:
     def op_queue_stat(self, step: Step) -> Any:
         return self.report(self.queue(step).stat())
 
+    def op_queue_run(self, step: Step) -> None:
+        self.queue(step).run()
+
+    def op_queue_wait_space(self, step: Step) -> Step:
+        return {"ready": self.queue(step).wait_space(timeout=0)}
+
+    # Operations on state, topics, metrics and space.
+
+    def op_set_state(self, step: Step) -> None:
+        self.store(step).set_state(step["key"], body(step["body"]) if "body" in step else None)
+
+    def op_state(self, step: Step) -> Step:
+        return {"body": self.store(step).state(step["key"])}
+
+    def op_state_keys(self, step: Step) -> Step:
+        return {"keys": self.store(step).state_keys(step["prefix"])}
+
+    def op_trim(self, step: Step) -> Step:
+        return {"start": self.store(step).trim(step["before"])}
+
+    def op_delete_topic(self, step: Step) -> None:
+        self.store(step).delete_topic(step["topic"])
+
+    def op_escape_topic(self, step: Step) -> Step:
+        return {"topic": spanlog.escape_topic(step["name"])}
+
+    def op_unescape_topic(self, step: Step) -> Step:
+        return {"name": spanlog.unescape_topic(step["topic"])}
+
+    def op_metrics(self, step: Step) -> Any:
+        return self.report(self.store(step).metrics())
+
+    def op_wait_space(self, step: Step) -> Step:
+        return {"ready": self.store(step).wait_space(timeout=0)}
+
 
 def play(steps: list[Step], folder: Path) -> None:
     world = World(folder)

@@ -7,8 +7,8 @@ use clap::{ArgAction, ColorChoice, CommandFactory, FromArgMatches, Parser, Subco
 
 use crate::failure::Failure;
 use crate::{
-    append, bench, clean, copy, cursors, destroy, disks, dump, export, generate, import, inspect,
-    map, query, queue, read, recover, repair, tail, verify,
+    append, bench, clean, copy, cursors, delete, destroy, disks, dump, export, generate, import,
+    inspect, map, metrics, query, queue, read, recover, repair, tail, verify,
 };
 
 const AFTER_HELP: &str = "\
@@ -84,8 +84,14 @@ pub enum Command {
     Inspect(inspect::InspectArgs),
     /// Show disk usage per directory and what retention will delete next
     Disks(disks::DisksArgs),
+    /// Print metrics as OpenMetrics text
+    Metrics(metrics::MetricsArgs),
     /// Delete expired segments now, or show what would be deleted and why
     Clean(clean::CleanArgs),
+    /// Delete the segments before a position, whatever their age
+    Trim(delete::TrimArgs),
+    /// Delete the messages and the cursors of a topic
+    DeleteTopic(delete::DeleteTopicArgs),
     /// Open the store, recover it if necessary, and report the result
     Recover(recover::RecoverArgs),
     /// Check every file of the store and report all damage

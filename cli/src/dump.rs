@@ -93,7 +93,7 @@ pub fn run(args: &DumpArgs, output: &mut Output) -> Outcome<()> {
         "index" => key_index(&source, args, &mut sink),
         "checkpoint" => sink.all(vec![explain::checkpoint(&source.read(0, 48)?)]),
         "slots" => sink.all(explain::slots(&source.whole()?)),
-        "journal" => sink.all(explain::journal(&source.whole()?)),
+        "journal" => sink.all(explain::journal(&source.whole()?, source.path.ends_with("state"))),
         "offset_table" => sink.all(explain::offset_table(&source.whole()?)),
         _ => sink.all(explain::lines(&source.whole()?)),
     }

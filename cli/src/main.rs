@@ -9,6 +9,7 @@ mod clean;
 mod conf;
 mod copy;
 mod cursors;
+mod delete;
 mod destroy;
 mod directory;
 mod disks;
@@ -25,6 +26,7 @@ mod lines;
 mod logger;
 mod map;
 mod message;
+mod metrics;
 mod opening;
 mod options;
 mod output;
@@ -78,6 +80,9 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Inspect(args) => inspect::run(args, output),
         Command::Disks(args) => disks::run(args, output),
         Command::Clean(args) => clean::run(args, output),
+        Command::Metrics(args) => metrics::run(args, output),
+        Command::Trim(args) => delete::trim(args, output),
+        Command::DeleteTopic(args) => delete::topic(args, output),
         Command::Recover(args) => recover::run(args, output),
         Command::Verify(args) => verify::run(args, output),
         Command::Repair(args) => repair::run(args, output),

@@ -69,7 +69,7 @@ thread_local! {
 impl Engine {
     /// See [`Store::append_batch`](crate::Store::append_batch).
     pub fn append_batch(&self, messages: &[Message<'_>]) -> Result<Receipt> {
-        let receipt = self.put(messages, false)?;
+        let receipt = self.put(messages, false).inspect_err(|error| self.count_refusal(error))?;
         match self.options.durability {
             Durability::Group => self.log.flush_to(receipt.end)?,
             Durability::Async { bytes, .. } if receipt.crosses(bytes) => {
@@ -86,7 +86,7 @@ impl Engine {
 
     /// See [`Store::append_batch_durable`](crate::Store::append_batch_durable).
     pub fn append_batch_durable(&self, messages: &[Message<'_>]) -> Result<Receipt> {
-        let receipt = self.put(messages, true)?;
+        let receipt = self.put(messages, true).inspect_err(|error| self.count_refusal(error))?;
         self.log.flush_to(receipt.end)?;
         self.notify_appended();
         Ok(receipt)

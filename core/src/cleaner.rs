@@ -15,7 +15,7 @@ use crate::disk::is_out_of_resources;
 use crate::error::{ErrorKind, Result};
 use crate::options::millis;
 use crate::record::MessageView;
-use crate::retention::{CleanPlan, Directory, Round, SegmentDecision, SegmentInfo};
+use crate::retention::{CleanPlan, Directory, Reason, Round, SegmentDecision, SegmentInfo};
 use crate::segment::{Segment, SegmentList, resident_from};
 use crate::tasks::{Engine, Next, Step, Task};
 
@@ -47,6 +47,8 @@ pub struct Cleaner {
     cursors: Arc<CursorRegistry>,
     /// A caller has requested a round of cleaning.
     is_requested: AtomicBool,
+    /// Held while a segment is deleted: callers that trim the log do so in their own threads.
+    deleting: Mutex<()>,
     /// Deleted segments that were still mapped by readers. Their space is free once the readers
     /// release them.
     held: Mutex<Vec<Arc<Segment>>>,
@@ -64,6 +66,7 @@ impl Cleaner {
             engine,
             cursors,
             is_requested: AtomicBool::new(false),
+            deleting: Mutex::default(),
             held: Mutex::default(),
             to_remove: Mutex::default(),
             deleted: Mutex::default(),
@@ -92,6 +95,29 @@ impl Cleaner {
     /// caller requested the round.
     #[must_use]
     pub fn plan(&self, now_ms: i64, manual: bool) -> CleanPlan {
+        self.plan_with_trim(now_ms, manual, Position::ZERO)
+    }
+
+    /// Deletes the segments that end at or before `before`, unless they are held.
+    pub fn trim(&self, before: Position) -> Result<()> {
+        let (_deleting, now_ms) = (self.deleting.lock(), self.engine.clock.now_ms());
+        // Checked under the lock: `close` waits for it.
+        self.engine.check_open()?;
+        // An earlier call may have failed to save the start.
+        self.remove_files()?;
+        let plan = self.plan_with_trim(now_ms, false, before);
+        let mut trimmed = plan.deleted().iter().take_while(|own| own.reason == Reason::Trimmed);
+        trimmed.try_for_each(|decision| self.delete_first(decision, now_ms))?;
+        self.engine.probe();
+        Ok(())
+    }
+
+    /// Blocks until a deletion that began before the call has ended.
+    pub fn wait_for_deletion(&self) {
+        drop(self.deleting.lock());
+    }
+
+    fn plan_with_trim(&self, now_ms: i64, manual: bool, trim: Position) -> CleanPlan {
         let engine = &self.engine;
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
@@ -130,7 +156,7 @@ impl Cleaner {
         engine.index_appended();
         let holders = &self.cursors.holders(&engine.queues, engine.log.start());
         let local_hour = engine.clock.local_hour(now_ms);
-        Round { now_ms, local_hour, manual, options, directories, holders }.decide(&infos)
+        Round { now_ms, local_hour, manual, trim, options, directories, holders }.decide(&infos)
     }
 
     fn remember(&self, segment: &Arc<Segment>, decision: &SegmentDecision, now_ms: i64) {
@@ -240,6 +266,7 @@ pub fn clean_step(cleaner: Arc<Cleaner>) -> Step {
     let mut pending = Vec::new();
     let mut next_round_ms = i64::MIN;
     Box::new(move |now_ms| {
+        let _deleting = cleaner.deleting.lock();
         let is_requested = cleaner.is_requested.load(Ordering::Acquire);
         let interval = millis(cleaner.engine.options.clean_interval);
         let latest_ms = now_ms.saturating_add_unsigned(interval);

@@ -34,6 +34,12 @@ pub const CATALOGUE: &str = "keys";
 /// The journal of the cursors, under `.spanlog/`.
 pub const CURSORS: &str = "progress";
 
+/// The journal of the host's state, under `.spanlog/`.
+pub const STATE: &str = "state";
+
+/// The queue offsets at which topics were deleted, under `.spanlog/`.
+pub const DELETIONS: &str = "deleted";
+
 /// The directory of bytes that were saved before they were truncated or overwritten, under
 /// `.spanlog/`.
 pub const SAVED: &str = "saved";

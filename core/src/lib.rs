@@ -76,6 +76,7 @@ pub mod disk;
 mod error;
 mod layout;
 mod log;
+mod open_metrics;
 mod options;
 pub mod quantity;
 mod queue;
@@ -84,6 +85,7 @@ pub mod record;
 mod recovery;
 pub mod retention;
 mod segment;
+mod state;
 mod store;
 mod tasks;
 mod verify;
@@ -112,10 +114,12 @@ pub use queue::{
 pub use read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored, Watch};
 #[cfg(feature = "sql")]
 pub use record::PropertyFilter;
-pub use record::{Message, MessageView};
+pub use record::{Message, MessageView, escape_topic, unescape_topic};
 pub use recovery::Recovery;
 pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
-pub use store::{DirectoryReport, Inspection, QueueReport, SegmentReport, Store, Watermarks};
+pub use store::{
+    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Store, Watermarks,
+};
 pub use tasks::{Next, Task};
 pub use verify::{
     Finding, FindingKind, Progress, RepairAction, RepairPlan, StoreCopy, Verification,

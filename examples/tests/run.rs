@@ -43,3 +43,10 @@ fn backlog_grows_and_drains_in_bounded_memory() {
     let most_kib = text.lines().filter_map(resident).max().expect("the process prints its memory");
     assert!(most_kib < 48 << 10, "expected 32 MiB of maps and the program, found {text}");
 }
+
+#[test]
+fn tasks_of_tokio_pass_all_records_through_a_small_queue() {
+    let dir = tempfile::tempdir().unwrap();
+    let text = run(env!("CARGO_BIN_EXE_with-tokio"), dir.path());
+    assert!(text.lines().eq((0..100).map(|number| number.to_string())), "{text}");
+}

@@ -4,7 +4,7 @@
 //! NULL, and it has to follow the rules for arguments in `spanlog.h`. This makes it safe to write
 //! through them.
 
-use std::ffi::c_char;
+use std::ffi::{c_char, c_void};
 use std::marker::PhantomData;
 use std::mem;
 use std::slice;
@@ -79,6 +79,21 @@ impl<'a, T> Out<'a, T> {
             // SAFETY: a pointer from C that is not NULL can be written.
             unsafe { self.0.write(value) };
         }
+    }
+}
+
+impl Out<'_, c_void> {
+    /// Copies bytes to a buffer, which can be NULL if there are none.
+    ///
+    /// # Safety
+    /// The buffer is at least as long as `bytes`.
+    pub unsafe fn write_bytes(self, bytes: &[u8], name: &str) -> Result<()> {
+        if !bytes.is_empty() {
+            let to = self.required(name)?.0.cast::<u8>();
+            // SAFETY: the caller guarantees the length.
+            unsafe { to.copy_from(bytes.as_ptr(), bytes.len()) };
+        }
+        Ok(())
     }
 }
 

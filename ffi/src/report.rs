@@ -57,15 +57,21 @@ pub struct spanlog_report {
 static REPORTS: Table<Box<CString>> = Table::new(4, "report");
 
 /// Converts a report to JSON and writes its handle to `out`.
-fn write(out: Out<'_, *mut spanlog_report>, report: &impl Serialize) -> Result<()> {
+pub fn write(out: Out<'_, *mut spanlog_report>, report: &impl Serialize) -> Result<()> {
     let text = serde_json::to_vec(report).expect("the fields of reports have names");
-    out.write(REPORTS.put(Box::new(c_text(&text)))?);
+    write_text(out, text)
+}
+
+fn write_text(out: Out<'_, *mut spanlog_report>, text: impl AsRef<[u8]>) -> Result<()> {
+    out.write(REPORTS.put(Box::new(c_text(text.as_ref())))?);
     Ok(())
 }
 
 /// Returns a report on a store. `name` selects it:
 /// - "inspection": the state of the store with its directories, segments and consume queues. This
 ///   measures the disks.
+/// - "metrics": counters, flush times, lag and disk usage. It has the errors of "cursors".
+/// - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
 /// - "recovery": what opening the store found and repaired.
 /// - "clean_plan": what a round of cleaning would do with each segment now, and why.
 /// - "deleted_segments": the last 1000 segments that cleaning deleted.
@@ -85,6 +91,8 @@ pub extern "C" fn spanlog_store_report(
         let store = open.store();
         match name.text("name")? {
             "inspection" => write(out, &store.inspect()?),
+            "metrics" => write(out, &store.metrics()?),
+            "metrics_text" => write_text(out, store.metrics()?.metrics_text()),
             "recovery" => write(out, store.recovery()),
             "clean_plan" => write(out, &store.plan_clean(false)?),
             "deleted_segments" => write(out, &store.deleted_segments()),
@@ -96,6 +104,7 @@ pub extern "C" fn spanlog_store_report(
 
 /// Returns a report on a record queue. `name` selects it:
 /// - "stat": statistics of the queue and its readers.
+/// - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
 /// - "recovery": what opening the queue found and recovered.
 /// - "verification": reads and checks all records kept. This changes nothing, but can take long.
 ///   Corrupt records are not an error.
@@ -113,6 +122,7 @@ pub extern "C" fn spanlog_queue_report(
         let (out, queue) = (report.required("report")?, self::queue(queue)?);
         match name.text("name")? {
             "stat" => write(out, &queue.stat()),
+            "metrics_text" => write_text(out, queue.stat().metrics_text()),
             "recovery" => write(out, queue.recovery()),
             "verification" => write(out, &queue.verify()?),
             name => Err(unknown(name)),

@@ -305,6 +305,48 @@ static void verification_finds_damage(const std::string &folder) {
     CHECK(contains(found.report(), "\"kind\":\"record\",\"is_damage\":true") && steps > 0);
 }
 
+static void logger_receives_messages_up_to_its_level(const std::string &folder) {
+    std::string lines;
+    const auto logger = [&](spanlog_log_level level, std::string_view text) {
+        lines += std::to_string(level) + " " + std::string(text) + "\n";
+        throw std::runtime_error("ignored");
+    };
+    spanlog::Store store(folder + "/logger", {"segment_size=4KiB", "background=false"});
+    const auto is_logged = [&] {
+        lines.clear();
+        store.append({"orders", 0, std::string(3000, 'x')});
+        CHECK(store.trim(store.append({"orders", 0, std::string(3000, 'x')}).position) > 0);
+        return contains(lines, "3 deleted segment ");
+    };
+    spanlog::set_logger(logger, SPANLOG_LOG_LEVEL_WARN);
+    CHECK(!is_logged());
+    spanlog::set_logger(logger);
+    CHECK(is_logged());
+    spanlog::set_logger(nullptr);
+    CHECK(!is_logged());
+}
+
+static void host_keeps_state_and_deletes_topics(const std::string &folder) {
+    spanlog::Store store(folder + "/host", SMALL);
+    for (const auto &value : {std::string(), std::string(5000, '\0')}) {
+        store.set_state("vote", value);
+        CHECK(store.state("vote") == value && store.state_keys() == "[\"vote\"]");
+    }
+    store.set_state("vote", std::nullopt);
+    CHECK(!store.state("vote"));
+    const auto topic = spanlog::escape_topic("a/b");
+    CHECK(spanlog::unescape_topic(topic) == "a/b");
+    store.append({topic, 0, "tea"});
+    store.delete_topic(topic);
+    CHECK(store.read(topic, 0, 0).size() == 0);
+    CHECK(contains(store.metrics(), "\"appended_messages\":1,"));
+    CHECK(contains(store.metrics_text(), "\nspanlog_appended_messages_total 1\n"));
+    spanlog::Queue queue(folder + "/host-queue");
+    CHECK(contains(queue.metrics_text(), "\nspanlog_queue_records 0\n"));
+    pollfd ready[] = {{store.space_fd(), POLLIN, 0}, {queue.space_fd(), POLLIN, 0}};
+    CHECK(poll(ready, 2, 0) == 2 && store.wait_space({}) && queue.wait_space({}));
+}
+
 int main(int argc, char **argv) {
     if (argc != 2) FAIL("usage: %s FOLDER", argv[0]);
     batch_outlives_its_store(argv[1]);
@@ -319,6 +361,8 @@ int main(int argc, char **argv) {
     lookups_find_messages(argv[1]);
     cursors_are_listed_and_deleted(argv[1]);
     reports_describe_the_store(argv[1]);
+    logger_receives_messages_up_to_its_level(argv[1]);
+    host_keeps_state_and_deletes_topics(argv[1]);
     verification_finds_damage(argv[1]);
     return done();
 }

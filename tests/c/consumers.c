@@ -260,6 +260,12 @@ spanlog_status on_queue(const char *op, const cJSON *step, cJSON *result, spanlo
     if (IS("queue_close")) return spanlog_queue_close(queue, error);
     if (IS("queue_flush")) return spanlog_queue_flush(queue, error);
     if (IS("queue_push") || IS("queue_push_many")) return push(queue, step, result, error);
+    if (IS("queue_run")) return spanlog_queue_run(queue, NULL, error);
+    if (IS("queue_wait_space")) {
+        spanlog_status status = spanlog_queue_wait_space(queue, 0, error);
+        cJSON_AddBoolToObject(result, "ready", status == SPANLOG_STATUS_OK);
+        return status;
+    }
     if (IS("queue_stat")) return stat_queue(queue, result, error);
     if (IS("queue_remove_reader")) {
         return spanlog_queue_remove_reader(queue, text(step, "reader"), error);

@@ -131,6 +131,10 @@ static void call_with_null(void) {
     check("spanlog_watch_clear", spanlog_watch_clear(NULL, &error), ANY_ERROR);
     spanlog_watch_free(NULL);
     check("spanlog_store_refresh", spanlog_store_refresh(NULL, &error), ANY_ERROR);
+    check("spanlog_store_wait_space", spanlog_store_wait_space(NULL, 0, &error), ANY_ERROR);
+    check("spanlog_store_space_fd", spanlog_store_space_fd(NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_queue_wait_space", spanlog_queue_wait_space(NULL, 0, &error), ANY_ERROR);
+    check("spanlog_queue_space_fd", spanlog_queue_space_fd(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_query", spanlog_store_query(NULL, NULL, NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_find_by_id", spanlog_store_find_by_id(NULL, NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_get", spanlog_store_get(NULL, 0, NULL, &error), ANY_ERROR);
@@ -148,6 +152,14 @@ static void call_with_null(void) {
     check("spanlog_store_set_usage", spanlog_store_set_usage(NULL, NULL, 0, 0, &error), ANY_ERROR);
     check("spanlog_store_run", spanlog_store_run(NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_clean_now", spanlog_store_clean_now(NULL, &error), ANY_ERROR);
+    check("spanlog_store_set_state", spanlog_store_set_state(NULL, NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_state", spanlog_store_state(NULL, NULL, NULL, 0, NULL, &error), ANY_ERROR);
+    check("spanlog_store_state_keys", spanlog_store_state_keys(NULL, NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_trim", spanlog_store_trim(NULL, 0, NULL, &error), ANY_ERROR);
+    check("spanlog_store_delete_topic", spanlog_store_delete_topic(NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_escape_topic", spanlog_escape_topic(NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_unescape_topic", spanlog_unescape_topic(NULL, NULL, &error), ANY_ERROR);
+    spanlog_set_logger(0, 0, NULL);
     check("spanlog_verification_open", spanlog_verification_open(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_verify", spanlog_store_verify(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_verification_step", spanlog_verification_step(NULL, NULL, &error), ANY_ERROR);
@@ -220,6 +232,10 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_watch_clear", spanlog_watch_clear(freed.watch, &error), SPANLOG_STATUS_CLOSED);
     spanlog_watch_free(freed.watch);
     check("spanlog_store_refresh", spanlog_store_refresh(freed.store, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_wait_space", spanlog_store_wait_space(freed.store, 1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_space_fd", spanlog_store_space_fd(freed.store, &int32_t_1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_queue_wait_space", spanlog_queue_wait_space(freed.queue, 1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_queue_space_fd", spanlog_queue_space_fd(freed.queue, &int32_t_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_query", spanlog_store_query(freed.store, "t", "t", &spanlog_query_options_1, &spanlog_batch_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_find_by_id", spanlog_store_find_by_id(freed.store, "t", "t", &spanlog_batch_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_get", spanlog_store_get(freed.store, 1, &spanlog_batch_2, &error), SPANLOG_STATUS_CLOSED);
@@ -237,6 +253,11 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_set_usage", spanlog_store_set_usage(freed.store, "t", 1, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_run", spanlog_store_run(freed.store, 1, &int64_t_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_clean_now", spanlog_store_clean_now(freed.store, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_set_state", spanlog_store_set_state(freed.store, "t", &spanlog_bytes_1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_state", spanlog_store_state(freed.store, "t", buffer, 1, &size_t_1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_state_keys", spanlog_store_state_keys(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_trim", spanlog_store_trim(freed.store, 1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_delete_topic", spanlog_store_delete_topic(freed.store, "t", &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_verify", spanlog_store_verify(freed.store, &spanlog_verification_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_verification_step", spanlog_verification_step(freed.verification, &spanlog_progress_1, &error), SPANLOG_STATUS_CLOSED);
     spanlog_verification_free(freed.verification);
@@ -308,6 +329,10 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_watch_clear", spanlog_watch_clear((void *)handles.store, &error), SPANLOG_STATUS_INVALID);
     spanlog_watch_free((void *)handles.store);
     check("spanlog_store_refresh", spanlog_store_refresh((void *)handles.batch, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_wait_space", spanlog_store_wait_space((void *)handles.batch, 1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_space_fd", spanlog_store_space_fd((void *)handles.batch, &int32_t_1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_queue_wait_space", spanlog_queue_wait_space((void *)handles.store, 1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_queue_space_fd", spanlog_queue_space_fd((void *)handles.store, &int32_t_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_query", spanlog_store_query((void *)handles.batch, "t", "t", &spanlog_query_options_1, &spanlog_batch_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_find_by_id", spanlog_store_find_by_id((void *)handles.batch, "t", "t", &spanlog_batch_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_get", spanlog_store_get((void *)handles.batch, 1, &spanlog_batch_2, &error), SPANLOG_STATUS_INVALID);
@@ -325,6 +350,11 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_set_usage", spanlog_store_set_usage((void *)handles.batch, "t", 1, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_run", spanlog_store_run((void *)handles.batch, 1, &int64_t_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_clean_now", spanlog_store_clean_now((void *)handles.batch, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_set_state", spanlog_store_set_state((void *)handles.batch, "t", &spanlog_bytes_1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_state", spanlog_store_state((void *)handles.batch, "t", buffer, 1, &size_t_1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_state_keys", spanlog_store_state_keys((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_trim", spanlog_store_trim((void *)handles.batch, 1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_delete_topic", spanlog_store_delete_topic((void *)handles.batch, "t", &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_verify", spanlog_store_verify((void *)handles.batch, &spanlog_verification_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_verification_step", spanlog_verification_step((void *)handles.store, &spanlog_progress_1, &error), SPANLOG_STATUS_INVALID);
     spanlog_verification_free((void *)handles.store);
@@ -387,6 +417,10 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_watch_event_fd", spanlog_watch_event_fd(handles.watch, NULL, &error), ANY_STATUS);
     check("spanlog_watch_clear", spanlog_watch_clear(handles.watch, &error), ANY_STATUS);
     check("spanlog_store_refresh", spanlog_store_refresh(handles.store, &error), ANY_STATUS);
+    check("spanlog_store_wait_space", spanlog_store_wait_space(handles.store, 0, &error), ANY_STATUS);
+    check("spanlog_store_space_fd", spanlog_store_space_fd(handles.store, NULL, &error), ANY_STATUS);
+    check("spanlog_queue_wait_space", spanlog_queue_wait_space(handles.queue, 0, &error), ANY_STATUS);
+    check("spanlog_queue_space_fd", spanlog_queue_space_fd(handles.queue, NULL, &error), ANY_STATUS);
     check("spanlog_store_query", spanlog_store_query(handles.store, NULL, NULL, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_find_by_id", spanlog_store_find_by_id(handles.store, NULL, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_get", spanlog_store_get(handles.store, 0, NULL, &error), ANY_STATUS);
@@ -403,6 +437,11 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_set_usage", spanlog_store_set_usage(handles.store, NULL, 0, 0, &error), ANY_STATUS);
     check("spanlog_store_run", spanlog_store_run(handles.store, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_clean_now", spanlog_store_clean_now(handles.store, &error), ANY_STATUS);
+    check("spanlog_store_set_state", spanlog_store_set_state(handles.store, NULL, NULL, &error), ANY_STATUS);
+    check("spanlog_store_state", spanlog_store_state(handles.store, NULL, NULL, 0, NULL, &error), ANY_STATUS);
+    check("spanlog_store_state_keys", spanlog_store_state_keys(handles.store, NULL, NULL, &error), ANY_STATUS);
+    check("spanlog_store_trim", spanlog_store_trim(handles.store, 0, NULL, &error), ANY_STATUS);
+    check("spanlog_store_delete_topic", spanlog_store_delete_topic(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_store_verify", spanlog_store_verify(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_verification_step", spanlog_verification_step(handles.verification, NULL, &error), ANY_STATUS);
 }

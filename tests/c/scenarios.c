@@ -234,7 +234,7 @@ static spanlog_status on_store(const char *op, const cJSON *step, cJSON *result,
                                        number(step, "used_bytes", 0),
                                        number(step, "available_bytes", 0), error);
     }
-    return report(store, op, result, error);
+    return on_hosting(store, op, step, result, error);
 }
 
 static spanlog_status outcome(const char *op, const cJSON *step, cJSON *result,

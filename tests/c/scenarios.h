@@ -61,6 +61,9 @@ void put_message(cJSON *object, const spanlog_message_view *message);
 void put_batch(cJSON *object, const spanlog_batch *batch, const spanlog_batch_info *info);
 void put_error(cJSON *object, const spanlog_error *error);
 
+/* Runs an operation on state, topics or space, or one that returns a report. */
+spanlog_status on_hosting(spanlog_store *store, const char *op, const cJSON *step, cJSON *result,
+                          spanlog_error **error);
 /* Runs an operation that returns a report. */
 spanlog_status report(spanlog_store *store, const char *op, cJSON *result, spanlog_error **error);
 /* Adds the fields of a report to a result, and frees the report. */

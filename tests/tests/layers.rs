@@ -7,7 +7,7 @@ use spanlog_tests::source::{self, Source};
 
 /// The modules that a module may use; `*` allows all. The most specific row applies, and every
 /// module may use itself.
-const ALLOWED: [(&str, &[&str]); 27] = [
+const ALLOWED: [(&str, &[&str]); 29] = [
     ("", &["*"]),
     ("base", &[]),
     ("base::watermark", &["base", "error"]),
@@ -31,9 +31,11 @@ const ALLOWED: [(&str, &[&str]); 27] = [
     ("append", &["base", "error", "derived", "options", "record", "tasks"]),
     ("cleaner", &["*"]),
     ("cursor", &["*"]),
+    ("open_metrics", &["base", "cursor", "queue", "store"]),
     ("queue", &["*"]),
     ("read", &["*"]),
     ("recovery", &["*"]),
+    ("state", &["error", "disk", "layout", "tasks"]),
     ("store", &["*"]),
     ("verify", &["*"]),
 ];

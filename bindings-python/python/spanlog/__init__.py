@@ -38,6 +38,7 @@ See also:
 - aio: iterators for asyncio.
 - errors: the exceptions, which are all derived from SpanlogError.
 - verify: checks the files of a store.
+- logging.getLogger("spanlog"): receives warnings and other log messages.
 
 Objects may be used from any thread. Calls that wait or process many messages release the global
 interpreter lock. After a fork, a store or queue that was open can only be used by the parent
@@ -62,7 +63,9 @@ from ._spanlog import (
     Watch,
     __version__,
     destroy,
+    escape_topic,
     open,
+    unescape_topic,
     verify,
 )
 from .errors import (
@@ -94,6 +97,7 @@ from .reports import (
     Finding,
     Inspection,
     Lag,
+    Metrics,
     MissedRange,
     QueueFailure,
     QueueRecovery,
@@ -133,6 +137,7 @@ __all__ = [
     "LockedError",
     "Message",
     "Messages",
+    "Metrics",
     "MissedRange",
     "NewMessage",
     "OfflineError",
@@ -162,6 +167,8 @@ __all__ = [
     "aio",
     "destroy",
     "errors",
+    "escape_topic",
     "open",
+    "unescape_topic",
     "verify",
 ]

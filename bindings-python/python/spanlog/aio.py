@@ -16,13 +16,14 @@ loop, one batch at a time.
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import AsyncIterator
 
-from ._spanlog import Cursor, Message, QueueReader, QueueRecord, Store, Watch
+from ._spanlog import Cursor, Message, Queue, QueueReader, QueueRecord, Store, Watch
 from .reports import Delivery
 
-__all__ = ["deliveries", "jobs", "messages", "records", "wait_readable"]
+__all__ = ["deliveries", "jobs", "messages", "records", "wait_readable", "wait_space"]
 
 
 async def wait_readable(watch: Watch | QueueReader, timeout: float | None = None) -> None:
@@ -36,6 +37,32 @@ async def wait_readable(watch: Watch | QueueReader, timeout: float | None = None
         StorageError: The operating system cannot create the descriptor.
         ClosedError: The queue is closed.
     """
+    # An event loop accepts only one callback per descriptor, so each waiter needs its own watch.
+    await _wait_descriptor(watch.fileno(), timeout)
+
+
+async def wait_space(target: Store | Queue, timeout: float | None = None) -> bool:
+    """Waits until there is space again after FullError. Several tasks can wait at the same time.
+
+    Args:
+        target: A Store or a Queue.
+        timeout: Maximum time to wait, in seconds. Default: None (no limit).
+
+    Returns:
+        True if there is space, False if the timeout elapsed.
+
+    Raises:
+        ClosedError: The store or queue was closed, or is closed during the wait.
+    """
+    descriptor = os.dup(target.space_fd())
+    try:
+        is_woken = await _wait_descriptor(descriptor, timeout)
+    finally:
+        os.close(descriptor)
+    return target.wait_space(timeout=0) or is_woken
+
+
+async def _wait_descriptor(descriptor: int, timeout: float | None) -> bool:
     loop = asyncio.get_running_loop()
     woken = loop.create_future()
 
@@ -43,12 +70,12 @@ async def wait_readable(watch: Watch | QueueReader, timeout: float | None = None
         if not woken.done():
             woken.set_result(None)
 
-    # An event loop accepts only one callback per descriptor, so each waiter needs its own watch.
-    loop.add_reader(watch.fileno(), wake)
+    loop.add_reader(descriptor, wake)
     try:
         await asyncio.wait([woken], timeout=timeout)
     finally:
-        loop.remove_reader(watch.fileno())
+        loop.remove_reader(descriptor)
+    return woken.done()
 
 
 async def messages(

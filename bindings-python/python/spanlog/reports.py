@@ -275,6 +275,8 @@ FindingKind = Literal[
     "key",
     "key_file",
     "cursor",
+    "state",
+    "deletions",
 ]
 
 
@@ -324,6 +326,56 @@ class Lag:
     messages: int
     bytes: int
     age_ms: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Metrics:
+    """The metrics of a store. Counters start at 0 when the store is opened, except for those of
+    appended messages and bytes.
+
+    Attributes:
+        is_writer: True if the metrics come from the writing process. A store opened read-only
+            counts only its own reads.
+        is_full: True if appends are refused because the disks are full.
+        is_poisoned: True if the store is poisoned. It must then be reopened.
+        appended_messages: Number of messages that were ever appended to queues.
+        appended_bytes: Number of bytes that were ever appended to the log, including the padding of
+            segments.
+        refused_appends: Number of appends that failed for lack of space. A batch counts once.
+        read_messages: Number of messages that reads and lookups returned.
+        read_bytes: Total length of the records that reads and lookups returned, in bytes.
+        delivered_messages: Number of messages that cursors delivered, including redeliveries.
+        delivered_bytes: Total length of the records that cursors delivered, in bytes.
+        redelivered_messages: Number of deliveries of messages that the same cursor had delivered
+            before.
+        dead_letters: Number of messages that cursors moved to dead-letter topics.
+        flushes: Number of flushes of the log.
+        flush_time_us: Total duration of the flushes, in microseconds.
+        flush_buckets: Number of flushes by duration: up to 0.1 ms, 1 ms, 10 ms, 100 ms, 1 s, 10 s,
+            and longer. Each flush counts once.
+        watermarks: The watermarks.
+        cursors: The cursors with their lag.
+        directories: The directories with their disk usage.
+    """
+
+    is_writer: bool
+    is_full: bool
+    is_poisoned: bool
+    appended_messages: int
+    appended_bytes: int
+    refused_appends: int
+    read_messages: int
+    read_bytes: int
+    delivered_messages: int
+    delivered_bytes: int
+    redelivered_messages: int
+    dead_letters: int
+    flushes: int
+    flush_time_us: int
+    flush_buckets: list[int]
+    watermarks: Watermarks
+    cursors: list[CursorReport]
+    directories: list[DirectoryReport]
 
 
 @dataclass(frozen=True, slots=True)
@@ -449,6 +501,7 @@ class ReaderStat:
 Reason = Literal[
     "expired",
     "forced",
+    "trimmed",
     "kept_last",
     "kept_not_oldest",
     "kept_read_only",

@@ -8,14 +8,14 @@ use crate::message::time_text;
 const HEADER_BYTES: usize = 16;
 const FRAME_HEADER_BYTES: usize = 8;
 
-/// Decodes both halves of a journal.
-pub fn journal(bytes: &[u8]) -> Vec<Item> {
+/// Decodes both halves of a journal. The values of the host's state (`is_state`) have no fields.
+pub fn journal(bytes: &[u8], is_state: bool) -> Vec<Item> {
     let (first, second) = bytes.split_at(bytes.len() / 2);
-    [half(first, 0), half(second, first.len())].into_iter().flatten().collect()
+    [half(first, 0, is_state), half(second, first.len(), is_state)].into_iter().flatten().collect()
 }
 
 /// Decodes the half that starts at offset `start` of the file, up to its first invalid frame.
-fn half(bytes: &[u8], start: usize) -> Vec<Item> {
+fn half(bytes: &[u8], start: usize, is_state: bool) -> Vec<Item> {
     if bytes.starts_with(&[0xFF; 4]) {
         // It was never written.
         return Vec::from_iter(unused(bytes, start));
@@ -24,7 +24,7 @@ fn half(bytes: &[u8], start: usize) -> Vec<Item> {
     let (mut items, mut at) = (Vec::new(), header.len());
     for changes in frames(bytes).map_while(|frame| frame) {
         let end = at + FRAME_HEADER_BYTES + changes.len();
-        items.push(explain_frame(&bytes[at..end], start + at));
+        items.push(explain_frame(&bytes[at..end], start + at, is_state));
         at = end;
     }
     let damage = match items.is_empty() {
@@ -50,7 +50,7 @@ fn explain_header(bytes: &[u8], at: usize, damage: Option<String>) -> Item {
     fields.finish(at as u64, "half", damage)
 }
 
-fn explain_frame(bytes: &[u8], at: usize) -> Item {
+fn explain_frame(bytes: &[u8], at: usize, is_state: bool) -> Item {
     let mut fields = Fields::new(bytes);
     fields.plain(4, "length");
     fields.hex(4, "checksum", "of the header of the half, followed by the changes");
@@ -65,6 +65,7 @@ fn explain_frame(bytes: &[u8], at: usize) -> Item {
         let end = (fields.at + usize::try_from(value_len).unwrap_or(0)).min(bytes.len());
         match depth {
             _ if value_len <= 0 => {}
+            _ if is_state => fields.hex(end.saturating_sub(fields.at), "value", ""),
             1 => settings(&mut fields),
             _ => progress(&mut fields, end),
         }

@@ -2,6 +2,7 @@
 //! depends on files or records.
 
 pub mod bytes;
+pub mod counters;
 pub mod crc;
 pub mod hash;
 pub(crate) mod notifier;

@@ -1,6 +1,7 @@
 //! Moves messages that were delivered too often to the dead-letter topic, in the way of RocketMQ's
 //! broker (`AbstractSendMessageProcessor.consumerSendMsgBack`).
 
+use crate::base::counters::count;
 use crate::base::offsets::QueueOffset;
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::{Cursor, Delivery};
@@ -73,6 +74,8 @@ impl Cursor {
             // The properties have no room for the origin.
             ErrorKind::TooLarge => append(Message { properties: &kept, ..message }),
             _ => Err(error),
-        })
+        })?;
+        count(&self.engine.log.counters.dead_letters, 1);
+        Ok(())
     }
 }

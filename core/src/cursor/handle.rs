@@ -314,10 +314,11 @@ impl Cursor {
     /// again: see [`Cursor::next_due_ms`].
     ///
     /// # Errors
-    /// `Closed` if the store was closed.
+    /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
     pub fn watch(&self) -> Result<Watch> {
         self.engine.check_open()?;
-        let condition = WaitCondition::new(WaitTarget::Topic(Arc::clone(&self.entry.queues)), 0);
+        let condition =
+            WaitCondition::with_event(WaitTarget::Topic(Arc::clone(&self.entry.queues)))?;
         Ok(Watch::new(&self.engine, condition, None))
     }
 

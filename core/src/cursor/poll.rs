@@ -204,6 +204,8 @@ impl Cursor {
         match batch.status() {
             ReadStatus::Found if delivery.has_room_for(&batch) => {
                 let end = self.record_deliveries(progress, &mut batch, offsets);
+                let attempts = batch.iter().map(|stored| stored.attempt());
+                self.engine.log.counters.add_delivery(attempts, batch.len_bytes());
                 delivery.add(batch);
                 Ok(end)
             }

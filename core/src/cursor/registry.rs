@@ -374,7 +374,8 @@ impl Entry {
         self.members.fetch_sub(1, Ordering::AcqRel);
     }
 
-    fn check_unused(&self) -> Result<()> {
+    /// Fails with `Locked` if the cursor is open.
+    pub fn check_unused(&self) -> Result<()> {
         match self.is_open() {
             false => Ok(()),
             true => {

@@ -1,5 +1,6 @@
 //! A consume queue, which maps queue offsets to records of the log.
 
+mod delete;
 mod end;
 mod publish;
 
@@ -45,6 +46,8 @@ pub struct ConsumeQueue {
     pub(super) files: EntryFiles,
     min: AtomicU64,
     max: AtomicU64,
+    /// Messages below this offset were deleted with their topic.
+    deleted_below: AtomicU64,
     /// The offset of the next append. Changed under the log's append lock.
     next: CachePadded<AtomicU64>,
     /// Entries below this offset are in the files.
@@ -79,6 +82,7 @@ impl ConsumeQueue {
             files,
             min: AtomicU64::new(bounds.min.get()),
             max: AtomicU64::new(bounds.max.get()),
+            deleted_below: AtomicU64::new(0),
             next: CachePadded(AtomicU64::new(bounds.max.get())),
             written: AtomicU64::new(bounds.max.get()),
             state: CachePadded(Mutex::new(pending)),
@@ -111,6 +115,12 @@ impl ConsumeQueue {
     /// Returns the offsets of the messages that can be read.
     #[must_use]
     pub fn bounds(&self) -> Bounds {
+        let Bounds { min, max } = self.entry_bounds();
+        Bounds { min: QueueOffset::new(self.deleted_below()).clamp(min, max), max }
+    }
+
+    /// Like [`ConsumeQueue::bounds`], but includes messages that were deleted with their topic.
+    pub(super) fn entry_bounds(&self) -> Bounds {
         let max = self.max.load(Ordering::Acquire);
         let min = self.min.load(Ordering::Acquire).min(max);
         Bounds { min: QueueOffset::new(min), max: QueueOffset::new(max) }
@@ -209,7 +219,7 @@ impl ConsumeQueue {
 
     /// Returns true if the queue has no messages, neither visible nor pending.
     fn is_empty(&self, state: &PendingEntries) -> bool {
-        let Bounds { min, max } = self.bounds();
+        let Bounds { min, max } = self.entry_bounds();
         min == max && state.entries.is_empty()
     }
 
@@ -365,7 +375,7 @@ impl ConsumeQueue {
     /// Offsets are never reused: if no message is left, `min` equals `max`.
     pub(super) fn remove_before(&self, start: Position) -> Result<usize> {
         self.raise_min(start)?;
-        self.files.remove_before(self.bounds().min.get())
+        self.files.remove_before(self.entry_bounds().min.get())
     }
 
     /// Raises `min` to the first message at or after `start`, the start of the log.
@@ -378,7 +388,7 @@ impl ConsumeQueue {
     /// Returns the first offset whose record is at or after `start`. Uses a binary search that
     /// skips fillers.
     fn first_at(&self, start: Position) -> Result<u64> {
-        let bounds = self.bounds();
+        let bounds = self.entry_bounds();
         let (mut low, mut high) = (bounds.min.get(), bounds.max.get());
         let mut first = high;
         while low < high {

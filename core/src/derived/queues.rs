@@ -231,7 +231,7 @@ impl Queues {
     #[must_use]
     pub fn bounds(&self) -> BTreeMap<(String, u32), Bounds> {
         // A queue whose first append failed never had a message.
-        self.each_bounds(|queue| queue.bounds())
+        self.each_bounds(ConsumeQueue::entry_bounds)
     }
 
     /// Like [`Queues::bounds`], but as if all messages so far were deleted.

@@ -12,6 +12,7 @@ use crate::base::sync::Mutex;
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label};
 use crate::directory::root::{check_ownership, default_directory, put_label, write_registry};
+use crate::directory::space::SpaceSignal;
 use crate::directory::{
     Inventory, NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, SavedWatermarks, resolve,
 };
@@ -28,6 +29,8 @@ use crate::segment::{Budget, Segment, SegmentList, SegmentLocation};
 /// of directories take `locks`. They may wait for appends and flushes, which take the other ones.
 #[derive(Debug)]
 pub struct Directories {
+    /// Signals that there is space again after a refused write.
+    pub space: SpaceSignal,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) budget: Arc<Budget>,
     pub(super) root: PathBuf,
@@ -114,6 +117,7 @@ impl Directories {
             probing: Mutex::new(()),
             preallocated: Mutex::default(),
             state: Mutex::new(state),
+            space: SpaceSignal::default(),
             refuses_appends: AtomicBool::new(false),
             is_reserve_complete: AtomicBool::new(false),
         })

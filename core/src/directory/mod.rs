@@ -10,6 +10,7 @@ mod registry;
 mod reserve;
 mod resolve;
 mod root;
+mod space;
 #[cfg(test)]
 mod tests;
 mod watermarks;

@@ -147,6 +147,11 @@ impl Journal {
         self.state.lock().values.clone()
     }
 
+    /// Calls `visit` with the current values, without copying them.
+    pub fn with_values<T>(&self, visit: impl FnOnce(&Values) -> T) -> T {
+        visit(&self.state.lock().values)
+    }
+
     /// Saves changes: after a crash, either all of them are in the journal or none.
     ///
     /// # Errors

@@ -59,7 +59,8 @@ pub(crate) use map::{HEAD_BYTES, MapWriter, prefetch};
 #[cfg(test)]
 pub(crate) use os::polls_readable;
 pub(crate) use os::{
-    BorrowedFd, Deadline, EventFd, PRIVATE_DIR, UNNAMED_PREFIX, ok_unless_exhausted,
+    AsFd, AsRawFd, BorrowedFd, Deadline, EventFd, PRIVATE_DIR, RawFd, UNNAMED_PREFIX,
+    ok_unless_exhausted, timed,
 };
 pub(crate) use store_dir::store_dir_exists;
 

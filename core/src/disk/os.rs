@@ -18,13 +18,13 @@ use std::sync::Arc;
 #[cfg(test)]
 pub use self::calls::polls_readable;
 pub(super) use self::calls::{coarse_ms, local_hour};
-pub use self::event::{Deadline, EventFd};
+pub use self::event::{Deadline, EventFd, timed};
 use self::file::OsFile;
 use self::opening::{MAX_WHOLE_FILE_BYTES, create_new, open_dir, open_file, read};
 pub(super) use self::pages::{populate, release_pages, unmap};
 use super::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat, failed};
 use crate::error::{Error, ErrorKind, Result};
-pub use std::os::fd::BorrowedFd;
+pub use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 
 /// The subdirectory for files that RocketMQ does not know. Every store's root has one; a segment
 /// directory has one only if it is needed. RocketMQ 5 ignores it.

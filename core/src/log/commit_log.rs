@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::base::counters::Counters;
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, RwLock};
@@ -49,6 +50,8 @@ pub struct Log {
     /// The reason why nothing may be appended although the log is writable: its end may be offline.
     /// The saved watermarks keep the old end then.
     pub no_appends: Option<String>,
+    /// Counts flushes, reads and refusals.
+    pub counters: Box<Counters>,
 }
 
 impl Log {
@@ -79,6 +82,7 @@ impl Log {
             watermarks_file: Mutex::default(),
             saved: Mutex::default(),
             no_appends: None,
+            counters: Box::default(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
-use crate::disk::{HEAD_BYTES, is_out_of_resources};
+use crate::disk::{HEAD_BYTES, is_out_of_resources, timed};
 use crate::error::Result;
 use crate::log::salvage::rewrite;
 use crate::log::{Log, WritePath};
@@ -23,7 +23,8 @@ impl Log {
         let _flushing = self.flushing.lock();
         // Checked with the lock held: a flush that failed in the meantime may have lost bytes.
         self.check()?;
-        let outcome = self.flush_locked();
+        let (outcome, time) = timed(|| self.flush_locked());
+        self.counters.add_flush(time);
         outcome.inspect_err(|error| {
             if !is_out_of_resources(error) {
                 self.poison.set(&format!("a flush failed: {error}"));

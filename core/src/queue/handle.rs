@@ -275,6 +275,7 @@ impl Queue {
         queue.tail.lock().close();
         queue.readable.close(|reader| reader.raise());
         queue.space.close(|_| {});
+        queue.directories.space.close();
         self.workers.lock().stop();
         queue.preallocated.lock().clear();
         queue.release_segments();

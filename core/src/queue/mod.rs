@@ -18,6 +18,7 @@ mod reader;
 mod readers;
 mod record_queue;
 mod report;
+mod space;
 #[cfg(test)]
 mod tests;
 

@@ -47,6 +47,7 @@ impl RecordQueue {
     pub fn prepare(&self) -> Next {
         let end = self.allocated.load() + self.options.segment_size;
         let is_enough = self.preallocated.lock().len() >= self.preallocation_target();
+        self.signal_space(is_enough);
         if is_enough || end.get() > self.limit.load(Ordering::Acquire) {
             return Next::Idle;
         }
@@ -57,6 +58,17 @@ impl RecordQueue {
                 log::debug!("cannot preallocate the next segment yet: {error}");
                 Next::Soon
             }
+        }
+    }
+
+    /// Wakes the callers that wait for space if their pushes fit into the capacity and have their
+    /// segments, or as many as are ever preallocated (`is_enough`).
+    fn signal_space(&self, is_enough: bool) {
+        if let Some(needed) = self.directories.space.needed()
+            && needed.get() <= self.limit.load(Ordering::Acquire)
+            && (is_enough || needed <= self.allocated.load())
+        {
+            self.directories.space.set();
         }
     }
 

@@ -155,7 +155,8 @@ impl RecordQueue {
         let first_checksum = checksum(first);
         let pushed = match self.try_push(payloads, first_checksum) {
             Err(error) if error.kind() == ErrorKind::Full => {
-                self.push_when_full(payloads, first_checksum, error)
+                let pushed = self.push_when_full(payloads, first_checksum, error);
+                pushed.inspect_err(|error| self.signal_refusal(payloads, error))
             }
             pushed => pushed,
         }?;
@@ -170,6 +171,13 @@ impl RecordQueue {
             self.flush_notifier.notify();
         }
         Ok(pushed.position)
+    }
+
+    #[cold]
+    fn signal_refusal(&self, payloads: &[&[u8]], error: &Error) {
+        if error.kind() == ErrorKind::Full {
+            self.directories.space.clear(self.end_after(self.appended.load(), payloads));
+        }
     }
 
     fn check_lengths(&self, payloads: &[&[u8]]) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::waiting::Waiter;
 use crate::base::watermark::Published;
-use crate::disk::{BorrowedFd, Deadline, EventFd};
+use crate::disk::{AsFd, AsRawFd, BorrowedFd, Deadline, EventFd, RawFd};
 use crate::error::{Error, ErrorKind, Result};
 use crate::queue::batch::{QueueBatch, QueueRecord};
 use crate::queue::frame_reader::FrameReader;
@@ -43,14 +43,16 @@ pub struct Reader {
     /// Locked during each call that reads or moves the reader.
     pub frames: Mutex<FrameReader>,
     seen: AtomicU64,
-    /// Readable while the condition is met. Created on first use.
-    event: OnceLock<EventFd>,
+    /// Readable while the condition is met. Created with the first handle.
+    pub event: OnceLock<EventFd>,
+    /// A caller has the descriptor. Until then, it is not updated.
+    is_polled: AtomicBool,
 }
 
 impl Reader {
     pub fn new(name: &str) -> Self {
-        let (frames, seen, event) = Default::default();
-        Self { name: name.into(), frames, seen, event }
+        let (frames, seen, event, is_polled) = Default::default();
+        Self { name: name.into(), frames, seen, event, is_polled }
     }
 
     /// Returns true if the condition is met, and signals the event in that case.
@@ -62,13 +64,35 @@ impl Reader {
         is_met
     }
 
+    fn polled_event(&self) -> Option<&EventFd> {
+        self.event.get().filter(|_| self.is_polled.load(Ordering::SeqCst))
+    }
+
     pub fn raise(&self) {
-        self.event.get().inspect(|event| event.raise());
+        self.polled_event().inspect(|event| event.raise());
     }
 
     fn reset(&self, seen: Position) {
         self.seen.store(seen.get(), Ordering::Relaxed);
-        self.event.get().inspect(|event| event.clear());
+        self.polled_event().inspect(|event| event.clear());
+    }
+}
+
+/// The descriptor of [`QueueReader::event_fd`].
+impl AsFd for QueueReader {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        let reader = self.reader.condition();
+        // If the queue was closed before the descriptor was in use, `close` did not signal it.
+        if !reader.is_polled.swap(true, Ordering::SeqCst) && self.rearm().is_err() {
+            reader.raise();
+        }
+        reader.event.get().expect("created with the first handle").descriptor()
+    }
+}
+
+impl AsRawFd for QueueReader {
+    fn as_raw_fd(&self) -> RawFd {
+        self.as_fd().as_raw_fd()
     }
 }
 
@@ -305,20 +329,11 @@ impl QueueReader {
     /// record. The descriptor belongs to the reader: do not read, write or close it.
     ///
     /// # Errors
-    /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed, and
-    /// [`ErrorKind::Io`] if the operating system cannot create the descriptor.
+    /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
         self.queue.check_open()?;
         self.next_kept()?;
-        let reader = self.reader.condition();
-        if reader.event.get().is_none() {
-            let created = EventFd::new()?;
-            // Another thread may have created one first; that one is used then.
-            reader.event.get_or_init(|| created);
-            // If the queue was closed before the event existed, `close` could not signal it.
-            self.rearm().inspect_err(|_| reader.raise())?;
-        }
-        Ok(reader.event.get().expect("created above").descriptor())
+        Ok(self.as_fd())
     }
 
     /// Resets the descriptor of [`QueueReader::event_fd`]. It is readable again once there is a

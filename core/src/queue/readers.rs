@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::base::waiting::Waiter;
+use crate::disk::EventFd;
 use crate::error::{Error, ErrorKind, Result};
 use crate::queue::frame_reader::FrameReader;
 use crate::queue::meta::{
@@ -34,6 +35,7 @@ impl RecordQueue {
         check_name(name)?;
         let mut meta = self.meta.lock();
         if let Some(known) = meta.readers.iter().find(|own| own.name() == name) {
+            EventFd::get_or_create(&known.reader.condition().event)?;
             return Ok(Arc::clone(&known.reader));
         }
         if meta.readers.len() == MAX_READERS {
@@ -41,7 +43,9 @@ impl RecordQueue {
                 Error::new(ErrorKind::TooLarge, "the queue has the maximum number of readers");
             return Err(error.at(&self.root).with_limit(MAX_READERS as u64));
         }
-        let reader = self.readable.register(Reader::new(name));
+        let reader = Reader::new(name);
+        EventFd::get_or_create(&reader.event)?;
+        let reader = self.readable.register(reader);
         let start = meta.start;
         meta.readers.push(ReaderPositions::new(Arc::clone(&reader), start));
         self.write_meta(&mut meta, false).inspect_err(|_| {

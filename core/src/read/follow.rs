@@ -54,6 +54,8 @@ pub struct Follower {
     /// The last segment whose file was checked for a replacement: its start position and the inode
     /// of the file.
     last_file: Mutex<(Position, u64)>,
+    /// The content of the list of deleted topics when it was last loaded.
+    deletions: Mutex<Option<Vec<u8>>>,
     /// Polls the writer for callers that wait with a descriptor. Started when needed.
     worker: Mutex<Option<Workers>>,
 }
@@ -67,6 +69,7 @@ impl Follower {
             engine: Arc::clone(engine),
             scan: Mutex::new(scan),
             last_file: Mutex::default(),
+            deletions: Mutex::default(),
             worker: Mutex::new(None),
         }
     }
@@ -75,9 +78,10 @@ impl Follower {
     pub(crate) fn refresh(&self) -> Result<bool> {
         let mut scan = self.scan.lock();
         let before = self.extent();
+        let has_deletions = self.engine.load_deletions(&mut self.deletions.lock())?;
         retry_reading(|| self.refresh_once(&mut scan))?;
         self.engine.notify_waiters();
-        Ok(self.extent() != before)
+        Ok(has_deletions || self.extent() != before)
     }
 
     /// Starts a thread that polls the writer while any caller waits, until the store is closed.

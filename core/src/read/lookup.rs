@@ -90,7 +90,9 @@ fn find_by_position(
     position: Position,
 ) -> Result<Batch> {
     let mut none = no_match(engine);
-    let is_one = |view: MessageView<'_>| view.topic() == topic && view.store_host() == host;
+    let is_one = |view: MessageView<'_>| {
+        view.topic() == topic && view.store_host() == host && !engine.queues.is_deleted(&view)
+    };
     match none.reader.record(position) {
         Ok(Some(span)) if MessageView::parse(none.reader.bytes(span)).is_ok_and(is_one) => {
             none.push(span);
@@ -143,6 +145,7 @@ impl<'a> Finder<'a> {
         (from_ms..=to_ms).contains(&view.store_ms())
             && view.topic() == self.topic
             && kind.matches(view, self.key)
+            && !self.engine.queues.is_deleted(view)
     }
 
     /// Checks every record in a range, and adds the newest ones that match.

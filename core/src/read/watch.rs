@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::waiting::Waiter;
-use crate::disk::{BorrowedFd, Deadline};
+use crate::disk::{AsFd, AsRawFd, BorrowedFd, Deadline, RawFd};
 use crate::error::Result;
 use crate::read::Follower;
 use crate::read::follow::POLL_INTERVAL;
@@ -99,12 +99,12 @@ impl Watch {
     /// the descriptor readable.
     ///
     /// # Errors
-    /// `Io` if the operating system cannot create the descriptor or the thread.
+    /// `Io` if the operating system cannot create the thread.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
         if let Some(follower) = &self.follower {
             follower.start_polling()?;
         }
-        let event = self.engine.event_of(&self.waiter)?;
+        let event = self.engine.event_of(&self.waiter);
         self.engine.notifier(Task::Index).notify();
         Ok(event.descriptor())
     }
@@ -114,6 +114,23 @@ impl Watch {
         self.engine.rearm_waiter(&self.waiter);
         // Wake the index step: it sleeps while no caller waits.
         self.engine.notifier(Task::Index).notify();
+    }
+}
+
+/// The descriptor of [`Watch::event_fd`]. In a store opened read-only, call that method first: this
+/// one can only log that the thread could not be started.
+impl AsFd for Watch {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.event_fd().unwrap_or_else(|error| {
+            log::error!("cannot follow the writing process: {error}");
+            self.engine.event_of(&self.waiter).descriptor()
+        })
+    }
+}
+
+impl AsRawFd for Watch {
+    fn as_raw_fd(&self) -> RawFd {
+        self.as_fd().as_raw_fd()
     }
 }
 

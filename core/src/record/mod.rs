@@ -20,6 +20,7 @@ mod message;
 mod offset_id;
 mod properties;
 mod scan;
+mod topic;
 mod unique_id;
 mod view;
 
@@ -39,6 +40,7 @@ pub use message::{Message, sys_flag};
 pub use offset_id::{offset_id, parse_offset_id};
 pub use properties::{find_properties, property, split_properties};
 pub use scan::{Content, classify, classify_structure, resync, resync_within};
+pub use topic::{escape_topic, unescape_topic};
 pub use unique_id::{UniqueId, UniqueIds};
 pub use view::{Damage, MessageView};
 
@@ -50,4 +52,5 @@ pub(crate) use frame::{FrameHead, MAX_FRAME_PAYLOAD_BYTES, frame_bytes, frame_se
 pub(crate) use message::check_topic;
 pub(crate) use properties::split_keys;
 pub(crate) use scan::{DLEDGER_PREFIX_BYTES, is_dledger_entry};
+pub(crate) use topic::is_system_topic;
 pub(crate) use view::{DELAY_TOPIC, STORE_TIME_PREFIX_BYTES, is_directory_name, store_ms_of};

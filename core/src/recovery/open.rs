@@ -328,6 +328,7 @@ impl Survey {
 /// Measures the disks, makes sure that the log can continue, and flushes records that may not be
 /// durable.
 fn prepare(engine: &Engine) -> Result<()> {
+    engine.recover_deletions()?;
     engine.directories.probe();
     // On a full disk this may fail until cleaning frees space; the next append tries again.
     if !engine.options.read_only

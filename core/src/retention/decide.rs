@@ -65,6 +65,8 @@ pub enum Reason {
         /// Age of the segment, if known.
         age_ms: Option<u64>,
     },
+    /// Deleted: the caller has trimmed the log.
+    Trimmed,
     /// Kept: it is the last segment, which receives appends.
     KeptLast,
     /// Kept: an earlier segment is kept, and only the oldest segments are deleted.
@@ -111,6 +113,7 @@ impl Reason {
                 let age = age_ms.map_or("age unknown".to_owned(), |ms| format!("{} old", age(ms)));
                 ("forced", format!("deleted before it expired: disks are full, {age}"))
             }
+            Self::Trimmed => ("trimmed", "deleted: the log was trimmed".to_owned()),
             Self::KeptLast => ("kept_last", "kept: the last segment is never deleted".to_owned()),
             Self::KeptNotOldest => {
                 ("kept_not_oldest", "kept: an earlier segment is kept".to_owned())
@@ -144,7 +147,7 @@ impl Reason {
     /// Returns true if the segment is deleted.
     #[must_use]
     pub fn deletes(&self) -> bool {
-        matches!(self, Self::Expired { .. } | Self::Forced { .. })
+        matches!(self, Self::Expired { .. } | Self::Forced { .. } | Self::Trimmed)
     }
 }
 
@@ -264,6 +267,8 @@ pub struct Round<'a> {
     /// Whether the caller requested the round: expired segments are then deleted at any hour and
     /// disk usage.
     pub manual: bool,
+    /// The caller no longer needs the records before this position.
+    pub trim: Position,
     /// The options of the store.
     pub options: &'a Options,
     /// The store's directories. The space of deleted segments is counted as free here.
@@ -285,6 +290,7 @@ impl Round<'_> {
     /// * Other segments are deleted only if the options allow it and while [`Evaluation::force`] is
     ///   set. Their number per round is limited. The space of each deleted segment counts as free,
     ///   so no more are deleted than necessary.
+    /// * Segments that end at or before [`Round::trim`] are deleted at any age.
     /// * Segments kept by a cursor are never deleted, even if disks are full.
     ///
     /// Rounds are idempotent: a second call in the same state deletes no segments that the first
@@ -311,7 +317,10 @@ impl Round<'_> {
             } else if self.is_read_only(segment) {
                 Reason::KeptReadOnly
             } else {
-                let reason = self.decide_by_age_and_usage(stored_ms, deletes_expired, forced);
+                let reason = match segment.base + segment.len <= self.trim {
+                    true => Reason::Trimmed,
+                    false => self.decide_by_age_and_usage(stored_ms, deletes_expired, forced),
+                };
                 let holder = self.holder_of(segment, stored_ms, end);
                 holder.filter(|_| reason.deletes()).unwrap_or(reason)
             };

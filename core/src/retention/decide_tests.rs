@@ -37,7 +37,15 @@ fn disk(device: u64, percent: u64) -> Directory {
 /// Returns a round at 5 a.m., outside the default `delete_hours`.
 fn at_five() -> Round<'static> {
     let (now_ms, options) = (NOW_MS, &*DEFAULTS);
-    Round { now_ms, local_hour: 5, manual: false, options, directories: Vec::new(), holders: &[] }
+    Round {
+        now_ms,
+        local_hour: 5,
+        manual: false,
+        trim: Position::ZERO,
+        options,
+        directories: Vec::new(),
+        holders: &[],
+    }
 }
 
 /// Returns the same round, but requested.

@@ -11,8 +11,8 @@ use crate::directory::{
 use crate::disk::{Disk, Entry, EntryKind, OsDisk, store_dir_exists};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
-    ABORT, CATALOGUE, CURSORS, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, QUEUES, SAVED, WATERMARKS,
-    private_dir,
+    ABORT, CATALOGUE, CURSORS, DELETIONS, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, QUEUES, SAVED,
+    STATE, WATERMARKS, private_dir,
 };
 use crate::options::Options;
 use crate::segment::name::parse_segment_name;
@@ -22,8 +22,19 @@ use crate::store::Store;
 const ROOT_FILES: [&str; 4] = [ABORT, "abort.bak", "checkpoint", "lock"];
 
 /// Files in the `.spanlog` directory. The marker of an unfinished deletion is removed last.
-const PRIVATE_FILES: [&str; 9] =
-    [CATALOGUE, CURSORS, FLOORS, OFFSET_TABLE, WATERMARKS, "label", "queue", "store", DESTROYING];
+const PRIVATE_FILES: [&str; 11] = [
+    CATALOGUE,
+    CURSORS,
+    DELETIONS,
+    STATE,
+    FLOORS,
+    OFFSET_TABLE,
+    WATERMARKS,
+    "label",
+    "queue",
+    "store",
+    DESTROYING,
+];
 
 impl Store {
     /// Deletes the store at `root`: its segments, consume queues, indexes and metadata, in all

@@ -16,6 +16,7 @@ use crate::read::Follower;
 use crate::recovery::{self, Opened, Recovery};
 use crate::retention::CleanPlan;
 use crate::segment::SegmentList;
+use crate::state::HostState;
 use crate::tasks::{Engine, Next, Step, Task, Workers, checkpoint_step, flush_step, prepare_step};
 
 /// An open store.
@@ -40,6 +41,8 @@ pub struct Store {
     pub(super) engine: Arc<Engine>,
     pub(super) cursors: Arc<CursorRegistry>,
     pub(super) cleaner: Arc<Cleaner>,
+    /// The state of the host. Its lock is also held while a topic is deleted.
+    pub(super) state: Mutex<HostState>,
     pub(super) recovery: Recovery,
     workers: Mutex<Workers>,
     /// The background steps by task, for [`Store::run`]. Empty if background threads run them.
@@ -108,6 +111,7 @@ impl Store {
             lock: Mutex::new(lock),
             cursors,
             cleaner,
+            state: Mutex::default(),
             engine,
         }
     }
@@ -254,6 +258,8 @@ impl Store {
         // Wait for a step that a caller is running.
         drop(self.steps.lock());
         self.follower.iter().for_each(|follower| follower.stop());
+        self.cleaner.wait_for_deletion();
+        self.close_state();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories.close();
         let outcome = if self.engine.options.read_only { Ok(()) } else { self.close_cleanly() };
@@ -261,6 +267,15 @@ impl Store {
         drop(locks);
         *lock = None;
         outcome
+    }
+
+    /// A failure loses nothing: each change was made durable before it was acknowledged.
+    fn close_state(&self) {
+        if !self.engine.options.read_only
+            && let Err(error) = self.state.lock().close(&self.engine)
+        {
+            log::warn!("cannot write the second copy of the state: {error}");
+        }
     }
 
     fn close_files(&self) {
@@ -329,9 +344,9 @@ fn new_step(task: Task, engine: &Arc<Engine>, cleaner: &Arc<Cleaner>) -> Step {
         Task::Index => Box::new(move |now_ms| engine.run_index_step(now_ms)),
         Task::Checkpoint => checkpoint_step(engine),
         // On a timer of its own, so that slow deletions do not delay it.
-        Task::Probe => Box::new(move |now_ms| {
-            Ok(Next::At(now_ms.saturating_add_unsigned(engine.directories.probe())))
-        }),
+        Task::Probe => {
+            Box::new(move |now_ms| Ok(Next::At(now_ms.saturating_add_unsigned(engine.probe()))))
+        }
         Task::Clean => clean_step(Arc::clone(cleaner)),
         Task::Prepare => prepare_step(engine),
     }

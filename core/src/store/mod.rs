@@ -4,17 +4,22 @@ mod append;
 #[cfg(test)]
 mod cursor_tests;
 mod cursors;
+mod delete;
 mod destroy;
 mod directories;
 #[cfg(test)]
 mod follow_tests;
 mod handle;
+mod metrics;
 mod read;
 mod report;
+mod space;
+mod state;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod watch_tests;
 
 pub use handle::Store;
+pub use metrics::Metrics;
 pub use report::{DirectoryReport, Inspection, QueueReport, SegmentReport, Watermarks};

@@ -39,7 +39,7 @@ impl Store {
         limits: ReadLimits,
     ) -> Result<Batch> {
         self.engine.check_open()?;
-        self.with_refresh(|| read_queue(&self.engine, (topic, queue), from, limits))
+        self.read_batch(|| read_queue(&self.engine, (topic, queue), from, limits))
     }
 
     /// Returns the raw bytes of the record at `position`.
@@ -53,7 +53,8 @@ impl Store {
     /// - `Closed`: the store was closed.
     pub fn get(&self, position: Position) -> Result<Slice> {
         self.engine.check_open()?;
-        self.with_refresh(|| self.record_at(position))
+        let record = self.with_refresh(|| self.record_at(position));
+        record.inspect(|record| self.engine.log.counters.add_read(1, record.len() as u64))
     }
 
     fn record_at(&self, position: Position) -> Result<Slice> {
@@ -94,7 +95,7 @@ impl Store {
         limits: ReadLimits,
     ) -> Result<Batch> {
         self.engine.check_open()?;
-        self.with_refresh(|| read_filtered(&self.engine, (topic, queue), from, filter, limits))
+        self.read_batch(|| read_filtered(&self.engine, (topic, queue), from, filter, limits))
     }
 
     /// Like [`Store::read_filtered`], but returns only messages whose properties also meet
@@ -114,7 +115,7 @@ impl Store {
         limits: ReadLimits,
     ) -> Result<Batch> {
         self.engine.check_open()?;
-        self.with_refresh(|| {
+        self.read_batch(|| {
             read_where(&self.engine, (topic, queue), from, (filter, condition), limits)
         })
     }
@@ -138,7 +139,7 @@ impl Store {
     /// - `Closed`: the store was closed.
     pub fn query(&self, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
         self.engine.check_open()?;
-        self.with_refresh(|| read::query(&self.engine, topic, key, query))
+        self.read_batch(|| read::query(&self.engine, topic, key, query))
     }
 
     /// Finds the messages of `topic` with the given unique id, newest first. There is only one,
@@ -151,7 +152,7 @@ impl Store {
     /// As [`Store::query`].
     pub fn find_by_id(&self, topic: &str, id: &str) -> Result<Batch> {
         self.engine.check_open()?;
-        self.with_refresh(|| read::find_by_id(&self.engine, topic, id))
+        self.read_batch(|| read::find_by_id(&self.engine, topic, id))
     }
 
     /// Finds a message by its store time, in milliseconds since 1970, and returns its queue offset.
@@ -190,6 +191,12 @@ impl Store {
     pub fn refresh(&self) -> Result<bool> {
         self.engine.check_open()?;
         self.follower.as_ref().map_or(Ok(false), |follower| follower.refresh())
+    }
+
+    /// Like [`Store::with_refresh`], and counts the messages.
+    fn read_batch(&self, read: impl Fn() -> Result<Batch>) -> Result<Batch> {
+        let counters = &self.engine.log.counters;
+        self.with_refresh(read).inspect(|batch| counters.add_read(batch.len(), batch.len_bytes()))
     }
 
     /// Calls `read`. In a store opened read-only, refreshes and calls it again if the writer has
@@ -246,7 +253,7 @@ impl Store {
     /// it covers all queues of the topic, including those created later.
     ///
     /// # Errors
-    /// `Closed` if the store was closed.
+    /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
     pub fn watch(&self, topic: &str, queue: Option<u32>) -> Result<Watch> {
         self.watch_for(match queue {
             Some(queue) => WaitTarget::Queue(topic.into(), queue),
@@ -257,13 +264,13 @@ impl Store {
     /// Creates a watch for records of any topic, at the end of the log.
     ///
     /// # Errors
-    /// `Closed` if the store was closed.
+    /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
     pub fn watch_appended(&self) -> Result<Watch> {
         self.watch_for(WaitTarget::Tail)
     }
 
     fn watch_for(&self, target: WaitTarget) -> Result<Watch> {
         self.engine.check_open()?;
-        Ok(Watch::new(&self.engine, WaitCondition::new(target, 0), self.follower.as_ref()))
+        Ok(Watch::new(&self.engine, WaitCondition::with_event(target)?, self.follower.as_ref()))
     }
 }

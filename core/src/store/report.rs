@@ -187,6 +187,15 @@ impl Store {
     /// Returns the consume queues, ordered by topic and number.
     #[must_use]
     pub fn queues(&self) -> Vec<QueueReport> {
+        let readable = |report: QueueReport| {
+            let queue = self.engine.queues.find(&report.topic, report.queue)?;
+            (!queue.is_deleted()).then(|| QueueReport { bounds: queue.bounds(), ..report })
+        };
+        self.indexed_queues().into_iter().filter_map(readable).collect()
+    }
+
+    /// Like [`Store::queues`], but includes messages that were deleted with their topic.
+    fn indexed_queues(&self) -> Vec<QueueReport> {
         let queues = &self.engine.queues;
         let report = |((topic, queue), bounds): ((String, u32), Bounds)| {
             let failure = queues.find(&topic, queue).and_then(|queue| queue.failure());
@@ -244,7 +253,7 @@ impl Store {
 
     /// Returns the queues with their next offsets, counting missing records too.
     pub(crate) fn queue_ends(&self) -> Result<Vec<QueueReport>> {
-        let mut queues = self.queues();
+        let mut queues = self.indexed_queues();
         if self.engine.log.no_appends.is_some() {
             for report in &mut queues {
                 let queue = self.engine.queues.find(&report.topic, report.queue);

@@ -75,6 +75,7 @@ impl Engine {
         let is_first = !self.closed.swap(true, Ordering::AcqRel);
         if is_first {
             self.close_waiters();
+            self.directories.space.close();
         }
         is_first
     }

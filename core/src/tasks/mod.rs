@@ -3,15 +3,18 @@
 
 mod backlog;
 mod checkpoint;
+mod deletions;
 mod engine;
 mod flush;
 mod index;
 mod pending;
 mod prepare;
+mod space;
 mod threads;
 mod watch;
 
 pub use checkpoint::{Checkpoints, checkpoint_step};
+pub use deletions::CORRUPT_DELETIONS;
 pub use engine::Engine;
 pub use flush::flush_step;
 pub use index::Indexer;

@@ -4,8 +4,8 @@
 //! for its own records to be indexed. An appender only makes sure that the index step runs at once
 //! while any caller waits.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::base::sync::Mutex;
 use crate::base::waiting::Waiter;
@@ -39,8 +39,10 @@ pub struct TopicQueues {
 pub struct WaitCondition {
     target: WaitTarget,
     seen: AtomicU64,
-    /// A descriptor that is readable while the condition is met. Created on demand.
-    event: OnceLock<EventFd>,
+    /// A descriptor that is readable while the condition is met.
+    event: Option<EventFd>,
+    /// A caller has the descriptor. Until then, it is not updated.
+    is_polled: AtomicBool,
 }
 
 impl TopicQueues {
@@ -92,7 +94,16 @@ impl WaitCondition {
     /// Creates the condition that the total of `target` exceeds `seen`.
     #[must_use]
     pub fn new(target: WaitTarget, seen: u64) -> Self {
-        Self { target, seen: AtomicU64::new(seen), event: OnceLock::new() }
+        Self { target, seen: AtomicU64::new(seen), event: None, is_polled: AtomicBool::new(false) }
+    }
+
+    /// Creates the condition of a watch, which has a descriptor and has seen nothing.
+    pub fn with_event(target: WaitTarget) -> Result<Self> {
+        Ok(Self { event: Some(EventFd::new()?), ..Self::new(target, 0) })
+    }
+
+    fn polled_event(&self) -> Option<&EventFd> {
+        self.event.as_ref().filter(|_| self.is_polled.load(Ordering::SeqCst))
     }
 
     /// Returns true if the condition is met.
@@ -104,11 +115,11 @@ impl WaitCondition {
     /// Marks everything so far as seen.
     fn mark_seen(&self, engine: &Engine) {
         self.seen.store(self.target.total(engine), Ordering::Relaxed);
-        self.event.get().inspect(|event| event.clear());
+        self.polled_event().inspect(|event| event.clear());
     }
 
     fn raise(&self) {
-        self.event.get().inspect(|event| event.raise());
+        self.polled_event().inspect(|event| event.raise());
     }
 }
 
@@ -142,20 +153,14 @@ impl Engine {
     }
 
     /// Returns the descriptor of a condition, which is readable while the condition is met.
-    ///
-    /// # Errors
-    /// `Io` if the system provides no descriptor.
-    pub fn event_of<'a>(&self, waiter: &'a Waiter<WaitCondition>) -> Result<&'a EventFd> {
+    /// Requires: it was created by [`WaitCondition::with_event`].
+    pub fn event_of<'a>(&self, waiter: &'a Waiter<WaitCondition>) -> &'a EventFd {
         let condition = waiter.condition();
-        if condition.event.get().is_none() {
-            let made = EventFd::new()?;
-            // Another thread may have created one in the meantime, which is then used.
-            let event = condition.event.get_or_init(|| made);
-            if condition.is_met(self) || self.is_closed() {
-                event.raise();
-            }
+        let is_first = !condition.is_polled.swap(true, Ordering::SeqCst);
+        if is_first && (condition.is_met(self) || self.is_closed()) {
+            condition.raise();
         }
-        Ok(condition.event.get().expect("made above"))
+        condition.event.as_ref().expect("a watch has a descriptor")
     }
 
     /// Completes the protocol of [`crate::base::waiting`] for a registered waiter: takes the append

@@ -7,14 +7,16 @@ use crate::base::offsets::Position;
 use crate::checkpoint::OffsetTable;
 use crate::cursor::{CursorState, read_cursors};
 use crate::directory::SavedWatermarks;
-use crate::disk::journal::is_intact;
+use crate::disk::journal::{Journal, is_intact};
 use crate::disk::slots::{Slots, decode_slots};
 use crate::error::{ErrorKind, Result};
+use crate::layout::{DELETIONS, STATE, private_dir};
 use crate::recovery::Survey;
+use crate::tasks::CORRUPT_DELETIONS;
 use crate::verify::{Finding, FindingKind};
 
 /// Number of checks.
-pub(super) const CHECKS: usize = 4;
+pub(super) const CHECKS: usize = 6;
 
 /// Runs the check with this number. `end` is the end of the log, and `last` the position and the
 /// store time of the last record.
@@ -28,7 +30,9 @@ pub(super) fn check(
         0 => watermarks(survey, end),
         1 => offset_table(survey, end),
         2 => checkpoint(survey, end, last),
-        _ => cursors(survey),
+        3 => cursors(survey),
+        4 => state(survey),
+        _ => deletions(survey),
     }
 }
 
@@ -183,4 +187,27 @@ fn past_queue_end(
         end(*id)
     );
     Some(Finding::new(FindingKind::Cursor, path, text))
+}
+
+/// Checks the journal of the host's state. It cannot be repaired without a valid half: an old value
+/// could be worse than none.
+fn state(survey: &Survey) -> Result<Vec<Finding>> {
+    let path = private_dir(&survey.root).join(STATE);
+    let finding = |text: &str| Finding::new(FindingKind::State, &path, text);
+    match Journal::read(survey.disk.as_ref(), &path) {
+        Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Version) => {
+            Ok(vec![finding(error.message()).repairable_if(false)])
+        }
+        Ok(_) if survey.clean && survey.disk.read(&path)?.is_some_and(|own| !is_intact(&own)) => {
+            Ok(vec![finding("one of the two halves of the journal is corrupt")])
+        }
+        other => other.map(|_| Vec::new()),
+    }
+}
+
+fn deletions(survey: &Survey) -> Result<Vec<Finding>> {
+    let path = private_dir(&survey.root).join(DELETIONS);
+    let corrupt = survey.disk.read(&path)?.filter(|bytes| OffsetTable::decode(bytes).is_none());
+    let finding = Finding::new(FindingKind::Deletions, &path, CORRUPT_DELETIONS);
+    Ok(corrupt.map(|_| finding.repairable_if(false)).into_iter().collect())
 }

@@ -45,6 +45,10 @@ pub enum FindingKind {
     KeyFile,
     /// The file with the progress of all cursors.
     Cursor,
+    /// The file with the state of the host.
+    State,
+    /// The list of deleted topics.
+    Deletions,
 }
 
 choices!(
@@ -64,6 +68,8 @@ choices!(
     Key = "key",
     KeyFile = "key_file",
     Cursor = "cursor",
+    State = "state",
+    Deletions = "deletions",
 );
 
 /// A finding of a verification: what is wrong, and where.

@@ -13,8 +13,10 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::cursor::replace_corrupt_journal;
 use crate::directory::{check_ownership, find_aside, set_aside};
+use crate::disk::journal::Journal;
 use crate::disk::{Access, Clock, Disk, File};
 use crate::error::{Error, ErrorKind, Result};
+use crate::layout::{STATE, private_dir};
 use crate::log::{fill, save_bytes, save_file};
 use crate::options::{OnDamage, Options};
 use crate::recovery::Survey;
@@ -73,6 +75,8 @@ pub enum RepairAction {
     RewriteRegistry,
     /// Rewrites watermarks, offset table and checkpoint.
     RewriteWatermarks,
+    /// Rewrites the state of the host from the intact half of its file.
+    RewriteState,
 }
 
 impl RepairAction {
@@ -88,6 +92,7 @@ impl RepairAction {
             Self::RebuildQueues => "rebuild_queues",
             Self::RebuildKeys => "rebuild_keys",
             Self::RepairCursors { .. } => "repair_cursors",
+            Self::RewriteState => "rewrite_state",
             Self::RewriteRegistry => "rewrite_registry",
             Self::RewriteWatermarks => "rewrite_watermarks",
         }
@@ -143,6 +148,7 @@ impl fmt::Display for RepairAction {
                 let path = path.display();
                 write!(f, "save the progress of the cursors and rewrite its valid part: {path}")
             }
+            Self::RewriteState => f.write_str("rewrite the state from the intact half of its file"),
             Self::RewriteRegistry => f.write_str("rewrite the registry"),
             Self::RewriteWatermarks => {
                 f.write_str("rewrite watermarks, offset table and checkpoint")
@@ -210,6 +216,7 @@ impl RepairPlan {
             }
             FindingKind::Key | FindingKind::KeyFile => RepairAction::RebuildKeys,
             FindingKind::Cursor => RepairAction::RepairCursors { path },
+            FindingKind::State => RepairAction::RewriteState,
             FindingKind::Registry => RepairAction::RewriteRegistry,
             FindingKind::Watermarks | FindingKind::Checkpoint => RepairAction::RewriteWatermarks,
             _ => return self.unrepairable.push(finding.clone()),
@@ -335,6 +342,11 @@ impl RepairPlan {
             RepairAction::RebuildQueues => self.survey.invalidate_offset_table()?,
             RepairAction::RebuildKeys => self.remove_catalogue()?,
             RepairAction::RepairCursors { path } => saved.extend(self.repair_cursors(path)?),
+            RepairAction::RewriteState => {
+                let (disk, path) =
+                    (self.survey.disk.as_ref(), private_dir(&self.survey.root).join(STATE));
+                Journal::replace(disk, &path, Journal::read(disk, &path)?)?;
+            }
             RepairAction::Abandon { .. }
             | RepairAction::RewriteRegistry
             | RepairAction::RewriteWatermarks => {}
@@ -378,6 +390,7 @@ fn order(action: &RepairAction) -> (u8, u64) {
         RepairAction::RebuildQueues => (4, 0),
         RepairAction::RebuildKeys => (5, 0),
         RepairAction::RepairCursors { .. } => (6, 0),
+        RepairAction::RewriteState => (6, 1),
         RepairAction::RewriteRegistry => (7, 0),
         RepairAction::RewriteWatermarks => (8, 0),
     }

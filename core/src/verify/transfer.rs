@@ -14,7 +14,8 @@ const STEP_BYTES: u64 = 4 << 20;
 /// Copies all records of one open store to another one, which may have other directories and
 /// another segment length. Queue offsets, store times, ids and properties stay the same; positions
 /// are those of the new log. Only one thread at a time may run the copy, and no other code may
-/// append to the target until it is complete.
+/// append to the target until it is complete. The target also gets the source's
+/// [state](Store::set_state) in place of its own, and deleted topics stay deleted.
 ///
 /// If the target is an earlier copy of the source, only the new records are copied, so a repeated
 /// copy serves as an incremental backup. The source may be written by another process at the same
@@ -80,6 +81,9 @@ impl<'a> StoreCopy<'a> {
         }
         let (target, records) = (self.target, &mut self.records);
         let stopped = self.scan.step(STEP_BYTES, &mut |view| {
+            if target.has_deleted_copy(self.source, &view) {
+                return Ok(());
+            }
             *records += 1;
             target.append_raw_record(&view)
         })?;
@@ -129,6 +133,7 @@ impl<'a> StoreCopy<'a> {
             self.target.reserve_offsets(&queue.topic, queue.queue, queue.bounds.max);
         }
         self.target.flush()?;
+        self.target.copy_state_from(self.source)?;
         self.is_done = true;
         Ok(())
     }

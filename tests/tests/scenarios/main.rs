@@ -2,6 +2,7 @@
 //! binding, against the engine. The README there describes the format.
 
 mod consumers;
+mod hosting;
 mod options;
 mod record_queue;
 mod results;
@@ -62,7 +63,9 @@ scenarios! {
     cursors_again,
     cursors_gone,
     cursors_seek,
+    delete_topic,
     directories,
+    escape,
     full,
     gone,
     high_offsets,
@@ -71,6 +74,7 @@ scenarios! {
     largest_and_empty,
     locked,
     lookups,
+    metrics,
     no_index,
     queue_full,
     queue_mode,
@@ -78,7 +82,10 @@ scenarios! {
     read_only,
     reopen,
     retention,
+    space,
+    state,
     times,
+    trim,
     unicode,
     verification,
     waits,

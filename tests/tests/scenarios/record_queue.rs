@@ -44,6 +44,10 @@ impl Queues {
                 .and_then(|reader| reader.wait(timeout(step)))
                 .map(|notified| json!({ "ready": notified })),
             "queue_remove_reader" => queue().remove_reader(text(step, "reader")).map(null),
+            "queue_run" => queue().run().map(|_| Value::Null),
+            "queue_wait_space" => {
+                queue().wait_space(Duration::ZERO).map(|ready| json!({ "ready": ready }))
+            }
             "queue_stat" => Ok(json!(queue().stat())),
             _ => return None,
         })

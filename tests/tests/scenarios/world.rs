@@ -191,7 +191,7 @@ impl World {
                 .and_then(|directory| store.add_directory(&directory))
                 .map(null),
             "remove_directory" => store.remove_directory(self.path_of(step)).map(null),
-            _ => return Err(format!("unknown operation {operation}")),
+            _ => crate::hosting::step(store, operation, step).ok_or("unknown operation")?,
         })
     }
 

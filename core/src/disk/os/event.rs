@@ -4,6 +4,7 @@ use std::fs::File as SystemFile;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use super::calls;
@@ -24,6 +25,15 @@ impl EventFd {
     pub fn new() -> Result<Self> {
         let opened = calls::event().map(SystemFile::from).and_then(above_standard_streams);
         opened.map(Self).map_err(failed("create event descriptor", Path::new("eventfd")))
+    }
+
+    /// Returns the event in `cell`. Creates it if there is none.
+    ///
+    /// # Errors
+    /// As [`EventFd::new`].
+    pub fn get_or_create(cell: &OnceLock<Self>) -> Result<&Self> {
+        // Another thread may create one in the meantime, which is then used.
+        cell.get().map_or_else(|| Self::new().map(|event| cell.get_or_init(|| event)), Ok)
     }
 
     /// Makes the descriptor readable.
@@ -69,4 +79,10 @@ impl Deadline {
     pub fn remaining(&self) -> Duration {
         self.0.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()))
     }
+}
+
+/// Calls `work`, and returns its result and its duration.
+pub fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let start = Instant::now();
+    (work(), start.elapsed())
 }

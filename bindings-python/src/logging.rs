@@ -1,0 +1,144 @@
+//! Passes the log messages of the core to the logger "spanlog" of the module `logging`.
+//!
+//! The core logs with its locks held, and a thread that has the interpreter lock may wait for
+//! these. Therefore messages are queued. A thread that exists only while there are messages takes
+//! the interpreter lock and delivers them.
+
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::{Builder, JoinHandle};
+
+use log::{Level, LevelFilter, Log, Metadata, Record};
+use pyo3::prelude::*;
+
+/// Maximum number of messages that wait for delivery. Further ones are only counted.
+const MAX_PENDING: usize = 1024;
+
+/// The queue of one process.
+#[derive(Default)]
+struct Logger {
+    queue: Mutex<Pending>,
+    /// Replaces this one after a fork, which may have left it locked.
+    child: OnceLock<Box<Self>>,
+}
+
+#[derive(Default)]
+struct Pending {
+    messages: Vec<(Level, String)>,
+    dropped: u64,
+    thread: Option<JoinHandle<()>>,
+    /// The interpreter is exiting, and would kill a thread that asks for its lock.
+    is_stopped: bool,
+}
+
+/// Returns the queue of this process.
+fn current() -> &'static Logger {
+    static FIRST: OnceLock<Logger> = OnceLock::new();
+    let mut logger = FIRST.get_or_init(Logger::default);
+    while let Some(child) = logger.child.get() {
+        logger = child;
+    }
+    logger
+}
+
+fn pending() -> MutexGuard<'static, Pending> {
+    current().queue.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Log for Logger {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target().starts_with("spanlog")
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        if self.enabled(record.metadata()) {
+            let text = record.args().to_string();
+            pending().push(record.level(), text);
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+impl Pending {
+    fn push(&mut self, level: Level, text: String) {
+        match self.messages.len() < MAX_PENDING {
+            true => self.messages.push((level, text)),
+            false => self.dropped += 1,
+        }
+        if self.thread.is_none() && !self.is_stopped {
+            // After a failure, the next message tries again.
+            self.thread = Builder::new().name("spanlog-log".into()).spawn(deliver_all).ok();
+        }
+    }
+
+    fn take(&mut self) -> Vec<(Level, String)> {
+        let dropped = std::mem::take(&mut self.dropped);
+        if dropped > 0 {
+            self.messages.push((Level::Warn, format!("dropped {dropped} log messages")));
+        }
+        std::mem::take(&mut self.messages)
+    }
+}
+
+/// Delivers messages until there are none.
+fn deliver_all() {
+    loop {
+        let mut pending = pending();
+        if pending.is_stopped || pending.messages.is_empty() {
+            pending.thread = None;
+            return;
+        }
+        let messages = pending.take();
+        drop(pending);
+        Python::try_attach(|py| deliver(py, messages));
+    }
+}
+
+fn deliver(py: Python<'_>, messages: Vec<(Level, String)>) {
+    for (level, text) in messages {
+        let logged = logger(py).and_then(|own| own.call_method1("log", (number(level), text)));
+        if let Err(error) = logged {
+            error.write_unraisable(py, None);
+        }
+    }
+}
+
+fn logger(py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
+    py.import("logging")?.call_method1("getLogger", ("spanlog",))
+}
+
+/// Returns the number of a level in `logging`: 40 for errors, down to 10 for debug messages.
+fn number(level: Level) -> usize {
+    50 - 10 * level as usize
+}
+
+/// Delivers the remaining messages, and no later ones.
+#[pyfunction]
+fn stop(py: Python<'_>) {
+    pending().is_stopped = true;
+    let thread = pending().thread.take();
+    drop(py.detach(|| thread.map(JoinHandle::join)));
+    let messages = pending().take();
+    deliver(py, messages);
+}
+
+/// Starts passing messages.
+pub fn start(py: Python<'_>) -> PyResult<()> {
+    // Fails only if the module is initialized a second time.
+    let _ = log::set_logger(current());
+    // This imports `logging`, whose handlers are then closed after `stop` has run.
+    update_level(py)?;
+    py.import("atexit")?.call_method1("register", (wrap_pyfunction!(stop, py)?,)).map(drop)
+}
+
+/// Enables debug messages, which can be frequent, only if the logger wants them now.
+pub fn update_level(py: Python<'_>) -> PyResult<()> {
+    let is_debug = logger(py)?.call_method1("isEnabledFor", (number(Level::Debug),))?;
+    log::set_max_level(if is_debug.is_truthy()? { LevelFilter::Debug } else { LevelFilter::Info });
+    Ok(())
+}
+
+/// Gives a child process an empty queue.
+pub fn reset_after_fork() {
+    current().child.get_or_init(Box::default);
+}

@@ -1,0 +1,78 @@
+//! `spanlog trim` and `spanlog delete-topic`.
+
+use clap::Args;
+use serde_json::json;
+use spanlog::{Position, Store};
+
+use crate::failure::Outcome;
+use crate::opening::StoreArgs;
+use crate::output::Output;
+
+const TRIM_HELP: &str = "\
+Examples:
+  spanlog trim --root /data/log --before 2147483648
+
+The last segment, segments in read-only directories and those that a cursor holds are kept, and so
+are all segments after them.
+
+In JSON the output is one object: start.";
+
+const TOPIC_HELP: &str = "\
+Examples:
+  spanlog delete-topic --root /data/log --topic orders
+
+Later messages continue with the next queue offsets. The records stay in the log until their
+segments are deleted.
+
+In JSON the output is one object: topic.";
+
+/// The arguments of `spanlog trim`.
+#[derive(Args, Debug)]
+#[command(after_help = TRIM_HELP)]
+pub struct TrimArgs {
+    /// Delete the segments that end at or before this position
+    #[arg(long, value_name = "POSITION")]
+    pub before: u64,
+    #[command(flatten)]
+    pub store: StoreArgs,
+}
+
+/// The arguments of `spanlog delete-topic`.
+#[derive(Args, Debug)]
+#[command(after_help = TOPIC_HELP)]
+pub struct DeleteTopicArgs {
+    /// The topic to delete
+    #[arg(long)]
+    pub topic: String,
+    #[command(flatten)]
+    pub store: StoreArgs,
+}
+
+/// Opens the store without background threads, so that retention deletes nothing meanwhile.
+fn open(args: &StoreArgs, output: &Output) -> Outcome<Store> {
+    let mut target = args.target()?;
+    target.options.background = false;
+    target.open_existing(output)
+}
+
+/// Runs `spanlog trim`.
+pub fn trim(args: &TrimArgs, output: &mut Output) -> Outcome<()> {
+    let store = open(&args.store, output)?;
+    let start = store.trim(Position::new(args.before))?;
+    store.close()?;
+    match output.is_json() {
+        true => output.object(&json!({ "start": start })),
+        false => output.line(format_args!("the log starts at {start}")),
+    }
+}
+
+/// Runs `spanlog delete-topic`.
+pub fn topic(args: &DeleteTopicArgs, output: &mut Output) -> Outcome<()> {
+    let store = open(&args.store, output)?;
+    store.delete_topic(&args.topic)?;
+    store.close()?;
+    match output.is_json() {
+        true => output.object(&json!({ "topic": args.topic })),
+        false => output.line(format_args!("deleted topic {}", args.topic)),
+    }
+}

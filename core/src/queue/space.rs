@@ -1,0 +1,32 @@
+//! Waiting for space after a push was refused.
+
+use std::time::Duration;
+
+use crate::disk::BorrowedFd;
+use crate::error::Result;
+use crate::queue::handle::Queue;
+
+impl Queue {
+    /// Waits until there is space for the pushes that failed with `Full`. Returns false if
+    /// `timeout` elapsed, and true at once if no push has failed.
+    ///
+    /// The space is not reserved, so the next push may fail again. In a queue without background
+    /// threads, [`Queue::run`] finds it.
+    ///
+    /// # Errors
+    /// `Closed` if the queue was closed, or is closed during the wait.
+    pub fn wait_space(&self, timeout: Duration) -> Result<bool> {
+        let has_space = self.inner.directories.space.wait(timeout);
+        self.inner.check_open().map(|()| has_space)
+    }
+
+    /// Returns a descriptor for `poll` or `epoll` that is readable whenever [`Queue::wait_space`]
+    /// would not wait. The queue owns it: do not read, write or close it.
+    ///
+    /// # Errors
+    /// `Closed` if the queue was closed; `Io` if the operating system cannot create the descriptor.
+    pub fn space_fd(&self) -> Result<BorrowedFd<'_>> {
+        self.inner.check_open()?;
+        self.inner.directories.space.descriptor()
+    }
+}

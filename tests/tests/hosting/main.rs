@@ -1,0 +1,33 @@
+//! What a host keeps and learns: state, trimming, deleted topics, metrics and waiting.
+
+mod crashes;
+mod deleting;
+mod metrics;
+mod state;
+mod waiting;
+
+use std::sync::Arc;
+
+use spanlog::{MemDisk, Store, Verification};
+use spanlog_tests::small_store::{ROOT, append, open, options};
+
+/// Returns a new store with `count` messages, and its disk.
+fn filled(count: u32) -> (Arc<MemDisk>, Store) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..count);
+    (disk, store)
+}
+
+fn verified(disk: &Arc<MemDisk>) -> Verification {
+    let mut verification = Verification::on(disk.clone(), ROOT, &options()).unwrap();
+    verification.run().unwrap();
+    verification
+}
+
+/// Closes the store and checks that it is valid.
+fn close_and_verify(store: &Store, disk: &Arc<MemDisk>) {
+    store.close().unwrap();
+    let verification = verified(disk);
+    assert!(verification.is_sound(), "{:?}", verification.findings());
+}

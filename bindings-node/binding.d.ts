@@ -28,6 +28,15 @@ export declare class NativeCursor {
   closeNow(): void
 }
 
+/** Collects the log messages up to a level. */
+export declare class NativeLogger {
+  /** `notify` is called when there are messages to take. */
+  constructor(level: string, notify: () => void)
+  /** Removes the messages. Returns them and the number of dropped ones as JSON. */
+  take(): string
+  close(): void
+}
+
 /** Calls a function with the ids of waits that are ready. */
 export declare class NativeNotifier {
   /** Starts the thread. */
@@ -54,6 +63,8 @@ export declare class NativeQueue {
   call(method: string, args: string): string
   /** Like `call`, for methods that may wait for a disk. */
   callAsync(method: string): Promise<unknown>
+  /** Requests one notification with `id` once there is space. */
+  watchSpace(notifier: NativeNotifier, id: number): void
   /** Returns the token for `attachQueue`. */
   token(): number
   /** Closes this handle. Closing the last one closes the queue. */
@@ -91,6 +102,12 @@ export declare class NativeStore {
   call(method: string, args: string): string
   /** Like `call`, for methods that may wait for a disk. */
   callAsync(method: string, args: string): Promise<unknown>
+  /** Requests one notification with `id` once there is space. */
+  watchSpace(notifier: NativeNotifier, id: number): void
+  /** Returns a value of the state. */
+  state(key: string): Buffer | null
+  /** Sets or removes a value of the state. */
+  setState(key: string, value?: Uint8Array | undefined | null): Promise<unknown>
   /** Returns the token for `attach`. */
   token(): number
   /** Creates a verification of this store. */
@@ -129,6 +146,9 @@ export declare function destroy(root: string, options: string): Promise<unknown>
 /** Returns the fields of a record that are not in its row, as JSON. */
 export declare function details(record: Uint8Array): string
 
+/** Converts any name to a topic. */
+export declare function escapeTopic(name: string): string
+
 /** The functions that are called per message or per batch. */
 export interface NativeCalls {
   append: (arg: number) => void
@@ -154,6 +174,9 @@ export interface Popped {
   count: number
   bytes: number
 }
+
+/** Returns the name that a topic stands for. */
+export declare function unescapeTopic(topic: string): string
 
 /** Creates a verification of the store at `root`. */
 export declare function verification(root: string, options: string): NativeVerification

@@ -1,4 +1,4 @@
-//! What a host keeps and learns: state, trimming, deleted topics, metrics and waiting.
+//! Tests of state, trimming, deleted topics, metrics and waiting.
 
 mod crashes;
 mod deleting;

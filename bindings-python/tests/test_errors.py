@@ -136,6 +136,7 @@ VALID = {
     "body": b"tea",
     "messages": [b"tea"],
     "key": "order-7",
+    "value": b"tea",
     "id": "A1",
     "time": 0,
     "time_ms": 0,

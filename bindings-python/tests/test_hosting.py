@@ -64,8 +64,12 @@ def test_interpreter_exits_while_the_core_logs(root: Path) -> None:
 logged = threading.Event()
 logging.getLogger("spanlog").setLevel("DEBUG")
 logging.getLogger("spanlog").addFilter(lambda record: record.levelno == 10 and logged.set())
-queue = spanlog.Queue(sys.argv[1] + "q", thresholds="floor:1000000GiB")
-logged.wait()
+import resource
+resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
+queue = spanlog.Queue(sys.argv[1] + "q", segment_size="2MiB")
+for _ in range(3):
+    logged.wait()
+    logged.clear()
 """
     assert output(program, root) == ""
 

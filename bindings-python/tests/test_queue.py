@@ -135,6 +135,9 @@ CALLS: dict[str, Callable[[spanlog.Queue], object]] = {
     "remove_reader": lambda queue: queue.remove_reader("default"),
     "run": lambda queue: queue.run(),
     "stat": lambda queue: queue.stat(),
+    "metrics_text": lambda queue: queue.metrics_text(),
+    "wait_space": lambda queue: queue.wait_space(),
+    "space_fd": lambda queue: queue.space_fd(),
     "verify": lambda queue: queue.verify(),
 }
 READER_CALLS: dict[str, Callable[[spanlog.QueueReader], object]] = {

@@ -137,7 +137,7 @@ mod tests {
         set("orders/billing", Some(vec![0; 17]));
         set("orders/billing/0", Some(progress));
         set("orders/billing/0", None);
-        let items = super::journal(&disk.read(path).unwrap().unwrap());
+        let items = super::journal(&disk.read(path).unwrap().unwrap(), false);
         let names: Vec<_> = items.iter().map(|item| item.what).collect();
         assert_eq!(names, ["half", "frame", "frame", "frame", "unused", "unused"]);
         let mut end = 0;
@@ -155,8 +155,12 @@ mod tests {
     fn arbitrary_bytes_are_decoded_without_panic() {
         for len in 0_u32..200 {
             let bytes: Vec<u8> = (0..len).map(|at| (at * 37 + len) as u8).collect();
-            assert_eq!(journal(&bytes).iter().map(|item| item.len).sum::<u64>(), u64::from(len));
-            explain_frame(&[&[0; 8][..], &bytes].concat(), 0);
+            assert_eq!(
+                journal(&bytes, false).iter().map(|item| item.len).sum::<u64>(),
+                u64::from(len)
+            );
+            explain_frame(&[&[0; 8][..], &bytes].concat(), 0, false);
+            explain_frame(&[&[0; 8][..], &bytes].concat(), 0, true);
         }
     }
 }

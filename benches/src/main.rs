@@ -22,6 +22,7 @@ mod read;
 mod rebuild;
 mod reopen;
 mod shared;
+mod state;
 mod verify;
 mod wake;
 
@@ -31,7 +32,7 @@ use std::process::ExitCode;
 use harness::{Figure, Outcome, Row, Setup, report, write_json};
 
 /// The benchmarks, in the order of the table.
-const ROWS: [Row; 46] = [
+const ROWS: [Row; 47] = [
     Row { name: "encode_128", unit: "ns" },
     Row { name: "append_128", unit: "msgs/s" },
     Row { name: "append_128_no_keys", unit: "msgs/s" },
@@ -62,6 +63,7 @@ const ROWS: [Row; 46] = [
     Row { name: "deliver_shuffled", unit: "msgs/s" },
     Row { name: "deliver_lateness", unit: "ms" },
     Row { name: "transaction", unit: "msgs/s" },
+    Row { name: "set_state", unit: "changes/s" },
     Row { name: "job", unit: "jobs/s" },
     Row { name: "job_batches_of_256", unit: "jobs/s" },
     Row { name: "open_2000_cursors", unit: "ms" },
@@ -83,7 +85,7 @@ const ROWS: [Row; 46] = [
 /// Measures one or more rows.
 type Measure = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const GROUPS: [(&[&str], Measure); 31] = [
+const GROUPS: [(&[&str], Measure); 32] = [
     (&["encode_128"], append::encodings),
     (&["append_128", "append_128_no_keys"], append::small),
     (&["append_1k", "append_1k_no_keys"], append::large),
@@ -103,6 +105,7 @@ const GROUPS: [(&[&str], Measure); 31] = [
     (&["verify"], verify::measure),
     (&["shared_job_alone", "shared_job_8_processes"], shared::measure),
     (&parked::NAMES, parked::measure),
+    (&["set_state"], state::measure),
     (&["job", "job_batches_of_256"], jobs::measure),
     (&["open_2000_cursors", "commit_2000_cursors"], jobs::many),
     (&["queue_push_8k"], queue::push_8k),

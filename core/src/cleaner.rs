@@ -16,7 +16,7 @@ use crate::error::{ErrorKind, Result};
 use crate::options::millis;
 use crate::parking::{Parking, move_before};
 use crate::record::MessageView;
-use crate::retention::{CleanPlan, Directory, Holder, Round, SegmentDecision, SegmentInfo};
+use crate::retention::{CleanPlan, Directory, Holder, Reason, Round, SegmentDecision, SegmentInfo};
 use crate::segment::{Segment, SegmentList, resident_from};
 use crate::tasks::{Engine, Next, Step, Task};
 
@@ -50,6 +50,8 @@ pub struct Cleaner {
     pub parking: Arc<Mutex<Parking>>,
     /// A caller has requested a round of cleaning.
     is_requested: AtomicBool,
+    /// Held while a segment is deleted: callers that trim the log do so in their own threads.
+    deleting: Mutex<()>,
     /// Deleted segments that were still mapped by readers. Their space is free once the readers
     /// release them.
     held: Mutex<Vec<Arc<Segment>>>,
@@ -68,6 +70,7 @@ impl Cleaner {
             engine,
             cursors,
             is_requested: AtomicBool::new(false),
+            deleting: Mutex::default(),
             held: Mutex::default(),
             to_remove: Mutex::default(),
             deleted: Mutex::default(),
@@ -96,7 +99,27 @@ impl Cleaner {
     /// caller requested the round.
     #[must_use]
     pub fn plan(&self, now_ms: i64, manual: bool) -> CleanPlan {
-        self.plan_for(now_ms, manual, Self::holders)
+        self.plan_for(now_ms, manual, Position::ZERO, Self::holders)
+    }
+
+    /// Deletes the segments that end at or before `before`, unless they are held.
+    pub fn trim(&self, before: Position) -> Result<()> {
+        let (_deleting, now_ms) = (self.deleting.lock(), self.engine.clock.now_ms());
+        // Checked under the lock: `close` waits for it.
+        self.engine.check_open()?;
+        // An earlier call may have failed to save the start.
+        self.remove_files()?;
+        self.move_pending(now_ms, false, before)?;
+        let plan = self.plan_for(now_ms, false, before, Self::holders);
+        let mut trimmed = plan.deleted().iter().take_while(|own| own.reason == Reason::Trimmed);
+        trimmed.try_for_each(|decision| self.delete_first(decision, now_ms))?;
+        self.engine.probe();
+        Ok(())
+    }
+
+    /// Blocks until a deletion that began before the call has ended.
+    pub fn wait_for_deletion(&self) {
+        drop(self.deleting.lock());
     }
 
     /// Returns everything that keeps segments from being deleted.
@@ -113,13 +136,19 @@ impl Cleaner {
     }
 
     /// Moves pending messages out of the segments that only they keep.
-    fn move_pending(&self, now_ms: i64, manual: bool) -> Result<()> {
+    fn move_pending(&self, now_ms: i64, manual: bool, trim: Position) -> Result<()> {
         let is_held = self.parking.lock().holder().is_some();
-        let plan = is_held.then(|| self.plan_for(now_ms, manual, Self::cursor_holders));
+        let plan = is_held.then(|| self.plan_for(now_ms, manual, trim, Self::cursor_holders));
         plan.and_then(|plan| plan.start).map_or(Ok(()), |end| move_before(&self.parking, end))
     }
 
-    fn plan_for(&self, now_ms: i64, manual: bool, holders: fn(&Self) -> Vec<Holder>) -> CleanPlan {
+    fn plan_for(
+        &self,
+        now_ms: i64,
+        manual: bool,
+        trim: Position,
+        holders: fn(&Self) -> Vec<Holder>,
+    ) -> CleanPlan {
         let engine = &self.engine;
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
@@ -156,7 +185,7 @@ impl Cleaner {
         }
         let holders = &holders(self);
         let local_hour = engine.clock.local_hour(now_ms);
-        Round { now_ms, local_hour, manual, options, directories, holders }.decide(&infos)
+        Round { now_ms, local_hour, manual, trim, options, directories, holders }.decide(&infos)
     }
 
     fn remember(&self, segment: &Arc<Segment>, decision: &SegmentDecision, now_ms: i64) {
@@ -182,7 +211,7 @@ impl Cleaner {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
         self.held.lock().retain(|segment| !segment.unmap_if_unused());
-        if let Err(error) = self.move_pending(now_ms, manual) {
+        if let Err(error) = self.move_pending(now_ms, manual, Position::ZERO) {
             log::warn!("cannot move pending messages out of old segments: {error}");
         }
         self.plan(now_ms, manual).deleted().iter().rev().cloned().collect()
@@ -269,6 +298,7 @@ pub fn clean_step(cleaner: Arc<Cleaner>) -> Step {
     let mut pending = Vec::new();
     let mut next_round_ms = i64::MIN;
     Box::new(move |now_ms| {
+        let _deleting = cleaner.deleting.lock();
         let is_requested = cleaner.is_requested.load(Ordering::Acquire);
         let interval = millis(cleaner.engine.options.clean_interval);
         let latest_ms = now_ms.saturating_add_unsigned(interval);

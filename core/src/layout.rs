@@ -37,6 +37,12 @@ pub const CURSORS: &str = "progress";
 /// The snapshot of the pending delayed and prepared messages, under `.spanlog/`.
 pub const PARKED: &str = "parked";
 
+/// The journal of the host's state, under `.spanlog/`.
+pub const STATE: &str = "state";
+
+/// The queue offsets at which topics were deleted, under `.spanlog/`.
+pub const DELETIONS: &str = "deleted";
+
 /// The directory of bytes that were saved before they were truncated or overwritten, under
 /// `.spanlog/`.
 pub const SAVED: &str = "saved";

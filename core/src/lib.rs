@@ -77,6 +77,7 @@ mod error;
 mod ipc;
 mod layout;
 mod log;
+mod open_metrics;
 mod options;
 mod parking;
 pub mod quantity;
@@ -86,6 +87,7 @@ pub mod record;
 mod recovery;
 pub mod retention;
 mod segment;
+mod state;
 mod store;
 mod tasks;
 mod verify;
@@ -115,10 +117,12 @@ pub use queue::{
 pub use read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored, Watch};
 #[cfg(feature = "sql")]
 pub use record::PropertyFilter;
-pub use record::{Message, MessageView};
+pub use record::{Message, MessageView, escape_topic, unescape_topic};
 pub use recovery::Recovery;
 pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
-pub use store::{DirectoryReport, Inspection, QueueReport, SegmentReport, Store, Watermarks};
+pub use store::{
+    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Store, Watermarks,
+};
 pub use tasks::{Next, Task};
 pub use verify::{
     Finding, FindingKind, Progress, RepairAction, RepairPlan, StoreCopy, Verification,

@@ -7,7 +7,7 @@ use spanlog_tests::source::{self, Source};
 
 /// The modules that a module may use; `*` allows all. The most specific row applies, and every
 /// module may use itself.
-const ALLOWED: [(&str, &[&str]); 29] = [
+const ALLOWED: &[(&str, &[&str])] = &[
     ("", &["*"]),
     ("base", &[]),
     ("base::watermark", &["base", "error"]),
@@ -29,13 +29,15 @@ const ALLOWED: [(&str, &[&str]); 29] = [
     ("checkpoint::catalogue", &["base", "error", "disk", "derived"]),
     ("layout", &["disk"]),
     ("append", &["base", "error", "derived", "options", "record", "tasks"]),
-    ("ipc", &["base", "error", "disk", "layout", "tasks"]),
+    ("ipc", &["base", "error", "directory", "disk", "layout", "tasks"]),
     ("cleaner", &["*"]),
     ("cursor", &["*"]),
     ("parking", &["*"]),
+    ("open_metrics", &["base", "cursor", "queue", "store"]),
     ("queue", &["*"]),
     ("read", &["*"]),
     ("recovery", &["*"]),
+    ("state", &["error", "disk", "layout", "tasks"]),
     ("store", &["*"]),
     ("verify", &["*"]),
 ];

@@ -156,7 +156,7 @@ impl Cursor {
     /// again: see [`Cursor::next_due_ms`].
     ///
     /// # Errors
-    /// `Closed` if the store was closed.
+    /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
     pub fn watch(&self) -> Result<Watch> {
         local!(&self.0, |remote| remote.watch()).watch()
     }
@@ -166,7 +166,7 @@ impl Cursor {
     /// and their own timer.
     #[must_use]
     pub fn next_due_ms(&self) -> Option<i64> {
-        local!(&self.0, |remote| or_default(remote.call(&CursorRequest::NextDue))).next_due_ms()
+        local!(&self.0, |remote| or_default(remote.call(CursorRequest::NextDue))).next_due_ms()
     }
 
     /// Commits and closes the cursor, which can then be opened again. If the store is already

@@ -15,7 +15,7 @@ use crate::disk::journal::{Change, Journal, Values, salvage};
 use crate::error::{Error, ErrorKind, Result};
 use crate::read::Watch;
 use crate::retention::Holder;
-use crate::tasks::{Engine, TopicQueues, WaitCondition, WaitTarget};
+use crate::tasks::{Engine, TopicQueues, WaitTarget};
 
 /// The cursors of a store, by topic and name. Can be shared between threads.
 #[derive(Debug)]
@@ -363,8 +363,7 @@ impl Entry {
     /// See [`Cursor::watch`](crate::Cursor::watch).
     pub fn watch(&self, engine: &Arc<Engine>) -> Result<Watch> {
         engine.check_open()?;
-        let condition = WaitCondition::new(WaitTarget::Topic(Arc::clone(&self.queues)), 0);
-        Ok(Watch::new(engine, condition, None))
+        Watch::new(engine, WaitTarget::Topic(Arc::clone(&self.queues)), None)
     }
 
     /// Locks and returns the state in memory.
@@ -382,7 +381,8 @@ impl Entry {
         self.members.fetch_sub(1, Ordering::AcqRel);
     }
 
-    fn check_unused(&self) -> Result<()> {
+    /// Fails with `Locked` if the cursor is open.
+    pub fn check_unused(&self) -> Result<()> {
         match self.is_open() {
             false => Ok(()),
             true => {

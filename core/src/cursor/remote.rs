@@ -31,6 +31,7 @@ pub enum OpenRequest<'a> {
     WatchCursor(&'a str, &'a str),
     Watch(&'a str, Option<u32>),
     WatchAppended,
+    Space,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -103,8 +104,8 @@ impl RemoteCursor {
         Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, visibility, held })
     }
 
-    pub(super) fn call<T: DeserializeOwned>(&self, request: &CursorRequest) -> Result<T> {
-        self.handle.call(request)
+    pub(super) fn call<T: DeserializeOwned>(&self, request: CursorRequest) -> Result<T> {
+        self.handle.call(&request)
     }
 
     pub(super) fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
@@ -114,13 +115,13 @@ impl RemoteCursor {
             if !delivery.has_nothing() || deadline.remaining().is_zero() {
                 return Ok(delivery);
             }
-            self.call::<()>(&CursorRequest::Wait(seen, deadline.remaining().min(WAIT_SLICE)))?;
+            self.call::<()>(CursorRequest::Wait(seen, deadline.remaining().min(WAIT_SLICE)))?;
         }
     }
 
     fn poll_once(&self, limits: ReadLimits) -> Result<(Delivery, u64)> {
         let mut held = self.held.lock();
-        let (delivery, seen): (Delivery, u64) = self.call(&CursorRequest::Poll(limits))?;
+        let (delivery, seen): (Delivery, u64) = self.call(CursorRequest::Poll(limits))?;
         let (before, deadline) = (held.len(), Deadline::after(self.visibility));
         for one in delivery.iter() {
             held.insert((one.queue(), one.queue_offset()), (one.attempt(), deadline));
@@ -135,7 +136,7 @@ impl RemoteCursor {
     /// Sends a request that changes which messages this client processes.
     pub(super) fn change(&self, request: &CursorRequest) -> Result<()> {
         let mut held = self.held.lock();
-        self.call::<()>(request)?;
+        self.handle.call::<()>(request)?;
         match *request {
             CursorRequest::Ack(queue, offset) | CursorRequest::Nack(queue, offset, _) => {
                 held.remove(&(queue, offset));

@@ -10,6 +10,7 @@ mod registry;
 mod reserve;
 mod resolve;
 mod root;
+mod space;
 #[cfg(test)]
 mod tests;
 mod watermarks;
@@ -27,4 +28,5 @@ pub use root::{
     check_ownership, default_directory, read_registry, refuse_dledger_root,
     refuse_segment_directory, registry_path,
 };
+pub use space::SpaceSignal;
 pub use watermarks::SavedWatermarks;

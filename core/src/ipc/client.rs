@@ -117,6 +117,15 @@ impl Client {
         self.call_with(&|_| encode(request))
     }
 
+    /// Sends a request that waits, until its result is true or `timeout` has elapsed.
+    pub fn wait<R: Serialize>(
+        &self,
+        timeout: Duration,
+        request: impl Fn(Duration) -> R,
+    ) -> Result<bool> {
+        wait_in_slices(timeout, |time| self.call(&request(time)))
+    }
+
     /// Like [`Client::call`], for a request that must not be executed twice. `request` encodes it.
     /// Its argument is true if an earlier owner may have executed it.
     pub fn call_with<T: DeserializeOwned>(
@@ -150,11 +159,11 @@ impl Client {
             let (frame, idle) = (request(is_repeated)?, self.idle.lock().pop());
             let socket = if idle.is_some() { idle } else { self.connect()? };
             let Some(socket) = socket else { continue };
-            if self.none_if_ended(frame.send(&socket))?.is_none() {
+            if none_if_ended(&self.root, frame.send(&socket))?.is_none() {
                 continue;
             }
             is_repeated = true;
-            if let Some(response) = self.none_if_ended(Frame::receive(&socket))? {
+            if let Some(response) = none_if_ended(&self.root, Frame::receive(&socket))? {
                 let mut idle = self.idle.lock();
                 idle.push(socket);
                 // The oldest ones may belong to an earlier owner.
@@ -166,20 +175,11 @@ impl Client {
         }
     }
 
-    /// Turns the errors that mean that the owner has ended into `None`.
-    fn none_if_ended<T>(&self, outcome: io::Result<T>) -> Result<Option<T>> {
-        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
-        outcome.map(Some).or_else(|error| match error.kind() {
-            BrokenPipe | ConnectionReset | UnexpectedEof => Ok(None),
-            _ => Err(Error::io("call the owner", &socket_path(&self.root), error)),
-        })
-    }
-
     /// Returns a new connection to the owner, or `None` if this client is or becomes the owner.
     fn connect(&self) -> Result<Option<Socket>> {
         let mut deadline = None;
         while self.server.get().is_none() {
-            if let Some(socket) = self.try_connect()? {
+            if let Some(socket) = try_connect(&self.root, self.noun, self.id)? {
                 return Ok(Some(socket));
             }
             match OsDisk.lock(&private_dir(&self.root)).map(|lock| self.take_over(lock)) {
@@ -195,16 +195,6 @@ impl Client {
             sleep(CONNECT_RETRY);
         }
         Ok(None)
-    }
-
-    fn try_connect(&self) -> Result<Option<Socket>> {
-        let socket = self.none_if_ended(Socket::connect(&socket_path(&self.root)))?;
-        let Some(socket) = socket.flatten() else { return Ok(None) };
-        let hello = Frame::new(HELLO, self.id, encode(&(VERSION, self.noun))?);
-        // An owner that cannot serve the connection sends the reason before it closes it.
-        self.none_if_ended(hello.send(&socket))?;
-        let response = self.none_if_ended(Frame::receive(&socket))?;
-        response.map(|response| response.into_outcome().map(|_| socket)).transpose()
     }
 
     fn take_over(&self, lock: Lock) -> Result<()> {
@@ -284,6 +274,34 @@ impl fmt::Debug for Client {
             .field("is_owner", &self.server.get().is_some())
             .finish_non_exhaustive()
     }
+}
+
+/// Turns the errors that mean that the owner has ended into `None`.
+fn none_if_ended<T>(root: &Path, outcome: io::Result<T>) -> Result<Option<T>> {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    outcome.map(Some).or_else(|error| match error.kind() {
+        BrokenPipe | ConnectionReset | UnexpectedEof => Ok(None),
+        _ => Err(Error::io("call the owner", &socket_path(root), error)),
+    })
+}
+
+fn try_connect(root: &Path, noun: &str, id: u64) -> Result<Option<Socket>> {
+    let socket = none_if_ended(root, Socket::connect(&socket_path(root)))?;
+    let Some(socket) = socket.flatten() else { return Ok(None) };
+    let hello = Frame::new(HELLO, id, encode(&(VERSION, noun))?);
+    // An owner that cannot serve the connection sends the reason before it closes it.
+    none_if_ended(root, hello.send(&socket))?;
+    let response = none_if_ended(root, Frame::receive(&socket))?;
+    response.map(|response| response.into_outcome().map(|_| socket)).transpose()
+}
+
+/// Sends one request to the owner of a store, without becoming a client. Returns `None` if the
+/// store has no owner.
+pub fn ask_owner<T: DeserializeOwned>(root: &Path, request: &impl Serialize) -> Result<Option<T>> {
+    let Some(socket) = try_connect(root, "store", 0)? else { return Ok(None) };
+    let sent = Frame::new(CALL, ROOT, encode(request)?).send(&socket);
+    let response = none_if_ended(root, sent.and_then(|()| Frame::receive(&socket)))?;
+    response.map(|response| decode(&response.into_outcome()?.unwrap_or_default())).transpose()
 }
 
 /// Calls `wait` with parts of `timeout` until it returns true or the time has elapsed.

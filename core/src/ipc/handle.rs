@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::base::sync::Mutex;
-use crate::disk::{BorrowedFd, EventFd};
+use crate::disk::{AsFd, BorrowedFd, EventFd};
 use crate::error::{ErrorKind, Result};
 use crate::ipc::wire::{CALL, CLOSE, EVENT, Frame, OPEN};
 use crate::ipc::{Client, decode, encode, or_default};
@@ -23,9 +23,10 @@ pub struct Handle {
     /// The request that opens the object. It is sent to each new owner.
     open: Vec<u8>,
     restore: Option<Restore>,
-    /// The owner has a copy of this descriptor, which it raises and clears. Created on first use.
+    /// The owner has a copy of this descriptor, which it raises and clears.
     event: OnceLock<EventFd>,
-    is_event_sent: Mutex<bool>,
+    /// Whether the current owner has it, or `None` while no caller polls it.
+    is_event_sent: Mutex<Option<bool>>,
 }
 
 impl Handle {
@@ -42,6 +43,13 @@ impl Handle {
         let handle = Arc::new(handle);
         client.handles.lock().insert(id, Arc::downgrade(&handle));
         handle.reopen()?;
+        Ok(handle)
+    }
+
+    /// Opens an object that has a descriptor.
+    pub fn with_event(client: &Arc<Client>, request: &impl Serialize) -> Result<Arc<Self>> {
+        let handle = Self::open(client, request, None)?;
+        EventFd::get_or_create(&handle.event)?;
         Ok(handle)
     }
 
@@ -66,12 +74,9 @@ impl Handle {
 
     /// Returns the descriptor that the object signals.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
-        let mut is_sent = self.is_event_sent.lock();
-        if self.event.get().is_none() {
-            let created = EventFd::new()?;
-            self.event.get_or_init(|| created);
-        }
-        let event = self.event.get().expect("created above");
+        let (mut is_sent, event) =
+            (self.is_event_sent.lock(), EventFd::get_or_create(&self.event)?);
+        let is_sent = is_sent.get_or_insert(false);
         if !*is_sent {
             let copy = |event| Frame { event: Some(event), ..Frame::new(EVENT, self.id, vec![]) };
             // After an error the caller must wake up, in order to try again.
@@ -81,9 +86,10 @@ impl Handle {
         Ok(event.descriptor())
     }
 
-    /// Makes sure that the owner has the descriptor, if there is one.
+    /// Makes sure that the owner has the descriptor, if a caller polls it.
     pub fn send_event(&self) -> Result<()> {
-        self.event.get().map_or(Ok(()), |_| self.event_fd().map(drop))
+        let is_polled = self.is_event_sent.lock().is_some();
+        if is_polled { self.event_fd().map(drop) } else { Ok(()) }
     }
 
     /// Makes the descriptor readable, if there is one.
@@ -94,9 +100,11 @@ impl Handle {
     /// Continues with a new owner. Wakes the callers that wait, which may have missed events.
     pub(super) fn resume(&self) {
         or_default(self.restore.as_ref().map_or(Ok(()), |restore| restore(self)));
-        *self.is_event_sent.lock() = false;
+        if let Some(is_sent) = self.is_event_sent.lock().as_mut() {
+            *is_sent = false;
+            self.raise();
+        }
         or_default(self.send_event());
-        self.raise();
     }
 
     /// Closes the object. Does nothing if it or the client is closed.
@@ -105,6 +113,14 @@ impl Handle {
             Err(error) if error.kind() != ErrorKind::Closed => Err(error),
             _ => Ok(()),
         }
+    }
+}
+
+/// Requires: the handle was opened by [`Handle::with_event`].
+impl AsFd for Handle {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        or_default(self.event_fd().map(drop));
+        self.event.get().expect("created with the handle").descriptor()
     }
 }
 

@@ -10,11 +10,13 @@
 mod client;
 mod handle;
 mod server;
+mod space;
 mod wire;
 
-pub use client::{Client, WAIT_SLICE, or_default, wait_in_slices};
+pub use client::{Client, WAIT_SLICE, ask_owner, or_default, wait_in_slices};
 pub use handle::Handle;
 pub use server::Service;
+pub use space::{serve_space, space_fd};
 pub use wire::{Bytes, MAX_RESULT_BYTES, decode, encode};
 
 /// The implementation of a public type.
@@ -36,7 +38,7 @@ macro_rules! local {
         }
     };
     ($backend:expr, $request:expr) => {
-        $crate::ipc::local!($backend, |remote| remote.call(&$request))
+        $crate::ipc::local!($backend, |remote| remote.call($request))
     };
 }
 pub(crate) use local;

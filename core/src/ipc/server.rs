@@ -27,7 +27,9 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// [`WAIT_SLICE`](crate::ipc::WAIT_SLICE).
 pub trait Service: Any + Debug + Send + Sync {
     /// Executes an encoded request and returns the encoded result.
-    fn call(&self, request: &[u8]) -> Result<Vec<u8>>;
+    fn call(&self, _request: &[u8]) -> Result<Vec<u8>> {
+        Err(unsupported())
+    }
 
     /// Opens a handle. It is dropped when its client closes it or ends.
     fn open_handle(&self, _request: &[u8]) -> Result<Arc<dyn Service>> {

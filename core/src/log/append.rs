@@ -366,15 +366,7 @@ impl Log {
     /// Prepares appending to `segment`.
     pub(super) fn writer(&self, segment: &Arc<Segment>) -> Result<Writer> {
         let file = segment.file()?;
-        if !file.is_reserved() {
-            // RocketMQ leaves its files sparse. If there is no room to reserve the blocks, the file
-            // is used as it is.
-            log::debug!(
-                "reserving the blocks of {}: {:?}",
-                segment.path().display(),
-                file.reserve().err()
-            );
-        }
+        // A sparse file of RocketMQ is used as it is, because reserving it could fill the disk.
         if self.path == WritePath::Staged || !file.is_reserved() {
             // Checked now, so that nothing is accepted that cannot be written.
             file.check_size_limit()?;

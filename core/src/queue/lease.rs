@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
-use crate::base::sync::MutexGuard;
+use crate::base::sync::{MutexGuard, Ordering};
 use crate::base::waiting::Waiter;
 use crate::disk::EventFd;
 use crate::error::Result;
@@ -194,6 +194,7 @@ impl Service for LeasingReader {
 
     fn set_event(&self, event: EventFd) -> Result<()> {
         self.waiter.condition().event.get_or_init(|| event);
+        self.waiter.condition().is_polled.store(true, Ordering::SeqCst);
         self.wait(Duration::ZERO).map(drop)
     }
 }

@@ -1,7 +1,7 @@
 //! A reader in the process that has the queue open.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::waiting::Waiter;
 use crate::base::watermark::Published;
-use crate::disk::{BorrowedFd, EventFd};
+use crate::disk::{AsFd, BorrowedFd, EventFd};
 use crate::error::{Error, ErrorKind, Result};
 use crate::queue::batch::QueueBatch;
 use crate::queue::frame_reader::FrameReader;
@@ -36,14 +36,16 @@ pub struct Reader {
     /// Locked before `frames`. Only used if the queue is shared.
     pub leases: Mutex<Leases>,
     seen: AtomicU64,
-    /// Readable while the condition is met. Created on first use.
+    /// Readable while the condition is met. Created with the first handle.
     pub event: OnceLock<EventFd>,
+    /// A caller has the descriptor. Until then, it is not updated.
+    pub is_polled: AtomicBool,
 }
 
 impl Reader {
     pub fn new(name: &str) -> Self {
-        let (frames, seen, event, leases) = Default::default();
-        Self { name: name.into(), frames, seen, event, leases }
+        let (frames, seen, event, is_polled, leases) = Default::default();
+        Self { name: name.into(), frames, seen, event, is_polled, leases }
     }
 
     /// Returns true if the condition is met, and signals the event in that case.
@@ -55,13 +57,17 @@ impl Reader {
         is_met
     }
 
+    fn polled_event(&self) -> Option<&EventFd> {
+        self.event.get().filter(|_| self.is_polled.load(Ordering::SeqCst))
+    }
+
     pub fn raise(&self) {
-        self.event.get().inspect(|event| event.raise());
+        self.polled_event().inspect(|event| event.raise());
     }
 
     pub fn reset(&self, seen: Position) {
         self.seen.store(seen.get(), Ordering::Relaxed);
-        self.event.get().inspect(|event| event.clear());
+        self.polled_event().inspect(|event| event.clear());
     }
 }
 
@@ -175,15 +181,7 @@ impl LocalReader {
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
         self.queue.check_open()?;
         self.next_kept()?;
-        let reader = self.reader.condition();
-        if reader.event.get().is_none() {
-            let created = EventFd::new()?;
-            // Another thread may have created one first; that one is used then.
-            reader.event.get_or_init(|| created);
-            // If the queue was closed before the event existed, `close` could not signal it.
-            self.rearm().inspect_err(|_| reader.raise())?;
-        }
-        Ok(reader.event.get().expect("created above").descriptor())
+        Ok(self.as_fd())
     }
 
     /// Locks the reader.
@@ -302,4 +300,15 @@ impl LocalReader {
 pub fn not_popped(end: Position, next: Position) -> Error {
     let error = Error::new(ErrorKind::Invalid, "no popped record ends at this position");
     error.with_offset(end.get()).with_limit(next.get())
+}
+
+impl AsFd for LocalReader {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        let reader = self.reader.condition();
+        // If the queue was closed before the descriptor was in use, `close` did not signal it.
+        if !reader.is_polled.swap(true, Ordering::SeqCst) && self.rearm().is_err() {
+            reader.raise();
+        }
+        reader.event.get().expect("created with the first handle").descriptor()
+    }
 }

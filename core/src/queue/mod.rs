@@ -21,6 +21,7 @@ mod readers;
 mod record_queue;
 mod remote;
 mod report;
+mod space;
 #[cfg(test)]
 mod tests;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::offsets::Position;
-use crate::disk::{BorrowedFd, Deadline};
+use crate::disk::{AsFd, AsRawFd, BorrowedFd, Deadline, RawFd};
 use crate::error::Result;
 #[cfg(doc)]
 use crate::error::{Error, ErrorKind};
@@ -172,7 +172,7 @@ impl QueueReader {
     /// call.
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
         local!(&self.0, |remote| wait_in_slices(timeout, |time| remote
-            .call(&ReaderRequest::Wait(time))))
+            .call(ReaderRequest::Wait(time))))
         .wait(timeout)
     }
 
@@ -183,8 +183,7 @@ impl QueueReader {
     /// record. The descriptor belongs to the reader: do not read, write or close it.
     ///
     /// # Errors
-    /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed, and
-    /// [`ErrorKind::Io`] if the operating system cannot create the descriptor.
+    /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
         local!(&self.0, |remote| remote.handle.event_fd()).event_fd()
     }
@@ -212,5 +211,18 @@ impl QueueReader {
     ) -> Result<usize> {
         let reader = local!(&self.0, |remote| remote.take(batch, max_records, max_bytes, advance));
         reader.take(batch, max_records, max_bytes, advance)
+    }
+}
+
+/// The descriptor of [`QueueReader::event_fd`].
+impl AsFd for QueueReader {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        local!(&self.0, |remote| remote.handle.as_fd()).as_fd()
+    }
+}
+
+impl AsRawFd for QueueReader {
+    fn as_raw_fd(&self) -> RawFd {
+        self.as_fd().as_raw_fd()
     }
 }

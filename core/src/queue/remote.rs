@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -14,7 +14,9 @@ use crate::base::sync::Mutex;
 use crate::directory::current_directories;
 use crate::disk::{Clock, Disk};
 use crate::error::{ErrorKind, Result};
-use crate::ipc::{Backend, Bytes, Client, Handle, Service, WAIT_SLICE, decode, encode};
+use crate::ipc::{
+    Backend, Bytes, Client, Handle, Service, WAIT_SLICE, decode, encode, serve_space,
+};
 use crate::log::Poison;
 use crate::queue::lease::{LeasingReader, ReaderRequest};
 use crate::queue::local_reader::not_popped;
@@ -31,6 +33,7 @@ pub enum QueueRequest<'a> {
     Push(Vec<Bytes<'a>>, Duration),
     CreateReader(&'a str),
     RemoveReader(&'a str),
+    WaitSpace(Duration),
     Flush,
     Recovery,
     Stat,
@@ -41,6 +44,8 @@ pub enum QueueRequest<'a> {
 #[derive(Debug)]
 pub struct RemoteQueue {
     pub client: Arc<Client>,
+    /// Signals space. Opened on first use.
+    pub space: OnceLock<Arc<Handle>>,
     /// All handles of a reader in this client share its records.
     readers: Mutex<HashMap<String, Arc<RemoteReader>>>,
 }
@@ -63,23 +68,23 @@ pub fn open(
         Ok(Arc::new(queue.start_threads()?))
     };
     let client = Client::open(root, "queue", Box::new(opener))?;
-    let (readers, recovery, lock) = Default::default();
-    let inner = Backend::Remote(RemoteQueue { client: Arc::clone(&client), readers });
+    let (readers, space, recovery, lock) = Default::default();
+    let inner = Backend::Remote(RemoteQueue { client: Arc::clone(&client), space, readers });
     let mut queue = Queue { inner, recovery, workers, lock };
     queue.recovery = client.call(&QueueRequest::Recovery)?;
     Ok(queue)
 }
 
 impl RemoteQueue {
-    pub fn call<T: DeserializeOwned>(&self, request: &QueueRequest<'_>) -> Result<T> {
-        self.client.call(request)
+    pub fn call<T: DeserializeOwned>(&self, request: QueueRequest<'_>) -> Result<T> {
+        self.client.call(&request)
     }
 
     pub fn push(&self, payloads: &[&[u8]]) -> Result<Position> {
         let mut waited = Duration::ZERO;
         loop {
             let payloads = payloads.iter().copied().map(Bytes).collect();
-            if let Some(end) = self.call(&QueueRequest::Push(payloads, waited))? {
+            if let Some(end) = self.call(QueueRequest::Push(payloads, waited))? {
                 return Ok(end);
             }
             waited += WAIT_SLICE;
@@ -88,13 +93,13 @@ impl RemoteQueue {
 
     pub fn reader(&self, name: &str) -> Result<QueueReader> {
         let mut readers = self.readers.lock();
-        match readers.get(name).map(|known| known.call::<ReaderStat>(&ReaderRequest::Stat)) {
+        match readers.get(name).map(|known| known.call::<ReaderStat>(ReaderRequest::Stat)) {
             Some(Ok(_)) => {}
             Some(Err(error)) if error.kind() != ErrorKind::Closed => return Err(error),
             // It is new, or was removed in the meantime.
             _ => {
-                self.call::<()>(&QueueRequest::CreateReader(name))?;
-                let handle = Handle::open(&self.client, &name, None)?;
+                self.call::<()>(QueueRequest::CreateReader(name))?;
+                let handle = Handle::with_event(&self.client, &Some(name))?;
                 let (popped, committed) = Default::default();
                 let reader = RemoteReader { name: name.to_owned(), handle, popped, committed };
                 readers.insert(name.to_owned(), Arc::new(reader));
@@ -117,8 +122,8 @@ pub struct RemoteReader {
 }
 
 impl RemoteReader {
-    pub fn call<T: DeserializeOwned>(&self, request: &ReaderRequest) -> Result<T> {
-        self.handle.call(request)
+    pub fn call<T: DeserializeOwned>(&self, request: ReaderRequest) -> Result<T> {
+        self.handle.call(&request)
     }
 
     pub fn take(
@@ -130,7 +135,7 @@ impl RemoteReader {
     ) -> Result<usize> {
         let mut popped = self.popped.lock();
         let request = ReaderRequest::Take { max_records, max_bytes, advance };
-        let (records, start): (Vec<QueueRecord>, Position) = self.call(&request)?;
+        let (records, start): (Vec<QueueRecord>, Position) = self.call(request)?;
         let dropped = popped.iter().take_while(|(end, _)| *end <= start).count();
         popped.drain(..dropped);
         for record in records {
@@ -143,24 +148,24 @@ impl RemoteReader {
     pub fn commit(&self, end: Position) -> Result<()> {
         let (mut popped, mut committed) = (self.popped.lock(), self.committed.lock());
         let Some(last) = popped.iter().position(|own| own.0 == end) else {
-            let stat: ReaderStat = self.call(&ReaderRequest::Stat)?;
+            let stat: ReaderStat = self.call(ReaderRequest::Stat)?;
             let is_done = end <= stat.committed.max(*committed);
             return if is_done { Ok(()) } else { Err(not_popped(end, stat.reading)) };
         };
         let records = popped.range(..=last).filter_map(|own| own.1).collect();
-        self.call::<()>(&ReaderRequest::Commit(records))?;
+        self.call::<()>(ReaderRequest::Commit(records))?;
         *committed = popped.drain(..=last).map(|own| own.0).fold(*committed, Ord::max);
         Ok(())
     }
 
     pub fn rewind(&self) -> Result<()> {
         let mut popped = self.popped.lock();
-        self.call(&ReaderRequest::Rewind).map(|()| popped.clear())
+        self.call(ReaderRequest::Rewind).map(|()| popped.clear())
     }
 
     pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
         let mut popped = self.popped.lock();
-        let skipped: Option<Range<u64>> = self.call(&ReaderRequest::SkipDamaged)?;
+        let skipped: Option<Range<u64>> = self.call(ReaderRequest::SkipDamaged)?;
         popped.extend(skipped.iter().map(|range| (Position::new(range.end), None)));
         Ok(skipped)
     }
@@ -172,6 +177,7 @@ impl Service for Queue {
             QueueRequest::Push(payloads, waited) => encode(&self.push_sent(&payloads, waited)?),
             QueueRequest::CreateReader(name) => encode(&self.reader(name).map(drop)?),
             QueueRequest::RemoveReader(name) => encode(&self.remove_reader(name)?),
+            QueueRequest::WaitSpace(timeout) => encode(&self.wait_space(timeout)?),
             QueueRequest::Flush => encode(&self.flush()?),
             QueueRequest::Recovery => encode(self.recovery()),
             QueueRequest::Stat => encode(&self.stat()),
@@ -180,7 +186,10 @@ impl Service for Queue {
     }
 
     fn open_handle(&self, request: &[u8]) -> Result<Arc<dyn Service>> {
-        Ok(Arc::new(LeasingReader::open(self.local()?, decode(request)?)?))
+        Ok(match decode(request)? {
+            Some(name) => Arc::new(LeasingReader::open(self.local()?, name)?),
+            None => serve_space(&self.local()?.directories.space),
+        })
     }
 
     fn create_file(&self, create: &mut dyn FnMut() -> Result<()>) -> Result<()> {

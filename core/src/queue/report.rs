@@ -77,7 +77,7 @@ impl Queue {
     /// Returns statistics of the queue and its readers.
     #[must_use]
     pub fn stat(&self) -> QueueStat {
-        let queue = local!(self.backend(), |remote| or_default(remote.call(&QueueRequest::Stat)));
+        let queue = local!(self.backend(), |remote| or_default(remote.call(QueueRequest::Stat)));
         let (meta, end) = queue.lock_with_end();
         let start = meta.start;
         QueueStat {

@@ -16,4 +16,4 @@ pub use follow::{Follower, retry_reading};
 pub use lookup::{KeyQuery, find_by_id, query};
 pub use queue::read_queue;
 pub use seek_time::{Boundary, offset_at};
-pub use watch::Watch;
+pub use watch::{LocalWatch, Watch};

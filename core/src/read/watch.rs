@@ -7,14 +7,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::waiting::Waiter;
-use crate::disk::{BorrowedFd, Deadline, EventFd};
+use crate::disk::{AsFd, AsRawFd, BorrowedFd, Deadline, EventFd, RawFd};
 use crate::error::Result;
 use crate::ipc::{
     Backend, Client, Handle, Service, decode, encode, local, or_default, wait_in_slices,
 };
 use crate::read::Follower;
 use crate::read::follow::POLL_INTERVAL;
-use crate::tasks::{Engine, Task, WaitCondition};
+use crate::tasks::{Engine, Task, WaitCondition, WaitTarget};
 
 /// Waits for new messages.
 ///
@@ -39,7 +39,7 @@ use crate::tasks::{Engine, Task, WaitCondition};
 /// # Ok::<(), spanlog::Error>(())
 /// ```
 #[derive(Debug)]
-pub struct Watch(Backend<LocalWatch, Arc<Handle>>);
+pub struct Watch(Backend<(LocalWatch, Arc<EventFd>), Arc<Handle>>);
 
 /// What a client of a shared store asks of its watch.
 #[derive(Serialize, Deserialize)]
@@ -48,7 +48,8 @@ enum WatchRequest {
     Clear,
 }
 
-struct LocalWatch {
+/// Waits for a condition in the process that has the files open.
+pub struct LocalWatch {
     engine: Arc<Engine>,
     waiter: Arc<Waiter<WaitCondition>>,
     /// Polls the writer. Only in a store opened read-only.
@@ -64,20 +65,16 @@ impl fmt::Debug for LocalWatch {
 impl Watch {
     pub(crate) fn new(
         engine: &Arc<Engine>,
-        condition: WaitCondition,
+        target: WaitTarget,
         follower: Option<&Arc<Follower>>,
-    ) -> Self {
-        let waiter = engine.register_waiter(condition);
-        Self(Backend::Local(LocalWatch {
-            engine: Arc::clone(engine),
-            waiter,
-            follower: follower.cloned(),
-        }))
+    ) -> Result<Self> {
+        let local = LocalWatch::new(engine, WaitCondition::new(target, 0), follower);
+        Ok(Self(Backend::Local((local, Arc::new(EventFd::new()?)))))
     }
 
     /// Creates a watch in the owner of a shared store.
     pub(crate) fn remote(client: &Arc<Client>, request: &impl Serialize) -> Result<Self> {
-        Handle::open(client, request, None).map(|handle| Self(Backend::Remote(handle)))
+        Handle::with_event(client, request).map(|handle| Self(Backend::Remote(handle)))
     }
 
     /// Waits until the watch is ready. Returns true if it is, false if `timeout` elapsed. A timeout
@@ -91,9 +88,9 @@ impl Watch {
     /// `Closed` if the store was closed, or is closed during the wait. In a store opened read-only
     /// also the errors of [`Store::refresh`](crate::Store::refresh).
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
-        local!(&self.0, |handle| wait_in_slices(timeout, |time| handle
-            .call(&WatchRequest::Wait(time))))
-        .wait(timeout)
+        let request = |handle: &Handle, time| handle.call(&WatchRequest::Wait(time));
+        let (watch, _) = local!(&self.0, |own| wait_in_slices(timeout, |time| request(own, time)));
+        watch.wait(timeout)
     }
 
     /// Returns a descriptor (`eventfd`) for `poll` or `epoll`. It is readable while the watch is
@@ -106,17 +103,20 @@ impl Watch {
     /// the descriptor readable.
     ///
     /// # Errors
-    /// `Io` if the operating system cannot create the descriptor or the thread.
+    /// `Io` if the operating system cannot create the thread.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
-        local!(&self.0, |handle| handle.event_fd()).event_fd()
+        let (watch, event) = local!(&self.0, |handle| handle.event_fd());
+        watch.set_event(event).map(|()| event.descriptor())
     }
 
     /// Marks everything up to now as seen. The watch is ready again when there is more.
     pub fn clear(&self) {
-        local!(&self.0, |handle| or_default(
-            handle.send_event().and_then(|()| handle.call(&WatchRequest::Clear))
-        ))
-        .clear();
+        match &self.0 {
+            Backend::Local((watch, _)) => watch.clear(),
+            Backend::Remote(handle) => {
+                or_default(handle.send_event().and_then(|()| handle.call(&WatchRequest::Clear)))
+            }
+        }
     }
 }
 
@@ -129,15 +129,39 @@ impl Service for Watch {
     }
 
     fn set_event(&self, event: EventFd) -> Result<()> {
-        if let Backend::Local(LocalWatch { engine, waiter, .. }) = &self.0 {
-            engine.set_event(waiter.condition(), event);
+        local!(&self.0, |_| Ok(())).0.set_event(&Arc::new(event))
+    }
+}
+
+/// The descriptor of [`Watch::event_fd`]. In a store opened read-only, call that method first: this
+/// one can only log that the thread could not be started.
+impl AsFd for Watch {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        let (watch, event) = local!(&self.0, |handle| handle.as_fd());
+        if let Err(error) = watch.set_event(event) {
+            log::error!("cannot follow the writing process: {error}");
         }
-        Ok(())
+        event.descriptor()
+    }
+}
+
+impl AsRawFd for Watch {
+    fn as_raw_fd(&self) -> RawFd {
+        self.as_fd().as_raw_fd()
     }
 }
 
 impl LocalWatch {
-    fn wait(&self, timeout: Duration) -> Result<bool> {
+    pub(crate) fn new(
+        engine: &Arc<Engine>,
+        condition: WaitCondition,
+        follower: Option<&Arc<Follower>>,
+    ) -> Self {
+        let waiter = engine.register_waiter(condition);
+        Self { engine: Arc::clone(engine), waiter, follower: follower.cloned() }
+    }
+
+    pub fn wait(&self, timeout: Duration) -> Result<bool> {
         let Some(follower) = &self.follower else { return self.wait_once(timeout) };
         let deadline = Deadline::after(timeout);
         loop {
@@ -160,13 +184,14 @@ impl LocalWatch {
         Ok(is_notified)
     }
 
-    fn event_fd(&self) -> Result<BorrowedFd<'_>> {
+    /// Signals `event` from now on.
+    fn set_event(&self, event: &Arc<EventFd>) -> Result<()> {
         if let Some(follower) = &self.follower {
             follower.start_polling()?;
         }
-        let event = self.engine.event_of(&self.waiter)?;
+        self.engine.set_event(self.waiter.condition(), event);
         self.engine.notifier(Task::Index).notify();
-        Ok(event.descriptor())
+        Ok(())
     }
 
     fn clear(&self) {

@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::ipc::{Backend, local};
 use crate::layout::{CURSORS, private_dir};
 use crate::record::check_topic;
-use crate::store::{Request, Store};
+use crate::store::{Admin, Store};
 
 impl Store {
     /// Opens the cursor `name` of a topic. Creates it if it does not exist.
@@ -40,7 +40,7 @@ impl Store {
     /// cannot be read; `Full` if batches and slices hold all `max_maps` mappings; `Closed` if the
     /// store was closed.
     pub fn cursors(&self) -> Result<Vec<CursorReport>> {
-        let store = local!(self.backend(), Request::Cursors);
+        let store = local!(self.backend(), Admin::Cursors);
         store.engine.check_open()?;
         let engine = &store.engine;
         if engine.options.read_only {
@@ -61,7 +61,7 @@ impl Store {
     /// was opened read-only; `Corrupt` if the file with the progress of all cursors is corrupt;
     /// `Io` or `Full` if `to` cannot be saved; `Closed` if the store was closed.
     pub fn copy_cursor(&self, topic: &str, from: &str, to: &str) -> Result<()> {
-        let store = local!(self.backend(), Request::CopyCursor(topic, from, to));
+        let store = local!(self.backend(), Admin::CopyCursor(topic, from, to));
         store.engine.check_writable()?;
         store.cursors.copy(topic, from, to)
     }
@@ -73,7 +73,7 @@ impl Store {
     /// open: use [`Cursor::seek`]; `Corrupt` if the file with the progress of all cursors is
     /// corrupt; `Io` or `Full` if the change cannot be saved. Also the errors of [`Cursor::seek`].
     pub fn reset_cursor(&self, topic: &str, name: &str, seek: Seek) -> Result<()> {
-        let store = local!(self.backend(), Request::ResetCursor(topic, name, seek));
+        let store = local!(self.backend(), Admin::ResetCursor(topic, name, seek));
         store.engine.check_writable()?;
         reset(&store.engine, &store.cursors, topic, name, seek)
     }
@@ -85,7 +85,7 @@ impl Store {
     /// open; `Corrupt` if the file with the progress of all cursors is corrupt; `Io` or `Full` if
     /// the change cannot be saved; `Closed` if the store was closed.
     pub fn delete_cursor(&self, topic: &str, name: &str) -> Result<()> {
-        let store = local!(self.backend(), Request::DeleteCursor(topic, name));
+        let store = local!(self.backend(), Admin::DeleteCursor(topic, name));
         store.engine.check_writable()?;
         store.cursors.remove(topic, name)
     }
@@ -103,7 +103,7 @@ impl Store {
     ///
     /// After errors other than `Invalid`, some of the cursors may have been changed.
     pub fn set_cursors(&self, all: &[CursorOffsets]) -> Result<()> {
-        let store = local!(self.backend(), Request::SetCursors(all.to_vec()));
+        let store = local!(self.backend(), Admin::SetCursors(all.to_vec()));
         store.engine.check_writable()?;
         for cursor in all {
             check_topic(&cursor.topic)?;

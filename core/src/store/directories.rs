@@ -8,7 +8,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::local;
 use crate::options::{DirectoryOptions, Role};
 use crate::retention::{Directory, Usage};
-use crate::store::{LocalStore, Request, Store};
+use crate::store::{Admin, LocalStore, Store};
 
 impl Store {
     /// Adds a directory to the open store, and creates it if necessary. New segments can use it.
@@ -20,7 +20,7 @@ impl Store {
     pub fn add_directory(&self, options: &DirectoryOptions) -> Result<()> {
         let store = local!(
             self.backend(),
-            Request::AddDirectory(DirectoryOptions {
+            Admin::AddDirectory(DirectoryOptions {
                 path: absolute(&options.path)?,
                 ..options.clone()
             })
@@ -35,7 +35,7 @@ impl Store {
     /// contains the end of the log and would become read-only; `Io` or `Full` if the change cannot
     /// be saved; `Closed` if the store was closed.
     pub fn set_role(&self, path: impl AsRef<Path>, role: Role) -> Result<()> {
-        let store = local!(self.backend(), Request::SetRole(absolute(path.as_ref())?, role));
+        let store = local!(self.backend(), Admin::SetRole(absolute(path.as_ref())?, role));
         store.writable_directories()?.set_role(path.as_ref(), role, |directory| {
             store.engine.log.snapshot().last().is_some_and(|last| last.directory() == directory.id)
         })
@@ -49,7 +49,7 @@ impl Store {
     /// `Invalid` if the store has no such directory or was opened read-only; `Closed` if the store
     /// was closed.
     pub fn set_usage(&self, path: impl AsRef<Path>, usage: Option<Usage>) -> Result<()> {
-        let store = local!(self.backend(), Request::SetUsage(absolute(path.as_ref())?, usage));
+        let store = local!(self.backend(), Admin::SetUsage(absolute(path.as_ref())?, usage));
         store.writable_directories()?.set_usage(path.as_ref(), usage)
     }
 
@@ -65,7 +65,7 @@ impl Store {
     /// or `Full` if the change cannot be saved; `Io` also if only the label cannot be removed from
     /// the removed directory. `Closed` if the store was closed.
     pub fn remove_directory(&self, path: impl AsRef<Path>) -> Result<()> {
-        let store = local!(self.backend(), Request::RemoveDirectory(absolute(path.as_ref())?));
+        let store = local!(self.backend(), Admin::RemoveDirectory(absolute(path.as_ref())?));
         store.writable_directories()?.remove(path.as_ref(), |directory: &Directory| {
             store.engine.log.wait_for_running_flush();
             store.engine.log.wait_for_appends();

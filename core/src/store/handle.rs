@@ -9,7 +9,7 @@ use crate::ipc::{Backend, local};
 use crate::options::Options;
 use crate::recovery::Recovery;
 use crate::retention::CleanPlan;
-use crate::store::{LocalStore, RemoteStore, Request};
+use crate::store::{Admin, LocalStore, RemoteStore, Request};
 use crate::tasks::{Next, Task};
 
 /// An open store.
@@ -36,7 +36,7 @@ use crate::tasks::{Next, Task};
 /// # Ok::<(), spanlog::Error>(())
 /// ```
 #[derive(Debug)]
-pub struct Store(Backend<LocalStore, RemoteStore>);
+pub struct Store(pub(super) Backend<LocalStore, RemoteStore>);
 
 impl Store {
     /// Opens the store at `root`, or creates it.
@@ -163,7 +163,7 @@ impl Store {
     /// # Errors
     /// `Invalid` if the store was opened read-only; `Closed` if the store was closed.
     pub fn clean_now(&self) -> Result<()> {
-        let store = local!(self.backend(), Request::CleanNow);
+        let store = local!(self.backend(), Admin::CleanNow);
         store.engine.check_writable()?;
         store.cleaner.request();
         Ok(())
@@ -177,7 +177,7 @@ impl Store {
     /// # Errors
     /// `Closed` if the store was closed.
     pub fn plan_clean(&self, manual: bool) -> Result<CleanPlan> {
-        let store = local!(self.backend(), Request::PlanClean(manual));
+        let store = local!(self.backend(), Admin::PlanClean(manual));
         store.engine.check_open()?;
         if store.engine.options.read_only || !store.engine.options.background {
             store.engine.directories.probe();

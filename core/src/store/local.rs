@@ -14,6 +14,7 @@ use crate::options::Options;
 use crate::parking::{Parking, deliver_step, remove_stale_snapshot};
 use crate::read::Follower;
 use crate::recovery::{self, Opened, Recovery};
+use crate::state::HostState;
 use crate::tasks::{Engine, Next, Step, Task, Workers, checkpoint_step, flush_step, prepare_step};
 
 /// The parts of an open store.
@@ -22,6 +23,8 @@ pub struct LocalStore {
     pub(super) cursors: Arc<CursorRegistry>,
     pub(super) cleaner: Arc<Cleaner>,
     pub parking: Arc<Mutex<Parking>>,
+    /// The state of the host. Its lock is also held while a topic is deleted.
+    pub(super) state: Mutex<HostState>,
     pub(super) recovery: Recovery,
     workers: Mutex<Workers>,
     /// The background steps by task, for `Store::run`. Empty if background threads run them.
@@ -63,6 +66,7 @@ impl LocalStore {
             steps: Mutex::new(Task::ALL.map(|task| new_step(task, &engine, &cleaner)).into()),
             follower: engine.options.read_only.then(|| Arc::new(Follower::new(&engine))),
             lock: Mutex::new(lock),
+            state: Mutex::default(),
             parking: Arc::clone(&cleaner.parking),
             cursors,
             cleaner,
@@ -90,6 +94,8 @@ impl LocalStore {
         // Wait for a step that a caller is running.
         drop(self.steps.lock());
         self.follower.iter().for_each(|follower| follower.stop());
+        self.cleaner.wait_for_deletion();
+        self.close_state();
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories.close();
@@ -98,6 +104,15 @@ impl LocalStore {
         drop(locks);
         *lock = None;
         outcome.and(handed_over)
+    }
+
+    /// A failure loses nothing: each change was made durable before it was acknowledged.
+    fn close_state(&self) {
+        if !self.engine.options.read_only
+            && let Err(error) = self.state.lock().close(&self.engine)
+        {
+            log::warn!("cannot write the second copy of the state: {error}");
+        }
     }
 
     fn close_files(&self) {
@@ -166,9 +181,9 @@ fn new_step(task: Task, engine: &Arc<Engine>, cleaner: &Arc<Cleaner>) -> Step {
         Task::Index => Box::new(move |now_ms| engine.run_index_step(now_ms)),
         Task::Checkpoint => checkpoint_step(engine),
         // On a timer of its own, so that slow deletions do not delay it.
-        Task::Probe => Box::new(move |now_ms| {
-            Ok(Next::At(now_ms.saturating_add_unsigned(engine.directories.probe())))
-        }),
+        Task::Probe => {
+            Box::new(move |now_ms| Ok(Next::At(now_ms.saturating_add_unsigned(engine.probe()))))
+        }
         Task::Clean => clean_step(Arc::clone(cleaner)),
         Task::Prepare => prepare_step(engine),
         Task::Deliver => deliver_step(engine, Arc::clone(&cleaner.parking)),

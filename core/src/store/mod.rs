@@ -4,17 +4,21 @@ mod append;
 #[cfg(test)]
 mod cursor_tests;
 mod cursors;
+mod delete;
 mod destroy;
 mod directories;
 #[cfg(test)]
 mod follow_tests;
 mod handle;
 mod local;
+mod metrics;
 mod parked;
 mod read;
 mod remote;
 mod report;
 mod serve;
+mod space;
+mod state;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -22,5 +26,6 @@ mod watch_tests;
 
 pub use handle::Store;
 pub(crate) use local::LocalStore;
-pub(crate) use remote::{RemoteStore, Request};
+pub use metrics::Metrics;
+pub(crate) use remote::{Admin, RemoteStore, Request};
 pub use report::{DirectoryReport, Inspection, QueueReport, SegmentReport, Watermarks};

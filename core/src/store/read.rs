@@ -12,7 +12,8 @@ use crate::ipc::{local, or_default};
 #[cfg(feature = "sql")]
 use crate::read::read_where;
 use crate::read::{
-    self, Batch, Boundary, KeyQuery, ReadLimits, Watch, offset_at, read_filtered, read_queue,
+    self, Batch, Boundary, KeyQuery, LocalWatch, ReadLimits, Watch, offset_at, read_filtered,
+    read_queue,
 };
 #[cfg(feature = "sql")]
 use crate::record::PropertyFilter;
@@ -45,7 +46,7 @@ impl Store {
             Request::Read(topic, queue, from, TagFilter::all(), None, limits)
         );
         store.engine.check_open()?;
-        store.with_refresh(|| read_queue(&store.engine, (topic, queue), from, limits))
+        store.read_batch(|| read_queue(&store.engine, (topic, queue), from, limits))
     }
 
     /// Returns the raw bytes of the record at `position`.
@@ -60,16 +61,16 @@ impl Store {
     pub fn get(&self, position: Position) -> Result<Slice> {
         let store = local!(self.backend(), Request::Get(position));
         store.engine.check_open()?;
-        store.with_refresh(|| store.record_at(position))
+        let record = store.with_refresh(|| store.record_at(position));
+        record.inspect(|record| store.engine.log.counters.add_read(1, record.len() as u64))
     }
 
     /// Returns the first and the next offset of a queue, or `None` if the queue never had a
     /// message.
     #[must_use]
     pub fn bounds(&self, topic: &str, queue: u32) -> Option<Bounds> {
-        let store = local!(self.backend(), |remote| or_default(
-            remote.call(&Request::Bounds(topic, queue))
-        ));
+        let store =
+            local!(self.backend(), |remote| or_default(remote.call(Request::Bounds(topic, queue))));
         let queue = store.engine.queues.find(topic, queue)?;
         store.engine.index_queue(queue, u64::MAX);
         queue.had_messages().then(|| queue.bounds())
@@ -95,7 +96,7 @@ impl Store {
         let store =
             local!(self.backend(), Request::Read(topic, queue, from, filter.clone(), None, limits));
         store.engine.check_open()?;
-        store.with_refresh(|| read_filtered(&store.engine, (topic, queue), from, filter, limits))
+        store.read_batch(|| read_filtered(&store.engine, (topic, queue), from, filter, limits))
     }
 
     /// Like [`Store::read_filtered`], but returns only messages whose properties also meet
@@ -119,7 +120,7 @@ impl Store {
             Request::Read(topic, queue, from, filter.clone(), Some(condition.as_str()), limits)
         );
         store.engine.check_open()?;
-        store.with_refresh(|| {
+        store.read_batch(|| {
             read_where(&store.engine, (topic, queue), from, (filter, condition), limits)
         })
     }
@@ -144,7 +145,7 @@ impl Store {
     pub fn query(&self, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
         let store = local!(self.backend(), Request::Query(topic, key, *query));
         store.engine.check_open()?;
-        store.with_refresh(|| read::query(&store.engine, topic, key, query))
+        store.read_batch(|| read::query(&store.engine, topic, key, query))
     }
 
     /// Finds the messages of `topic` with the given unique id, newest first. There is only one,
@@ -158,7 +159,7 @@ impl Store {
     pub fn find_by_id(&self, topic: &str, id: &str) -> Result<Batch> {
         let store = local!(self.backend(), Request::FindById(topic, id));
         store.engine.check_open()?;
-        store.with_refresh(|| read::find_by_id(&store.engine, topic, id))
+        store.read_batch(|| read::find_by_id(&store.engine, topic, id))
     }
 
     /// Finds a message by its store time, in milliseconds since 1970, and returns its queue offset.
@@ -222,6 +223,7 @@ impl Store {
         timeout: Duration,
     ) -> Result<bool> {
         let store = local!(self.backend(), |remote| remote
+            .client
             .wait(timeout, |time| Request::Wait(topic, queue, from, time)));
         store.wait_for(WaitTarget::Queue(topic.into(), queue), from.get(), timeout)
     }
@@ -233,6 +235,7 @@ impl Store {
     /// As [`Store::wait`].
     pub fn wait_appended(&self, after: Position, timeout: Duration) -> Result<bool> {
         let store = local!(self.backend(), |remote| remote
+            .client
             .wait(timeout, |time| Request::WaitAppended(after, time)));
         store.wait_for(WaitTarget::Tail, after.get(), timeout)
     }
@@ -241,7 +244,7 @@ impl Store {
     /// it covers all queues of the topic, including those created later.
     ///
     /// # Errors
-    /// `Closed` if the store was closed.
+    /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
     pub fn watch(&self, topic: &str, queue: Option<u32>) -> Result<Watch> {
         let store = local!(self.backend(), |remote| Watch::remote(
             &remote.client,
@@ -256,7 +259,7 @@ impl Store {
     /// Creates a watch for records of any topic, at the end of the log.
     ///
     /// # Errors
-    /// `Closed` if the store was closed.
+    /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
     pub fn watch_appended(&self) -> Result<Watch> {
         let store = local!(self.backend(), |remote| Watch::remote(
             &remote.client,
@@ -267,6 +270,12 @@ impl Store {
 }
 
 impl LocalStore {
+    /// Like [`Self::with_refresh`], and counts the messages.
+    fn read_batch(&self, read: impl Fn() -> Result<Batch>) -> Result<Batch> {
+        let counters = &self.engine.log.counters;
+        self.with_refresh(read).inspect(|batch| counters.add_read(batch.len(), batch.len_bytes()))
+    }
+
     fn record_at(&self, position: Position) -> Result<Slice> {
         let mut reader = self.engine.log.reader();
         match reader.record(position)? {
@@ -293,11 +302,11 @@ impl LocalStore {
         if condition.is_met(&self.engine) {
             return Ok(true);
         }
-        Watch::new(&self.engine, condition, self.follower.as_ref()).wait(timeout)
+        LocalWatch::new(&self.engine, condition, self.follower.as_ref()).wait(timeout)
     }
 
     fn watch_for(&self, target: WaitTarget) -> Result<Watch> {
         self.engine.check_open()?;
-        Ok(Watch::new(&self.engine, WaitCondition::new(target, 0), self.follower.as_ref()))
+        Watch::new(&self.engine, target, self.follower.as_ref())
     }
 }

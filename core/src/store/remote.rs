@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -16,7 +16,7 @@ use crate::derived::TagFilter;
 use crate::directory::current_directories;
 use crate::disk::{Clock, Deadline, Disk};
 use crate::error::Result;
-use crate::ipc::{Bytes, Client, Service, encode, wait_in_slices};
+use crate::ipc::{Bytes, Client, Handle, Service, encode};
 use crate::layout::socket_path;
 use crate::options::{DirectoryOptions, Options, Role};
 use crate::read::{Boundary, KeyQuery, ReadLimits};
@@ -67,6 +67,19 @@ pub enum Request<'a> {
     OffsetAt(&'a str, u32, i64, Boundary),
     Wait(&'a str, u32, QueueOffset, Duration),
     WaitAppended(Position, Duration),
+    WaitSpace(Duration),
+    SetState(&'a str, Option<Bytes<'a>>),
+    State(&'a str),
+    StateKeys(&'a str),
+    Admin(Admin<'a>),
+}
+
+/// The requests that administer a store, or report on it.
+#[derive(Serialize, Deserialize)]
+pub enum Admin<'a> {
+    Trim(Position),
+    DeleteTopic(&'a str),
+    Metrics,
     Cursors,
     CopyCursor(&'a str, &'a str, &'a str),
     ResetCursor(&'a str, &'a str, Seek),
@@ -84,6 +97,12 @@ pub enum Request<'a> {
     Queues,
     DeletedSegments,
     Inspect,
+}
+
+impl<'a> From<Admin<'a>> for Request<'a> {
+    fn from(request: Admin<'a>) -> Self {
+        Self::Admin(request)
+    }
 }
 
 /// A [`Message`] that owns its lists, so that it can be decoded.
@@ -162,6 +181,8 @@ pub fn unique_id<'a>(properties: &[(&str, &'a str)]) -> Option<&'a str> {
 #[derive(Debug)]
 pub struct RemoteStore {
     pub client: Arc<Client>,
+    /// Signals space. Opened on first use.
+    pub space: OnceLock<Arc<Handle>>,
     pub options: Options,
     pub recovery: Recovery,
     clock: Arc<Clock>,
@@ -189,23 +210,14 @@ impl RemoteStore {
         let (ids, end) =
             (unique_ids(&options, &clock), (Position::ZERO, Deadline::after(Duration::ZERO)));
         let (recovery, end) = (Recovery::default(), Mutex::new(end));
-        let mut store = Self { client, options, recovery, clock, ids, end };
+        let mut store = Self { client, space: OnceLock::new(), options, recovery, clock, ids, end };
         (store.recovery, store.options.segment_size, store.options.queue_file_size) =
-            store.call(&Request::Describe)?;
+            store.call(Request::Describe)?;
         Ok(store)
     }
 
-    pub fn call<T: DeserializeOwned>(&self, request: &Request<'_>) -> Result<T> {
-        self.client.call(request)
-    }
-
-    /// Sends a request that waits, until its result is true or `timeout` has elapsed.
-    pub fn wait<'a>(
-        &self,
-        timeout: Duration,
-        request: impl Fn(Duration) -> Request<'a>,
-    ) -> Result<bool> {
-        wait_in_slices(timeout, |time| self.call(&request(time)))
+    pub fn call<'a, T: DeserializeOwned>(&self, request: impl Into<Request<'a>>) -> Result<T> {
+        self.client.call(&request.into())
     }
 
     pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
@@ -239,7 +251,7 @@ impl RemoteStore {
     ) -> Result<T> {
         // Earlier messages can have an id that the caller supplies, so they must not be searched.
         let has_id = messages.first().is_some_and(|first| unique_id(first.properties).is_some());
-        let before = if has_id { self.call(&Request::End)? } else { self.recent_end()? };
+        let before = if has_id { self.call(Request::End)? } else { self.recent_end()? };
         let id = self.ids.next(self.clock.now_ms());
         self.client.call_with(&|is_repeated| {
             let mut messages: Vec<_> = messages.iter().map(SentMessage::new).collect();
@@ -253,7 +265,7 @@ impl RemoteStore {
     fn recent_end(&self) -> Result<Position> {
         let (end, deadline) = *self.end.lock();
         match deadline.remaining().is_zero() {
-            true => self.call(&Request::End).inspect(|&end| self.learn_end(end)),
+            true => self.call(Request::End).inspect(|&end| self.learn_end(end)),
             false => Ok(end),
         }
     }

@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::ipc::{local, or_default};
 use crate::options::{Role, Thresholds};
 use crate::retention::{Directory, Pressure, Usage};
-use crate::store::{LocalStore, Request, Store};
+use crate::store::{Admin, LocalStore, Store};
 
 /// The positions that describe the progress of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,7 +122,7 @@ impl Store {
     /// Returns the current watermarks.
     #[must_use]
     pub fn watermarks(&self) -> Watermarks {
-        let store = local!(self.backend(), |remote| or_default(remote.call(&Request::Watermarks)));
+        let store = local!(self.backend(), |remote| or_default(remote.call(Admin::Watermarks)));
         let engine = &store.engine;
         // Load them in this order, so that no watermark appears to be past one that it never
         // exceeds.
@@ -137,7 +137,7 @@ impl Store {
     /// # Errors
     /// `Closed` if the store was closed.
     pub fn disks(&self) -> Result<Vec<DirectoryReport>> {
-        let store = local!(self.backend(), Request::Disks);
+        let store = local!(self.backend(), Admin::Disks);
         store.engine.check_open()?;
         store.engine.directories.probe();
         Ok(store.directory_reports())
@@ -147,7 +147,7 @@ impl Store {
     /// first.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentReport> {
-        let store = local!(self.backend(), |remote| or_default(remote.call(&Request::Segments)));
+        let store = local!(self.backend(), |remote| or_default(remote.call(Admin::Segments)));
         let engine = &store.engine;
         let report = |segment: &crate::segment::Segment, deleted| SegmentReport {
             base: segment.base(),
@@ -167,13 +167,12 @@ impl Store {
     /// Returns the consume queues, ordered by topic and number.
     #[must_use]
     pub fn queues(&self) -> Vec<QueueReport> {
-        let store = local!(self.backend(), |remote| or_default(remote.call(&Request::Queues)));
-        let queues = &store.engine.queues;
-        let report = |((topic, queue), bounds): ((String, u32), Bounds)| {
-            let failure = queues.find(&topic, queue).and_then(|queue| queue.failure());
-            QueueReport { topic, queue, bounds, failure }
+        let store = local!(self.backend(), |remote| or_default(remote.call(Admin::Queues)));
+        let readable = |report: QueueReport| {
+            let queue = store.engine.queues.find(&report.topic, report.queue)?;
+            (!queue.is_deleted()).then(|| QueueReport { bounds: queue.bounds(), ..report })
         };
-        queues.bounds().into_iter().map(report).collect()
+        store.indexed_queues().into_iter().filter_map(readable).collect()
     }
 
     /// Returns the segments that retention has deleted since the store was opened, oldest first.
@@ -181,7 +180,7 @@ impl Store {
     #[must_use]
     pub fn deleted_segments(&self) -> Vec<DeletedSegment> {
         let store =
-            local!(self.backend(), |remote| or_default(remote.call(&Request::DeletedSegments)));
+            local!(self.backend(), |remote| or_default(remote.call(Admin::DeletedSegments)));
         store.cleaner.deleted_segments()
     }
 
@@ -190,7 +189,7 @@ impl Store {
     /// # Errors
     /// `Closed` if the store was closed.
     pub fn inspect(&self) -> Result<Inspection> {
-        let store = local!(self.backend(), Request::Inspect);
+        let store = local!(self.backend(), Admin::Inspect);
         let directories = self.disks()?;
         let refused =
             store.engine.directories.check_accepting().err().map(|error| error.to_string());
@@ -212,7 +211,7 @@ impl Store {
     /// Returns the queues with their next offsets, counting missing records too.
     pub(crate) fn queue_ends(&self) -> Result<Vec<QueueReport>> {
         let engine = &self.local()?.engine;
-        let mut queues = self.queues();
+        let mut queues = self.local()?.indexed_queues();
         if engine.log.no_appends.is_some() {
             for report in &mut queues {
                 let queue = engine.queues.find(&report.topic, report.queue);
@@ -225,6 +224,16 @@ impl Store {
 }
 
 impl LocalStore {
+    /// Like [`Store::queues`], but includes messages that were deleted with their topic.
+    fn indexed_queues(&self) -> Vec<QueueReport> {
+        let queues = &self.engine.queues;
+        let report = |((topic, queue), bounds): ((String, u32), Bounds)| {
+            let failure = queues.find(&topic, queue).and_then(|queue| queue.failure());
+            QueueReport { topic, queue, bounds, failure }
+        };
+        queues.bounds().into_iter().map(report).collect()
+    }
+
     fn directory_reports(&self) -> Vec<DirectoryReport> {
         let engine = &self.engine;
         let snapshot = engine.log.snapshot();

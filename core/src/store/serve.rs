@@ -6,11 +6,11 @@ use crate::append::Receipt;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::cursor::{Member, OpenRequest};
 use crate::error::{ErrorKind, Result};
-use crate::ipc::{Service, decode, encode};
+use crate::ipc::{Service, decode, encode, serve_space};
 #[cfg(feature = "sql")]
 use crate::record::PropertyFilter;
 use crate::store::remote::{SentMessage, unique_id};
-use crate::store::{LocalStore, Request, Store};
+use crate::store::{Admin, LocalStore, Request, Store};
 use crate::tasks::Engine;
 
 impl Service for Store {
@@ -53,23 +53,11 @@ impl Service for Store {
             Request::OffsetAt(topic, id, ms, side) => encode(&self.offset_at(topic, id, ms, side)?),
             Request::Wait(topic, id, from, time) => encode(&self.wait(topic, id, from, time)?),
             Request::WaitAppended(after, time) => encode(&self.wait_appended(after, time)?),
-            Request::Cursors => encode(&self.cursors()?),
-            Request::CopyCursor(topic, from, to) => encode(&self.copy_cursor(topic, from, to)?),
-            Request::ResetCursor(topic, name, to) => encode(&self.reset_cursor(topic, name, to)?),
-            Request::DeleteCursor(topic, name) => encode(&self.delete_cursor(topic, name)?),
-            Request::SetCursors(all) => encode(&self.set_cursors(&all)?),
-            Request::AddDirectory(directory) => encode(&self.add_directory(&directory)?),
-            Request::SetRole(path, role) => encode(&self.set_role(path, role)?),
-            Request::SetUsage(path, usage) => encode(&self.set_usage(path, usage)?),
-            Request::RemoveDirectory(path) => encode(&self.remove_directory(path)?),
-            Request::CleanNow => encode(&self.clean_now()?),
-            Request::PlanClean(manual) => encode(&self.plan_clean(manual)?),
-            Request::Watermarks => encode(&self.watermarks()),
-            Request::Disks => encode(&self.disks()?),
-            Request::Segments => encode(&self.segments()),
-            Request::Queues => encode(&self.queues()),
-            Request::DeletedSegments => encode(&self.deleted_segments()),
-            Request::Inspect => encode(&self.inspect()?),
+            Request::WaitSpace(timeout) => encode(&self.wait_space(timeout)?),
+            Request::SetState(key, value) => encode(&self.set_state(key, value.map(|own| own.0))?),
+            Request::State(key) => encode(&self.state(key)?),
+            Request::StateKeys(prefix) => encode(&self.state_keys(prefix)?),
+            Request::Admin(request) => self.administer(request),
         }
     }
 
@@ -90,6 +78,7 @@ impl Service for Store {
                 Arc::new(cursors.get(topic, name)?.watch(engine)?)
             }
             OpenRequest::Watch(topic, queue) => Arc::new(self.watch(topic, queue)?),
+            OpenRequest::Space => serve_space(&engine.directories.space),
             OpenRequest::WatchAppended => Arc::new(self.watch_appended()?),
         })
     }
@@ -104,6 +93,31 @@ impl Service for Store {
 }
 
 impl Store {
+    fn administer(&self, request: Admin<'_>) -> Result<Vec<u8>> {
+        match request {
+            Admin::Trim(before) => encode(&self.trim(before)?),
+            Admin::DeleteTopic(topic) => encode(&self.delete_topic(topic)?),
+            Admin::Metrics => encode(&self.metrics()?),
+            Admin::Cursors => encode(&self.cursors()?),
+            Admin::CopyCursor(topic, from, to) => encode(&self.copy_cursor(topic, from, to)?),
+            Admin::ResetCursor(topic, name, to) => encode(&self.reset_cursor(topic, name, to)?),
+            Admin::DeleteCursor(topic, name) => encode(&self.delete_cursor(topic, name)?),
+            Admin::SetCursors(all) => encode(&self.set_cursors(&all)?),
+            Admin::AddDirectory(directory) => encode(&self.add_directory(&directory)?),
+            Admin::SetRole(path, role) => encode(&self.set_role(path, role)?),
+            Admin::SetUsage(path, usage) => encode(&self.set_usage(path, usage)?),
+            Admin::RemoveDirectory(path) => encode(&self.remove_directory(path)?),
+            Admin::CleanNow => encode(&self.clean_now()?),
+            Admin::PlanClean(manual) => encode(&self.plan_clean(manual)?),
+            Admin::Watermarks => encode(&self.watermarks()),
+            Admin::Disks => encode(&self.disks()?),
+            Admin::Segments => encode(&self.segments()),
+            Admin::Queues => encode(&self.queues()),
+            Admin::DeletedSegments => encode(&self.deleted_segments()),
+            Admin::Inspect => encode(&self.inspect()?),
+        }
+    }
+
     /// Appends messages, unless an earlier owner has stored them after the position `repeated`.
     fn append_once(
         &self,

@@ -11,7 +11,6 @@ use crate::base::sync::Mutex;
 use crate::base::waiting::Waiter;
 use crate::derived::{ConsumeQueue, Queues};
 use crate::disk::EventFd;
-use crate::error::Result;
 use crate::tasks::{Engine, Task};
 
 /// What a caller waits for.
@@ -39,8 +38,8 @@ pub struct TopicQueues {
 pub struct WaitCondition {
     target: WaitTarget,
     seen: AtomicU64,
-    /// A descriptor that is readable while the condition is met. Created on demand.
-    event: OnceLock<EventFd>,
+    /// A descriptor that is readable while the condition is met. Set once a caller polls it.
+    event: OnceLock<Arc<EventFd>>,
 }
 
 impl TopicQueues {
@@ -141,22 +140,11 @@ impl Engine {
         self.check_waiter(waiter);
     }
 
-    /// Returns the descriptor of a condition, which is readable while the condition is met.
-    ///
-    /// # Errors
-    /// `Io` if the system provides no descriptor.
-    pub fn event_of<'a>(&self, waiter: &'a Waiter<WaitCondition>) -> Result<&'a EventFd> {
-        let condition = waiter.condition();
-        if condition.event.get().is_none() {
-            self.set_event(condition, EventFd::new()?);
-        }
-        Ok(condition.event.get().expect("set above"))
-    }
-
     /// Sets the descriptor of a condition, unless it has one.
-    pub fn set_event(&self, condition: &WaitCondition, event: EventFd) {
-        let event = condition.event.get_or_init(|| event);
-        if condition.is_met(self) || self.is_closed() {
+    pub fn set_event(&self, condition: &WaitCondition, event: &Arc<EventFd>) {
+        if condition.event.set(Arc::clone(event)).is_ok()
+            && (condition.is_met(self) || self.is_closed())
+        {
             event.raise();
         }
     }

@@ -2,6 +2,7 @@
 //! binding, against the engine. The README there describes the format.
 
 mod consumers;
+mod hosting;
 mod options;
 mod record_queue;
 mod results;
@@ -20,8 +21,17 @@ use crate::values::{bytes_of_hex, integer};
 use crate::world::World;
 
 /// Scenarios that depend on the absence of background threads, or have clients of their own.
-const NOT_FOR_CLIENTS: &[&str] =
-    &["closed", "cursors_gone", "directories", "full", "gone", "retention", "shared"];
+const NOT_FOR_CLIENTS: &[&str] = &[
+    "closed",
+    "cursors_gone",
+    "delay",
+    "directories",
+    "full",
+    "gone",
+    "retention",
+    "shared",
+    "space",
+];
 
 fn folder() -> PathBuf {
     source::workspace().join("tests/scenarios")
@@ -67,7 +77,9 @@ scenarios! {
     cursors_gone,
     cursors_seek,
     delay,
+    delete_topic,
     directories,
+    escape,
     full,
     gone,
     high_offsets,
@@ -76,6 +88,7 @@ scenarios! {
     largest_and_empty,
     locked,
     lookups,
+    metrics,
     no_index,
     queue_full,
     queue_mode,
@@ -84,8 +97,11 @@ scenarios! {
     reopen,
     retention,
     shared,
+    space,
+    state,
     times,
     transactions,
+    trim,
     unicode,
     verification,
     waits,
@@ -98,7 +114,7 @@ fn as_client(step: &Value) -> Vec<Value> {
     if opens {
         (client["options"]["shared"], client["options"]["background"]) = (json!(true), json!(true));
     }
-    if operation == "open" {
+    if operation == "open" && step["options"]["delete_hours"].is_null() {
         // Prepared segments have expired long ago.
         client["options"]["delete_hours"] = json!("never");
     }

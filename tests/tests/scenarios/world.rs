@@ -197,7 +197,9 @@ impl World {
                 .and_then(|directory| store.add_directory(&directory))
                 .map(null),
             "remove_directory" => store.remove_directory(self.path_of(step)).map(null),
-            _ => parked(store, operation, step).ok_or(format!("unknown operation {operation}"))?,
+            _ => parked(store, operation, step)
+                .or_else(|| crate::hosting::step(store, operation, step))
+                .ok_or(format!("unknown operation {operation}"))?,
         })
     }
 

@@ -68,10 +68,13 @@ fn a_blocked_push_survives_a_takeover() {
 }
 
 #[test]
-fn a_blocked_push_times_out() {
+fn a_blocked_push_times_out_and_space_is_signaled_later() {
     let dir = tempdir().unwrap();
     let [_owner, client] = open(dir.path(), OnFull::Block(Duration::from_millis(250)));
     assert_eq!(kind((0..9).try_for_each(|_| client.push(&[0; 2000]).map(drop))), ErrorKind::Full);
+    assert!(!is_readable(client.space_fd().unwrap(), NOW) && !client.wait_space(NOW).unwrap());
+    client.commit(client.pop_many(9, 1 << 20, NOW).unwrap().end().unwrap()).unwrap();
+    assert!(is_readable(client.space_fd().unwrap(), LONG) && client.wait_space(LONG).unwrap());
 }
 
 #[test]

@@ -231,6 +231,46 @@ fn delays_and_transactions_survive_lost_responses() {
 }
 
 #[test]
+fn a_read_only_handle_gets_the_metrics_of_the_owner() {
+    let dir = tempdir().unwrap();
+    let (owner, monitor) = (open(&dir), Store::open(&dir, options().read_only(true)).unwrap());
+    put(&owner, "job");
+    take(&workers(&owner), NOW);
+    assert_eq!(monitor.metrics().unwrap().delivered_messages, 1);
+    owner.close().unwrap();
+    assert!(!monitor.metrics().unwrap().is_writer);
+}
+
+#[test]
+fn a_client_waits_for_space() {
+    let dir = tempdir().unwrap();
+    let (owner, client, log) = (open(&dir), open(&dir), dir.path().join("commitlog"));
+    client.set_usage(&log, spanlog::Usage::new(99, 1)).unwrap();
+    assert_eq!(kind(client.append(&Message::new("jobs", 0, b"job"))), ErrorKind::Full);
+    assert!(!is_readable(client.space_fd().unwrap(), NOW) && !client.wait_space(NOW).unwrap());
+    owner.set_usage(&log, None).unwrap();
+    assert!(is_readable(client.space_fd().unwrap(), LONG) && client.wait_space(LONG).unwrap());
+}
+
+#[test]
+fn a_delayed_message_survives_a_trim_and_a_takeover() {
+    let (dir, clock) = (tempdir().unwrap(), Arc::new(Clock::manual(1 << 40)));
+    let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
+    let (owner, client) = (open(), open());
+    for key in ["kept", "canceled"] {
+        client.append(&Message::new("jobs", 0, key.as_bytes()).keys(&[key]).delay(LONG)).unwrap();
+    }
+    let fill = |_| client.append(&Message::new("other", 0, &[0; 900_000])).unwrap();
+    let last = [0, 1].map(fill)[1].position;
+    assert_eq!(client.trim(last).unwrap(), last);
+    assert_eq!(client.cancel("jobs", "canceled").unwrap(), 1);
+    owner.close().unwrap();
+    clock.advance(LONG.as_millis() as i64);
+    assert_eq!(take(&workers(&client), LONG), Some((0, 1)));
+    assert_eq!(bodies(&client), ["kept"]);
+}
+
+#[test]
 fn the_descriptor_of_a_watch_outlives_the_owner() {
     let dir = tempdir().unwrap();
     let (owner, client) = (open(&dir), open(&dir));

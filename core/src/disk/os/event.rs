@@ -4,6 +4,7 @@ use std::fs::File as SystemFile;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use super::calls;
@@ -36,6 +37,15 @@ impl EventFd {
     /// Returns the error for an event that did not arrive, because no descriptor was free for it.
     pub fn not_received() -> Error {
         failed(io::Error::from_raw_os_error(libc::EMFILE))
+    }
+
+    /// Returns the event in `cell`. Creates it if there is none.
+    ///
+    /// # Errors
+    /// As [`EventFd::new`].
+    pub fn get_or_create(cell: &OnceLock<Self>) -> Result<&Self> {
+        // Another thread may create one in the meantime, which is then used.
+        cell.get().map_or_else(|| Self::new().map(|event| cell.get_or_init(|| event)), Ok)
     }
 
     /// Makes the descriptor readable.
@@ -85,4 +95,10 @@ impl Deadline {
     pub fn remaining(&self) -> Duration {
         self.0.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()))
     }
+}
+
+/// Calls `work`, and returns its result and its duration.
+pub fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let start = Instant::now();
+    (work(), start.elapsed())
 }

@@ -1,0 +1,36 @@
+//! The descriptor with which a client waits for space in a store or queue.
+
+use std::sync::{Arc, OnceLock};
+
+use serde::Serialize;
+
+use crate::directory::SpaceSignal;
+use crate::disk::{BorrowedFd, EventFd};
+use crate::error::Result;
+use crate::ipc::{Client, Handle, Service};
+
+/// Returns the descriptor of the handle in `cell`, which `request` opens on first use.
+pub fn space_fd<'a>(
+    cell: &'a OnceLock<Arc<Handle>>,
+    client: &Arc<Client>,
+    request: &impl Serialize,
+) -> Result<BorrowedFd<'a>> {
+    client.check_open()?;
+    let open = || Handle::with_event(client, request).map(|handle| cell.get_or_init(|| handle));
+    cell.get().map_or_else(open, Ok)?.event_fd()
+}
+
+/// Returns the owner's side of that handle.
+pub fn serve_space(signal: &Arc<SpaceSignal>) -> Arc<dyn Service> {
+    Arc::new(SpaceWatch(Arc::clone(signal), OnceLock::new()))
+}
+
+#[derive(Debug)]
+struct SpaceWatch(Arc<SpaceSignal>, OnceLock<Arc<EventFd>>);
+
+impl Service for SpaceWatch {
+    fn set_event(&self, event: EventFd) -> Result<()> {
+        self.1.get_or_init(|| self.0.subscribe(event));
+        Ok(())
+    }
+}

@@ -215,6 +215,28 @@ fn copy_has_the_same_pending_messages() {
     assert_eq!(target.restart(bare_options()).after(0), ["early", "late"]);
 }
 
+#[test]
+fn full_store_recovers_despite_pending_messages() {
+    for delay_ms in [1, DAY_MS] {
+        let machine = Machine::new(bare_options());
+        let names: Vec<_> = (0..40).map(|at| at.to_string()).collect();
+        names.iter().try_for_each(|name| machine.delay(name, delay_ms).map(drop)).unwrap();
+        let (end, count) = (machine.fill().unwrap().position, machine.store.segments().len());
+        machine.store.set_usage("/store/commitlog", Usage::new(95 << 20, 5 << 20)).unwrap();
+        machine.clock.advance(1);
+        while machine.store.watermarks().start < end {
+            let before = machine.store.watermarks().appended;
+            drop(machine.store.run(Task::Deliver));
+            machine.clean().unwrap();
+            assert!(machine.store.watermarks().appended > before);
+            assert!(machine.store.segments().len() <= count + 1);
+        }
+        let delivered = machine.store.bounds(TOPIC, 0).unwrap_or_default().max.get();
+        let expected = if delay_ms == 1 { (40, 0) } else { (0, 40) };
+        assert_eq!((delivered, pending(&machine.store).len()), expected);
+    }
+}
+
 /// The expected messages of the simulation, by name.
 #[derive(Clone, Default)]
 struct Model {

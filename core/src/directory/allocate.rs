@@ -1,6 +1,7 @@
 //! Allocation of new segments. The next segment is preallocated before it is needed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::Directories;
@@ -121,7 +122,9 @@ impl Directories {
     /// Returns the directories that can take the segment at `base`, in order of preference.
     fn candidates(&self, base: Position) -> Vec<Directory> {
         let mut all = self.all();
-        all.retain(|own| own.takes_segments);
+        let exceeds = self.may_exceed_refuse.load(Ordering::Relaxed)
+            && !all.iter().any(|own| own.takes_segments);
+        all.retain(|own| own.takes_segments || exceeds && own.is_writer());
         let order = order(self.options.placement, base.get() / self.segment_len(), &all);
         order.into_iter().map(|at| all[at].clone()).collect()
     }

@@ -44,6 +44,9 @@ pub struct Directories {
     pub(super) state: Mutex<State>,
     /// Whether the disk policy refused appends at the last probe.
     pub(super) refuses_appends: AtomicBool,
+    /// Set while retention needs a new segment to delete an old one. If no other directory can take
+    /// it, one above `refuse` does.
+    pub may_exceed_refuse: AtomicBool,
     /// Whether all files of the reserve exist.
     pub(super) is_reserve_complete: AtomicBool,
 }
@@ -114,6 +117,7 @@ impl Directories {
             probing: Mutex::new(()),
             preallocated: Mutex::default(),
             state: Mutex::new(state),
+            may_exceed_refuse: AtomicBool::new(false),
             refuses_appends: AtomicBool::new(false),
             is_reserve_complete: AtomicBool::new(false),
         })

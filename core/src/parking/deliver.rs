@@ -1,6 +1,7 @@
 //! Background work: delivers messages that are due, and moves pending ones out of old segments.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
@@ -9,6 +10,7 @@ use crate::parking::pending::{HALF, TIMER};
 use crate::parking::replay::read_parked;
 use crate::parking::state::{Parking, append_copy, append_moved, unparked};
 use crate::record::MessageView;
+use crate::record::parked::TIMER_TOPIC;
 use crate::tasks::{Engine, Next, Step};
 
 /// Blocks that one step reads.
@@ -59,14 +61,23 @@ pub fn move_before(parking: &Mutex<Parking>, end: Position) -> Result<()> {
     let mut left = parking.lock().engine.options.segment_size / 2;
     while left > 0 {
         // Deliveries continue between two messages.
-        let Some(len) = parking.lock().move_oldest(end)? else { break };
-        left = left.saturating_sub(len.max(1));
+        let mut parking = parking.lock();
+        left = match parking.move_oldest(end, append_moved) {
+            Err(error) if error.kind() == ErrorKind::Full => {
+                parking.vacate_segment().map(|()| 0)?
+            }
+            moved => moved?.map_or(0, |len| left.saturating_sub(len.max(1))),
+        };
     }
     Ok(())
 }
 
 impl Parking {
-    fn move_oldest(&mut self, end: Position) -> Result<Option<u64>> {
+    fn move_oldest(
+        &mut self,
+        end: Position,
+        append: fn(&Engine, &MessageView<'_>) -> Result<()>,
+    ) -> Result<Option<u64>> {
         if !self.delivers || self.engine.is_closed() {
             return Ok(None);
         }
@@ -75,10 +86,26 @@ impl Parking {
             // Messages with a delay level are due within hours, and moving would postpone them.
             Some((position, lane @ TIMER..)) if position < end => {
                 let first = self.pending.ids(lane..=lane).next();
-                first.map(|id| self.end(id, append_moved)).transpose()
+                first.map(|id| self.end(id, append)).transpose()
             }
             _ => Ok(None),
         }
+    }
+
+    /// Ends all pending messages of the oldest segment that has any, even if the copies need a new
+    /// segment above `refuse`. Retention then deletes the old one, so the log does not keep growing.
+    fn vacate_segment(&mut self) -> Result<()> {
+        let engine = Arc::clone(&self.engine);
+        let Some((first, _)) = self.pending.oldest(&engine)? else { return Ok(()) };
+        let len = engine.options.segment_size;
+        let end = first + (len - first.get() % len);
+        let mut outcome = Ok(Some(0));
+        engine.directories.may_exceed_refuse.store(true, Ordering::Relaxed);
+        while let Ok(Some(_)) = outcome {
+            outcome = self.move_oldest(end, append_delivered_or_moved);
+        }
+        engine.directories.may_exceed_refuse.store(false, Ordering::Relaxed);
+        outcome.and(engine.publish_appended())
     }
 
     fn needs_saving(&self) -> bool {
@@ -148,6 +175,14 @@ impl Parking {
         let mut due: Vec<_> = offsets.iter().map(|&at| (times[(at % 64) as usize], at)).collect();
         due.sort_unstable();
         due
+    }
+}
+
+/// A full store may have no other room for the delivery.
+fn append_delivered_or_moved(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    match parked.topic() == TIMER_TOPIC && parked.parked_ms() <= Some(engine.clock.now_ms()) {
+        true => append_delivered(engine, parked),
+        false => append_moved(engine, parked),
     }
 }
 

@@ -85,7 +85,7 @@ impl Directory {
     }
 
     /// Returns true if the directory is online and can receive new segments.
-    pub(super) fn is_writer(&self) -> bool {
+    pub(crate) fn is_writer(&self) -> bool {
         self.is_online() && !self.is_root && self.role == Role::ReadWrite
     }
 

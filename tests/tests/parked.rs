@@ -237,6 +237,22 @@ fn full_store_recovers_despite_pending_messages() {
     }
 }
 
+#[test]
+fn moves_stop_when_they_cannot_free_space() {
+    let machine = Machine::new(bare_options());
+    (0..30).try_for_each(|_| machine.delay("a", DAY_MS).map(drop)).unwrap();
+    machine.store.prepare(&message("b")).unwrap();
+    machine.store.set_usage("/store/commitlog", Usage::new(88 << 20, 12 << 20)).unwrap();
+    let end_after_rounds = || {
+        (0..20).try_for_each(|_| machine.clean().map(|()| drop(machine.after(1)))).unwrap();
+        machine.store.watermarks().appended
+    };
+    assert_eq!(end_after_rounds(), end_after_rounds());
+    let other = machine.fill().unwrap();
+    end_after_rounds();
+    assert!(machine.store.watermarks().start > other.position);
+}
+
 /// The expected messages of the simulation, by name.
 #[derive(Clone, Default)]
 struct Model {

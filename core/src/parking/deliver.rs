@@ -58,7 +58,7 @@ pub fn deliver_step(engine: Arc<Engine>, parking: Arc<Mutex<Parking>>) -> Step {
 /// Moves pending messages before `end` to the end of the log, so that retention can delete their
 /// segments. Stops after half a segment, because the copies need space before any is freed.
 pub fn move_before(parking: &Mutex<Parking>, end: Position) -> Result<()> {
-    let mut left = parking.lock().engine.options.segment_size / 2;
+    let mut left = parking.lock().start_moving();
     while left > 0 {
         // Deliveries continue between two messages.
         let mut parking = parking.lock();
@@ -69,10 +69,26 @@ pub fn move_before(parking: &Mutex<Parking>, end: Position) -> Result<()> {
             moved => moved?.map_or(0, |len| left.saturating_sub(len.max(1))),
         };
     }
-    Ok(())
+    parking.lock().finish_moving()
 }
 
 impl Parking {
+    /// Returns the number of bytes to move. If the log only has moved messages, moving them again
+    /// would free nothing.
+    fn start_moving(&mut self) -> u64 {
+        let (engine, appended) = (&self.engine, self.engine.log.appended());
+        if self.moved.end != appended || self.next_run(engine.clock.now_ms()) == Next::Again {
+            self.moved = appended..appended;
+        }
+        if self.moved.start <= engine.log.start() { 0 } else { engine.options.segment_size / 2 }
+    }
+
+    fn finish_moving(&mut self) -> Result<()> {
+        let outcome = if self.delivers { self.mark_ended() } else { Ok(()) };
+        self.moved.end = self.engine.log.appended();
+        outcome
+    }
+
     fn move_oldest(
         &mut self,
         end: Position,

@@ -1,5 +1,6 @@
 //! [`Parking`]: keeps the set of pending messages and the log in agreement.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
@@ -25,6 +26,8 @@ pub struct Parking {
     pub(super) delivers: bool,
     /// No record after this position has ended a pending message.
     changed_to: Position,
+    /// What the last rounds of moves appended, with no other records between the rounds.
+    pub(super) moved: Range<Position>,
 }
 
 impl Parking {
@@ -37,6 +40,7 @@ impl Parking {
             is_loaded: false,
             delivers: options.deliver && !options.read_only && engine.log.no_appends.is_none(),
             changed_to: Position::ZERO,
+            moved: Range::default(),
         }
     }
 

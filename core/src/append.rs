@@ -13,7 +13,8 @@ use crate::derived::{hash_message, hash_topic};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Durability;
 use crate::record::{
-    DELAY_TOPIC, Message, Stamp, record_bytes, stamp_checksum, stamp_fields, sys_flag, write_record,
+    DELAY_TOPIC, Encoding, Message, Stamp, record_bytes, stamp_checksum, stamp_fields, sys_flag,
+    write_record,
 };
 use crate::tasks::{Engine, PREPARE_STEP_BYTES, PendingRecord, Task};
 
@@ -103,7 +104,7 @@ impl Engine {
         if messages.iter().any(Message::has_delay) {
             return self.put_delayed(messages, durable);
         }
-        self.put_accepted(messages, durable)
+        self.put_accepted(messages, &self.encoding, durable)
     }
 
     /// Completes calls of [`Engine::put_accepted`]: flushes if appends must, and wakes readers.
@@ -117,13 +118,18 @@ impl Engine {
 
     /// Writes a valid batch to the log, regardless of its delays and of disk usage.
     #[inline]
-    pub fn put_accepted(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+    pub fn put_accepted(
+        &self,
+        messages: &[Message<'_>],
+        encoding: &Encoding,
+        durable: bool,
+    ) -> Result<Receipt> {
         self.check_topic(messages[0].topic)?;
         DRAFT.with_borrow_mut(|draft| {
             // A caller may have caught a panic during an earlier append, which left data in the
             // draft.
             draft.clear();
-            let outcome = self.put_draft(messages, draft, durable);
+            let outcome = self.put_draft(messages, encoding, draft, durable);
             draft.clear();
             outcome
         })
@@ -143,6 +149,7 @@ impl Engine {
     fn put_draft(
         &self,
         messages: &[Message<'_>],
+        encoding: &Encoding,
         draft: &mut Draft,
         durable: bool,
     ) -> Result<Receipt> {
@@ -151,8 +158,8 @@ impl Engine {
         let topic_hash = hash_topic(messages[0].topic);
         for message in messages {
             let id = self.ids.next(now_ms);
-            let range = draft.take(record_bytes(message, &self.encoding)?);
-            write_record(message, &self.encoding, &id, &mut draft.bytes[range.clone()]);
+            let range = draft.take(record_bytes(message, encoding)?);
+            write_record(message, encoding, &id, &mut draft.bytes[range.clone()]);
             let tag_code = message.tags.map_or(0, |tags| i64::from(java_hash(tags)));
             let hashes = match is_indexed {
                 true => hash_message(topic_hash, message, &id, &mut draft.hashes),

@@ -253,6 +253,20 @@ fn moves_stop_when_they_cannot_free_space() {
     assert!(machine.store.watermarks().start > other.position);
 }
 
+#[test]
+fn accepted_messages_can_be_ended_with_other_options() {
+    let machine = Machine::new(bare_options().record_checksum(false));
+    let append = |len, key| {
+        let message = Message { delay_ms: 1, ..message("ab") };
+        machine.store.append(&message.keys(&[key, &"x".repeat(len)]))
+    };
+    let len = (0..4096).rev().find(|&len| append(len, "a").is_ok()).unwrap();
+    append(len, "b").unwrap();
+    let machine = machine.restart(bare_options().record_checksum(true).max_body(1));
+    assert_eq!(machine.store.cancel(TOPIC, "b").unwrap(), 1);
+    assert_eq!(machine.after(1), ["ab"]);
+}
+
 /// The expected messages of the simulation, by name.
 #[derive(Clone, Default)]
 struct Model {

@@ -9,6 +9,10 @@ use crate::record::parked::{
 use crate::record::{Message, property, record_bytes, sys_flag};
 use crate::tasks::{Engine, Task};
 
+/// Stands for the bytes that a later record may add: a count of moves or the id of a cancellation,
+/// and with other options, a record checksum and an IPv6 address.
+const RESERVED: &str = "000000000000000000000000000000000000000000000000000000000000000000000000";
+
 impl Engine {
     /// Appends a batch in which a message has a delay. Unless all messages are due, all are parked,
     /// so that the batch is still appended atomically.
@@ -17,7 +21,7 @@ impl Engine {
         let now_ms = self.clock.now_ms();
         let times = messages.iter().map(|own| own.due_ms(now_ms)).collect::<Result<Vec<_>>>()?;
         if times.iter().all(|&due_ms| due_ms == now_ms) {
-            return self.put_accepted(messages, durable);
+            return self.put_accepted(messages, &self.encoding, durable);
         }
         let queue = messages[0].queue.to_string();
         let times: Vec<_> =
@@ -28,7 +32,7 @@ impl Engine {
         });
         let lists = lists.collect::<Result<Vec<_>>>()?;
         let parked = messages.iter().zip(&lists).map(|(own, list)| parked(own, TIMER_TOPIC, list));
-        let receipt = self.put_accepted(&parked.collect::<Vec<_>>(), durable)?;
+        let receipt = self.put_accepted(&parked.collect::<Vec<_>>(), &self.encoding, durable)?;
         self.notifier(Task::Deliver).notify();
         Ok(receipt)
     }
@@ -71,7 +75,7 @@ impl Engine {
         let mut list = message.properties.to_vec();
         list.retain(|own| !is_parking_property(own.0) && added.iter().all(|new| new.0 != own.0));
         list.extend(added);
-        list.extend([(REAL_TOPIC, message.topic), (MOVES, "2147483647")]);
+        list.extend([(REAL_TOPIC, message.topic), (MOVES, RESERVED)]);
         record_bytes(&message.clone().properties(&list), &self.encoding)?;
         record_bytes(&parked(message, topic, &list), &self.encoding)?;
         list.pop();

@@ -9,7 +9,7 @@ use crate::options::OnDamage;
 use crate::parking::pending::{PendingSet, TIMER, UNMARKED, queue_of};
 use crate::parking::replay::{lanes, read_parked, read_snapshot, snapshot_path};
 use crate::record::parked::{END_TOPIC, MOVES};
-use crate::record::{Message, MessageView, property};
+use crate::record::{Encoding, Message, MessageView, property};
 use crate::retention::Holder;
 use crate::tasks::Engine;
 
@@ -158,7 +158,9 @@ fn append(engine: &Engine, message: Message<'_>) -> Result<()> {
     if let Some(why) = &engine.log.no_appends {
         return Err(Error::new(ErrorKind::Offline, why.as_str()));
     }
-    engine.put_accepted(&[message], false).map(drop)
+    // The message may have been accepted with a higher limit.
+    let encoding = Encoding { max_body: u32::MAX, ..engine.encoding };
+    engine.put_accepted(&[message], &encoding, false).map(drop)
 }
 
 /// Appends `message` with the keys of a parked record and those of its properties that it keeps.

@@ -183,6 +183,7 @@ fn corrupt_message_does_not_affect_others() {
         let machine = whole.restart(bare_options().on_damage(on_damage));
         machine.disk.flip(Path::new(FIRST_SEGMENT), at, 0x10).unwrap();
         assert_eq!(machine.after(1), ["b"], "byte {at}");
+        assert!(on_damage != OnDamage::Skip || machine.store.delayed(None, 9).is_ok(), "byte {at}");
     }
 }
 

@@ -11,6 +11,7 @@ use crate::base::offsets::{Position, QueueOffset};
 use crate::derived::ConsumeQueue;
 use crate::error::{ErrorKind, Result};
 use crate::layout::{PARKED, private_dir};
+use crate::options::OnDamage;
 use crate::parking::pending::{HALF, PendingSet, lane_of, queue_of};
 use crate::read::{ReadLimits, Stored, read_queue};
 use crate::record::MessageView;
@@ -37,7 +38,8 @@ pub fn read_parked(
         let max_messages = offsets.iter().zip(first..).take_while(|(a, b)| *a == b).count();
         let limits = ReadLimits { max_messages, ..ReadLimits::default() };
         let batch = read_queue(engine, queue_of(lane), QueueOffset::new(first), limits)?;
-        batch.iter().try_for_each(&mut visit)?;
+        let skips = engine.options.on_damage == OnDamage::Skip;
+        batch.iter().filter(|own| !skips || own.decode().is_ok()).try_for_each(&mut visit)?;
         let next = batch.next().get().max(first + 1);
         offsets = &offsets[offsets.partition_point(|&offset| offset < next)..];
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use fastrand::Rng;
 use spanlog::record::{MAX_DELAY_MS, MAX_PROPERTIES_BYTES};
 use spanlog::{
-    Clock, Durability, ErrorKind, MemDisk, Message, Next, OnDamage, Options, QueueOffset,
-    ReadLimits, Receipt, Result, Store, StoreCopy, Task, Usage,
+    Clock, Durability, ErrorKind, MemDisk, Message, Next, OnDamage, Options, Placement,
+    QueueOffset, ReadLimits, Receipt, Result, Store, StoreCopy, Task, Usage,
 };
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
 use spanlog_tests::rounds::seeds;
@@ -266,6 +266,21 @@ fn accepted_messages_can_be_ended_with_other_options() {
     let machine = machine.restart(bare_options().record_checksum(true).max_body(1));
     assert_eq!(machine.store.cancel(TOPIC, "b").unwrap(), 1);
     assert_eq!(machine.after(1), ["ab"]);
+}
+
+#[test]
+fn offline_message_is_not_reported_as_ended() {
+    let options = bare_options().directory("/d0").directory("/d1").placement(Placement::Rocketmq);
+    let machine = Machine::new(options.clone());
+    let id = machine.delay("a", 1).and_then(|_| machine.store.prepare(&message("b"))).unwrap();
+    machine.fill().and_then(|_| machine.fill()).and_then(|_| machine.delay("c", 1)).unwrap();
+    machine.after(0);
+    machine.store.close().unwrap();
+    machine.disk.lose(Path::new("/d0"));
+    let store = machine.restart(options.allow_offline(true)).store;
+    assert_eq!(store.cancel(TOPIC, "a").unwrap_err().kind(), ErrorKind::Offline);
+    assert_eq!(store.commit(&id).unwrap_err().kind(), ErrorKind::Offline);
+    assert_eq!(store.cancel(TOPIC, "c").unwrap(), 1);
 }
 
 /// The expected messages of the simulation, by name.

@@ -142,10 +142,13 @@ impl Parking {
         let by_index = || scan(&self.look_up(lane, key)?);
         let by_scan = || scan(&all().collect::<Vec<_>>());
         // Each way can fail because of an unreadable record that the other one does not need.
-        match self.engine.options.key_index && all().nth(SCANNED_MESSAGES).is_some() {
+        let found = match self.engine.options.key_index && all().nth(SCANNED_MESSAGES).is_some() {
             true => by_index().or_else(|_| by_scan()),
             false => by_scan().or_else(|_| by_index()),
-        }
+        }?;
+        // The key index omits offline records, whose messages are still pending.
+        let is_offline = || self.engine.directories.all().iter().any(|own| !own.is_online());
+        if found.is_empty() && is_offline() { by_scan() } else { Ok(found) }
     }
 
     /// Returns the pending offsets that the key index has for a key or id, in order.

@@ -283,6 +283,15 @@ fn offline_message_is_not_reported_as_ended() {
     assert_eq!(store.cancel(TOPIC, "c").unwrap(), 1);
 }
 
+#[test]
+fn cancellation_of_an_id_that_begins_with_the_topic_survives_a_kill() {
+    let (machine, id) = (Machine::new(bare_options()), format!("{TOPIC}+7"));
+    let delayed = Message { delay_ms: 1, ..message("a") };
+    machine.store.append(&delayed.properties(&[("UNIQ_KEY", &id)])).unwrap();
+    assert_eq!(machine.store.cancel(TOPIC, &id).unwrap(), 1);
+    assert!(machine.restart(bare_options()).after(1).is_empty());
+}
+
 /// The expected messages of the simulation, by name.
 #[derive(Clone, Default)]
 struct Model {

@@ -172,7 +172,11 @@ fn not_open(id: &str) -> Error {
 }
 
 fn append_cancellation(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
-    let id = [(CANCELS, parked.unique_id().unwrap_or_default())];
+    let id = parked.unique_id().unwrap_or_default();
+    // A replay removes this prefix once.
+    let prefix = format!("{}+", unparked(parked).topic);
+    let id = if id.starts_with(&prefix) { prefix + id } else { id.to_owned() };
+    let id = [(CANCELS, &*id)];
     let keeps = |name: &str| matches!(name, REAL_TOPIC | REAL_QUEUE | DELIVER_MS | SLOT_MS);
     append_copy(engine, parked, Message::new(TIMER_TOPIC, 0, b"0").properties(&id), keeps)
 }

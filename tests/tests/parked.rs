@@ -8,7 +8,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use spanlog::record::{MAX_DELAY_MS, MAX_PROPERTIES_BYTES};
 use spanlog::{
-    Clock, Durability, ErrorKind, MemDisk, Message, Next, OnDamage, Options, Placement,
+    Clock, Disk, Durability, ErrorKind, MemDisk, Message, Next, OnDamage, Options, Placement,
     QueueOffset, ReadLimits, Receipt, Result, Store, StoreCopy, Task, Usage,
 };
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
@@ -290,6 +290,18 @@ fn cancellation_of_an_id_that_begins_with_the_topic_survives_a_kill() {
     machine.store.append(&delayed.properties(&[("UNIQ_KEY", &id)])).unwrap();
     assert_eq!(machine.store.cancel(TOPIC, &id).unwrap(), 1);
     assert!(machine.restart(bare_options()).after(1).is_empty());
+}
+
+#[test]
+fn closing_hands_over_even_before_the_first_delivery_step() {
+    let machine = Machine::new(bare_options());
+    machine.delay("a", 1).unwrap();
+    machine.after(1);
+    machine.disk.make_dir(Path::new("/store/config")).unwrap();
+    machine.disk.write(Path::new("/store/config/topics.json"), b"{}");
+    let machine = machine.restart(bare_options());
+    machine.store.close().unwrap();
+    assert!(machine.disk.stat(Path::new("/store/config/timercheck")).unwrap().is_some());
 }
 
 /// The expected messages of the simulation, by name.

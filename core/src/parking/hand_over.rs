@@ -17,13 +17,15 @@ const TIMER_CHECKPOINT_BYTES: usize = 4096;
 impl Parking {
     /// Saves the snapshot. If a broker uses the store too, updates its files first.
     pub fn close(&mut self) -> Result<()> {
-        if !self.delivers || self.pending.is_unused() {
+        if !self.delivers || lanes(&self.engine).next().is_none() {
             return Ok(());
         }
         if self.engine.disk.stat(&self.engine.root.join("config/topics.json"))?.is_some() {
             self.write_broker_files()?;
         }
-        if let Err(error) = self.save() {
+        if !self.pending.is_unused()
+            && let Err(error) = self.save()
+        {
             log::warn!("the next open has to find the pending messages in the log: {error}");
         }
         Ok(())

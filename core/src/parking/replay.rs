@@ -89,8 +89,12 @@ impl PendingSet {
         let mut from = self.oldest(engine)?.map_or(end, |(oldest, _)| oldest.max(self.position));
         // The pending messages by a hash of their id. Built when the first record needs it.
         let mut by_id = None;
+        // Closing interrupts a replay, except for the one that its hand-over needs.
+        let is_closing = engine.is_closed();
         while from < end {
-            engine.check_open()?;
+            if !is_closing {
+                engine.check_open()?;
+            }
             let len = engine.options.segment_size;
             let (to, mut outcome) = (end.min(from + (len - from.get() % len)), Ok(()));
             let skipped = engine.log.walk(from..to, &mut |view| {

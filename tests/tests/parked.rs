@@ -304,6 +304,18 @@ fn closing_hands_over_even_before_the_first_delivery_step() {
     assert!(machine.disk.stat(Path::new("/store/config/timercheck")).unwrap().is_some());
 }
 
+#[test]
+fn hand_over_only_removes_files_of_the_broker() {
+    let machine = Machine::new(bare_options());
+    let paths = ["", ".4096", ".bak"].map(|suffix| format!("/store/timerwheel{suffix}"));
+    for path in &paths {
+        machine.disk.write(Path::new(path), b"x");
+    }
+    machine.delay("a", 1).and_then(|_| machine.store.hand_over()).unwrap();
+    let exist = paths.map(|path| machine.disk.stat(Path::new(&path)).unwrap().is_some());
+    assert_eq!(exist, [false, false, true]);
+}
+
 /// The expected messages of the simulation, by name.
 #[derive(Clone, Default)]
 struct Model {

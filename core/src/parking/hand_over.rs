@@ -110,7 +110,10 @@ impl Parking {
 
 /// Removes the broker's index of delayed messages, which it rebuilds from the log.
 fn remove_timer_wheel(disk: &dyn Disk, root: &Path) -> Result<()> {
-    remove_where(disk, root, |name| name.split('.').next() == Some("timerwheel"))?;
+    remove_where(disk, root, |name| match name.strip_prefix("timerwheel.") {
+        Some(snapshot) => snapshot.parse::<u64>().is_ok(),
+        None => name == "timerwheel",
+    })?;
     let log = root.join("timerlog");
     if store_dir_exists(disk, &log, 1)? {
         remove_where(disk, &log, |name| parse_segment_name(name).is_some())?;

@@ -316,6 +316,20 @@ fn hand_over_only_removes_files_of_the_broker() {
     assert_eq!(exist, [false, false, true]);
 }
 
+#[test]
+fn message_with_a_level_does_not_keep_a_store_full() {
+    let machine = Machine::new(bare_options());
+    let level = [("DELAY", "1"), ("REAL_TOPIC", TOPIC), ("REAL_QID", "0")];
+    let parked = Message::new("SCHEDULE_TOPIC_XXXX", 0, &[7; 3000]).properties(&level);
+    machine.store.append(&parked).and_then(|_| machine.fill()).unwrap();
+    machine.store.set_usage("/store/commitlog", Usage::new(95 << 20, 5 << 20)).unwrap();
+    for (ms, count) in [(999, 0), (1, 1)] {
+        machine.clock.advance(ms);
+        machine.clean().unwrap();
+        assert_eq!(bodies(&machine.store).len(), count);
+    }
+}
+
 /// The expected messages of the simulation, by name.
 #[derive(Clone, Default)]
 struct Model {

@@ -86,7 +86,7 @@ impl Parking {
     fn finish_moving(&mut self) -> Result<()> {
         let outcome = if self.delivers { self.mark_ended() } else { Ok(()) };
         self.moved.end = self.engine.log.appended();
-        outcome
+        outcome.and(self.engine.publish_appended())
     }
 
     fn move_oldest(
@@ -98,14 +98,19 @@ impl Parking {
             return Ok(None);
         }
         self.refresh()?;
-        match self.pending.oldest(&self.engine)? {
-            // Messages with a delay level are due within hours, and moving would postpone them.
-            Some((position, lane @ TIMER..)) if position < end => {
-                let first = self.pending.ids(lane..=lane).next();
-                first.map(|id| self.end(id, append)).transpose()
-            }
-            _ => Ok(None),
+        let oldest = self.pending.oldest(&self.engine)?.filter(|&(position, _)| position < end);
+        let first = oldest.and_then(|(_, lane)| self.pending.ids(lane..=lane).next());
+        let Some(id @ (lane, offset)) = first else { return Ok(None) };
+        if lane >= TIMER {
+            return self.end(id, append).map(Some);
         }
+        // Messages with a delay level are due within hours, and moving would postpone them.
+        let mut is_due = true;
+        read_parked(&self.engine, lane, &[offset], |stored| {
+            is_due = stored.decode()?.parked_ms() <= Some(self.engine.clock.now_ms());
+            Ok(())
+        })?;
+        is_due.then(|| self.end(id, append_delivered)).transpose()
     }
 
     /// Ends all pending messages of the oldest segment that has any, even if the copies need a new

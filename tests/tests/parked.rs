@@ -330,6 +330,16 @@ fn message_with_a_level_does_not_keep_a_store_full() {
     }
 }
 
+#[test]
+fn all_messages_with_a_reused_key_are_canceled() {
+    let machine = Machine::new(bare_options().segment_size(1 << 16));
+    for count in [9, 9, 140, 9] {
+        (0..count).try_for_each(|_| machine.delay("a", 1).map(drop)).unwrap();
+        assert_eq!(machine.store.cancel(TOPIC, "a").unwrap(), count);
+        machine.delay("b", 1).unwrap();
+    }
+}
+
 /// The expected messages of the simulation, by name.
 #[derive(Clone, Default)]
 struct Model {

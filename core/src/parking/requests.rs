@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::offsets::Position;
+use crate::base::offsets::{Position, QueueOffset};
 use crate::derived::KeyKind;
 use crate::error::{Error, ErrorKind, Result};
 use crate::parking::pending::{HALF, TIMER, queue_of};
 use crate::parking::replay::read_parked;
 use crate::parking::state::{Parking, append_copy, unparked};
-use crate::read::{KeyQuery, query};
+use crate::read::{KeyQuery, query_from};
 use crate::record::parked::{CANCELS, DELIVER_MS, REAL_QUEUE, REAL_TOPIC, SLOT_MS, TIMER_TOPIC};
 use crate::record::{Message, MessageView, sys_flag};
 use crate::tasks::Engine;
@@ -151,18 +151,38 @@ impl Parking {
         if found.is_empty() && is_offline() { by_scan() } else { Ok(found) }
     }
 
-    /// Returns the pending offsets that the key index has for a key or id, in order.
+    /// Returns the pending offsets that may have a key or id, in order.
     fn look_up(&self, lane: u64, key: &str) -> Result<Vec<u64>> {
         let mut offsets = Vec::new();
-        for kind in [KeyKind::UniqueId, KeyKind::Key] {
-            let all = KeyQuery { kind, max_messages: usize::MAX, ..KeyQuery::default() };
-            let batch = query(&self.engine, queue_of(lane).0, key, &all)?;
-            offsets.extend(batch.iter().map(|stored| stored.queue_offset().get()));
+        for kind in [KeyKind::Key, KeyKind::UniqueId] {
+            match self.candidates(lane, key, kind)? {
+                Some(found) => offsets.extend(found),
+                None => return Ok(self.pending.ids(lane..=lane).map(|id| id.1).collect()),
+            }
         }
         offsets.retain(|&offset| self.pending.contains((lane, offset)));
         offsets.sort_unstable();
         offsets.dedup();
         Ok(offsets)
+    }
+
+    /// Returns the offsets that have a key, from the first pending one on. Returns `None` if reading
+    /// all pending messages is faster: a reused key has many ended ones.
+    fn candidates(&self, lane: u64, key: &str, kind: KeyKind) -> Result<Option<Vec<u64>>> {
+        let ((topic, id), first) = (queue_of(lane), QueueOffset::new(self.pending.first(lane)));
+        let Some(queue) = self.engine.queues.find(topic, id) else { return Ok(None) };
+        let from = queue.position_from(first)?.unwrap_or_default();
+        let mut newest = KeyQuery { kind, ..KeyQuery::default() };
+        loop {
+            let batch = query_from(&self.engine, topic, key, &newest, from)?;
+            if batch.len() < newest.max_messages {
+                return Ok(Some(batch.iter().map(|stored| stored.queue_offset().get()).collect()));
+            }
+            newest.max_messages *= 4;
+            if self.pending.ids(lane..=lane).nth(newest.max_messages).is_none() {
+                return Ok(None);
+            }
+        }
     }
 }
 

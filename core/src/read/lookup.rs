@@ -42,6 +42,17 @@ impl Default for KeyQuery {
 
 /// Finds the messages of `topic` with the given key, newest first. Rebuilds a corrupt key index.
 pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
+    query_from(engine, topic, key, query, Position::ZERO)
+}
+
+/// Like [`query`], but may omit the records before the one at `from`.
+pub fn query_from(
+    engine: &Engine,
+    topic: &str,
+    key: &str,
+    query: &KeyQuery,
+    from: Position,
+) -> Result<Batch> {
     if query.max_messages == 0 {
         let text = "max_messages is 0: it must be at least 1";
         return Err(Error::new(ErrorKind::Invalid, text).with_offset(0));
@@ -50,12 +61,12 @@ pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Resul
         engine.index_appended();
     }
     let mut finder = Finder::new(engine, topic, key, *query);
-    match finder.find() {
+    match finder.find(from) {
         Err(error) if finder.is_index_damaged => {
             log::warn!("rebuilding the key index: {error}");
             engine.rebuild_keys()?;
             finder = Finder::new(engine, topic, key, *query);
-            finder.find()?;
+            finder.find(from)?;
         }
         found => found?,
     }
@@ -121,13 +132,14 @@ impl<'a> Finder<'a> {
         Self { engine, topic, key, query, batch, oldest, is_index_damaged: false }
     }
 
-    fn find(&mut self) -> Result<()> {
+    fn find(&mut self, from: Position) -> Result<()> {
         let reader = &self.batch.reader;
         let end = self.engine.indexed().min(reader.end());
-        for source in self.engine.keys.sources(reader.start().min(end)..end, self.query.kind) {
+        let start = reader.start().max(from);
+        for source in self.engine.keys.sources(start.min(end)..end, self.query.kind) {
             match source {
                 Source::Log(range) => self.search_log(range)?,
-                Source::File(file) => self.search_file(&file)?,
+                Source::File(file) => self.search_file(&file, start)?,
             }
             if self.is_full() {
                 break;
@@ -166,11 +178,11 @@ impl<'a> Finder<'a> {
         Ok(())
     }
 
-    fn search_file(&mut self, file: &Arc<IndexFile>) -> Result<()> {
+    fn search_file(&mut self, file: &Arc<IndexFile>, start: Position) -> Result<()> {
         let hash = self.query.kind.hash(self.topic, self.key);
         let chain = KeyIndex::chain(file, hash);
         let Some(mut chain) = self.record_corruption(chain)? else { return Ok(()) };
-        let (start, end) = (self.batch.reader.start(), self.batch.reader.end());
+        let end = self.batch.reader.end();
         while !self.is_full() {
             let next = chain.next();
             match self.record_corruption(next)? {

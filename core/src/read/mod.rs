@@ -13,7 +13,7 @@ pub use filtered::read_filtered;
 #[cfg(feature = "sql")]
 pub use filtered::read_where;
 pub use follow::{Follower, retry_reading};
-pub use lookup::{KeyQuery, find_by_id, query};
+pub use lookup::{KeyQuery, find_by_id, query, query_from};
 pub use queue::read_queue;
 pub use seek_time::{Boundary, offset_at};
 pub use watch::Watch;

@@ -114,7 +114,7 @@ impl Parking {
     }
 
     /// Ends all pending messages of the oldest segment that has any, even if the copies need a new
-    /// segment above `refuse`. Retention then deletes the old one, so the log does not keep growing.
+    /// segment above `refuse`. Retention then deletes the old one, so the log does not grow.
     fn vacate_segment(&mut self) -> Result<()> {
         let engine = Arc::clone(&self.engine);
         let Some((first, _)) = self.pending.oldest(&engine)? else { return Ok(()) };

@@ -166,7 +166,7 @@ impl Parking {
         Ok(offsets)
     }
 
-    /// Returns the offsets that have a key, from the first pending one on. Returns `None` if reading
+    /// Returns the offsets with a key, from the first pending one on. Returns `None` if reading
     /// all pending messages is faster: a reused key has many ended ones.
     fn candidates(&self, lane: u64, key: &str, kind: KeyKind) -> Result<Option<Vec<u64>>> {
         let ((topic, id), first) = (queue_of(lane), QueueOffset::new(self.pending.first(lane)));

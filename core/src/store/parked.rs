@@ -100,7 +100,8 @@ impl Store {
     /// are still pending, and stops delivering. Close the store afterwards.
     ///
     /// # Errors
-    /// `Invalid` if the store is shared. Otherwise as [`Store::append_durable`] and [`Store::read`].
+    /// `Invalid` if the store is shared. Otherwise as [`Store::append_durable`] and
+    /// [`Store::read`].
     pub fn hand_over(&self) -> Result<()> {
         if self.options().shared {
             let text = "cannot hand over a shared store: other processes could continue to deliver";

@@ -8,8 +8,8 @@ use std::time::Duration;
 use fastrand::Rng;
 use spanlog::record::{MAX_DELAY_MS, MAX_PROPERTIES_BYTES};
 use spanlog::{
-    Clock, Durability, ErrorKind, MemDisk, Message, Next, OnDamage, Options, QueueOffset,
-    ReadLimits, Receipt, Result, Store, StoreCopy, Task, Usage,
+    Clock, Disk, Durability, ErrorKind, MemDisk, Message, Next, OnDamage, Options, Placement,
+    QueueOffset, ReadLimits, Receipt, Result, Store, StoreCopy, Task, Usage,
 };
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
 use spanlog_tests::rounds::seeds;
@@ -183,6 +183,7 @@ fn corrupt_message_does_not_affect_others() {
         let machine = whole.restart(bare_options().on_damage(on_damage));
         machine.disk.flip(Path::new(FIRST_SEGMENT), at, 0x10).unwrap();
         assert_eq!(machine.after(1), ["b"], "byte {at}");
+        assert!(on_damage != OnDamage::Skip || machine.store.delayed(None, 9).is_ok(), "byte {at}");
     }
 }
 
@@ -213,6 +214,130 @@ fn copy_has_the_same_pending_messages() {
     while copy.step().unwrap().is_some() {}
     assert_eq!(target.after(9), ["early"]);
     assert_eq!(target.restart(bare_options()).after(0), ["early", "late"]);
+}
+
+#[test]
+fn full_store_recovers_despite_pending_messages() {
+    for delay_ms in [1, DAY_MS] {
+        let machine = Machine::new(bare_options());
+        let names: Vec<_> = (0..40).map(|at| at.to_string()).collect();
+        names.iter().try_for_each(|name| machine.delay(name, delay_ms).map(drop)).unwrap();
+        let (end, count) = (machine.fill().unwrap().position, machine.store.segments().len());
+        machine.store.set_usage("/store/commitlog", Usage::new(95 << 20, 5 << 20)).unwrap();
+        machine.clock.advance(1);
+        while machine.store.watermarks().start < end {
+            let before = machine.store.watermarks().appended;
+            drop(machine.store.run(Task::Deliver));
+            machine.clean().unwrap();
+            assert!(machine.store.watermarks().appended > before);
+            assert!(machine.store.segments().len() <= count + 1);
+        }
+        let delivered = machine.store.bounds(TOPIC, 0).unwrap_or_default().max.get();
+        let expected = if delay_ms == 1 { (40, 0) } else { (0, 40) };
+        assert_eq!((delivered, pending(&machine.store).len()), expected);
+    }
+}
+
+#[test]
+fn moves_stop_when_they_cannot_free_space() {
+    let machine = Machine::new(bare_options());
+    (0..30).try_for_each(|_| machine.delay("a", DAY_MS).map(drop)).unwrap();
+    machine.store.prepare(&message("b")).unwrap();
+    machine.store.set_usage("/store/commitlog", Usage::new(88 << 20, 12 << 20)).unwrap();
+    let end_after_rounds = || {
+        (0..20).try_for_each(|_| machine.clean().map(|()| drop(machine.after(1)))).unwrap();
+        machine.store.watermarks().appended
+    };
+    assert_eq!(end_after_rounds(), end_after_rounds());
+    let other = machine.fill().unwrap();
+    end_after_rounds();
+    assert!(machine.store.watermarks().start > other.position);
+}
+
+#[test]
+fn accepted_messages_can_be_ended_with_other_options() {
+    let machine = Machine::new(bare_options().record_checksum(false));
+    let append = |len, key| {
+        let message = Message { delay_ms: 1, ..message("ab") };
+        machine.store.append(&message.keys(&[key, &"x".repeat(len)]))
+    };
+    let len = (0..4096).rev().find(|&len| append(len, "a").is_ok()).unwrap();
+    append(len, "b").unwrap();
+    let machine = machine.restart(bare_options().record_checksum(true).max_body(1));
+    assert_eq!(machine.store.cancel(TOPIC, "b").unwrap(), 1);
+    assert_eq!(machine.after(1), ["ab"]);
+}
+
+#[test]
+fn offline_message_is_not_reported_as_ended() {
+    let options = bare_options().directory("/d0").directory("/d1").placement(Placement::Rocketmq);
+    let machine = Machine::new(options.clone());
+    let id = machine.delay("a", 1).and_then(|_| machine.store.prepare(&message("b"))).unwrap();
+    machine.fill().and_then(|_| machine.fill()).and_then(|_| machine.delay("c", 1)).unwrap();
+    machine.after(0);
+    machine.store.close().unwrap();
+    machine.disk.lose(Path::new("/d0"));
+    let store = machine.restart(options.allow_offline(true)).store;
+    assert_eq!(store.cancel(TOPIC, "a").unwrap_err().kind(), ErrorKind::Offline);
+    assert_eq!(store.commit(&id).unwrap_err().kind(), ErrorKind::Offline);
+    assert_eq!(store.cancel(TOPIC, "c").unwrap(), 1);
+}
+
+#[test]
+fn cancellation_of_an_id_that_begins_with_the_topic_survives_a_kill() {
+    let (machine, id) = (Machine::new(bare_options()), format!("{TOPIC}+7"));
+    let delayed = Message { delay_ms: 1, ..message("a") };
+    machine.store.append(&delayed.properties(&[("UNIQ_KEY", &id)])).unwrap();
+    assert_eq!(machine.store.cancel(TOPIC, &id).unwrap(), 1);
+    assert!(machine.restart(bare_options()).after(1).is_empty());
+}
+
+#[test]
+fn closing_hands_over_even_before_the_first_delivery_step() {
+    let machine = Machine::new(bare_options());
+    machine.delay("a", 1).unwrap();
+    machine.after(1);
+    machine.disk.make_dir(Path::new("/store/config")).unwrap();
+    machine.disk.write(Path::new("/store/config/topics.json"), b"{}");
+    let machine = machine.restart(bare_options());
+    machine.store.close().unwrap();
+    assert!(machine.disk.stat(Path::new("/store/config/timercheck")).unwrap().is_some());
+}
+
+#[test]
+fn hand_over_only_removes_files_of_the_broker() {
+    let machine = Machine::new(bare_options());
+    let paths = ["", ".4096", ".bak"].map(|suffix| format!("/store/timerwheel{suffix}"));
+    for path in &paths {
+        machine.disk.write(Path::new(path), b"x");
+    }
+    machine.delay("a", 1).and_then(|_| machine.store.hand_over()).unwrap();
+    let exist = paths.map(|path| machine.disk.stat(Path::new(&path)).unwrap().is_some());
+    assert_eq!(exist, [false, false, true]);
+}
+
+#[test]
+fn message_with_a_level_does_not_keep_a_store_full() {
+    let machine = Machine::new(bare_options());
+    let level = [("DELAY", "1"), ("REAL_TOPIC", TOPIC), ("REAL_QID", "0")];
+    let parked = Message::new("SCHEDULE_TOPIC_XXXX", 0, &[7; 3000]).properties(&level);
+    machine.store.append(&parked).and_then(|_| machine.fill()).unwrap();
+    machine.store.set_usage("/store/commitlog", Usage::new(95 << 20, 5 << 20)).unwrap();
+    for (ms, count) in [(999, 0), (1, 1)] {
+        machine.clock.advance(ms);
+        machine.clean().unwrap();
+        assert_eq!(bodies(&machine.store).len(), count);
+    }
+}
+
+#[test]
+fn all_messages_with_a_reused_key_are_canceled() {
+    let machine = Machine::new(bare_options().segment_size(1 << 16));
+    for count in [9, 9, 140, 9] {
+        (0..count).try_for_each(|_| machine.delay("a", 1).map(drop)).unwrap();
+        assert_eq!(machine.store.cancel(TOPIC, "a").unwrap(), count);
+        machine.delay("b", 1).unwrap();
+    }
 }
 
 /// The expected messages of the simulation, by name.

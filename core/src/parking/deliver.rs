@@ -1,6 +1,7 @@
 //! Background work: delivers messages that are due, and moves pending ones out of old segments.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
@@ -9,6 +10,7 @@ use crate::parking::pending::{HALF, TIMER};
 use crate::parking::replay::read_parked;
 use crate::parking::state::{Parking, append_copy, append_moved, unparked};
 use crate::record::MessageView;
+use crate::record::parked::TIMER_TOPIC;
 use crate::tasks::{Engine, Next, Step};
 
 /// Blocks that one step reads.
@@ -56,29 +58,75 @@ pub fn deliver_step(engine: Arc<Engine>, parking: Arc<Mutex<Parking>>) -> Step {
 /// Moves pending messages before `end` to the end of the log, so that retention can delete their
 /// segments. Stops after half a segment, because the copies need space before any is freed.
 pub fn move_before(parking: &Mutex<Parking>, end: Position) -> Result<()> {
-    let mut left = parking.lock().engine.options.segment_size / 2;
+    let mut left = parking.lock().start_moving();
     while left > 0 {
         // Deliveries continue between two messages.
-        let Some(len) = parking.lock().move_oldest(end)? else { break };
-        left = left.saturating_sub(len.max(1));
+        let mut parking = parking.lock();
+        left = match parking.move_oldest(end, append_moved) {
+            Err(error) if error.kind() == ErrorKind::Full => {
+                parking.vacate_segment().map(|()| 0)?
+            }
+            moved => moved?.map_or(0, |len| left.saturating_sub(len.max(1))),
+        };
     }
-    Ok(())
+    parking.lock().finish_moving()
 }
 
 impl Parking {
-    fn move_oldest(&mut self, end: Position) -> Result<Option<u64>> {
+    /// Returns the number of bytes to move. If the log only has moved messages, moving them again
+    /// would free nothing.
+    fn start_moving(&mut self) -> u64 {
+        let (engine, appended) = (&self.engine, self.engine.log.appended());
+        if self.moved.end != appended || self.next_run(engine.clock.now_ms()) == Next::Again {
+            self.moved = appended..appended;
+        }
+        if self.moved.start <= engine.log.start() { 0 } else { engine.options.segment_size / 2 }
+    }
+
+    fn finish_moving(&mut self) -> Result<()> {
+        let outcome = if self.delivers { self.mark_ended() } else { Ok(()) };
+        self.moved.end = self.engine.log.appended();
+        outcome.and(self.engine.publish_appended())
+    }
+
+    fn move_oldest(
+        &mut self,
+        end: Position,
+        append: fn(&Engine, &MessageView<'_>) -> Result<()>,
+    ) -> Result<Option<u64>> {
         if !self.delivers || self.engine.is_closed() {
             return Ok(None);
         }
         self.refresh()?;
-        match self.pending.oldest(&self.engine)? {
-            // Messages with a delay level are due within hours, and moving would postpone them.
-            Some((position, lane @ TIMER..)) if position < end => {
-                let first = self.pending.ids(lane..=lane).next();
-                first.map(|id| self.end(id, append_moved)).transpose()
-            }
-            _ => Ok(None),
+        let oldest = self.pending.oldest(&self.engine)?.filter(|&(position, _)| position < end);
+        let first = oldest.and_then(|(_, lane)| self.pending.ids(lane..=lane).next());
+        let Some(id @ (lane, offset)) = first else { return Ok(None) };
+        if lane >= TIMER {
+            return self.end(id, append).map(Some);
         }
+        // Messages with a delay level are due within hours, and moving would postpone them.
+        let mut is_due = true;
+        read_parked(&self.engine, lane, &[offset], |stored| {
+            is_due = stored.decode()?.parked_ms() <= Some(self.engine.clock.now_ms());
+            Ok(())
+        })?;
+        is_due.then(|| self.end(id, append_delivered)).transpose()
+    }
+
+    /// Ends all pending messages of the oldest segment that has any, even if the copies need a new
+    /// segment above `refuse`. Retention then deletes the old one, so the log does not grow.
+    fn vacate_segment(&mut self) -> Result<()> {
+        let engine = Arc::clone(&self.engine);
+        let Some((first, _)) = self.pending.oldest(&engine)? else { return Ok(()) };
+        let len = engine.options.segment_size;
+        let end = first + (len - first.get() % len);
+        let mut outcome = Ok(Some(0));
+        engine.directories.may_exceed_refuse.store(true, Ordering::Relaxed);
+        while let Ok(Some(_)) = outcome {
+            outcome = self.move_oldest(end, append_delivered_or_moved);
+        }
+        engine.directories.may_exceed_refuse.store(false, Ordering::Relaxed);
+        outcome.and(engine.publish_appended())
     }
 
     fn needs_saving(&self) -> bool {
@@ -148,6 +196,14 @@ impl Parking {
         let mut due: Vec<_> = offsets.iter().map(|&at| (times[(at % 64) as usize], at)).collect();
         due.sort_unstable();
         due
+    }
+}
+
+/// A full store may have no other room for the delivery.
+fn append_delivered_or_moved(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    match parked.topic() == TIMER_TOPIC && parked.parked_ms() <= Some(engine.clock.now_ms()) {
+        true => append_delivered(engine, parked),
+        false => append_moved(engine, parked),
     }
 }
 

@@ -28,6 +28,7 @@ const NOT_FOR_CLIENTS: &[&str] = &[
     "directories",
     "full",
     "gone",
+    "metrics",
     "retention",
     "shared",
     "space",

@@ -28,10 +28,11 @@
  * 3. Record queues: open, push, pop, commit
  * 4. Cursors: named consumers
  * 5. Delayed messages and transactions
- * 6. Waiting for messages
+ * 6. Waiting for messages and for space
  * 7. Lookups by key, id, position and time
  * 8. Operation: reports, directories, background work
- * 9. Verification
+ * 9. State, deleting, names of topics, log messages
+ * 10. Verification
  *
  * The following applies to all functions.
  *
@@ -74,6 +75,7 @@
  *   allow_offline=false
  *   adopt=false
  *   read_only=false
+ *   shared=false
  *   create=true
  *   background=true
  *   deliver=true
@@ -97,6 +99,7 @@
  *   on_full=refuse (refuse, drop-oldest, block=DURATION)
  *   durability=interval (none, interval, interval=DURATION,NUMBER, group, each)
  *   thresholds=clean:75%,force:85%,refuse:90%,floor:0B
+ *   shared=false
  *   create=true
  *   background=true
  *
@@ -182,6 +185,9 @@ constexpr Structure spanlog_sized() {
 #ifdef __cplusplus
 extern "C" {
 #endif
+
+/** Receives a log message, which is valid during the call: see spanlog_set_logger(). */
+typedef void (*spanlog_logger)(void *context, int32_t level, const char *message);
 
 /* 1. Status codes, errors and versions ======================================================== */
 
@@ -1457,7 +1463,7 @@ SPANLOG_API spanlog_status spanlog_store_transactions(
     spanlog_store *store, uint64_t min_age_ms, size_t max_messages, spanlog_report **report,
     spanlog_error **error);
 
-/* 6. Waiting for messages ===================================================================== */
+/* 6. Waiting for messages and for space ======================================================= */
 
 /**
  * Waits until a queue has a readable message at or after offset `from`. Returns
@@ -1543,6 +1549,40 @@ SPANLOG_API void spanlog_watch_free(spanlog_watch *watch);
  * cannot be read.
  */
 SPANLOG_API spanlog_status spanlog_store_refresh(spanlog_store *store, spanlog_error **error);
+
+/**
+ * Waits until there is space again after an append failed with SPANLOG_STATUS_FULL. Returns
+ * SPANLOG_STATUS_TIMEOUT if `timeout_ms` elapsed; a negative number waits forever.
+ *
+ * The space is not reserved, so the next append may fail again. It is found by SPANLOG_TASK_PROBE,
+ * which a background thread runs at least every second.
+ *
+ * Errors: SPANLOG_STATUS_INVALID if the store was opened read-only; SPANLOG_STATUS_CLOSED if it is
+ * closed, even during the wait.
+ */
+SPANLOG_API spanlog_status spanlog_store_wait_space(
+    spanlog_store *store, int64_t timeout_ms, spanlog_error **error);
+
+/**
+ * Returns a descriptor that is readable whenever spanlog_store_wait_space() would not wait. Only
+ * poll it, and only until you close the store.
+ *
+ * Errors: SPANLOG_STATUS_INVALID if the store was opened read-only; SPANLOG_STATUS_IO if the
+ * operating system cannot create the descriptor.
+ */
+SPANLOG_API spanlog_status spanlog_store_space_fd(
+    spanlog_store *store, int32_t *fd, spanlog_error **error);
+
+/**
+ * Like spanlog_store_wait_space(), for the pushes of a record queue. Without background threads,
+ * spanlog_queue_run() finds the space.
+ */
+SPANLOG_API spanlog_status spanlog_queue_wait_space(
+    spanlog_queue *queue, int64_t timeout_ms, spanlog_error **error);
+
+/** Like spanlog_store_space_fd(), for the pushes of a record queue. */
+SPANLOG_API spanlog_status spanlog_queue_space_fd(
+    spanlog_queue *queue, int32_t *fd, spanlog_error **error);
 
 /* 7. Lookups by key, id, position and time ==================================================== */
 
@@ -1671,6 +1711,8 @@ struct spanlog_report;
  * Returns a report on a store. `name` selects it:
  * - "inspection": the state of the store with its directories, segments and consume queues. This
  *   measures the disks.
+ * - "metrics": counters, flush times, lag and disk usage. It has the errors of "cursors".
+ * - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
  * - "recovery": what opening the store found and repaired.
  * - "clean_plan": what a round of cleaning would do with each segment now, and why.
  * - "deleted_segments": the last 1000 segments that cleaning deleted.
@@ -1685,6 +1727,7 @@ SPANLOG_API spanlog_status spanlog_store_report(
 /**
  * Returns a report on a record queue. `name` selects it:
  * - "stat": statistics of the queue and its readers.
+ * - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
  * - "recovery": what opening the queue found and recovered.
  * - "verification": reads and checks all records kept. This changes nothing, but can take long.
  *   Corrupt records are not an error.
@@ -1812,7 +1855,122 @@ SPANLOG_API spanlog_status spanlog_store_run(
  */
 SPANLOG_API spanlog_status spanlog_store_clean_now(spanlog_store *store, spanlog_error **error);
 
-/* 9. Verification ============================================================================= */
+/* 9. State, deleting, names of topics, log messages =========================================== */
+
+/**
+ * Sets a value of the state, or removes it if `value` is NULL. The change is atomic, and survives
+ * a power failure when this returns.
+ *
+ * The state is for small data that retention must never delete, such as subscriptions or votes.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the key does not have 1 to 1024 bytes, or the store was opened
+ *   read-only.
+ * - SPANLOG_STATUS_TOO_LARGE: the state would exceed 8 MiB.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved. The key has its old or its
+ *   new value.
+ * - SPANLOG_STATUS_CORRUPT: the file of the state is corrupt.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_set_state(
+    spanlog_store *store, const char *key, const spanlog_bytes *value, spanlog_error **error);
+
+/**
+ * Copies a value of the state to `buffer`, which has `capacity` bytes, and writes its length to
+ * `len`. Returns SPANLOG_STATUS_END if the key does not exist.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_TOO_LARGE: the buffer is too short. `len` is written nevertheless.
+ * - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_IO: the file of the state cannot be read.
+ */
+SPANLOG_API spanlog_status spanlog_store_state(
+    spanlog_store *store, const char *key, void *buffer, size_t capacity, size_t *len,
+    spanlog_error **error);
+
+/**
+ * Returns the keys of the state that start with `prefix`, as a sorted JSON array.
+ *
+ * Errors: SPANLOG_STATUS_CORRUPT or SPANLOG_STATUS_IO if the file of the state cannot be read.
+ */
+SPANLOG_API spanlog_status spanlog_store_state_keys(
+    spanlog_store *store, const char *prefix, spanlog_report **keys, spanlog_error **error);
+
+/**
+ * Deletes the segments that end at or before the position `before`, durably and whatever their
+ * age. Writes the new start of the log to `start`, which can be NULL.
+ *
+ * Like retention, this keeps the last segment, segments in read-only directories and those that a
+ * cursor holds, and all segments after them. Call again once they are released.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: `before` is past the end of the log, or the store was opened
+ *   read-only.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the change cannot be saved.
+ *   Some of the segments may have been deleted.
+ */
+SPANLOG_API spanlog_status spanlog_store_trim(
+    spanlog_store *store, uint64_t before, uint64_t *start, spanlog_error **error);
+
+/**
+ * Deletes the messages and the cursors of a topic, durably. Later messages continue with the next
+ * queue offsets. The records stay in the log until their segments are deleted.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the topic is invalid or a system topic of RocketMQ, or the store was
+ *   opened read-only.
+ * - SPANLOG_STATUS_LOCKED: a cursor of the topic is open.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved. Call again to finish.
+ */
+SPANLOG_API spanlog_status spanlog_store_delete_topic(
+    spanlog_store *store, const char *topic, spanlog_error **error);
+
+/** A topic, or the name that it stands for. */
+typedef struct spanlog_name {
+    /** The text, which ends with NUL. */
+    char text[256];
+} spanlog_name;
+
+/**
+ * Converts any name to a topic: "a/b.c" becomes "a%2Fb%2Ec". Different names give different
+ * topics.
+ *
+ * Errors: SPANLOG_STATUS_INVALID if the name is empty, or the topic would exceed 255 bytes.
+ */
+SPANLOG_API spanlog_status spanlog_escape_topic(
+    const char *name, spanlog_name *topic, spanlog_error **error);
+
+/**
+ * Returns the name that spanlog_escape_topic() converts to `topic`.
+ *
+ * Errors: SPANLOG_STATUS_INVALID if there is no such name.
+ */
+SPANLOG_API spanlog_status spanlog_unescape_topic(
+    const char *topic, spanlog_name *name, spanlog_error **error);
+
+/** The severity of a log message. */
+SPANLOG_ENUM(spanlog_log_level) {
+    /** Something failed and needs attention. */
+    SPANLOG_LOG_LEVEL_ERROR = 1,
+    /** Something failed or was repaired, and the library continues. */
+    SPANLOG_LOG_LEVEL_WARN = 2,
+    /** A normal event, such as the deletion of a segment. */
+    SPANLOG_LOG_LEVEL_INFO = 3,
+    /** Details for debugging. */
+    SPANLOG_LOG_LEVEL_DEBUG = 4,
+};
+
+/**
+ * Sets the function that receives the log messages of all stores and queues of the process, from
+ * SPANLOG_LOG_LEVEL_ERROR up to `level`. NULL turns logging off, which is the default.
+ *
+ * The function is called in any thread, concurrently, and with locks of the library held. It must
+ * return quickly, and must not call the library or throw. A child process inherits it.
+ *
+ * A replaced function may still be running when this returns. Keep its `context` valid until the
+ * stores and queues that were open then are closed. Each call allocates 24 bytes permanently.
+ */
+SPANLOG_API void spanlog_set_logger(int32_t level, spanlog_logger logger, void *context);
+
+/* 10. Verification ============================================================================ */
 
 /**
  * Reads and compares all files of a store: record checksums and positions, the sequence of

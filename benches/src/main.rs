@@ -32,7 +32,7 @@ use std::process::ExitCode;
 use harness::{Figure, Outcome, Row, Setup, report, write_json};
 
 /// The benchmarks, in the order of the table.
-const ROWS: [Row; 47] = [
+const ROWS: [Row; 48] = [
     Row { name: "encode_128", unit: "ns" },
     Row { name: "append_128", unit: "msgs/s" },
     Row { name: "append_128_no_keys", unit: "msgs/s" },
@@ -58,6 +58,7 @@ const ROWS: [Row; 47] = [
     Row { name: "verify", unit: "B/s" },
     Row { name: "shared_job_alone", unit: "jobs/s" },
     Row { name: "shared_job_8_processes", unit: "jobs/s" },
+    Row { name: "shared_job_batches_of_16", unit: "jobs/s" },
     Row { name: "delayed_append", unit: "msgs/s" },
     Row { name: "deliver_in_order", unit: "msgs/s" },
     Row { name: "deliver_shuffled", unit: "msgs/s" },
@@ -103,7 +104,7 @@ const GROUPS: [(&[&str], Measure); 32] = [
     (&["append_1k_two_keys"], append::two_keys),
     (&["rebuild_4g"], rebuild::measure),
     (&["verify"], verify::measure),
-    (&["shared_job_alone", "shared_job_8_processes"], shared::measure),
+    (&shared::NAMES, shared::measure),
     (&parked::NAMES, parked::measure),
     (&["set_state"], state::measure),
     (&["job", "job_batches_of_256"], jobs::measure),

@@ -86,7 +86,8 @@ pub fn child(task: &str, dir: &Path) -> Outcome<()> {
     match task {
         "build" => build(dir),
         "read" => read(dir),
-        "shared-jobs" => crate::shared::child(dir),
+        "shared-1" => crate::shared::child(dir, 1),
+        "shared-16" => crate::shared::child(dir, 16),
         "queue-fill" => queue::fill_and_wait(dir),
         "queue-resident" => queue::fill_and_measure(dir),
         _ => Err(format!("unknown task {task}").into()),

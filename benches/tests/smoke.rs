@@ -35,9 +35,10 @@ const FROM_C: [&str; 1] = ["c_append_128"];
 const LOOKING_UP: [&str; 6] =
     ["tag_filter", "key_lookup", "time_lookup", "append_1k_two_keys", "rebuild_4g", "verify"];
 
-const JOBS: [&str; 7] = [
+const JOBS: [&str; 8] = [
     "shared_job_alone",
     "shared_job_8_processes",
+    "shared_job_batches_of_16",
     "set_state",
     "job",
     "job_batches_of_256",

@@ -109,7 +109,7 @@ impl Cleaner {
         self.engine.check_open()?;
         // An earlier call may have failed to save the start.
         self.remove_files()?;
-        self.move_pending(now_ms, false, before)?;
+        self.move_pending(now_ms, false, before);
         let plan = self.plan_for(now_ms, false, before, Self::holders);
         let mut trimmed = plan.deleted().iter().take_while(|own| own.reason == Reason::Trimmed);
         trimmed.try_for_each(|decision| self.delete_first(decision, now_ms))?;
@@ -135,11 +135,16 @@ impl Cleaner {
         self.cursors.holders(&self.engine.queues, self.engine.log.start())
     }
 
-    /// Moves pending messages out of the segments that only they keep.
-    fn move_pending(&self, now_ms: i64, manual: bool, trim: Position) -> Result<()> {
+    /// Moves pending messages out of the segments that only they keep. After a failure, the
+    /// segments before the first remaining message can still be deleted.
+    fn move_pending(&self, now_ms: i64, manual: bool, trim: Position) {
         let is_held = self.parking.lock().holder().is_some();
         let plan = is_held.then(|| self.plan_for(now_ms, manual, trim, Self::cursor_holders));
-        plan.and_then(|plan| plan.start).map_or(Ok(()), |end| move_before(&self.parking, end))
+        if let Some(end) = plan.and_then(|plan| plan.start)
+            && let Err(error) = move_before(&self.parking, end)
+        {
+            log::warn!("cannot move pending messages out of old segments: {error}");
+        }
     }
 
     fn plan_for(
@@ -211,9 +216,7 @@ impl Cleaner {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
         self.held.lock().retain(|segment| !segment.unmap_if_unused());
-        if let Err(error) = self.move_pending(now_ms, manual, Position::ZERO) {
-            log::warn!("cannot move pending messages out of old segments: {error}");
-        }
+        self.move_pending(now_ms, manual, Position::ZERO);
         self.plan(now_ms, manual).deleted().iter().rev().cloned().collect()
     }
 

@@ -14,6 +14,9 @@ impl Store {
     /// that a cursor holds, and all segments after them. The request is not remembered: call again
     /// once they are released. Messages between the new start and `before` can still be read.
     ///
+    /// Each call moves up to half a segment of pending delayed and prepared messages to the end of
+    /// the log. The remaining ones keep their segments.
+    ///
     /// # Errors
     /// - `Invalid`: `before` is past the end of the log, or the store was opened read-only.
     /// - `Io`, `Full`, `Poisoned`: the queue offsets or the new start cannot be saved. Some of the

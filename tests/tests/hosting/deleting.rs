@@ -40,6 +40,23 @@ fn trim_deletes_nothing_after_its_position_during_a_round_of_cleaning() {
 }
 
 #[test]
+fn trim_moves_a_pending_message_or_stops_before_it() {
+    for is_corrupt in [false, true] {
+        let (disk, store) = filled(60);
+        let message = Message::new("later", 0, b"tea").delay(Duration::from_secs(60));
+        let at = store.append(&message).unwrap().position.get();
+        append(&store, 60..120);
+        if is_corrupt {
+            disk.flip(&store.segments()[at as usize / 4096].path, at % 4096 + 88, 1).unwrap();
+        }
+        let end = store.watermarks().appended;
+        let kept = if is_corrupt { at } else { end.get() };
+        assert_eq!(store.trim(end).unwrap().get(), kept / 4096 * 4096);
+        assert!(is_corrupt || store.delayed(None, 9).unwrap().len() == 1);
+    }
+}
+
+#[test]
 fn a_topic_stays_deleted_when_its_queues_are_rebuilt() {
     for end in [90, 91, 120] {
         let (disk, store) = filled(90);

@@ -5,9 +5,9 @@ use std::time::Duration;
 use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::local;
 use crate::options::millis;
-use crate::parking::{HALF, ParkedMessage, TIMER};
+use crate::parking::{HALF, ParkedMessage, Parking, TIMER};
 use crate::record::Message;
-use crate::store::{Request, Store};
+use crate::store::{LocalStore, Request, Store};
 
 impl Store {
     /// Returns up to `max_messages` delayed messages that were not delivered yet, earliest first:
@@ -40,8 +40,7 @@ impl Store {
     /// As [`Store::append`] and [`Store::read`]. Some of the messages may have been canceled.
     pub fn cancel(&self, topic: &str, key: &str) -> Result<usize> {
         let store = local!(self.backend(), Request::Cancel(topic, key));
-        let count = store.parking.lock().cancel(topic, key)?;
-        store.engine.publish_appended().map(|()| count)
+        store.end_pending(|parking| parking.cancel(topic, key))
     }
 
     /// Stores a message that only appears in its topic after [`Store::commit`], and returns the id
@@ -66,8 +65,7 @@ impl Store {
     /// [`Store::append`] and [`Store::read`].
     pub fn commit(&self, id: &str) -> Result<()> {
         let store = local!(self.backend(), |remote| remote.decide(id, true));
-        store.parking.lock().commit(id)?;
-        store.engine.publish_appended()
+        store.end_pending(|parking| parking.commit(id))
     }
 
     /// Discards a prepared message.
@@ -76,8 +74,7 @@ impl Store {
     /// As [`Store::commit`].
     pub fn rollback(&self, id: &str) -> Result<()> {
         let store = local!(self.backend(), |remote| remote.decide(id, false));
-        store.parking.lock().rollback(id)?;
-        store.engine.publish_appended()
+        store.end_pending(|parking| parking.rollback(id))
     }
 
     /// Returns up to `max_messages` open transactions whose messages were created at least
@@ -108,5 +105,14 @@ impl Store {
             return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
         }
         self.local()?.parking.lock().hand_over()
+    }
+}
+
+impl LocalStore {
+    /// Calls `end`, which appends records, and publishes them.
+    fn end_pending<T>(&self, end: impl FnOnce(&mut Parking) -> Result<T>) -> Result<T> {
+        let outcome = end(&mut self.parking.lock());
+        let ended = outcome.inspect_err(|error| self.engine.count_refusal(error))?;
+        self.engine.publish_appended().map(|()| ended)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::thread::scope;
 use std::time::Duration;
 
-use spanlog::{Clock, ErrorKind, MemDisk, Queue, QueueOptions, Store, Task, Usage};
+use spanlog::{Clock, ErrorKind, MemDisk, Message, Queue, QueueOptions, Store, Task, Usage};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk, Operation};
 use spanlog_tests::sleeping::spawn_sleeping;
 use spanlog_tests::small_store::{TOPIC, append, bare_options, open, options, try_append};
@@ -129,4 +129,19 @@ fn a_watch_is_a_descriptor() {
     assert!(!is_readable(&watch));
     store.close().unwrap();
     assert!(is_readable(&watch) && is_readable(&late));
+}
+
+#[test]
+fn a_refused_commit_can_wait_for_space() {
+    let disk = Arc::new(FaultDisk::new(Arc::new(MemDisk::new())));
+    let store = open(&disk, options()).unwrap();
+    let id = store.prepare(&Message::new(TOPIC, 0, &[0; 3000])).unwrap();
+    store.wait_indexed().unwrap();
+    disk.fail(NO_FILES);
+    assert_eq!(store.commit(&id).unwrap_err().kind(), ErrorKind::Full);
+    assert!(!store.wait_space(Duration::ZERO).unwrap());
+    disk.heal();
+    store.run(Task::Probe).unwrap();
+    assert!(store.wait_space(Duration::ZERO).unwrap());
+    store.commit(&id).unwrap();
 }

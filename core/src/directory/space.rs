@@ -72,6 +72,12 @@ impl SpaceSignal {
         event
     }
 
+    /// Stops changing `event`, and leaves it readable.
+    pub fn unsubscribe(&self, event: &Arc<EventFd>) {
+        self.events.lock().retain(|other| other.as_ptr() != Arc::as_ptr(event));
+        event.raise();
+    }
+
     /// Requires: `state` is locked.
     fn change_events(&self, change: fn(&EventFd)) {
         self.events.lock().retain(|event| event.upgrade().inspect(|event| change(event)).is_some());

@@ -34,3 +34,10 @@ impl Service for SpaceWatch {
         Ok(())
     }
 }
+
+impl Drop for SpaceWatch {
+    fn drop(&mut self) {
+        // A closing client raises the event too, but a refused write may have cleared it since.
+        self.1.get().inspect(|event| self.0.unsubscribe(event));
+    }
+}

@@ -145,3 +145,22 @@ fn a_refused_commit_can_wait_for_space() {
     assert!(store.wait_space(Duration::ZERO).unwrap());
     store.commit(&id).unwrap();
 }
+
+#[test]
+fn closing_a_client_wakes_it_while_other_appends_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || Store::open(dir.path(), bare_options().background(true).shared(true)).unwrap();
+    let owner = open();
+    owner.set_usage(dir.path().join("commitlog"), Usage::new(99, 1)).unwrap();
+    for _ in 0..20 {
+        let client = open();
+        let descriptor = client.space_fd().unwrap();
+        scope(|scope| {
+            let closing = scope.spawn(|| client.close().unwrap());
+            while !closing.is_finished() {
+                try_append(&owner, 0).unwrap_err();
+            }
+        });
+        assert!(is_readable(descriptor));
+    }
+}

@@ -177,7 +177,12 @@ impl RecordQueue {
     #[cold]
     fn signal_refusal(&self, payloads: &[&[u8]], error: &Error) {
         if error.kind() == ErrorKind::Full {
-            self.directories.space.clear(self.end_after(self.appended.load(), payloads));
+            let end = self.end_after(self.appended.load(), payloads);
+            self.directories.space.clear(end);
+            // A reader may have freed the space since the push was refused.
+            if end.get() <= self.limit.load(Ordering::Acquire) {
+                self.prepare_notifier.notify();
+            }
         }
     }
 

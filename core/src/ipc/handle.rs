@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -10,6 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::base::sync::Mutex;
 use crate::disk::{AsFd, BorrowedFd, EventFd};
 use crate::error::{ErrorKind, Result};
+use crate::ipc::client::wait_in_slices;
 use crate::ipc::wire::{CALL, CLOSE, EVENT, Frame, OPEN};
 use crate::ipc::{Client, decode, encode, or_default};
 
@@ -70,6 +72,15 @@ impl Handle {
     /// Calls the object. If the owner ends before it answers, the request is repeated.
     pub fn call<T: DeserializeOwned>(&self, request: &impl Serialize) -> Result<T> {
         decode(&self.exchange(&|_| Ok(Frame::new(CALL, self.id, encode(request)?)))?)
+    }
+
+    /// Like [`Client::wait`], for this object.
+    pub fn wait<R: Serialize>(
+        &self,
+        timeout: Duration,
+        request: fn(Duration) -> R,
+    ) -> Result<bool> {
+        wait_in_slices(timeout, |time| self.call(&request(time)))
     }
 
     /// Returns the descriptor that the object signals.

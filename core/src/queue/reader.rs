@@ -10,7 +10,7 @@ use crate::disk::{AsFd, AsRawFd, BorrowedFd, Deadline, RawFd};
 use crate::error::Result;
 #[cfg(doc)]
 use crate::error::{Error, ErrorKind};
-use crate::ipc::{Backend, local, wait_in_slices};
+use crate::ipc::{Backend, local};
 use crate::queue::batch::{QueueBatch, QueueRecord};
 use crate::queue::lease::ReaderRequest;
 use crate::queue::local_reader::LocalReader;
@@ -171,9 +171,7 @@ impl QueueReader {
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed, even during the
     /// call.
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
-        local!(&self.0, |remote| wait_in_slices(timeout, |time| remote
-            .call(ReaderRequest::Wait(time))))
-        .wait(timeout)
+        local!(&self.0, |remote| remote.handle.wait(timeout, ReaderRequest::Wait)).wait(timeout)
     }
 
     /// Returns a file descriptor (`eventfd`) for `poll` or `epoll`. It is readable while there are
@@ -194,11 +192,7 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn clear_event(&self) -> Result<()> {
-        local!(&self.0, |remote| remote
-            .handle
-            .send_event()
-            .and_then(|()| self.wait(Duration::ZERO).map(drop)))
-        .rearm()
+        local!(&self.0, |remote| remote.rearm()).rearm()
     }
 
     #[inline]

@@ -158,6 +158,11 @@ impl RemoteReader {
         Ok(())
     }
 
+    pub fn rearm(&self) -> Result<()> {
+        self.handle.send_event()?;
+        self.handle.wait(Duration::ZERO, ReaderRequest::Wait).map(drop)
+    }
+
     pub fn rewind(&self) -> Result<()> {
         let mut popped = self.popped.lock();
         self.call(ReaderRequest::Rewind).map(|()| popped.clear())

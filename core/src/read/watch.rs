@@ -9,9 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::waiting::Waiter;
 use crate::disk::{AsFd, AsRawFd, BorrowedFd, Deadline, EventFd, RawFd};
 use crate::error::Result;
-use crate::ipc::{
-    Backend, Client, Handle, Service, decode, encode, local, or_default, wait_in_slices,
-};
+use crate::ipc::{Backend, Client, Handle, Service, decode, encode, local, or_default};
 use crate::read::Follower;
 use crate::read::follow::POLL_INTERVAL;
 use crate::tasks::{Engine, Task, WaitCondition, WaitTarget};
@@ -88,8 +86,7 @@ impl Watch {
     /// `Closed` if the store was closed, or is closed during the wait. In a store opened read-only
     /// also the errors of [`Store::refresh`](crate::Store::refresh).
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
-        let request = |handle: &Handle, time| handle.call(&WatchRequest::Wait(time));
-        let (watch, _) = local!(&self.0, |own| wait_in_slices(timeout, |time| request(own, time)));
+        let (watch, _) = local!(&self.0, |handle| handle.wait(timeout, WatchRequest::Wait));
         watch.wait(timeout)
     }
 

@@ -18,13 +18,8 @@ impl Store {
     /// or if the store was opened read-only; `Foreign` if it belongs to another store; `Locked` if
     /// another process uses it; `Io` or `Full` if it cannot be written; `Closed` if the store is.
     pub fn add_directory(&self, options: &DirectoryOptions) -> Result<()> {
-        let store = local!(
-            self.backend(),
-            Admin::AddDirectory(DirectoryOptions {
-                path: absolute(&options.path)?,
-                ..options.clone()
-            })
-        );
+        let request = |path| Admin::AddDirectory(DirectoryOptions { path, ..options.clone() });
+        let store = local!(self.backend(), request(absolute(&options.path)?));
         store.writable_directories()?.add(options)
     }
 

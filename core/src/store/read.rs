@@ -41,10 +41,8 @@ impl Store {
         from: QueueOffset,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        let store = local!(
-            self.backend(),
-            Request::Read(topic, queue, from, TagFilter::all(), None, limits)
-        );
+        let request = || Request::Read(topic, queue, from, TagFilter::all(), None, limits);
+        let store = local!(self.backend(), request());
         store.engine.check_open()?;
         store.read_batch(|| read_queue(&store.engine, (topic, queue), from, limits))
     }
@@ -93,8 +91,8 @@ impl Store {
         filter: &TagFilter,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        let store =
-            local!(self.backend(), Request::Read(topic, queue, from, filter.clone(), None, limits));
+        let request = || Request::Read(topic, queue, from, filter.clone(), None, limits);
+        let store = local!(self.backend(), request());
         store.engine.check_open()?;
         store.read_batch(|| read_filtered(&store.engine, (topic, queue), from, filter, limits))
     }
@@ -115,10 +113,8 @@ impl Store {
         condition: &PropertyFilter,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        let store = local!(
-            self.backend(),
-            Request::Read(topic, queue, from, filter.clone(), Some(condition.as_str()), limits)
-        );
+        let request = |text| Request::Read(topic, queue, from, filter.clone(), Some(text), limits);
+        let store = local!(self.backend(), request(condition.as_str()));
         store.engine.check_open()?;
         store.read_batch(|| {
             read_where(&store.engine, (topic, queue), from, (filter, condition), limits)
@@ -222,9 +218,8 @@ impl Store {
         from: QueueOffset,
         timeout: Duration,
     ) -> Result<bool> {
-        let store = local!(self.backend(), |remote| remote
-            .client
-            .wait(timeout, |time| Request::Wait(topic, queue, from, time)));
+        let request = |time| Request::Wait(topic, queue, from, time);
+        let store = local!(self.backend(), |remote| remote.client.wait(timeout, request));
         store.wait_for(WaitTarget::Queue(topic.into(), queue), from.get(), timeout)
     }
 
@@ -234,9 +229,8 @@ impl Store {
     /// # Errors
     /// As [`Store::wait`].
     pub fn wait_appended(&self, after: Position, timeout: Duration) -> Result<bool> {
-        let store = local!(self.backend(), |remote| remote
-            .client
-            .wait(timeout, |time| Request::WaitAppended(after, time)));
+        let request = |time| Request::WaitAppended(after, time);
+        let store = local!(self.backend(), |remote| remote.client.wait(timeout, request));
         store.wait_for(WaitTarget::Tail, after.get(), timeout)
     }
 
@@ -246,10 +240,8 @@ impl Store {
     /// # Errors
     /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
     pub fn watch(&self, topic: &str, queue: Option<u32>) -> Result<Watch> {
-        let store = local!(self.backend(), |remote| Watch::remote(
-            &remote.client,
-            &OpenRequest::Watch(topic, queue)
-        ));
+        let request = OpenRequest::Watch(topic, queue);
+        let store = local!(self.backend(), |remote| Watch::remote(&remote.client, &request));
         store.watch_for(match queue {
             Some(queue) => WaitTarget::Queue(topic.into(), queue),
             None => WaitTarget::Topic(Arc::new(TopicQueues::new(topic))),
@@ -261,10 +253,8 @@ impl Store {
     /// # Errors
     /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
     pub fn watch_appended(&self) -> Result<Watch> {
-        let store = local!(self.backend(), |remote| Watch::remote(
-            &remote.client,
-            &OpenRequest::WatchAppended
-        ));
+        let request = OpenRequest::WatchAppended;
+        let store = local!(self.backend(), |remote| Watch::remote(&remote.client, &request));
         store.watch_for(WaitTarget::Tail)
     }
 }

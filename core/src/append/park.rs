@@ -18,7 +18,7 @@ impl Engine {
     /// so that the batch is still appended atomically.
     #[cold]
     pub(super) fn put_delayed(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        let now_ms = self.clock.now_ms();
+        let now_ms = self.clock.delay_start_ms();
         let times = messages.iter().map(|own| own.due_ms(now_ms)).collect::<Result<Vec<_>>>()?;
         if times.iter().all(|&due_ms| due_ms == now_ms) {
             return self.put_accepted(messages, &self.encoding, durable);

@@ -5,6 +5,8 @@ use std::time::Duration;
 use crate::base::offsets::QueueOffset;
 use crate::cursor::remote::CursorRequest;
 use crate::cursor::{CursorReport, Delivery, Lag, Member, RemoteCursor, Seek};
+#[cfg(doc)]
+use crate::error::Error;
 use crate::error::Result;
 use crate::ipc::{Backend, local, or_default};
 use crate::read::{ReadLimits, Watch};

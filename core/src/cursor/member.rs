@@ -89,7 +89,9 @@ impl Member {
 
     pub(super) fn time_after(&self, delay: Duration) -> i64 {
         let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-        self.engine.clock.now_ms().saturating_add_unsigned(delay_ms)
+        let clock = &self.engine.clock;
+        let start_ms = if delay_ms == 0 { clock.now_ms() } else { clock.delay_start_ms() };
+        start_ms.saturating_add_unsigned(delay_ms)
     }
 
     /// Changes the progress in a queue and saves it.

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use super::os::{coarse_ms, local_hour};
+use super::os::{coarse_ms, local_hour, precise_ms};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -47,6 +47,11 @@ impl Clock {
             None => coarse_ms(),
             Some(time) => time.load(Ordering::Relaxed),
         }
+    }
+
+    /// Returns the time from which delays count. From [`Clock::now_ms`], they would end early.
+    pub(crate) fn delay_start_ms(&self) -> i64 {
+        if self.manual_ms.is_some() { self.now_ms() } else { precise_ms() }
     }
 
     /// Returns the hour of the day in local time, 0 to 23, at `now_ms`.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 #[cfg(test)]
 pub use self::calls::polls_readable;
-pub(super) use self::calls::{coarse_ms, local_hour};
+pub(super) use self::calls::{coarse_ms, local_hour, precise_ms};
 pub use self::event::{Deadline, EventFd, timed};
 use self::file::OsFile;
 use self::fork::CloseOnFork;

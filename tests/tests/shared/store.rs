@@ -242,6 +242,26 @@ fn a_read_only_handle_gets_the_metrics_of_the_owner() {
 }
 
 #[test]
+fn delays_do_not_end_early() {
+    let dir = tempdir().unwrap();
+    let (store, delay) = (open(&dir), Duration::from_millis(5));
+    let cursor = workers(&store);
+    let now_ms = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    for offset in 0..20 {
+        let before_ms = now_ms();
+        store.append(&Message::new("later", 0, b"job").delay(LONG * 100)).unwrap();
+        let due_ms = store.delayed(None, 99).unwrap().pop().unwrap().time_ms;
+        assert!(due_ms > before_ms + (LONG * 100).as_millis() as i64);
+        put(&store, "job");
+        take(&cursor, NOW);
+        let before_ms = now_ms();
+        cursor.nack(0, QueueOffset::new(offset), delay).unwrap();
+        assert!(cursor.next_due_ms() > Some(before_ms + 5));
+        cursor.ack(0, QueueOffset::new(offset)).unwrap();
+    }
+}
+
+#[test]
 fn a_client_waits_for_space() {
     let dir = tempdir().unwrap();
     let (owner, client, log) = (open(&dir), open(&dir), dir.path().join("commitlog"));

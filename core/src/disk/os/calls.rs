@@ -281,6 +281,11 @@ pub fn coarse_ms() -> i64 {
     now.tv_sec * 1000 + now.tv_nsec / 1_000_000
 }
 
+/// Returns the milliseconds since 1970, rounded up.
+pub fn precise_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64 + 1)
+}
+
 /// Returns the hour of the day in the local time zone, or `None` if the year is out of range.
 pub fn local_hour(seconds: i64) -> Option<u32> {
     let mut found = MaybeUninit::<libc::tm>::zeroed();

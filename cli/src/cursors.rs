@@ -28,7 +28,7 @@ Examples:
 
 A cursor is a named consumer of a topic with its saved progress. `list`, `lag` and `export` open
 the store read-only, so another process may write it at the same time. The other subcommands fail
-if another process has the store open.
+if another process has the store open, unless both set --shared.
 
 In JSON, `list` and `lag` print one object for each cursor: topic, name, is_open, hold_age_ms and
 hold_bytes (null if not set), lag (messages, bytes, age_ms), queues (each with queue, acknowledged,

@@ -91,6 +91,11 @@ impl StoreArgs {
 impl Target {
     /// Opens the store. Creates it if it does not exist.
     pub fn open(self, output: &Output) -> Outcome<Store> {
+        if self.options.shared && !self.options.background && !self.options.read_only {
+            return Err(Failure::usage(
+                "this command needs exclusive access: stop the other processes and omit --shared",
+            ));
+        }
         let spinner = output.spinner("opening the store");
         let requested = self.options.segment_size;
         let store = Store::open(self.root, self.options);

@@ -20,7 +20,7 @@ Examples:
   spanlog pending transactions --root /data/log --min-age 1m
 
 A program delivers delayed messages while it has the store open. Commands other than
-`spanlog pending deliver` do not.";
+`spanlog pending deliver` do not, unless they have --shared.";
 
 /// The arguments of `spanlog pending`.
 #[derive(Args, Debug)]

@@ -47,3 +47,14 @@ fn transactions_are_listed_and_decided() {
     assert_eq!(cli.run("pending commit a --json").error(3)["kind"], "invalid");
     assert_eq!(cli.run("read --topic t --json").object()["body"], "b");
 }
+
+#[test]
+fn commands_work_as_clients_of_a_shared_store() {
+    let cli = Cli::filled(1);
+    let _owner = Store::open(cli.path("store"), Options::new().shared(true)).unwrap();
+    let receipt = cli.run("append --shared --json --topic t --key k --delay 2d later").object();
+    assert_eq!(receipt["topic"], "rmq_sys_wheel_timer");
+    assert_eq!(cli.run("pending cancel --shared --json --topic t k").object()["canceled"], 1);
+    assert_eq!(cli.run("metrics --shared --json").object()["is_writer"], true);
+    cli.run("clean --shared --json").error(2);
+}

@@ -153,9 +153,16 @@ impl<'a> Appender<'a> {
             return Ok(());
         }
         let mut position = receipt.position;
+        // The offset of a delayed message is that in the system topic in which it waits.
+        let parked = (self.args.delay.is_some() || self.args.deliver_at.is_some())
+            .then(|| self.store.get(position))
+            .transpose()?;
+        let view = parked.as_ref().and_then(|record| MessageView::parse(record).ok());
+        let (topic, queue) =
+            view.map_or((&*self.args.topic, queue), |view| (view.topic(), view.queue()));
         for number in 0..count as u64 {
             let offset = receipt.queue_offset.get() + number;
-            let (topic, stored_ms) = (&*self.args.topic, receipt.store_ms);
+            let stored_ms = receipt.store_ms;
             let ack = Ack { topic, queue, offset, position: position.get(), stored_ms };
             match self.output.is_json() {
                 true => self.output.object(&ack)?,

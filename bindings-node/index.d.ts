@@ -43,6 +43,8 @@
  * - {@link Queue.push} with `durability` set to `group` or `each`, or with `onFull: 'block=...'`:
  *   use {@link Queue.pushAsync}.
  *
+ * With the option `shared`, any call can block while it waits for the process that owns the files.
+ *
  * **Numbers.** Positions and queue offsets are returned as `bigint`, and accepted as `bigint` or as
  * integers up to 2^53 - 1. Times (milliseconds since 1970), sizes and counts are `number`.
  * `JSON.stringify` accepts messages, records and errors. For other objects, convert each `bigint`

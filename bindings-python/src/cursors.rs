@@ -28,7 +28,8 @@ use crate::watch::{Watch, wait_interruptibly};
 ///             jobs.nack(job, delay=60)
 ///
 /// Any number of threads can take jobs, and each job goes to one of them. A job that is not
-/// acknowledged within the visibility time is delivered again. After a crash, this happens at once.
+/// acknowledged within the visibility time is delivered again. After a crash, this happens at once,
+/// or after 2 seconds if the process was the owner of a shared store.
 /// Acknowledgements survive a crash of the process, and after a commit also a power failure.
 ///
 /// A Queue, in contrast, is a stream of records with positions. Its readers process the records in

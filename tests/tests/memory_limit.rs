@@ -2,17 +2,21 @@
 //! be mapped. There is only one test, because the limit applies to the whole process.
 
 use std::fs;
-use std::thread;
+use std::hint::black_box;
 
 use spanlog::{Error, ErrorKind};
 use spanlog_tests::shortage::{Shortage, check_all, limit};
+
+const HEAP_BYTES: usize = 128 << 20;
 
 /// Takes all address space, except for what the allocator already has.
 struct AddressSpace;
 
 impl Shortage for AddressSpace {
     fn begin(&mut self) {
-        wait_for_threads();
+        // SAFETY: `mallinfo` has no preconditions.
+        let free = unsafe { libc::mallinfo() }.fordblks as usize;
+        assert!(free > HEAP_BYTES / 2, "the heap has only {free} free bytes");
         let statm = fs::read_to_string("/proc/self/statm").unwrap();
         let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
         limit(libc::RLIMIT_AS, Some(pages * 4096));
@@ -27,41 +31,39 @@ impl Shortage for AddressSpace {
     }
 }
 
-/// Waits until all other threads sleep. A thread maps memory when it starts, and Rust aborts the
-/// process if that fails.
-fn wait_for_threads() {
-    let is_awake = |stat: &String| !stat.rsplit(')').next().unwrap().starts_with(" S");
-    let awake = || {
-        let threads = fs::read_dir("/proc/self/task").unwrap();
-        let stats = threads
-            .filter_map(|thread| fs::read_to_string(thread.unwrap().path().join("stat")).ok());
-        stats.filter(is_awake).count()
-    };
-    // One thread is awake: this one.
-    while awake() > 1 {
-        thread::yield_now();
-    }
+/// Runs before `main`. Later, the thread of the test has an arena of its own, and what it reserves
+/// is not available to the threads of the engine.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static PREPARE_PROCESS: extern "C" fn() = prepare_process;
+
+/// Removes both reasons for which Rust aborts a process without address space.
+extern "C" fn prepare_process() {
+    reserve_heap();
+    disable_signal_stacks();
 }
 
-/// Makes the allocator reserve enough memory for the whole test, because Rust aborts the process if
-/// an allocation fails.
+/// Makes all threads allocate from one heap that is large enough for the whole test.
 fn reserve_heap() {
-    const HEAP_BYTES: i32 = 64 << 20;
-    let settings = [
-        (libc::M_ARENA_MAX, 1),
-        (libc::M_MMAP_MAX, 0),
-        (libc::M_TRIM_THRESHOLD, i32::MAX),
-        (libc::M_TOP_PAD, HEAP_BYTES),
-    ];
+    let settings =
+        [(libc::M_ARENA_MAX, 1), (libc::M_MMAP_MAX, 0), (libc::M_TRIM_THRESHOLD, i32::MAX)];
     for (name, value) in settings {
         // SAFETY: `mallopt` takes plain numbers.
         assert_eq!(unsafe { libc::mallopt(name, value) }, 1);
     }
-    drop(vec![1_u8; HEAP_BYTES as usize]);
+    drop(black_box(Vec::<u8>::with_capacity(HEAP_BYTES)));
+}
+
+/// A thread maps a signal stack when it starts, which may be during the shortage. Rust omits the
+/// stack if neither signal has its default action. An invalid access still ends the process.
+fn disable_signal_stacks() {
+    for signal in [libc::SIGSEGV, libc::SIGBUS] {
+        // SAFETY: `SIG_IGN` installs no handler.
+        assert_ne!(unsafe { libc::signal(signal, libc::SIG_IGN) }, libc::SIG_ERR);
+    }
 }
 
 #[test]
 fn an_address_space_shortage_loses_no_message() {
-    reserve_heap();
     check_all(&mut AddressSpace);
 }

@@ -47,7 +47,7 @@ pub struct Cleaner {
     engine: Arc<Engine>,
     cursors: Arc<CursorRegistry>,
     /// The delayed and prepared messages, which must not be deleted while they are pending.
-    pub parking: Arc<Mutex<Parking>>,
+    parking: Arc<Mutex<Parking>>,
     /// A caller has requested a round of cleaning.
     is_requested: AtomicBool,
     /// Held while a segment is deleted: callers that trim the log do so in their own threads.
@@ -62,13 +62,17 @@ pub struct Cleaner {
 }
 
 impl Cleaner {
-    /// Creates the cleaner of an open store. Its `cursors` may hold segments.
+    /// Creates the cleaner of an open store. Its `cursors` and `parking` may hold segments.
     #[must_use]
-    pub fn new(engine: Arc<Engine>, cursors: Arc<CursorRegistry>) -> Self {
+    pub fn new(
+        engine: &Arc<Engine>,
+        cursors: &Arc<CursorRegistry>,
+        parking: &Arc<Mutex<Parking>>,
+    ) -> Self {
         Self {
-            parking: Arc::new(Mutex::new(Parking::new(&engine))),
-            engine,
-            cursors,
+            engine: Arc::clone(engine),
+            cursors: Arc::clone(cursors),
+            parking: Arc::clone(parking),
             is_requested: AtomicBool::new(false),
             deleting: Mutex::default(),
             held: Mutex::default(),

@@ -59,15 +59,17 @@ impl LocalStore {
     fn new(opened: Opened) -> Self {
         let Opened { engine, cursors, recovery, lock } = opened;
         let cursors = Arc::new(cursors);
-        let cleaner = Arc::new(Cleaner::new(Arc::clone(&engine), Arc::clone(&cursors)));
+        let parking = Arc::new(Mutex::new(Parking::new(&engine)));
+        let cleaner = Arc::new(Cleaner::new(&engine, &cursors, &parking));
+        let steps = Task::ALL.map(|task| new_step(task, &engine, &cleaner, &parking));
         Self {
             recovery,
             workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
-            steps: Mutex::new(Task::ALL.map(|task| new_step(task, &engine, &cleaner)).into()),
+            steps: Mutex::new(steps.into()),
             follower: engine.options.read_only.then(|| Arc::new(Follower::new(&engine))),
             lock: Mutex::new(lock),
             state: Mutex::default(),
-            parking: Arc::clone(&cleaner.parking),
+            parking,
             cursors,
             cleaner,
             engine,
@@ -174,7 +176,12 @@ impl Drop for LocalStore {
 }
 
 /// Creates the step that does the work of `task`.
-fn new_step(task: Task, engine: &Arc<Engine>, cleaner: &Arc<Cleaner>) -> Step {
+fn new_step(
+    task: Task,
+    engine: &Arc<Engine>,
+    cleaner: &Arc<Cleaner>,
+    parking: &Arc<Mutex<Parking>>,
+) -> Step {
     let engine = Arc::clone(engine);
     match task {
         Task::Flush => flush_step(engine),
@@ -186,6 +193,6 @@ fn new_step(task: Task, engine: &Arc<Engine>, cleaner: &Arc<Cleaner>) -> Step {
         }
         Task::Clean => clean_step(Arc::clone(cleaner)),
         Task::Prepare => prepare_step(engine),
-        Task::Deliver => deliver_step(engine, Arc::clone(&cleaner.parking)),
+        Task::Deliver => deliver_step(engine, Arc::clone(parking)),
     }
 }

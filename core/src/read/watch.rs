@@ -75,6 +75,12 @@ impl Watch {
         Handle::with_event(client, request).map(|handle| Self(Backend::Remote(handle)))
     }
 
+    /// Converts a watch of the owner into one for a client, which has its own descriptor.
+    pub(crate) fn into_service(self) -> Arc<dyn Service> {
+        let Backend::Local((watch, _)) = self.0 else { unreachable!("the owner is local") };
+        Arc::new(watch)
+    }
+
     /// Waits until the watch is ready. Returns true if it is, false if `timeout` elapsed. A timeout
     /// of zero checks without waiting.
     ///
@@ -103,7 +109,7 @@ impl Watch {
     /// `Io` if the operating system cannot create the thread.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
         let (watch, event) = local!(&self.0, |handle| handle.event_fd());
-        watch.set_event(event).map(|()| event.descriptor())
+        watch.signal(event).map(|()| event.descriptor())
     }
 
     /// Marks everything up to now as seen. The watch is ready again when there is more.
@@ -117,7 +123,7 @@ impl Watch {
     }
 }
 
-impl Service for Watch {
+impl Service for LocalWatch {
     fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
         match decode(request)? {
             WatchRequest::Wait(timeout) => encode(&self.wait(timeout)?),
@@ -126,7 +132,7 @@ impl Service for Watch {
     }
 
     fn set_event(&self, event: EventFd) -> Result<()> {
-        local!(&self.0, |_| Ok(())).0.set_event(&Arc::new(event))
+        self.signal(&Arc::new(event))
     }
 }
 
@@ -135,7 +141,7 @@ impl Service for Watch {
 impl AsFd for Watch {
     fn as_fd(&self) -> BorrowedFd<'_> {
         let (watch, event) = local!(&self.0, |handle| handle.as_fd());
-        if let Err(error) = watch.set_event(event) {
+        if let Err(error) = watch.signal(event) {
             log::error!("cannot follow the writing process: {error}");
         }
         event.descriptor()
@@ -182,7 +188,7 @@ impl LocalWatch {
     }
 
     /// Signals `event` from now on.
-    fn set_event(&self, event: &Arc<EventFd>) -> Result<()> {
+    fn signal(&self, event: &Arc<EventFd>) -> Result<()> {
         if let Some(follower) = &self.follower {
             follower.start_polling()?;
         }

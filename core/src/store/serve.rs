@@ -75,11 +75,11 @@ impl Service for Store {
             #[cfg(not(feature = "sql"))]
             OpenRequest::Cursor(..) => return without_conditions(),
             OpenRequest::WatchCursor(topic, name) => {
-                Arc::new(cursors.get(topic, name)?.watch(engine)?)
+                cursors.get(topic, name)?.watch(engine)?.into_service()
             }
-            OpenRequest::Watch(topic, queue) => Arc::new(self.watch(topic, queue)?),
+            OpenRequest::Watch(topic, queue) => self.watch(topic, queue)?.into_service(),
             OpenRequest::Space => serve_space(&engine.directories.space),
-            OpenRequest::WatchAppended => Arc::new(self.watch_appended()?),
+            OpenRequest::WatchAppended => self.watch_appended()?.into_service(),
         })
     }
 

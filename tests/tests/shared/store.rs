@@ -393,3 +393,14 @@ fn the_owner_survives_random_and_incomplete_requests() {
     assert_eq!(put(&open(&dir), "job"), 0);
     owner.close().unwrap();
 }
+
+#[test]
+fn the_owner_needs_no_descriptor_for_a_watch_that_is_not_polled() {
+    let dir = tempdir().unwrap();
+    let (_owner, client) = (open(&dir), open(&dir));
+    let watches: Vec<_> = (0..200).map(|_| client.watch_appended().unwrap()).collect();
+    let all = std::fs::read_dir("/proc/self/fd").unwrap();
+    let targets = all.filter_map(|entry| entry.unwrap().path().read_link().ok());
+    let events = targets.filter(|target| target.ends_with("anon_inode:[eventfd]")).count();
+    assert_eq!(events / watches.len(), 1, "{events} descriptors");
+}

@@ -146,7 +146,11 @@ impl RecordQueue {
                 return Ok(segment);
             }
         }
-        self.create(number)
+        self.create(number).or_else(|error| {
+            // A running flush may hold the only file that can be reused.
+            let _flushing = self.flushing.lock();
+            ring.recycle(self.free_below(), number)?.ok_or(error)
+        })
     }
 
     /// Returns the segment below which files may be reused. It must be durable that they are free:

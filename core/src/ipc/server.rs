@@ -214,14 +214,56 @@ impl Server {
         let sockets = || connections.iter().filter_map(|(socket, _)| socket.upgrade());
         sockets().for_each(|socket| socket.stop(Shutdown::Read));
         let deadline = Deadline::after(LINGER);
-        while sockets().count() > 0 && !deadline.remaining().is_zero() {
+        while sockets().count() > 0 {
+            // A client repeats a call that gets no response, so only those that do not read theirs
+            // are disconnected.
+            if deadline.remaining().is_zero() {
+                let blocked = sockets().filter(|socket| !socket.is_writable());
+                blocked.for_each(|socket| socket.stop(Shutdown::Both));
+            }
             sleep(Duration::from_millis(1));
         }
-        sockets().for_each(|socket| socket.stop(Shutdown::Both));
         connections.into_iter().for_each(|(_, thread)| drop(thread.join()));
     }
 }
 
 fn unsupported() -> Error {
     Error::new(ErrorKind::Version, "unsupported request from another process")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Service for () {}
+
+    /// Closes a server that has yet to send `len` bytes after `delay`. Returns the client's end.
+    fn close_before_response(delay: Duration, len: usize) -> Socket {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, lock) = (dir.path().join("other"), OsDisk.lock(dir.path()).unwrap());
+        let server = Server::start(Arc::new(()), "queue", &dir.path().join("own"), lock).unwrap();
+        let listener = Listener::bind(&path).unwrap();
+        let client = Socket::connect(&path).unwrap().unwrap();
+        let socket = Arc::new(listener.next().unwrap().unwrap());
+        let weak = Arc::downgrade(&socket);
+        let thread = spawn("serve", &path, move || {
+            sleep(delay);
+            drop(Frame::response(Ok(Some(vec![7; len]))).send(&socket));
+        });
+        server.connections.lock().push((weak, thread.unwrap()));
+        server.close().unwrap();
+        client
+    }
+
+    #[test]
+    fn closing_waits_for_a_response_that_is_sent_late() {
+        let client = close_before_response(2 * LINGER, 1);
+        assert_eq!(Frame::receive(&client).unwrap().payload, [7]);
+    }
+
+    #[test]
+    fn closing_disconnects_a_client_that_does_not_read() {
+        let client = close_before_response(Duration::ZERO, 64 << 20);
+        assert_eq!(Frame::receive(&client).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+    }
 }

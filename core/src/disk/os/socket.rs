@@ -96,6 +96,11 @@ impl Socket {
         if len == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(len) }
     }
 
+    /// Returns true if a short message can be sent without waiting for the peer.
+    pub fn is_writable(&self) -> bool {
+        poll(self.as_raw_fd(), libc::POLLOUT, 0).is_ok_and(|events| events & libc::POLLOUT != 0)
+    }
+
     /// Ends waiting and later calls in the given direction.
     pub fn stop(&self, direction: Shutdown) {
         // This fails only if the connection has already ended.
@@ -135,9 +140,13 @@ fn message(data: &mut libc::iovec, rights: Option<&mut Rights>) -> libc::msghdr 
 
 /// Waits until a socket is readable or has ended. Returns the events of `poll`.
 fn wait_readable(fd: RawFd) -> io::Result<i16> {
-    let mut asked = libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
+    poll(fd, libc::POLLIN, -1)
+}
+
+fn poll(fd: RawFd, events: i16, timeout_ms: i32) -> io::Result<i16> {
+    let mut asked = libc::pollfd { fd, events, revents: 0 };
     // SAFETY: `asked` is a single structure that outlives the call.
-    retry(|| unsafe { libc::poll(&raw mut asked, 1, -1) } as isize)?;
+    retry(|| unsafe { libc::poll(&raw mut asked, 1, timeout_ms) } as isize)?;
     Ok(asked.revents)
 }
 

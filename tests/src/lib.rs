@@ -22,6 +22,7 @@ pub mod check;
 pub mod consumer;
 pub mod draft;
 pub mod fault_disk;
+pub mod fork;
 pub mod generated;
 pub mod model;
 pub mod mounts;

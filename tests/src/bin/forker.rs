@@ -4,9 +4,7 @@
 use std::path::Path;
 
 use spanlog::{Message, Options, Result, Store};
-
-/// After this time, SIGALRM ends a child that hangs.
-const SECONDS: u32 = 300;
+use spanlog_tests::fork::succeeds_in_child;
 
 fn main() -> Result<()> {
     let mut args = std::env::args().skip(1);
@@ -18,7 +16,7 @@ fn main() -> Result<()> {
     let mut ended = 0;
     for number in 0..children {
         append(&store, 20)?;
-        if !fork_and_use(&dir.join(format!("child{number}"))) {
+        if !succeeds_in_child(|| use_store(&dir.join(format!("child{number}"))).is_ok()) {
             break;
         }
         ended += 1;
@@ -41,21 +39,4 @@ fn use_store(root: &Path) -> Result<()> {
     append(&store, 50)?;
     store.wait_indexed()?;
     store.close()
-}
-
-/// Runs [`use_store`] in a child process. Returns true if it succeeded.
-fn fork_and_use(root: &Path) -> bool {
-    // SAFETY: the child uses nothing of the parent's state: it opens its own store and exits.
-    let child = unsafe { libc::fork() };
-    if child == 0 {
-        // SAFETY: `alarm` takes a plain number and cannot fail.
-        unsafe { libc::alarm(SECONDS) };
-        let code = i32::from(use_store(root).is_err());
-        // SAFETY: `_exit` does not run the destructors of the parent's values.
-        unsafe { libc::_exit(code) };
-    }
-    let mut status = -1;
-    // SAFETY: `status` is valid for writes during the call.
-    let waited = unsafe { libc::waitpid(child, &raw mut status, 0) };
-    waited == child && status == 0
 }

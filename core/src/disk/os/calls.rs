@@ -14,6 +14,8 @@ use std::path::Path;
 
 use libc::c_int;
 
+use super::fork::without_forks;
+
 /// The extended attribute that contains a directory's label.
 const LABEL: &CStr = c"user.spanlog";
 
@@ -290,7 +292,7 @@ pub fn precise_ms() -> i64 {
 pub fn local_hour(seconds: i64) -> Option<u32> {
     let mut found = MaybeUninit::<libc::tm>::zeroed();
     // SAFETY: both structures outlive the call, which fills the second one.
-    let filled = unsafe { libc::localtime_r(&raw const seconds, found.as_mut_ptr()) };
+    let filled = without_forks(|| unsafe { libc::localtime_r(&seconds, found.as_mut_ptr()) });
     if filled.is_null() {
         return None;
     }

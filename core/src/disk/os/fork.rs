@@ -1,4 +1,4 @@
-//! Descriptors that a forked child does not inherit.
+//! Descriptors and locks that a forked child does not inherit.
 //!
 //! A lock or a socket stays open while any process has a copy of its descriptor. If a child kept
 //! those of its parent, other processes would not notice that the parent was killed, and could not
@@ -60,6 +60,15 @@ impl<T: AsRawFd> Drop for CloseOnFork<T> {
 /// Returns a number that differs in children forked after the first [`CloseOnFork`] was created.
 pub fn fork_count() -> u32 {
     FORKS.load(Ordering::Relaxed)
+}
+
+/// Calls `call` while no thread forks. For functions of the C library that take a global lock,
+/// which a child would inherit locked.
+pub fn without_forks<T>(call: impl FnOnce() -> T) -> T {
+    // This fails only for lack of memory, and the next call tries again.
+    drop(install_handlers());
+    let _locked = descriptors();
+    call()
 }
 
 fn descriptors() -> MutexGuard<'static, Vec<RawFd>> {

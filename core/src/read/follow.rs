@@ -27,7 +27,7 @@ const MAX_ATTEMPTS: u32 = 8;
 const PUBLISH_RECORDS: u64 = 16_384;
 
 /// Calls `read` until it succeeds, a few times at most: the writing process may delete or move
-/// segments while they are being listed.
+/// segments while they are being listed, or create the store after its registry was not found.
 ///
 /// # Errors
 /// The last error, or the first one that does not have this cause.
@@ -37,7 +37,7 @@ pub fn retry_reading<T>(mut read: impl FnMut() -> Result<T>) -> Result<T> {
             Err(error)
                 if matches!(
                     error.kind(),
-                    ErrorKind::Offline | ErrorKind::Gone | ErrorKind::Corrupt
+                    ErrorKind::Offline | ErrorKind::Gone | ErrorKind::Corrupt | ErrorKind::Foreign
                 ) => {}
             outcome => return outcome,
         }
@@ -79,7 +79,7 @@ impl Follower {
         let mut scan = self.scan.lock();
         let before = self.extent();
         let has_deletions = self.engine.load_deletions(&mut self.deletions.lock())?;
-        retry_reading(|| self.refresh_once(&mut scan))?;
+        retry_reading(|| self.catch_up(&mut scan))?;
         self.engine.notify_waiters();
         Ok(has_deletions || self.extent() != before)
     }
@@ -119,8 +119,21 @@ impl Follower {
         (self.engine.log.start(), self.engine.log.appended())
     }
 
-    fn refresh_once(&self, scan: &mut Scan) -> Result<()> {
-        let SavedWatermarks { start, flushed, .. } = self.saved_watermarks()?.unwrap_or_default();
+    /// A reader that has fallen behind continues at the start of the log, which is also what the
+    /// writer deletes next. It therefore starts over for as long as it loses that race.
+    fn catch_up(&self, scan: &mut Scan) -> Result<()> {
+        let saved = || self.saved_watermarks().map(Option::unwrap_or_default);
+        loop {
+            let SavedWatermarks { start, flushed, .. } = saved()?;
+            let outcome = self.advance(scan, start, flushed);
+            let has_arrived = outcome.is_ok() && self.engine.log.start() >= start;
+            if has_arrived || saved()?.start <= start {
+                return outcome;
+            }
+        }
+    }
+
+    fn advance(&self, scan: &mut Scan, start: Position, flushed: Position) -> Result<()> {
         if start > scan.position() {
             // The writer has deleted the records that come next.
             let is_known = start < self.known_end(scan);

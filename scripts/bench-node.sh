@@ -9,5 +9,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 folder=$(realpath -m "${CARGO_TARGET_DIR:-target}")/node-bench
+scripts/node-tools.sh
 scripts/pack-node.sh "$folder"
 exec node bindings-node/bench/bench.js "$folder" "$@"

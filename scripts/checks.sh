@@ -44,7 +44,7 @@ have_passed() { ! grep '^failed' "$own_results"; }
 build_library() {
     cargo build --quiet --locked --profile "$PROFILE" -p spanlog-ffi
 }
-# npm's build tool sets this target too. Without it here, everything would be compiled twice.
+# scripts/pack-node.sh sets this target too. Without it here, everything would be compiled twice.
 CARGO_BUILD_TARGET=$(rustc -vV | sed -n 's/^host: //p')
 export CARGO_BUILD_TARGET
 export BUILD=$target/$CARGO_BUILD_TARGET/${PROFILE/dev/debug}

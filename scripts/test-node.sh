@@ -8,6 +8,7 @@ cd "$(dirname "$0")/.."
 source scripts/checks.sh
 
 folder=$target/node-test
+scripts/node-tools.sh
 scripts/pack-node.sh "$folder"
 cp -r bindings-node/test "$folder/test"
 cp -r examples/node "$folder/examples"

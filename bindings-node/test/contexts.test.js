@@ -15,7 +15,7 @@ function loadInNewContext() {
   const context = vm.createContext({ Buffer, process, setTimeout, clearTimeout, setInterval, clearInterval });
   const loaded = new Map();
   const load = (file) => {
-    if (file.endsWith('.node') || !path.isAbsolute(file)) return require(file);
+    if (!file.endsWith('.js')) return require(file);
     if (loaded.has(file)) return loaded.get(file).exports;
     const module = { exports: {} };
     loaded.set(file, module);

@@ -3,6 +3,7 @@
 //! descriptors of all its waits.
 
 use std::cell::RefCell;
+use std::io::{self, PipeReader, PipeWriter};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
@@ -11,9 +12,9 @@ use napi::Status;
 use napi::bindgen_prelude::Function;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use napi_derive::napi;
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
-use rustix::io::{read, write};
+use rustix::io::{ioctl_fionbio, read, write};
 use spanlog::{Error, ErrorKind, QueueReader, Result, Watch};
 
 use crate::errors::guarded;
@@ -102,7 +103,14 @@ struct State {
     entries: Mutex<Vec<Entry>>,
     is_closed: AtomicBool,
     /// Interrupts the poll when entries were added or the notifier was closed.
-    wakeup: OwnedFd,
+    wakeup: (PipeReader, PipeWriter),
+}
+
+fn nonblocking_pipe() -> io::Result<(PipeReader, PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    ioctl_fionbio(&reader, true)?;
+    ioctl_fionbio(&writer, true)?;
+    Ok((reader, writer))
 }
 
 impl Notifier {
@@ -115,8 +123,7 @@ impl Notifier {
                 format!("cannot start the notifier: {error}"),
             ))
         };
-        let wakeup = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK);
-        let wakeup = wakeup.map_err(|error| failed(&error))?;
+        let wakeup = nonblocking_pipe().map_err(|error| failed(&error))?;
         let state = Arc::new(State {
             entries: Mutex::default(),
             is_closed: AtomicBool::new(false),
@@ -175,10 +182,10 @@ impl State {
             Some((*id, PollFd::from_borrowed_fd(source.descriptor().ok()?, PollFlags::IN)))
         });
         let (ids, mut polled): (Vec<u32>, Vec<PollFd<'_>>) = events.unzip();
-        polled.push(PollFd::new(&self.wakeup, PollFlags::IN));
+        polled.push(PollFd::new(&self.wakeup.0, PollFlags::IN));
         // If a signal interrupts the call, nothing is ready, and the caller polls again.
         let _ = poll(&mut polled, None);
-        let _ = read(&self.wakeup, &mut [0; 8]);
+        let _ = read(&self.wakeup.0, &mut [0; 4096]);
         let is_ready = |at: usize| !polled[at].revents().is_empty();
         let mut list = self.entries();
         let ready = ids.into_iter().enumerate().filter(|&(at, _)| is_ready(at));
@@ -189,7 +196,7 @@ impl State {
 
     /// Interrupts the poll.
     fn wake(&self) {
-        // Fails only if the counter is full, and then the descriptor is readable already.
-        let _ = write(&self.wakeup, &[0, 0, 0, 0, 0, 0, 0, 1]);
+        // Fails only if the pipe is full, and then the descriptor is readable already.
+        let _ = write(&self.wakeup.1, &[1]);
     }
 }

@@ -28,10 +28,10 @@ use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering, compiler_fence};
 
-use memmap2::{Advice, MmapMut, MmapRaw};
+use memmap2::{MmapMut, MmapRaw};
 
 use super::changes::Changes;
-use super::os::{populate, release_pages, unmap};
+use super::os::{populate, prefer_huge_pages, release_pages, unmap};
 use super::resident::{PopulatedParts, populate_once};
 use super::{Access, Slice};
 use crate::base::sync::{Mutex, MutexGuard};
@@ -151,8 +151,7 @@ impl Map {
     /// to all processors for each. With pages of 2 MiB, that takes a quarter of the time.
     pub(crate) fn prefer_huge_pages(&self) {
         if self.path.is_some() && !self.prefers_huge_pages.swap(true, Ordering::Relaxed) {
-            // Huge pages are only an optimization.
-            let _ = self.memory.advise(Advice::HugePage);
+            prefer_huge_pages(&self.memory);
         }
     }
 
@@ -248,7 +247,7 @@ impl Map {
 
     /// Brings the pages of a range into memory for reading or for writing (prefault), so that later
     /// accesses neither block nor fail. The range is clamped to the map. Does nothing for in-memory
-    /// files and before Linux 5.14.
+    /// files, on macOS and before Linux 5.14.
     ///
     /// # Errors
     /// [`ErrorKind::Io`](crate::ErrorKind::Io) if the disk cannot read the bytes, or is full where

@@ -4,9 +4,13 @@
 
 mod calls;
 mod event;
+#[cfg(fallbacks)]
+mod fallbacks;
 mod file;
 mod fork;
 mod label;
+#[cfg(not(fallbacks))]
+mod linux;
 mod opening;
 mod pages;
 mod socket;
@@ -21,12 +25,17 @@ use std::sync::Arc;
 pub use self::calls::polls_readable;
 pub(super) use self::calls::{coarse_ms, local_hour, precise_ms};
 pub use self::event::{Deadline, EventFd, timed};
+#[cfg(fallbacks)]
+use self::fallbacks as system;
 use self::file::OsFile;
 use self::fork::CloseOnFork;
 pub use self::fork::fork_count;
+#[cfg(not(fallbacks))]
+use self::linux as system;
 use self::opening::{MAX_WHOLE_FILE_BYTES, create_new, open_dir, open_file, read};
-pub(super) use self::pages::{populate, release_pages, unmap};
+pub(super) use self::pages::{release_pages, unmap};
 pub use self::socket::{Listener, Socket};
+pub(super) use self::system::{populate, prefer_huge_pages};
 use super::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat, failed};
 use crate::error::{Error, ErrorKind, Result};
 pub use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -298,7 +307,10 @@ fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
 
 fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::IsADirectory => fs::remove_dir(path),
+        // The error for a directory differs between systems.
+        Err(_) if fs::symlink_metadata(path).is_ok_and(|found| found.is_dir()) => {
+            fs::remove_dir(path)
+        }
         outcome => outcome,
     }
 }

@@ -278,9 +278,11 @@ impl fmt::Debug for Client {
 
 /// Turns the errors that mean that the owner has ended into `None`.
 fn none_if_ended<T>(root: &Path, outcome: io::Result<T>) -> Result<Option<T>> {
-    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    use io::ErrorKind::{
+        BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof,
+    };
     outcome.map(Some).or_else(|error| match error.kind() {
-        BrokenPipe | ConnectionReset | UnexpectedEof => Ok(None),
+        BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | UnexpectedEof => Ok(None),
         _ => Err(Error::io("call the owner", &socket_path(root), error)),
     })
 }

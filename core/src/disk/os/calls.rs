@@ -8,13 +8,14 @@ use std::io;
 use std::mem::MaybeUninit;
 #[cfg(test)]
 use std::os::fd::BorrowedFd;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use libc::c_int;
 
 use super::fork::without_forks;
+use super::system::COARSE_CLOCK;
 
 /// The extended attribute that contains a directory's label.
 const LABEL: &CStr = c"user.spanlog";
@@ -25,87 +26,19 @@ const LABEL_BYTES: usize = 65_536;
 /// Returns true if the file system does not support the operation. Some file systems return
 /// `EINVAL` for this.
 pub fn is_unsupported(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::EINVAL))
+    // The first two are equal on Linux, but not on macOS.
+    let codes = [libc::EOPNOTSUPP, libc::ENOTSUP, libc::ENOSYS, libc::EINVAL];
+    error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
 /// Returns the operating system's error if `outcome` is negative.
-fn check(outcome: c_int) -> io::Result<c_int> {
+pub fn check(outcome: c_int) -> io::Result<c_int> {
     if outcome < 0 { Err(io::Error::last_os_error()) } else { Ok(outcome) }
 }
 
-fn signed(number: u64) -> io::Result<i64> {
-    i64::try_from(number).map_err(|_| io::ErrorKind::InvalidInput.into())
-}
-
-fn c_string(path: &Path) -> io::Result<CString> {
+/// Converts a path for a system call.
+pub fn c_string(path: &Path) -> io::Result<CString> {
     CString::new(path.as_os_str().as_bytes()).map_err(|_| io::ErrorKind::InvalidInput.into())
-}
-
-/// Allocates the missing blocks of `from..to` and keeps the contents.
-pub fn allocate_blocks(file: &File, from: u64, to: u64) -> io::Result<()> {
-    change_blocks(file, 0, from, to)
-}
-
-/// Allocates the missing blocks of `from..to` and zeroes the range.
-pub fn zero_blocks(file: &File, from: u64, to: u64) -> io::Result<()> {
-    change_blocks(file, libc::FALLOC_FL_ZERO_RANGE | libc::FALLOC_FL_KEEP_SIZE, from, to)
-}
-
-/// Frees the blocks of `from..to` and zeroes the range.
-pub fn free_blocks(file: &File, from: u64, to: u64) -> io::Result<()> {
-    change_blocks(file, libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE, from, to)
-}
-
-/// Calls `fallocate` for `from..to`, which must not be empty.
-fn change_blocks(file: &File, mode: c_int, from: u64, to: u64) -> io::Result<()> {
-    let (at, len) = (signed(from)?, signed(to - from)?);
-    loop {
-        // SAFETY: the call takes only integers, and `file` keeps the descriptor open.
-        let outcome = check(unsafe { libc::fallocate(file.as_raw_fd(), mode, at, len) });
-        match outcome {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            outcome => return outcome.map(|_| ()),
-        }
-    }
-}
-
-/// Returns true if overwriting a block of `file` never needs a free block. `len` is the length of
-/// the file.
-///
-/// File systems that can share blocks between files copy a shared block before it is overwritten,
-/// and some copy every block. To detect them, this tries to clone the empty range at the end of the
-/// file onto itself, which changes nothing. Any unexpected result counts as copy-on-write, except
-/// for `EBADF`, which means that the file is open read-only.
-pub fn overwrites_in_place(file: &File, len: u64) -> bool {
-    let range = libc::file_clone_range {
-        src_fd: file.as_raw_fd().into(),
-        src_offset: len,
-        src_length: 0,
-        dest_offset: len,
-    };
-    // SAFETY: `range` outlives the call, which only reads it.
-    let outcome = unsafe { libc::ioctl(file.as_raw_fd(), libc::FICLONERANGE, &raw const range) };
-    let refused = check(outcome).err().and_then(|error| error.raw_os_error());
-    matches!(refused, Some(libc::EOPNOTSUPP | libc::ENOSYS | libc::ENOTTY | libc::EBADF))
-}
-
-/// Gives the unnamed `file` a name. Without `/proc`, this links the descriptor itself, which needs
-/// a capability.
-pub fn link(file: &File, path: &Path) -> io::Result<()> {
-    let by_proc = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let proc_path = c_string(Path::new(&by_proc))?;
-    match link_at(libc::AT_FDCWD, &proc_path, path, libc::AT_SYMLINK_FOLLOW) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            link_at(file.as_raw_fd(), c"", path, libc::AT_EMPTY_PATH)
-        }
-        outcome => outcome,
-    }
-}
-
-fn link_at(dir: c_int, from: &CStr, to: &Path, flags: c_int) -> io::Result<()> {
-    let (from, to) = (from.as_ptr(), c_string(to)?);
-    // SAFETY: both paths are NUL-terminated and outlive the call.
-    check(unsafe { libc::linkat(dir, from, libc::AT_FDCWD, to.as_ptr(), flags) }).map(|_| ())
 }
 
 /// Sets the file's modification time to now. Stores to a page that is already writable do not
@@ -118,6 +51,15 @@ pub fn touch(file: &File) -> io::Result<()> {
 }
 
 /// Renames a file unless `to` exists.
+#[cfg(target_os = "macos")]
+pub fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
+    let (from, to) = (c_string(from)?, c_string(to)?);
+    // SAFETY: both paths are NUL-terminated and outlive the call.
+    check(unsafe { libc::renamex_np(from.as_ptr(), to.as_ptr(), libc::RENAME_EXCL) }).map(|_| ())
+}
+
+/// Renames a file unless `to` exists.
+#[cfg(target_os = "linux")]
 pub fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     let (from, to) = (c_string(from)?, c_string(to)?);
     let here = libc::AT_FDCWD;
@@ -140,12 +82,12 @@ fn first_byte() -> libc::flock {
 /// Locks the first byte exclusively without blocking. The lock belongs to the open file
 /// description, not to the process.
 pub fn lock(file: &File) -> io::Result<()> {
-    change_lock(file, libc::F_WRLCK)
+    change_lock(file, libc::F_WRLCK as _)
 }
 
 /// Releases the lock immediately, even if a forked process still has a copy of the descriptor.
 pub fn unlock(file: &File) -> io::Result<()> {
-    change_lock(file, libc::F_UNLCK)
+    change_lock(file, libc::F_UNLCK as _)
 }
 
 /// Locks a directory exclusively without blocking.
@@ -160,8 +102,8 @@ pub fn unlock_directory(dir: &File) -> io::Result<()> {
     check(unsafe { libc::flock(dir.as_raw_fd(), libc::LOCK_UN) }).map(|_| ())
 }
 
-fn change_lock(file: &File, kind: c_int) -> io::Result<()> {
-    let wanted = libc::flock { l_type: kind as libc::c_short, ..first_byte() };
+fn change_lock(file: &File, kind: libc::c_short) -> io::Result<()> {
+    let wanted = libc::flock { l_type: kind, ..first_byte() };
     // SAFETY: `wanted` outlives the call, which only reads it.
     check(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_OFD_SETLK, &raw const wanted) })
         .map(|_| ())
@@ -180,13 +122,29 @@ pub fn lock_holder(file: &File) -> Option<u32> {
 /// Returns the statistics of a file system: block size, blocks, free blocks, and blocks available
 /// to this process.
 pub fn blocks(path: &Path) -> io::Result<[u64; 4]> {
+    // On macOS, the counts of `statvfs` have only 32 bits.
+    #[cfg(target_os = "macos")]
+    use libc::statfs as statistics;
+    #[cfg(target_os = "linux")]
+    use libc::statvfs as statistics;
     let path = c_string(path)?;
-    let mut found = MaybeUninit::<libc::statvfs>::zeroed();
+    let mut found = MaybeUninit::<statistics>::zeroed();
     // SAFETY: the path is NUL-terminated, and `found` has room for the result.
-    check(unsafe { libc::statvfs(path.as_ptr(), found.as_mut_ptr()) })?;
+    check(unsafe { statistics(path.as_ptr(), found.as_mut_ptr()) })?;
     // SAFETY: the structure consists of integers, for which any bytes are valid.
     let found = unsafe { found.assume_init() };
-    Ok([found.f_frsize, found.f_blocks, found.f_bfree, found.f_bavail])
+    #[cfg(target_os = "macos")]
+    let block_bytes = found.f_bsize.into();
+    #[cfg(target_os = "linux")]
+    let block_bytes = found.f_frsize;
+    Ok([block_bytes, found.f_blocks, found.f_bfree, found.f_bavail])
+}
+
+/// Calls a function for extended attributes. Only macOS has the arguments after the semicolon.
+macro_rules! xattr {
+    ($call:ident($($argument:expr),*; $($extra:expr),*)) => {
+        libc::$call($($argument,)* $(#[cfg(target_os = "macos")] $extra),*)
+    };
 }
 
 /// Returns the label of a directory, or `None` if it has none.
@@ -194,7 +152,7 @@ pub fn label(dir: &File) -> io::Result<Option<Vec<u8>>> {
     let mut value = vec![0_u8; LABEL_BYTES];
     let (fd, target) = (dir.as_raw_fd(), value.as_mut_ptr().cast());
     // SAFETY: the name is NUL-terminated, and `target` has room for `LABEL_BYTES` bytes.
-    let len = unsafe { libc::fgetxattr(fd, LABEL.as_ptr(), target, LABEL_BYTES) };
+    let len = unsafe { xattr!(fgetxattr(fd, LABEL.as_ptr(), target, LABEL_BYTES; 0, 0)) };
     let Ok(len) = usize::try_from(len) else { return absent(io::Error::last_os_error(), None) };
     value.truncate(len);
     Ok(Some(value))
@@ -204,13 +162,13 @@ pub fn label(dir: &File) -> io::Result<Option<Vec<u8>>> {
 pub fn set_label(dir: &File, label: &[u8]) -> io::Result<()> {
     let (fd, bytes) = (dir.as_raw_fd(), label.as_ptr().cast());
     // SAFETY: the name is NUL-terminated, and `bytes` points to `label.len()` bytes.
-    check(unsafe { libc::fsetxattr(fd, LABEL.as_ptr(), bytes, label.len(), 0) }).map(|_| ())
+    check(unsafe { xattr!(fsetxattr(fd, LABEL.as_ptr(), bytes, label.len(), 0; 0)) }).map(|_| ())
 }
 
 /// Removes the label of a directory. Succeeds if there is none.
 pub fn remove_label(dir: &File) -> io::Result<()> {
     // SAFETY: the name is NUL-terminated.
-    match check(unsafe { libc::fremovexattr(dir.as_raw_fd(), LABEL.as_ptr()) }) {
+    match check(unsafe { xattr!(fremovexattr(dir.as_raw_fd(), LABEL.as_ptr(); 0)) }) {
         Err(error) => absent(error, ()),
         Ok(_) => Ok(()),
     }
@@ -218,15 +176,18 @@ pub fn remove_label(dir: &File) -> io::Result<()> {
 
 /// Returns `none` if the error means that the attribute does not exist.
 fn absent<T>(error: io::Error, none: T) -> io::Result<T> {
-    if error.raw_os_error() == Some(libc::ENODATA) { Ok(none) } else { Err(error) }
+    #[cfg(target_os = "macos")]
+    use libc::ENOATTR;
+    #[cfg(target_os = "linux")]
+    use libc::ENODATA as ENOATTR;
+    if error.raw_os_error() == Some(ENOATTR) { Ok(none) } else { Err(error) }
 }
 
-/// Creates a nonblocking event descriptor.
-pub fn event() -> io::Result<OwnedFd> {
-    // SAFETY: the call takes only integers.
-    let fd = check(unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) })?;
-    // SAFETY: the call has just opened the descriptor, and nothing else owns it.
-    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
+/// Sets the flags of a descriptor (`F_SETFD`) or of its open file (`F_SETFL`).
+pub fn set_flags(fd: RawFd, command: c_int, flags: c_int) -> io::Result<()> {
+    assert!(matches!(command, libc::F_SETFD | libc::F_SETFL));
+    // SAFETY: with these commands, the call takes only integers.
+    check(unsafe { libc::fcntl(fd, command, flags) }).map(|_| ())
 }
 
 /// Returns true if the descriptor becomes readable within `timeout_ms` milliseconds.
@@ -236,23 +197,6 @@ pub fn polls_readable(fd: BorrowedFd<'_>, timeout_ms: c_int) -> bool {
     // SAFETY: `asked` is a single structure that outlives the call.
     let ready = check(unsafe { libc::poll(&raw mut asked, 1, timeout_ms) });
     ready.is_ok_and(|count| count == 1) && asked.revents == libc::POLLIN
-}
-
-/// Returns the offset of the first data at or after `from`, or `from` itself if the file system
-/// does not support this.
-pub fn seek_data(file: &File, from: u64) -> io::Result<Option<u64>> {
-    let at = signed(from)?;
-    // SAFETY: the call takes only integers, and `file` keeps the descriptor open.
-    let found = unsafe { libc::lseek(file.as_raw_fd(), at, libc::SEEK_DATA) };
-    let Ok(found) = u64::try_from(found) else {
-        let error = io::Error::last_os_error();
-        return match error.raw_os_error() {
-            Some(libc::ENXIO) => Ok(None),
-            Some(libc::EINVAL | libc::EOPNOTSUPP) => Ok(Some(from)),
-            _ => Err(error),
-        };
-    };
-    Ok(Some(found))
 }
 
 /// Fails if `len` exceeds the length up to which the process may write files (`ulimit -f`). The
@@ -278,8 +222,8 @@ pub fn file_size_limit() -> u64 {
 pub fn coarse_ms() -> i64 {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `now` outlives the call, which fills it.
-    let outcome = unsafe { libc::clock_gettime(libc::CLOCK_REALTIME_COARSE, &raw mut now) };
-    assert_eq!(outcome, 0, "CLOCK_REALTIME_COARSE is always available");
+    let outcome = unsafe { libc::clock_gettime(COARSE_CLOCK, &raw mut now) };
+    assert_eq!(outcome, 0, "the clock is always available");
     now.tv_sec * 1000 + now.tv_nsec / 1_000_000
 }
 

@@ -2,19 +2,19 @@
 
 use std::fs::File as SystemFile;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use super::calls;
 use super::opening::above_standard_streams;
+use super::system::{self, EVENT_DESCRIPTORS};
 use crate::error::{Error, Result};
 
-/// A Linux event descriptor (`eventfd`). Hosts can wait for it with `poll` or `epoll` together with
+/// An event descriptor: an `eventfd` on Linux, otherwise a pipe. Hosts can poll it together with
 /// their sockets. It is readable after [`EventFd::raise`] until [`EventFd::clear`].
 #[derive(Debug)]
-pub struct EventFd(SystemFile);
+pub struct EventFd([SystemFile; EVENT_DESCRIPTORS]);
 
 impl EventFd {
     /// Creates an event that is not raised.
@@ -22,16 +22,27 @@ impl EventFd {
     /// # Errors
     /// `Io` if the process or the system has no free file descriptor.
     pub fn new() -> Result<Self> {
-        calls::event().and_then(Self::adopt).map_err(failed)
+        system::event().and_then(Self::adopt).map_err(failed)
     }
 
-    pub(super) fn adopt(descriptor: OwnedFd) -> io::Result<Self> {
-        above_standard_streams(descriptor.into()).map(Self)
+    /// Takes over the descriptors of an event. Fails if one is missing.
+    pub(super) fn adopt(descriptors: Vec<OwnedFd>) -> io::Result<Self> {
+        Self::from_files(descriptors.into_iter().map(|own| above_standard_streams(own.into())))
+    }
+
+    fn from_files(files: impl Iterator<Item = io::Result<SystemFile>>) -> io::Result<Self> {
+        let files = files.collect::<io::Result<Vec<_>>>()?;
+        files.try_into().map(Self).map_err(|_| io::ErrorKind::InvalidInput.into())
+    }
+
+    /// Returns the descriptors that another process needs for [`EventFd::adopt`].
+    pub(super) fn raw_descriptors(&self) -> [RawFd; EVENT_DESCRIPTORS] {
+        self.0.each_ref().map(AsRawFd::as_raw_fd)
     }
 
     /// Returns another descriptor of the same event. Fails like [`EventFd::new`].
     pub fn try_clone(&self) -> Result<Self> {
-        self.0.try_clone().map(Self).map_err(failed)
+        Self::from_files(self.0.iter().map(SystemFile::try_clone)).map_err(failed)
     }
 
     /// Returns the error for an event that did not arrive, because no descriptor was free for it.
@@ -50,23 +61,23 @@ impl EventFd {
 
     /// Makes the descriptor readable.
     pub fn raise(&self) {
-        // This value is nonzero in any byte order. The write fails only if the counter is at its
-        // maximum, and then the descriptor is already readable.
-        let outcome = (&self.0).write(&[0, 0, 0, 0, 0, 0, 0, 1]);
+        // This value is nonzero in any byte order. The write fails only if the counter or the pipe
+        // is full, and then the descriptor is already readable.
+        let outcome = (&self.0[EVENT_DESCRIPTORS - 1]).write(&[0, 0, 0, 0, 0, 0, 0, 1]);
         debug_assert!(outcome.is_ok() || is_full(&outcome));
     }
 
     /// Makes the descriptor unreadable until the next [`EventFd::raise`].
     pub fn clear(&self) {
-        // The read fails only if the event was not raised.
-        let outcome = (&self.0).read(&mut [0; 8]);
-        debug_assert!(outcome.is_ok() || is_full(&outcome));
+        // A pipe has bytes for each call of `raise`. A read fails only if nothing is left.
+        let mut bytes = [0; 256];
+        while (&self.0[0]).read(&mut bytes).is_ok_and(|len| len == bytes.len()) {}
     }
 
     /// Returns the descriptor. The caller may only poll it for reading.
     #[must_use]
     pub fn descriptor(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.0[0].as_fd()
     }
 }
 

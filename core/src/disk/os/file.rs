@@ -3,7 +3,7 @@
 use std::fs::{self, File as SystemFile, Metadata, OpenOptions};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use memmap2::{MmapOptions, MmapRaw};
 
 use super::super::{Access, File, Map, failed};
-use super::opening::{above_standard_streams, open_file, open_to_read};
-use super::{PRIVATE_DIR, UNNAMED_PREFIX, calls, is_resource_error, rename_no_replace};
+use super::opening::{open_file, open_to_read};
+use super::{PRIVATE_DIR, UNNAMED_PREFIX, calls, is_resource_error, rename_no_replace, system};
 use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -21,7 +21,7 @@ use crate::error::{Error, ErrorKind, Result};
 const STAT_BLOCK_BYTES: u64 = 512;
 
 /// Number of zeros per write where the file system cannot zero a range itself.
-const ZEROS_BYTES: usize = 1 << 20;
+const ZEROS_BYTES: usize = 1 << 16;
 
 /// The kind of name that a file has.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub struct OsFile {
 impl OsFile {
     /// Implements [`Disk::create`](crate::disk::Disk::create).
     pub fn create(dir: &Path, len: u64) -> Result<Self> {
-        match open_unnamed(dir) {
+        match system::open_unnamed(dir) {
             Ok(file) => Self::new(file, dir.to_owned(), Naming::Unnamed, len).with_size(),
             Err(error) if is_tmpfile_unsupported(&error) => Self::create_temporary(dir, len),
             Err(error) => Err(Error::io("create file", dir, error)),
@@ -88,7 +88,7 @@ impl OsFile {
 
     /// Allocates the blocks of a range. Some file systems report success without doing so.
     fn allocate_blocks(&self, from: u64, to: u64) -> io::Result<()> {
-        calls::allocate_blocks(&self.file, from, to)?;
+        system::allocate_blocks(&self.file, from, to)?;
         self.update_reserved(&self.file.metadata()?);
         Ok(())
     }
@@ -120,7 +120,7 @@ impl OsFile {
     /// Zeroes a range and keeps its blocks allocated, with the best method that the file system
     /// supports. After a failure some of the blocks may be free.
     fn zero_reserved(&self, from: u64, to: u64) -> io::Result<()> {
-        match calls::zero_blocks(&self.file, from, to) {
+        match system::zero_blocks(&self.file, from, to) {
             Err(error) if calls::is_unsupported(&error) => {}
             outcome => return outcome,
         }
@@ -146,19 +146,21 @@ impl OsFile {
     }
 
     fn zero_sparse(&self, from: u64, to: u64) -> io::Result<()> {
-        match calls::free_blocks(&self.file, from, to) {
+        match system::free_blocks(&self.file, from, to) {
             Err(error) if calls::is_unsupported(&error) => self.write_zeros(from, to),
             outcome => outcome,
         }
     }
 
+    /// Skips the parts that are already zero, so that the holes of a sparse file are not filled.
     fn write_zeros(&self, from: u64, to: u64) -> io::Result<()> {
-        let zeros = vec![0_u8; ZEROS_BYTES.min((to - from) as usize)];
-        let mut at = from;
-        while at < to {
-            let len = (to - at).min(zeros.len() as u64);
-            self.put(at, &zeros[..len as usize])?;
-            at += len;
+        let (zeros, mut found) = (vec![0_u8; ZEROS_BYTES], vec![0_u8; ZEROS_BYTES]);
+        for at in (from..to).step_by(ZEROS_BYTES) {
+            let len = ZEROS_BYTES.min((to - at) as usize);
+            let (zeros, found) = (&zeros[..len], &mut found[..len]);
+            if self.file.read_exact_at(found, at).is_err() || found != zeros {
+                self.put(at, zeros)?;
+            }
         }
         Ok(())
     }
@@ -184,7 +186,7 @@ impl File for OsFile {
     }
 
     fn overwrites_in_place(&self) -> bool {
-        calls::overwrites_in_place(&self.file, self.len)
+        system::overwrites_in_place(&self.file, self.len)
     }
 
     fn link(&self, path: &Path) -> Result<()> {
@@ -195,7 +197,7 @@ impl File for OsFile {
                     Error::new(ErrorKind::Invalid, "the file already has a name").at(&name.0)
                 );
             }
-            Naming::Unnamed => calls::link(&self.file, path),
+            Naming::Unnamed => system::link(&self.file, path),
             Naming::Temporary => {
                 rename_no_replace(&name.0, path).map(|()| remove_private_dir(&name.0))
             }
@@ -255,7 +257,8 @@ impl File for OsFile {
         self.check(range.start, Some(range.end))?;
         self.touch();
         let at = range.start;
-        let outcome = map.sync(range).map_err(flush_error);
+        let complete = |()| if system::IS_MSYNC_DURABLE { Ok(()) } else { self.file.sync_data() };
+        let outcome = map.sync(range).and_then(complete).map_err(flush_error);
         outcome.map_err(|error| self.io_error("sync file range", error).with_offset(at))
     }
 
@@ -263,7 +266,7 @@ impl File for OsFile {
         if from >= self.len {
             return Ok(None);
         }
-        let found = calls::seek_data(&self.file, from);
+        let found = system::seek_data(&self.file, from);
         let found = found.map_err(|error| self.io_error("seek to data in file", error))?;
         Ok(found.filter(|at| *at < self.len))
     }
@@ -278,12 +281,6 @@ impl Drop for OsFile {
             remove_private_dir(path);
         }
     }
-}
-
-fn open_unnamed(dir: &Path) -> io::Result<SystemFile> {
-    let mut options = OpenOptions::new();
-    let opened = options.read(true).write(true).custom_flags(libc::O_TMPFILE).open(dir);
-    opened.and_then(above_standard_streams)
 }
 
 /// Returns true for the errors of file systems without `O_TMPFILE` and of kernels before 3.11.
@@ -308,6 +305,8 @@ fn open_temporary(dir: &Path) -> io::Result<(SystemFile, PathBuf)> {
         match open_file(&path, options.read(true).write(true).create_new(true), 0) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            // APFS may report a directory that is being removed in this way.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput && number < 8 => number += 1,
             outcome => return outcome.map(|file| (file, path)),
         }
     }

@@ -13,7 +13,9 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use super::calls::set_flags;
 use super::opening::above_standard_streams;
+use super::system::OPEN_INERT;
 
 /// All descriptors of the process that are [`CloseOnFork`].
 static DESCRIPTORS: Mutex<Vec<RawFd>> = Mutex::new(Vec::new());
@@ -104,17 +106,18 @@ extern "C" fn in_child() {
     }
 }
 
-/// Replaces a descriptor by one on which all operations fail. Its number stays in use, because the
-/// child may still drop the value that owns it.
+/// Replaces a descriptor by one on which reads and writes fail. Its number stays in use, because
+/// the child may still drop the value that owns it.
 fn replace(descriptor: RawFd) {
     // SAFETY: the child has one thread, which reopens the number below. Closing it first makes room
     // if the process has reached its limit.
     unsafe { libc::close(descriptor) };
     // SAFETY: the path is NUL-terminated.
-    let inert = unsafe { libc::open(c"/".as_ptr(), libc::O_PATH | libc::O_CLOEXEC) };
+    let inert = unsafe { libc::open(c"/".as_ptr(), OPEN_INERT | libc::O_CLOEXEC) };
     if inert >= 0 && inert != descriptor {
         // SAFETY: the target was closed above.
-        unsafe { libc::dup3(inert, descriptor, libc::O_CLOEXEC) };
+        unsafe { libc::dup2(inert, descriptor) };
+        let _ = set_flags(descriptor, libc::F_SETFD, libc::FD_CLOEXEC);
         // SAFETY: this function opened it.
         unsafe { libc::close(inert) };
     }

@@ -9,6 +9,8 @@ use std::os::fd::{AsRawFd, IntoRawFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use super::system::OPEN_NO_ACCESS_TIME;
+
 /// Maximum length in bytes of a file that is read into memory as a whole. The offsets of a million
 /// consume queues need less.
 pub const MAX_WHOLE_FILE_BYTES: u64 = 128 << 20;
@@ -29,7 +31,7 @@ pub fn open_file(path: &Path, options: &OpenOptions, flags: i32) -> io::Result<S
 pub fn open_to_read(path: &Path) -> io::Result<SystemFile> {
     let mut options = OpenOptions::new();
     options.read(true);
-    match open_file(path, &options, libc::O_NOATIME) {
+    match open_file(path, &options, OPEN_NO_ACCESS_TIME) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             open_file(path, &options, 0)
         }

@@ -4,31 +4,13 @@
 use std::io;
 use std::mem;
 
-use memmap2::{Advice, MmapRaw, UncheckedAdvice};
-
-use super::super::Access;
+use memmap2::{MmapRaw, UncheckedAdvice};
 
 /// Returns the page size in bytes.
 fn page_size() -> usize {
     // SAFETY: the call takes and returns only integers.
     let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     usize::try_from(bytes).expect("the page size is positive")
-}
-
-/// Brings a part of a mapping into memory. Retries after signals. Does nothing before Linux 5.14,
-/// which does not support the call.
-pub fn populate(mapping: &MmapRaw, access: Access, start: usize, len: usize) -> io::Result<()> {
-    let advice = match access {
-        Access::Read => Advice::PopulateRead,
-        Access::Write => Advice::PopulateWrite,
-    };
-    loop {
-        match mapping.advise_range(advice, start, len) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(()),
-            outcome => return outcome,
-        }
-    }
 }
 
 /// Size of a huge page on common systems, in bytes.

@@ -8,45 +8,61 @@ use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::Path;
 use std::{fs, io, mem};
 
+use super::calls::set_flags;
 use super::fork::CloseOnFork;
-use super::opening::open_dir;
+use super::system::{self, EVENT_DESCRIPTORS, RECEIVE_CLOSE_ON_EXEC};
 use super::{EventFd, none_if_missing, parent_of};
 
 /// A socket that accepts connections.
-pub type Listener = CloseOnFork<UnixListener>;
+#[derive(Debug)]
+pub struct Listener {
+    socket: CloseOnFork<UnixListener>,
+    /// Ends the wait for a connection. `shutdown` does that only on Linux.
+    stopped: EventFd,
+}
 
 /// One end of a connection.
 pub type Socket = CloseOnFork<UnixStream>;
 
-/// A control message with one descriptor (`SCM_RIGHTS`, see unix(7)).
+/// A control message with the descriptors of an event (`SCM_RIGHTS`, see unix(7)).
 #[repr(C)]
 struct Rights {
     header: libc::cmsghdr,
-    descriptor: RawFd,
+    descriptors: [RawFd; EVENT_DESCRIPTORS],
 }
 
-/// Its length without padding, in which a second descriptor would fit.
-const RIGHTS_BYTES: usize = mem::offset_of!(Rights, descriptor) + size_of::<RawFd>();
+/// Its length without padding, in which another descriptor would fit.
+const RIGHTS_BYTES: usize =
+    mem::offset_of!(Rights, descriptors) + size_of::<[RawFd; EVENT_DESCRIPTORS]>();
+
+// The alignment of control messages differs between systems.
+// SAFETY: the function only computes a length.
+const _: () =
+    assert!(mem::offset_of!(Rights, descriptors) == unsafe { libc::CMSG_LEN(0) } as usize);
 
 impl Listener {
     /// Creates a socket at `path`, in place of any file with this name.
     pub fn bind(path: &Path) -> io::Result<Self> {
+        let stopped = system::event().and_then(EventFd::adopt)?;
         none_if_missing(fs::remove_file(path))?;
-        let listener = Self::new(|| with_address(path, UnixListener::bind_addr))?;
-        listener.set_nonblocking(true)?;
-        Ok(listener)
+        let socket = CloseOnFork::new(|| with_address(path, UnixListener::bind_addr))?;
+        socket.set_nonblocking(true)?;
+        Ok(Self { socket, stopped })
     }
 
     /// Waits for a connection. Returns `None` after [`Listener::stop`].
     pub fn next(&self) -> io::Result<Option<Socket>> {
-        let is_open = wait_readable(self.as_raw_fd())? & libc::POLLHUP == 0;
-        is_open.then(|| Socket::new(|| Ok(self.accept()?.0))).transpose()
+        let both = [self.socket.as_raw_fd(), self.stopped.descriptor().as_raw_fd()];
+        let [_, 0] = poll(both, libc::POLLIN, -1)? else { return Ok(None) };
+        let socket = Socket::new(|| Ok(self.socket.accept()?.0))?;
+        // On macOS, it inherits the mode of the listener.
+        socket.set_nonblocking(false)?;
+        Ok(Some(socket))
     }
 
-    /// Refuses further connections.
+    /// Stops accepting connections. Those that are pending end when the listener is dropped.
     pub fn stop(&self) {
-        // SAFETY: the call takes only integers.
-        unsafe { libc::shutdown(self.as_raw_fd(), libc::SHUT_RDWR) };
+        self.stopped.raise();
     }
 }
 
@@ -69,7 +85,7 @@ impl Socket {
         while !bytes.is_empty() {
             let iov_base = bytes.as_ptr().cast_mut().cast();
             let mut data = libc::iovec { iov_base, iov_len: bytes.len() };
-            let mut rights = event.take().map(|event| rights(event.descriptor().as_raw_fd()));
+            let mut rights = event.take().map(|event| rights(event.raw_descriptors()));
             let (fd, message) = (self.as_raw_fd(), message(&mut data, rights.as_mut()));
             // SAFETY: the message points to `data`, `bytes` and `rights`, which are only read.
             let sent = retry(|| unsafe { libc::sendmsg(fd, &message, libc::MSG_NOSIGNAL) })?;
@@ -83,48 +99,64 @@ impl Socket {
     pub fn receive(&self, bytes: &mut [u8], event: &mut Option<EventFd>) -> io::Result<usize> {
         // A thread that blocks in `recvmsg` is also woken when the peer reads, which costs a tenth
         // of the throughput.
-        wait_readable(self.as_raw_fd())?;
+        poll([self.as_raw_fd()], libc::POLLIN, -1)?;
         let mut data = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
-        let mut rights = rights(-1);
+        let mut rights = rights([-1; EVENT_DESCRIPTORS]);
         let (fd, mut message) = (self.as_raw_fd(), message(&mut data, Some(&mut rights)));
-        // SAFETY: the message points to `data`, `bytes` and `rights`, which outlive the call.
-        let len = retry(|| unsafe { libc::recvmsg(fd, &mut message, libc::MSG_CMSG_CLOEXEC) })?;
-        if rights.header.cmsg_type == libc::SCM_RIGHTS && rights.descriptor >= 0 {
-            // SAFETY: the call has just opened the descriptor, and nothing else owns it.
-            *event = EventFd::adopt(unsafe { OwnedFd::from_raw_fd(rights.descriptor) }).ok();
+        let mut receive = |flags| {
+            // SAFETY: the message points to `data`, `bytes` and `rights`, which outlive the call.
+            retry(|| unsafe { libc::recvmsg(fd, &mut message, flags | RECEIVE_CLOSE_ON_EXEC) })
+        };
+        let len = receive(0).or_else(|error| match error.raw_os_error() {
+            // macOS fails once if it discards descriptors for which the process has no room.
+            Some(libc::EMSGSIZE | libc::EMFILE) => receive(libc::MSG_DONTWAIT),
+            _ => Err(error),
+        })?;
+        if rights.header.cmsg_type == libc::SCM_RIGHTS && rights.descriptors[0] >= 0 {
+            let received = rights.descriptors.into_iter().filter(|&fd| fd >= 0).map(|fd| {
+                // This cannot fail for an open descriptor.
+                let _ = set_flags(fd, libc::F_SETFD, libc::FD_CLOEXEC);
+                // SAFETY: the call has just opened the descriptor, and nothing else owns it.
+                unsafe { OwnedFd::from_raw_fd(fd) }
+            });
+            *event = EventFd::adopt(received.collect()).ok();
         }
         if len == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(len) }
     }
 
     /// Returns true if a short message can be sent without waiting for the peer.
     pub fn is_writable(&self) -> bool {
-        poll(self.as_raw_fd(), libc::POLLOUT, 0).is_ok_and(|events| events & libc::POLLOUT != 0)
+        poll([self.as_raw_fd()], libc::POLLOUT, 0).is_ok_and(|[events]| events & libc::POLLOUT != 0)
     }
 
     /// Ends waiting and later calls in the given direction.
     pub fn stop(&self, direction: Shutdown) {
-        // This fails only if the connection has already ended.
-        let _ = self.shutdown(direction);
+        // macOS refuses to end both directions if reading has already ended. Otherwise, these calls
+        // fail only if the connection has ended.
+        if self.shutdown(direction).is_err() && direction == Shutdown::Both {
+            let _ = self.shutdown(Shutdown::Write);
+        }
     }
 }
 
-/// Calls `open` with the address of `path`. An address has at most 107 bytes, so a longer path is
-/// reached through a descriptor of its directory.
+/// Calls `open` with the address of `path`. An address has at most 107 bytes (103 on macOS), so a
+/// longer path is reached through another name of its directory.
 fn with_address<T>(path: &Path, open: fn(&SocketAddr) -> io::Result<T>) -> io::Result<T> {
     if let Ok(address) = SocketAddr::from_pathname(path) {
         return open(&address);
     }
-    let dir = open_dir(parent_of(path))?;
-    let short = format!("/proc/self/fd/{}", dir.as_raw_fd());
-    open(&SocketAddr::from_pathname(Path::new(&short).join(path.file_name().unwrap_or_default()))?)
+    let name = path.file_name().unwrap_or_default();
+    system::with_short_path(parent_of(path), |dir| {
+        open(&SocketAddr::from_pathname(dir.join(name))?)
+    })
 }
 
-fn rights(descriptor: RawFd) -> Rights {
+fn rights(descriptors: [RawFd; EVENT_DESCRIPTORS]) -> Rights {
     // SAFETY: the structure consists of integers, for which any bytes are valid.
     let mut header: libc::cmsghdr = unsafe { mem::zeroed() };
     (header.cmsg_level, header.cmsg_type) = (libc::SOL_SOCKET, libc::SCM_RIGHTS);
     header.cmsg_len = RIGHTS_BYTES as _;
-    Rights { header, descriptor }
+    Rights { header, descriptors }
 }
 
 fn message(data: &mut libc::iovec, rights: Option<&mut Rights>) -> libc::msghdr {
@@ -138,16 +170,12 @@ fn message(data: &mut libc::iovec, rights: Option<&mut Rights>) -> libc::msghdr 
     message
 }
 
-/// Waits until a socket is readable or has ended. Returns the events of `poll`.
-fn wait_readable(fd: RawFd) -> io::Result<i16> {
-    poll(fd, libc::POLLIN, -1)
-}
-
-fn poll(fd: RawFd, events: i16, timeout_ms: i32) -> io::Result<i16> {
-    let mut asked = libc::pollfd { fd, events, revents: 0 };
-    // SAFETY: `asked` is a single structure that outlives the call.
-    retry(|| unsafe { libc::poll(&raw mut asked, 1, timeout_ms) } as isize)?;
-    Ok(asked.revents)
+/// Waits until a descriptor has one of the `events` or has ended. Returns the events of each.
+fn poll<const N: usize>(fds: [RawFd; N], events: i16, timeout_ms: i32) -> io::Result<[i16; N]> {
+    let mut asked = fds.map(|fd| libc::pollfd { fd, events, revents: 0 });
+    // SAFETY: `asked` has `N` structures and outlives the call.
+    retry(|| unsafe { libc::poll(asked.as_mut_ptr(), N as _, timeout_ms) } as isize)?;
+    Ok(asked.map(|own| own.revents))
 }
 
 /// Repeats a system call while signals interrupt it.

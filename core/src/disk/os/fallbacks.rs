@@ -1,0 +1,81 @@
+//! POSIX replacements for the items of `linux.rs`, which documents them. macOS uses them, and so
+//! does Linux with the feature `_fallbacks`, in order to test them. See `docs/macos.md`.
+
+use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::symlink;
+use std::path::{self, Path};
+use std::{io, process};
+
+use libc::c_int;
+use memmap2::MmapRaw;
+
+use super::super::Access;
+use super::calls::set_flags;
+
+pub const COARSE_CLOCK: libc::clockid_t = libc::CLOCK_REALTIME;
+pub const OPEN_NO_ACCESS_TIME: c_int = 0;
+pub const OPEN_INERT: c_int = libc::O_RDONLY;
+pub const RECEIVE_CLOSE_ON_EXEC: c_int = 0;
+
+/// On macOS, only `F_FULLFSYNC` flushes the drive's cache. [`File::sync_data`] uses it.
+pub const IS_MSYNC_DURABLE: bool = false;
+
+/// The two ends of a pipe. Every writer also has the reading end, so it never gets `SIGPIPE`.
+pub const EVENT_DESCRIPTORS: usize = 2;
+
+fn unsupported<T>() -> io::Result<T> {
+    Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP))
+}
+
+pub fn allocate_blocks(_: &File, _from: u64, _to: u64) -> io::Result<()> {
+    unsupported()
+}
+
+pub use {allocate_blocks as zero_blocks, allocate_blocks as free_blocks};
+
+/// APFS is a copy-on-write file system.
+pub fn overwrites_in_place(_: &File, _len: u64) -> bool {
+    false
+}
+
+pub fn open_unnamed(_dir: &Path) -> io::Result<File> {
+    unsupported()
+}
+
+pub fn link(_: &File, _: &Path) -> io::Result<()> {
+    unsupported()
+}
+
+/// macOS has `SEEK_DATA`, but some of its versions skip data, which recovery must not miss.
+pub fn seek_data(_: &File, from: u64) -> io::Result<Option<u64>> {
+    Ok(Some(from))
+}
+
+pub fn populate(_: &MmapRaw, _: Access, _start: usize, _len: usize) -> io::Result<()> {
+    Ok(())
+}
+
+pub fn prefer_huge_pages(_: &MmapRaw) {}
+
+pub fn event() -> io::Result<Vec<OwnedFd>> {
+    let (reader, writer) = io::pipe()?;
+    set_flags(reader.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK)?;
+    set_flags(writer.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK)?;
+    Ok(vec![reader.into(), writer.into()])
+}
+
+/// Uses a temporary symbolic link. Other users can neither predict its name nor replace it.
+pub fn with_short_path<T>(dir: &Path, call: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    // A forked child inherits the random keys of its parent.
+    let name = format!("spanlog-{:x}", RandomState::new().hash_one(process::id()));
+    let link = Path::new("/tmp").join(name);
+    // The error loses its kind, because "not found" would mean that the store has no owner.
+    let failed = |error| io::Error::other(format!("cannot create {}: {error}", link.display()));
+    symlink(path::absolute(dir)?, &link).map_err(failed)?;
+    let outcome = call(&link);
+    // A link that remains is harmless.
+    let _ = fs::remove_file(link);
+    outcome
+}

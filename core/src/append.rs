@@ -168,7 +168,7 @@ impl Engine {
             draft.records.push(Drafted { range, tag_code, hashes });
         }
         let first = &messages[0];
-        let queue = self.queues.find_or_create(first.topic, first.queue);
+        let queue = self.queues.find_or_claim(first.topic, first.queue)?;
         let numbered = takes_offset(first);
         // Of the first record. Set under the append lock.
         let first_stamp = Cell::new(Stamp::default());

@@ -78,6 +78,7 @@ impl Engine {
         list.extend([(REAL_TOPIC, message.topic), (MOVES, RESERVED)]);
         record_bytes(&message.clone().properties(&list), &self.encoding)?;
         record_bytes(&parked(message, topic, &list), &self.encoding)?;
+        self.queues.claim(message.topic)?;
         list.pop();
         Ok(list)
     }

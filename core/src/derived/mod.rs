@@ -9,6 +9,7 @@ mod gap_limit;
 mod keys;
 mod queue;
 mod queues;
+mod spelling;
 mod table;
 mod tags;
 #[cfg(test)]

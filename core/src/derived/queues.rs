@@ -26,10 +26,12 @@ const LEVELS: usize = 3;
 #[derive(Debug)]
 pub struct Queues {
     /// `<root>/consumequeue`.
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     /// The directory that contains the queues of batch topics instead.
     batch_dir: PathBuf,
     batch_topics: BTreeSet<String>,
+    /// On a case-insensitive file system, the topics by their names in lower case.
+    pub(super) spellings: Option<Mutex<BTreeMap<String, String>>>,
     storage: QueueStorage,
     /// The first queue of each hash chain. The others follow in [`ConsumeQueue::next_in_chain`].
     pub(super) chains: Box<[OnceLock<Arc<ConsumeQueue>>]>,
@@ -65,6 +67,7 @@ impl Queues {
             dir: dir.to_owned(),
             batch_dir: PathBuf::new(),
             batch_topics: BTreeSet::new(),
+            spellings: None,
             storage,
             chains: (0..CHAINS).map(|_| OnceLock::new()).collect(),
             count: Mutex::default(),
@@ -268,6 +271,7 @@ impl Queues {
     }
 
     fn open_durable(&self, topic: &str, id: u32, bounds: Bounds) -> Result<ConsumeQueue> {
+        self.claim(topic)?;
         let files = self.open_files(topic, id)?;
         let Bounds { min, max } = bounds;
         let (first, end) = files.covered();
@@ -403,7 +407,7 @@ impl Queues {
         Ok(found)
     }
 
-    fn directories(&self, dir: &Path) -> Result<Vec<String>> {
+    pub(super) fn directories(&self, dir: &Path) -> Result<Vec<String>> {
         if self.storage.disk.stat(dir)?.is_none() {
             return Ok(Vec::new());
         }

@@ -174,7 +174,7 @@ impl QueueReader {
         local!(&self.0, |remote| remote.handle.wait(timeout, ReaderRequest::Wait)).wait(timeout)
     }
 
-    /// Returns a file descriptor (`eventfd`) for `poll` or `epoll`. It is readable while there are
+    /// Returns a file descriptor for `poll` or `epoll`. It is readable while there are
     /// records to pop, and after the queue was closed or the reader was removed.
     ///
     /// After a pop that returned nothing, call [`QueueReader::clear_event`] to wait for the next

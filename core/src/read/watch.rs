@@ -96,7 +96,7 @@ impl Watch {
         watch.wait(timeout)
     }
 
-    /// Returns a descriptor (`eventfd`) for `poll` or `epoll`. It is readable while the watch is
+    /// Returns a descriptor for `poll` or `epoll`. It is readable while the watch is
     /// ready, and after the store was closed.
     ///
     /// The watch owns the descriptor. Only poll it: do not read, write or close it.

@@ -96,6 +96,7 @@ impl Survey {
                 .at(root)
                 .with_range(gap.start.get()..gap.end.get()));
         }
+        survey.queues.detect_case(disk.as_ref(), root)?;
         Ok(survey)
     }
 
@@ -116,6 +117,7 @@ impl Survey {
             Scan::new(self.snapshot.clone(), restored.unwrap_or_else(|| self.first_base()));
         let mut report = Recovery::default();
         let truncate = self.read_log(&mut scan, &mut report)?;
+        self.queues.claim_all()?;
         report.rebuilt_queues = restored.is_none() && report.records > 0;
         let table = self.offset_table.as_ref().filter(|_| restored.is_some());
         let last = scan.last().or(table.and_then(|table| table.last));

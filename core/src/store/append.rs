@@ -17,7 +17,8 @@ impl Store {
     ///
     /// # Errors
     /// - `Invalid`: the message is invalid, its topic has RocketMQ batch queues, or the store was
-    ///   opened read-only.
+    ///   opened read-only. On a case-insensitive file system, also if the topic differs from
+    ///   another one only in case.
     /// - `TooLarge`: the message exceeds a size limit.
     /// - `Full`: no directory has space for the message.
     /// - `Offline`: the end of the log may be in an offline directory.
@@ -69,7 +70,7 @@ impl LocalStore {
     pub(crate) fn append_raw_record(&self, view: &MessageView<'_>) -> Result<()> {
         let engine = &self.engine;
         engine.check_appendable()?;
-        let queue = engine.queues.find_or_create(view.topic(), view.queue());
+        let queue = engine.queues.find_or_claim(view.topic(), view.queue())?;
         let (queue_offset, store_ms) = (view.queue_offset(), view.store_ms());
         let taken = if view.has_index_entry() { queue_offset + 1 } else { 0 };
         if view.has_index_entry() && queue_offset < queue.next() {

@@ -134,8 +134,9 @@ impl DiskState {
     /// Removes `path` and everything below it durably.
     pub fn lose(&mut self, path: &Path) {
         self.make_durable(|change| change.overlaps(path));
-        let lost = self.entries.extract_if(.., |own, _| own.starts_with(path));
+        let lost = self.entries.iter().filter(|(own, _)| own.starts_with(path));
         lost.for_each(|(_, inode)| inode.set_named(false));
+        self.entries.retain(|own, _| !own.starts_with(path));
         self.durable.retain(|own, _| !own.starts_with(path));
     }
 

@@ -24,7 +24,6 @@ host=$(rustc -vV | sed -n 's/^host: //p')
 library=libspanlog_node.so
 case $host in
 *-darwin) library=libspanlog_node.dylib ;;
-*-musl) export RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=-crt-static" ;;
 esac
 flags=(--quiet --locked --profile "$profile" --target "$host" -p spanlog-node)
 [ "$profile" = dev ] || flags+=(-- -C strip=symbols)

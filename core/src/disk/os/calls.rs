@@ -64,8 +64,11 @@ pub fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     let (from, to) = (c_string(from)?, c_string(to)?);
     let here = libc::AT_FDCWD;
     let flags = libc::RENAME_NOREPLACE;
+    // musl 1.2.5 has no function for this system call.
+    let call = libc::SYS_renameat2;
     // SAFETY: both paths are NUL-terminated and outlive the call.
-    check(unsafe { libc::renameat2(here, from.as_ptr(), here, to.as_ptr(), flags) }).map(|_| ())
+    let result = unsafe { libc::syscall(call, here, from.as_ptr(), here, to.as_ptr(), flags) };
+    check(result as libc::c_int).map(|_| ())
 }
 
 /// Returns an exclusive lock request for the first byte of a file.

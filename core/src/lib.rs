@@ -115,9 +115,7 @@ pub use queue::{
     QueueReader, QueueRecord, QueueRecovery, QueueStat, ReaderStat,
 };
 pub use read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored, Watch};
-#[cfg(feature = "sql")]
-pub use record::PropertyFilter;
-pub use record::{Message, MessageView, escape_topic, unescape_topic};
+pub use record::{Message, MessageView, PropertyFilter, escape_topic, unescape_topic};
 pub use recovery::Recovery;
 pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
 pub use store::{

@@ -3,7 +3,6 @@
 use crate::cursor::MAX_PENDING;
 use crate::derived::TagFilter;
 use crate::error::{Error, ErrorKind, Result};
-#[cfg(feature = "sql")]
 use crate::record::PropertyFilter;
 
 /// Options for [`Store::cursor`](crate::Store::cursor).
@@ -48,7 +47,6 @@ pub struct CursorOptions {
     /// the same filter. Default: all messages.
     pub tags: TagFilter,
     /// Condition on the properties of the messages to deliver. Default `None`.
-    #[cfg(feature = "sql")]
     pub condition: Option<PropertyFilter>,
 }
 
@@ -64,7 +62,6 @@ impl Default for CursorOptions {
             max_attempts: None,
             by_priority: false,
             tags: TagFilter::all(),
-            #[cfg(feature = "sql")]
             condition: None,
         }
     }

@@ -9,9 +9,7 @@ use crate::cursor::{Delivery, Member, Progress};
 use crate::derived::ConsumeQueue;
 use crate::disk::Deadline;
 use crate::error::{Error, ErrorKind, Result};
-#[cfg(feature = "sql")]
-use crate::read::read_where;
-use crate::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue};
+use crate::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
 use crate::tasks::{WaitCondition, WaitTarget};
 
 impl Member {
@@ -214,7 +212,6 @@ impl Member {
         from: QueueOffset,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        #[cfg(feature = "sql")]
         if let Some(condition) = &self.options.condition {
             let filter = (&self.options.tags, condition);
             return read_where(&self.engine, queue, from, filter, limits);

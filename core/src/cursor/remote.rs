@@ -26,7 +26,7 @@ const GRACE_MS: i64 = 2000;
 /// A handle that a client opens in the owner of a store. Topics come before names.
 #[derive(Serialize, Deserialize)]
 pub enum OpenRequest<'a> {
-    /// The last field is the condition, which the options have only with the feature `sql`.
+    /// The last field is the text of the condition, which the owner parses again.
     Cursor(&'a str, &'a str, #[serde(with = "SentOptions")] CursorOptions, Option<String>),
     WatchCursor(&'a str, &'a str),
     Watch(&'a str, Option<u32>),
@@ -46,7 +46,6 @@ struct SentOptions {
     max_attempts: Option<u32>,
     by_priority: bool,
     tags: TagFilter,
-    #[cfg(feature = "sql")]
     #[serde(skip)]
     condition: Option<crate::record::PropertyFilter>,
 }
@@ -93,10 +92,7 @@ impl RemoteCursor {
         topic: &str,
         options: CursorOptions,
     ) -> Result<Self> {
-        #[cfg(feature = "sql")]
         let condition = options.condition.as_ref().map(|condition| condition.as_str().to_owned());
-        #[cfg(not(feature = "sql"))]
-        let condition = None;
         let (visibility, held) = (Duration::from_millis(options.visibility_ms), Arc::default());
         let request = OpenRequest::Cursor(topic, name, options, condition);
         let own = Arc::clone(&held);

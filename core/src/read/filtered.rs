@@ -6,7 +6,6 @@ use crate::error::Result;
 use crate::read::batch::{Batch, ReadLimits, ReadStatus};
 use crate::read::queue::{read_queue, read_with};
 use crate::record::MessageView;
-#[cfg(feature = "sql")]
 use crate::record::PropertyFilter;
 use crate::tasks::Engine;
 
@@ -14,7 +13,6 @@ use crate::tasks::Engine;
 const MAX_ENTRIES: u64 = 1 << 20;
 
 /// Records that one read checks at most without a tag filter. This takes as long.
-#[cfg(feature = "sql")]
 const MAX_RECORDS: u64 = 1 << 15;
 
 /// Index entries that are checked before records are read: few at first, since all may match.
@@ -37,7 +35,6 @@ pub fn read_filtered(
 }
 
 /// Reads the messages of a queue whose tags match `filter` and whose properties meet `condition`.
-#[cfg(feature = "sql")]
 pub fn read_where(
     engine: &Engine,
     queue: (&str, u32),

@@ -10,7 +10,6 @@ mod watch;
 
 pub use batch::{Batch, ReadLimits, ReadStatus, Stored};
 pub use filtered::read_filtered;
-#[cfg(feature = "sql")]
 pub use filtered::read_where;
 pub use follow::{Follower, retry_reading};
 pub use lookup::{KeyQuery, find_by_id, query, query_from};

@@ -11,7 +11,6 @@
 //! The records of a record queue ([`crate::Queue`]) have a format of their own, see `frame.rs`.
 
 mod compression;
-#[cfg(feature = "sql")]
 mod condition;
 mod encode;
 mod frame;
@@ -29,7 +28,6 @@ mod view;
 mod golden_tests;
 
 pub use compression::MAX_DECOMPRESSED_BYTES;
-#[cfg(feature = "sql")]
 pub use condition::PropertyFilter;
 pub use encode::{Encoding, Stamp, encode, stamp};
 pub use frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES};

@@ -9,13 +9,10 @@ use crate::derived::{Bounds, TagFilter};
 use crate::disk::Slice;
 use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::{local, or_default};
-#[cfg(feature = "sql")]
-use crate::read::read_where;
 use crate::read::{
     self, Batch, Boundary, KeyQuery, LocalWatch, ReadLimits, Watch, offset_at, read_filtered,
-    read_queue,
+    read_queue, read_where,
 };
-#[cfg(feature = "sql")]
 use crate::record::PropertyFilter;
 use crate::store::{LocalStore, Request, Store};
 use crate::tasks::{TopicQueues, WaitCondition, WaitTarget};
@@ -103,7 +100,6 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::read`].
-    #[cfg(feature = "sql")]
     pub fn read_where(
         &self,
         topic: &str,

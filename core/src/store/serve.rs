@@ -7,7 +7,6 @@ use crate::base::offsets::{Position, QueueOffset};
 use crate::cursor::{Member, OpenRequest};
 use crate::error::{ErrorKind, Result};
 use crate::ipc::{Service, decode, encode, serve_space};
-#[cfg(feature = "sql")]
 use crate::record::PropertyFilter;
 use crate::store::remote::{SentMessage, unique_id};
 use crate::store::{Admin, LocalStore, Request, Store};
@@ -39,13 +38,10 @@ impl Service for Store {
             Request::Read(topic, queue, from, tags, None, limits) => {
                 encode(&self.read_filtered(topic, queue, from, &tags, limits.for_client())?)
             }
-            #[cfg(feature = "sql")]
             Request::Read(topic, queue, from, tags, Some(text), limits) => {
                 let (condition, limits) = (PropertyFilter::parse(text)?, limits.for_client());
                 encode(&self.read_where(topic, queue, from, &tags, &condition, limits)?)
             }
-            #[cfg(not(feature = "sql"))]
-            Request::Read(..) => without_conditions(),
             Request::Get(position) => encode(&self.get(position)?),
             Request::Bounds(topic, queue) => encode(&self.bounds(topic, queue)),
             Request::Query(topic, key, query) => encode(&self.query(topic, key, &query)?),
@@ -67,13 +63,10 @@ impl Service for Store {
             OpenRequest::Cursor(topic, name, options, None) => {
                 Arc::new(Member::open(engine, cursors, name, topic, options)?)
             }
-            #[cfg(feature = "sql")]
             OpenRequest::Cursor(topic, name, mut options, Some(text)) => {
                 options.condition = Some(PropertyFilter::parse(&text)?);
                 Arc::new(Member::open(engine, cursors, name, topic, options)?)
             }
-            #[cfg(not(feature = "sql"))]
-            OpenRequest::Cursor(..) => return without_conditions(),
             OpenRequest::WatchCursor(topic, name) => {
                 cursors.get(topic, name)?.watch(engine)?.into_service()
             }
@@ -177,10 +170,4 @@ fn find_appended(
         }
     })?;
     Ok(found.filter(|_| count == sent.len()))
-}
-
-#[cfg(not(feature = "sql"))]
-fn without_conditions<T>() -> Result<T> {
-    let text = "cannot use a condition: the owner of the store was built without the feature sql";
-    Err(crate::error::Error::new(ErrorKind::Invalid, text))
 }

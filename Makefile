@@ -1,5 +1,5 @@
-# The targets demo, test, stress, bench and lint install missing dependencies on a Debian-like machine.
-.PHONY: help demo test stress bench bench-peers lint fmt install clean
+# The targets demo, test, stress, bench, lint and release install missing dependencies on a Debian-like machine.
+.PHONY: help demo test stress bench bench-peers lint fmt release install clean
 
 help:
 	@echo "make demo    build spanlog and demonstrate it"
@@ -9,7 +9,8 @@ help:
 	@echo "make bench-peers   compare spanlog with other stores"
 	@echo "make lint    check format, dependencies and lints"
 	@echo "make fmt     format the source"
-	@echo "make install PREFIX=/usr/local    install the C and C++ library"
+	@echo "make release build, check and list the packages of all platforms"
+	@echo "make install PREFIX=/usr/local [SLIM=1]   install the C and C++ library"
 	@echo "make clean   remove all build output"
 
 demo:
@@ -35,6 +36,10 @@ lint:
 
 fmt:
 	@cargo fmt --all
+
+release:
+	@scripts/setup.sh test
+	@scripts/release.sh
 
 PREFIX ?= /usr/local
 install:

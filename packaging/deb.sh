@@ -1,28 +1,46 @@
 #!/usr/bin/env bash
-# Builds Debian packages of the files that install.sh installs: the library, and the files for
-# development.
+# Builds the Debian packages libspanlog0 (the shared library), libspanlog-dev (headers and the static
+# library) and spanlog (the command).
 #
-#   packaging/deb.sh FOLDER     creates libspanlog0_VERSION_ARCH.deb and libspanlog-dev_...deb there
+#   packaging/deb.sh FOLDER
 #
-# BUILD   as for install.sh
+# BUILD      directory that contains the libraries and the command; by default they are built
+# PLATFORM   Rust target of the files in BUILD, default: this machine
+# COMMAND    a spanlog command that runs on this machine, for manual pages; default: the one in BUILD
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ $# -eq 1 ] || { echo "usage: $0 FOLDER" >&2; exit 2; }
 mkdir -p "$1"
 out=$(realpath "$1")
-version=$(sed -nE '/^\[workspace.package\]/,/^\[/s/^version = "(.*)"/\1/p' Cargo.toml)
-arch=$(dpkg --print-architecture)
-triplet=$(gcc -dumpmachine)
+source packaging/platforms.sh
+processor=${PLATFORM:-$(uname -m)}
+triplet=${processor%%-*}-linux-gnu
+arch=$(debian_arch "$triplet")
+if [ -z "${BUILD:-}" ]; then
+    for crate in ffi cli; do cargo build --quiet --release --locked -p spanlog-$crate; done
+    export BUILD=${CARGO_TARGET_DIR:-target}/${CARGO_BUILD_TARGET:-}/release
+fi
+command=${COMMAND:-$BUILD/spanlog}
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 DESTDIR=$work/all LIBDIR=lib/$triplet packaging/install.sh /usr
+
+# dependencies FILE: prints the packages that a program or a shared library needs. dpkg-shlibdeps
+# would report the versions of this machine, even for a file that was linked for an older glibc.
+dependencies() {
+    local headers
+    headers=$(binutils objdump -p "$1")
+    printf 'libc6 (>= %s)' "$(grep -oP 'GLIBC_\K[0-9.]+' <<<"$headers" | sort -V | tail -n 1)"
+    [[ $headers != *libgcc_s.so* ]] || printf ', libgcc-s1'
+}
 
 # package NAME SECTION DEPENDS SUMMARY
 package() {
     local tree=$work/$1
     install -d "$tree/DEBIAN" "$tree/usr/share/doc/$1"
     install -m 644 LICENSE "$tree/usr/share/doc/$1/copyright"
+    gzip -9n <CHANGELOG.md >"$tree/usr/share/doc/$1/changelog.gz"
     cat >"$tree/DEBIAN/control" <<END
 Package: $1
 Version: $version
@@ -30,6 +48,7 @@ Architecture: $arch
 Section: $2
 Priority: optional
 Maintainer: the spanlog maintainers <maintainers@users.noreply.github.com>
+Homepage: https://github.com/spanlog/spanlog
 Depends: $3
 Installed-Size: $(du -sk "$tree" | cut -f1)
 Description: $4
@@ -37,15 +56,25 @@ Description: $4
  commit log on several disks, in the file format of Apache RocketMQ.
 END
     chmod -R u=rwX,go=rX "$tree"
-    dpkg-deb --root-owner-group -z1 --build "$tree" "$out/$1_${version}_$arch.deb" >/dev/null
+    dpkg-deb --root-owner-group -Zgzip -z6 --build "$tree" "$out/$1_${version}_$arch.deb" >/dev/null
     echo "$out/$1_${version}_$arch.deb"
 }
 
 install -d "$work/libspanlog0/usr/lib/$triplet" "$work/libspanlog0/DEBIAN"
 mv "$work/all/usr/lib/$triplet/"libspanlog.so.* "$work/libspanlog0/usr/lib/$triplet/"
 echo "activate-noawait ldconfig" >"$work/libspanlog0/DEBIAN/triggers"
-package libspanlog0 libs "libc6, libgcc-s1" "embedded message log (shared library)"
+echo "libspanlog 0 libspanlog0 (>= $version)" >"$work/libspanlog0/DEBIAN/shlibs"
+package libspanlog0 libs "$(dependencies "$BUILD/libspanlog.so")" "embedded message log (shared library)"
 mkdir -p "$work/libspanlog-dev"
 mv "$work/all/usr" "$work/libspanlog-dev/"
-package libspanlog-dev libdevel "libspanlog0 (= $version)" \
+package libspanlog-dev libdevel "libspanlog0 (= $version), libc6-dev" \
     "embedded message log (headers and static library)"
+
+usr=$work/spanlog/usr
+install -d "$usr"/{bin,share/{bash-completion/completions,zsh/vendor-completions}}
+binutils strip -o "$usr/bin/spanlog" "$BUILD/spanlog"
+"$command" man --dir "$usr/share/man/man1"
+gzip -9n "$usr"/share/man/man1/*
+"$command" completions bash >"$usr/share/bash-completion/completions/spanlog"
+"$command" completions zsh >"$usr/share/zsh/vendor-completions/_spanlog"
+package spanlog utils "$(dependencies "$BUILD/spanlog")" "embedded message log (command-line tool)"

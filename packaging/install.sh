@@ -8,7 +8,9 @@
 #
 # DESTDIR    directory to install to instead of /, for packages; installed files do not contain it
 # LIBDIR     directory for libraries under PREFIX, default: lib
-# BUILD      directory that contains libspanlog.so and libspanlog.a; by default both are built
+# SLIM       if set, builds the library for size and without conditions in SQL
+# BUILD      directory that contains the libraries that cargo built; by default they are built
+# PLATFORM   Rust target of the libraries in BUILD, default: this machine
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
@@ -16,37 +18,36 @@ export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 prefix=$1
 libdir=${LIBDIR:-lib}
 if [ -z "${BUILD:-}" ]; then
-    cargo build --quiet --release --locked -p spanlog-ffi
-    BUILD=${CARGO_TARGET_DIR:-target}/release
+    profile=release
+    [ -z "${SLIM:-}" ] || profile=slim
+    cargo build --quiet --locked --profile $profile ${SLIM:+--no-default-features} -p spanlog-ffi
+    BUILD=${CARGO_TARGET_DIR:-target}/${CARGO_BUILD_TARGET:-}/$profile
 fi
-version=$(sed -nE '/^\[workspace.package\]/,/^\[/s/^version = "(.*)"/\1/p' Cargo.toml)
+source packaging/platforms.sh
 IFS=. read -r major minor _ <<<"$version"
 soversion=$major
 lib=${DESTDIR:-}$prefix/$libdir
 include=${DESTDIR:-}$prefix/include
+case ${PLATFORM:-$OSTYPE} in
+*darwin*)
+    suffix=dylib file=libspanlog.$version.dylib soname=libspanlog.$soversion.dylib
+    install_name=@rpath/$soname system_libraries="iconv" search_path=DYLD_LIBRARY_PATH
+    ;;
+*)
+    suffix=so file=libspanlog.so.$version soname=libspanlog.so.$soversion
+    install_name=$soname system_libraries="util rt pthread m dl c" search_path=LD_LIBRARY_PATH
+    ;;
+esac
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 fill() {
     sed "s|@prefix@|$prefix|; s|@libdir@|$libdir|; s|@version@|$version|; s|@major@|$major|
-         s|@minor@|$minor|; s|@soversion@|$soversion|
+         s|@minor@|$minor|; s|@file@|$file|; s|@install_name@|$install_name|
+         s|@link_flags@|-l${system_libraries// / -l}|; s|@link_list@|${system_libraries// /;}|
          s|@up@|$(sed -E 's|[^/]+|..|g' <<<"$libdir")|" "$1" >"$2"
     chmod 644 "$2"
-}
-
-# Prints the undefined symbols of an object that the system libraries do not define. Rust declares
-# them as weak and works without them, but `ld -r` makes them required.
-optional_symbols() {
-    local libraries=() name
-    for name in libc.so.6 libm.so.6 libgcc_s.so.1 ld-linux-x86-64.so.2 ld-linux-aarch64.so.1; do
-        name=$(gcc -print-file-name=$name)
-        [ ! -e "$name" ] || libraries+=("$name")
-    done
-    nm -D --defined-only "${libraries[@]}" 2>/dev/null | awk 'NF == 3 { sub(/@.*/, "", $3); print $3 }' |
-        LC_ALL=C sort -u >"$work/defined"
-    nm --undefined-only "$1" | awk '$1 == "U" { print $2 }' | LC_ALL=C sort -u |
-        LC_ALL=C comm -23 - "$work/defined"
 }
 
 # Links the static library into one object that only exports the documented symbols. Otherwise it
@@ -54,14 +55,14 @@ optional_symbols() {
 localize() {
     local wanted=()
     while read -r symbol; do wanted+=(-u "$symbol"); done <packaging/exported-symbols.txt
-    ld -r --gc-sections --force-group-allocation "${wanted[@]}" "$BUILD/libspanlog.a" -o "$work/spanlog.o"
+    binutils ld -r --gc-sections --force-group-allocation "${wanted[@]}" "$BUILD/libspanlog.a" -o "$work/spanlog.o"
     # Remove the LLVM bitcode: its version can differ from that of the linker plugin of ar.
-    objcopy --keep-global-symbols=packaging/exported-symbols.txt --strip-debug \
+    binutils objcopy --keep-global-symbols=packaging/exported-symbols.txt --strip-debug \
         -R .llvmbc -R .llvmcmd "$work/spanlog.o"
-    optional_symbols "$work/spanlog.o" >"$work/optional"
-    # objcopy fails if the list is empty.
-    [ ! -s "$work/optional" ] || objcopy --weaken-symbols="$work/optional" "$work/spanlog.o"
-    ar rcsD "$work/libspanlog.a" "$work/spanlog.o"
+    # Discarded code leaves undefined symbols that an older C library may lack.
+    binutils nm --undefined-only "$work/spanlog.o" | awk '{ print $2 }' >"$work/undefined"
+    binutils objcopy --strip-unneeded-symbols="$work/undefined" "$work/spanlog.o"
+    binutils ar rcsD "$work/libspanlog.a" "$work/spanlog.o"
 }
 
 # Returns 0 if the dynamic linker searches a directory by default.
@@ -81,17 +82,21 @@ register() {
     fi
     echo "To build and run programs with it:"
     echo "  export PKG_CONFIG_PATH=$lib/pkgconfig\${PKG_CONFIG_PATH:+:\$PKG_CONFIG_PATH}"
-    echo "  export LD_LIBRARY_PATH=$lib\${LD_LIBRARY_PATH:+:\$LD_LIBRARY_PATH}"
+    echo "  export $search_path=$lib\${$search_path:+:\$$search_path}"
 }
 
-localize
-strip --strip-debug -o "$work/libspanlog.so" "$BUILD/libspanlog.so"
+if [ $suffix = so ]; then
+    localize
+    binutils strip --strip-debug -o "$work/libspanlog.so" "$BUILD/libspanlog.so"
+else
+    cp "$BUILD"/libspanlog.{a,dylib} "$work"
+fi
 install -d "$include" "$lib/pkgconfig" "$lib/cmake/spanlog"
 install -m 644 include/spanlog.h include/spanlog.hpp "$include/"
 install -m 644 "$work/libspanlog.a" "$lib/"
-install -m 644 "$work/libspanlog.so" "$lib/libspanlog.so.$version"
-ln -sf "libspanlog.so.$version" "$lib/libspanlog.so.$soversion"
-ln -sf "libspanlog.so.$soversion" "$lib/libspanlog.so"
+install -m 644 "$work/libspanlog.$suffix" "$lib/$file"
+ln -sf "$file" "$lib/$soname"
+ln -sf "$soname" "$lib/libspanlog.$suffix"
 fill packaging/spanlog.pc.in "$lib/pkgconfig/spanlog.pc"
 fill packaging/spanlogConfig.cmake.in "$lib/cmake/spanlog/spanlogConfig.cmake"
 fill packaging/spanlogConfigVersion.cmake.in "$lib/cmake/spanlog/spanlogConfigVersion.cmake"

@@ -39,6 +39,11 @@ if [ "$purpose" = test ]; then
     [ -e /usr/include/cjson/cJSON.h ] || needed+=(libcjson-dev)
     have_jdk || needed+=(default-jdk-headless)
     have mvn || needed+=(maven)
+    # For the packages of other platforms.
+    have aarch64-linux-gnu-gcc || needed+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
+    have x86_64-linux-gnu-gcc || needed+=(gcc-x86-64-linux-gnu libc6-dev-amd64-cross)
+    have qemu-aarch64-static || needed+=(qemu-user-static)
+    have bwrap || needed+=(bubblewrap)
 fi
 
 install_packages() {

@@ -165,17 +165,19 @@ exports() (
         "$work/exported" "$(fresh folder)/s"
 )
 
-# Installs, uses and removes both packages on this machine.
+# Installs, uses and removes the packages on this machine.
 debian_packages() {
+    cargo build --quiet --locked --profile "$PROFILE" -p spanlog-cli || return 1
     packaging/deb.sh "$work/debs" || return 1
     local outcome=0
-    dpkg -i "$work"/debs/libspanlog0_*.deb "$work"/debs/libspanlog-dev_*.deb || outcome=1
+    dpkg -i "$work"/debs/*.deb || outcome=1
     if [ $outcome = 0 ]; then
         # shellcheck disable=SC2046
         env -u PKG_CONFIG_PATH gcc examples/c/quickstart.c $(env -u PKG_CONFIG_PATH pkg-config --cflags --libs spanlog) \
             -o "$work/installed" && "$work/installed" "$(fresh folder)/s" || outcome=1
+        /usr/bin/spanlog verify --root "$work/folder/s" || outcome=1
     fi
-    dpkg -r libspanlog-dev libspanlog0 || outcome=1
+    dpkg -r spanlog libspanlog-dev libspanlog0 || outcome=1
     [ ! -e /usr/include/spanlog.h ] && ! ldconfig -p | grep libspanlog >/dev/null || outcome=1
     return $outcome
 }
@@ -256,7 +258,7 @@ if command -v cmake >/dev/null; then
 else
     skip "CMake project" "cmake is not installed"
 fi
-if [ "$(id -u)" = 0 ] && command -v dpkg-deb >/dev/null && ! dpkg -s libspanlog0 >/dev/null 2>&1; then
+if [ "$(id -u)" = 0 ] && command -v dpkg-deb >/dev/null && [ -z "$(dpkg -s libspanlog0 spanlog 2>/dev/null)" ]; then
     check "Debian packages" debian_packages
 else
     skip "Debian packages" "requires root and dpkg, and no installed spanlog package"

@@ -1,0 +1,44 @@
+# The platforms of a release, and functions for the scripts that build and test their packages.
+version=$(sed -nE '/^\[workspace.package\]/,/^\[/s/^version = "(.*)"/\1/p' Cargo.toml)
+linux_platforms=({x86_64,aarch64}-unknown-linux-{gnu,musl})
+macos_platforms=({aarch64,x86_64}-apple-darwin)
+oldest_glibc=2.28
+oldest_macos=11.0
+
+# debian_arch PLATFORM: prints Debian's name of the processor.
+debian_arch() {
+    case $1 in
+    x86_64-*) echo amd64 ;;
+    aarch64-*) echo arm64 ;;
+    esac
+}
+
+# wheel_tag PLATFORM: prints the platform tag of the wheel.
+wheel_tag() {
+    case $1 in
+    *-gnu) echo "manylinux_${oldest_glibc/./_}_${1%%-*}" ;;
+    *-musl) echo "musllinux_1_2_${1%%-*}" ;;
+    aarch64-*-darwin) echo "macosx_${oldest_macos/./_}_arm64" ;;
+    x86_64-*-darwin) echo "macosx_${oldest_macos/./_}_x86_64" ;;
+    esac
+}
+
+# binutils TOOL ARGUMENTS...: runs ld, nm or the like for the processor of $PLATFORM, if that is set.
+binutils() {
+    "${PLATFORM:+${PLATFORM%%-*}-linux-gnu-}$1" "${@:2}"
+}
+
+# cross_compiler PLATFORM: prints the path of a C compiler and linker for the platform. It is zig,
+# which contains the headers and symbols of all these systems. Requires scripts/python.sh.
+cross_compiler() {
+    local script=$tools/bin/$1-cc system
+    case $1 in
+    *-gnu) system=linux-gnu.$oldest_glibc ;;
+    *-musl) system=linux-musl ;;
+    *-darwin) system=macos.$oldest_macos-none ;;
+    esac
+    printf '#!/bin/sh\nexec cargo-zigbuild zig cc -- -target %s "$@"\n' "${1%%-*}-$system" >"$script.$BASHPID"
+    chmod +x "$script.$BASHPID"
+    mv "$script.$BASHPID" "$script"
+    echo "$script"
+}

@@ -1,7 +1,6 @@
 # The platforms of a release, and functions for the scripts that build and test their packages.
 version=$(sed -nE '/^\[workspace.package\]/,/^\[/s/^version = "(.*)"/\1/p' Cargo.toml)
-linux_platforms=({x86_64,aarch64}-unknown-linux-{gnu,musl})
-macos_platforms=({aarch64,x86_64}-apple-darwin)
+platforms=({x86_64,aarch64}-{unknown-linux-{gnu,musl},apple-darwin})
 oldest_glibc=2.28
 oldest_macos=11.0
 

@@ -29,7 +29,9 @@ list_packages() {
     release=$(source /etc/os-release && echo "$VERSION_CODENAME")
     # shellcheck disable=SC2016
     mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $release" | sed -n 1p)
-    printf "%s [arch=$arch target=%s] $mirror $release main\n" deb Packages deb-src Sources >sources.list
+    echo "deb-src $mirror $release main" >sources.list
+    # Programs that were built on Alpine need musl 1.2.4, which came with Debian 13.
+    [[ $platform != *-musl ]] || echo "deb [arch=$arch target=Packages] $mirror trixie main" >>sources.list
     mkdir -p lists/partial
     private_apt update
 }
@@ -56,7 +58,7 @@ add_musl() {
     local package python specs=$root/usr/lib/$processor-linux-musl/musl-gcc.specs
     private_apt download musl musl-dev
     for package in musl*.deb; do dpkg-deb --extract "$package" "$root"; done
-    ln -sfr "$root"/{lib,usr/lib}/"$processor-linux-musl/libc.so"
+    ln -s usr/lib "$root/lib"
     sed -i "s|/usr/|$root/usr/|g" "$specs"
     python=$(python3 -c 'import sys; print("python%d.%d" % sys.version_info[:2])')
     unpack_source "$python" python
@@ -65,8 +67,9 @@ add_musl() {
     (cd python && ./configure --quiet --prefix=/usr --host="$processor-linux-musl" --build="$(gcc -dumpmachine)" \
         --with-build-python=python3 --without-ensurepip --with-pkg-config=no --disable-test-modules \
         --disable-ipv6 ac_cv_file__dev_ptmx=yes ac_cv_file__dev_ptc=no cross_compiling=yes \
+        READELF="$processor-linux-gnu-readelf" \
         CC="$processor-linux-gnu-gcc -specs=$specs" OPT='-O0 -DNDEBUG -fwrapv -w' MODULE_BUILDTYPE=static)
-    ln -s Setup.stdlib python/Modules/Setup.local --force
+    cp python/Modules/Setup.{stdlib,local}
     make --silent -C python -j "$(nproc)" python pybuilddir.txt
     install -D python/python "$root/usr/bin/python3"
     mv python/Lib "$root/usr/lib/$python"

@@ -120,6 +120,18 @@ static_program() {
         "$work/static" "$(fresh folder)/s"
 }
 
+# `make install SLIM=1` has the same functions, and refuses only conditions.
+slim() (
+    unset BUILD
+    prefix=$work/slim
+    SLIM=1 packaging/install.sh "$prefix" || return 1
+    PKG_CONFIG_PATH=$prefix/lib/pkgconfig build "scenarios with the slim library" scenarios gcc
+    local GLOBIGNORE=tests/scenarios/conditions.json
+    "$work/scenarios" "$(fresh folder)" tests/scenarios/*.json || return 1
+    [[ $("$work/scenarios" "$(fresh folder)" $GLOBIGNORE 2>&1) = *"without the feature sql"* ]] &&
+        [ "$(wc -c <"$prefix/lib/libspanlog.so")" -lt 2000000 ]
+)
+
 outside() {
     local kind
     cmake -S tests/c/outside -B "$work/outside" -DCMAKE_PREFIX_PATH="$prefix" -DEXAMPLES="$tree/examples" || return 1
@@ -253,6 +265,7 @@ symbols
 programs
 check "two static Rust libraries in one program" two_static_libraries
 check "statically linked program" static_program
+if pkg-config --exists libcjson; then check "slim library" slim; else skip "slim library" "libcjson is not installed"; fi
 if command -v cmake >/dev/null; then
     check "CMake project" outside
 else

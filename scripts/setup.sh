@@ -37,6 +37,8 @@ if [ "$purpose" = test ]; then
     have cmake || needed+=(cmake)
     have pkg-config || needed+=(pkg-config)
     [ -e /usr/include/cjson/cJSON.h ] || needed+=(libcjson-dev)
+    [ -e /usr/include/librdkafka/rdkafka_mock.h ] || needed+=(librdkafka-dev)
+    have curl || needed+=(curl)
     have_jdk || needed+=(default-jdk-headless)
     have mvn || needed+=(maven)
 fi

@@ -20,7 +20,7 @@ fresh() {
     echo "$work/$1"
 }
 
-strict=(-Wall -Wextra -Wpedantic -Werror -g -O1)
+strict=(-Wall -Wextra -Wpedantic -Wshadow -Werror -g -O1)
 # For tests and examples that use POSIX functions.
 posix=(-D_GNU_SOURCE -Wno-unknown-warning-option -Wno-format-truncation)
 
@@ -35,7 +35,7 @@ headers() {
             check "header, $compiler -std=$dialect" $compiler -std=$dialect "${strict[@]}" \
                 -Wc++-compat -Wno-unknown-warning-option -I"$prefix/include" -c "$work/twice.c" -o "$work/twice.o"
         done
-        check "header, ${compiler} -std=c++17" ${compiler/gcc/g++} -std=c++17 "${strict[@]}" -Wshadow \
+        check "header, ${compiler} -std=c++17" ${compiler/gcc/g++} -std=c++17 "${strict[@]}" \
             -x c++ -I"$prefix/include" -c "$work/twice.cpp" -o "$work/twice.o"
     done
 }
@@ -186,7 +186,12 @@ example() {
     [ "$(wc -l <"examples/$language/$name.$language")" -le 60 ] || return 1
     # shellcheck disable=SC2046
     $compiler $dialect "${strict[@]}" "${posix[@]}" "examples/$language/$name.$language" \
-        $(pkg-config --cflags --libs spanlog) -Wl,-rpath,"$prefix/lib" -o "$work/$name"
+        $(pkg-config --cflags --libs spanlog) "${@:3}" -Wl,-rpath,"$prefix/lib" -o "$work/$name"
+}
+
+# survives_outage NAME LANGUAGE FLAGS...: tests an example with a receiver that fails.
+survives_outage() {
+    example "$@" -pthread && timeout "$hang_timeout_s" python3 tests/c/outages.py "$1" "$work/$1" "$(fresh folder)"
 }
 
 prints() {
@@ -274,5 +279,15 @@ check "example line_collector" collects
 check "example jobs" jobs
 check "example quickstart in C++" prints quickstart '^1: coffee$' cpp
 check "example work_queue in C++" works
+if command -v curl >/dev/null; then
+    check "example telemetry" survives_outage telemetry c
+else
+    skip "example telemetry" "curl is not installed"
+fi
+if [ -e /usr/include/librdkafka/rdkafka_mock.h ]; then
+    check "example kafka_spool in C++" survives_outage kafka_spool cpp -lrdkafka++
+else
+    skip "example kafka_spool in C++" "librdkafka is not installed"
+fi
 
 have_passed

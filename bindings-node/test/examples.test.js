@@ -5,7 +5,9 @@ const assert = require('node:assert/strict');
 const { spawn } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
+const http = require('node:http');
 const path = require('node:path');
+const consumers = require('node:stream/consumers');
 const { test } = require('node:test');
 const { open, openQueue } = require('spanlog');
 const { folder } = require('./folder');
@@ -14,7 +16,7 @@ const HOME = path.join(__dirname, '../examples');
 const README = path.join(__dirname, '../README.md');
 
 function start(program, ...args) {
-  const child = spawn(process.execPath, [program, ...args], { stdio: ['ignore', 'pipe', 'inherit'] });
+  const child = spawn(process.execPath, [program, ...args], { stdio: ['pipe', 'pipe', 'inherit'] });
   child.text = '';
   child.stdout.on('data', (text) => { child.text += text; });
   return child;
@@ -114,8 +116,8 @@ async function* events(url, headers, signal) {
 
 test('webhooks', async () => {
   const root = folder();
-  const child = start(path.join(HOME, 'webhooks.mjs'), root, '0');
-  const [, port] = await printed(child, /listening on (\d+)/);
+  let child = start(path.join(HOME, 'webhooks.mjs'), root, '0');
+  let [, port] = await printed(child, /listening on (\d+)/);
   const at = (name) => `http://127.0.0.1:${port}/${name}`;
   const post = async (body) => {
     const response = await fetch(at('hooks/payments'), { method: 'POST', body });
@@ -128,8 +130,14 @@ test('webhooks', async () => {
   assert.deepEqual(await post('two\nlines'), [202, '1\n']);
   assert.equal((await stream.next()).value, 'id: 1\ndata: two\ndata: lines');
   stop.abort();
+  assert.deepEqual(await post('while the client is offline'), [202, '2\n']);
+  child.kill('SIGKILL');
+  await once(child, 'close');
+  child = start(path.join(HOME, 'webhooks.mjs'), root, '0');
+  [, port] = await printed(child, /listening on (\d+)/);
   const later = events(at('streams/payments'), { 'last-event-id': '0' });
   assert.equal((await later.next()).value, 'id: 1\ndata: two\ndata: lines');
+  assert.equal((await later.next()).value, 'id: 2\ndata: while the client is offline');
   assert.equal((await post(Buffer.alloc(2 << 20)))[0], 413);
   assert.equal((await fetch(at('elsewhere'))).status, 404);
   child.kill('SIGTERM');
@@ -137,8 +145,33 @@ test('webhooks', async () => {
   assert.equal(code, 0);
   const store = open(root);
   assert.equal(store.recovery.wasClean, true);
-  assert.equal(store.bounds('payments').max, 2n);
+  assert.equal(store.bounds('payments').max, 3n);
   await store.close();
+});
+
+test('send_webhooks', async (t) => {
+  const received = new Map();
+  let isUp = false;
+  const server = http.createServer(async (request, response) => {
+    if (!isUp) return response.writeHead(503).end();
+    const store = (body) => received.set(request.headers['webhook-id'], body);
+    return consumers.text(request).then(store).then(() => response.end(), () => response.destroy());
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close());
+  const args = [path.join(HOME, 'send_webhooks.mjs'), folder(), `http://127.0.0.1:${server.address().port}`];
+  const first = start(...args);
+  first.stdin.end('1\n2\n');
+  await printed(first, /all input is stored/);
+  await printed(first, /attempt [2-9] failed: status 503/);
+  first.kill('SIGKILL');
+  await once(first, 'close');
+  const second = start(...args);
+  second.stdin.end('3\n');
+  await printed(second, /failed: status 503/);
+  isUp = true;
+  assert.deepEqual(await once(second, 'close'), [0, null]);
+  assert.deepEqual([...received.values()].sort(), ['1', '2', '3']);
 });
 
 test('the example in the README', async () => {

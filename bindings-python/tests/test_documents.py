@@ -119,7 +119,7 @@ def test_example_prints_the_expected_output(name: str, tmp_path: Path) -> None:
 
 def test_every_example_is_tested_short_and_formatted() -> None:
     paths = list((PROJECT / "examples" / "python").glob("*.py"))
-    assert {path.stem for path in paths} == set(EXAMPLES)
+    assert {path.stem for path in paths} == {*EXAMPLES, "scraper"}  # see test_scraper.py
     for path in paths:
         assert len(path.read_text(encoding="utf-8").splitlines()) <= 60, path
         run_python("-m", "ruff", "format", "--check", "--no-cache", "--line-length", "100", path)

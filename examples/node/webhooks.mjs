@@ -4,6 +4,7 @@
 //   curl -N localhost:8080/streams/payments                    returns all as server-sent events
 //
 // A client that reconnects sends the id of the last event in Last-Event-ID and misses nothing.
+// There is no authentication, so the server listens only on loopback.
 
 import { once } from 'node:events';
 import http from 'node:http';
@@ -48,9 +49,10 @@ const server = http.createServer((request, response) => {
   const handle = { 'POST hooks': receive, 'GET streams': stream }[`${request.method} ${verb}`];
   if (!handle) return response.writeHead(404).end();
   return handle(request, response, topic).catch((error) => {
+    if (!request.socket?.destroyed) console.error(error);
     if (!response.headersSent) response.writeHead(error.code === 'SPANLOG_FULL' ? 507 : 500);
     response.end();
   });
 });
-server.listen(Number(port), () => console.log(`listening on ${server.address().port}`));
+server.listen(Number(port), '127.0.0.1', () => console.log(`listening on ${server.address().port}`));
 process.once('SIGTERM', () => server.close(() => store.close()) && server.closeAllConnections());

@@ -3,12 +3,10 @@
 // creates these packages.
 
 const fs = require('node:fs');
-const { SpanlogError } = require('./lib/errors');
 const { version } = require('./package.json');
 
-function unsupported(message, cause) {
-  const error = new SpanlogError({ kind: 'unsupported', message: `unsupported: ${message}` });
-  return cause === undefined ? error : Object.assign(error, { cause });
+function unsupported(message, options) {
+  return Object.assign(new Error(message, options), { code: 'SPANLOG_UNSUPPORTED' });
 }
 
 /** Checks which C library this process uses. `process.report` knows too, but is slow. */
@@ -38,7 +36,7 @@ function requirePackage(platform) {
     }
   } catch (cause) {
     throw unsupported(`the package spanlog-${platform} is missing: optional dependencies were `
-      + 'omitted, or installed for another platform; run `npm install --include=optional`', cause);
+      + 'omitted or are for another platform; run `npm install --include=optional`', { cause });
   }
   const hint = process.platform === 'win32' ? '; on Windows, use WSL 2' : '';
   throw unsupported(`spanlog runs on Linux and macOS (x64 and arm64), not on ${platform}${hint}`);

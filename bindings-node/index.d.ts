@@ -47,8 +47,8 @@
  *
  * **Numbers.** Positions and queue offsets are returned as `bigint`, and accepted as `bigint` or as
  * integers up to 2^53 - 1. Times (milliseconds since 1970), sizes and counts are `number`.
- * `JSON.stringify` accepts messages, records and errors. For other objects, convert each `bigint`
- * with a replacer: `(key, value) => typeof value === 'bigint' ? String(value) : value`.
+ * `JSON.stringify` accepts messages, records, reports and errors. For receipts and other objects,
+ * use a replacer: `(key, value) => typeof value === 'bigint' ? String(value) : value`.
  *
  * **Errors.** Operations fail with a {@link SpanlogError}. An argument of the wrong type is a
  * `TypeError` and a number out of range a `RangeError`, both with `code: 'SPANLOG_INVALID'`.

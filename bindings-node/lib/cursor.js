@@ -4,7 +4,7 @@
 const { Message, createDelivery } = require('./batch');
 const { SpanlogError, closed, native, nativeAsync, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions } = require('./fields');
-const { MAX_U32, parseResult, toInteger, toJson, toOffset } = require('./numbers');
+const { MAX_U32, parseReport, toInteger, toJson, toOffset } = require('./numbers');
 const { CloseOnce, ITEMS_PER_TURN, yieldToEventLoop } = require('./waiting');
 
 /** Checks the target of a seek and converts it for the native module. */
@@ -149,7 +149,7 @@ class Cursor {
 
   #call(method, args = {}) {
     const json = toJson(args);
-    return parseResult(native(() => this.#native.call(method, json)));
+    return parseReport(native(() => this.#native.call(method, json)));
   }
 
   seek(to) {

@@ -1,5 +1,5 @@
 'use strict';
-// Conversion to JSON of objects whose fields are getters.
+// Conversion to JSON of objects whose fields are getters or bigints.
 
 /** Returns a plain object with these fields. Bigints become strings, because JSON has none. */
 function pickFields(object, names) {
@@ -11,4 +11,16 @@ function toJsonValue(value) {
   return value?.constructor === Object ? pickFields(value, Object.keys(value)) : value;
 }
 
-module.exports = { pickFields };
+function toJSON() {
+  return pickFields(this, Object.keys(this));
+}
+
+/** Gives each part of a report that contains a bigint a hidden `toJSON`. Returns the report. */
+function addToJson(report) {
+  if (typeof report !== 'object') return report;
+  const values = Object.values(report).map(addToJson);
+  if (!values.some((value) => typeof value === 'bigint')) return report;
+  return Object.defineProperty(report, 'toJSON', { value: toJSON });
+}
+
+module.exports = { addToJson, pickFields };

@@ -3,6 +3,7 @@
 // bigints or as integers up to 2^53 - 1. Times, sizes and counts are numbers.
 
 const { outOfRange, wrongType } = require('./errors');
+const { addToJson } = require('./json');
 
 const MAX_U64 = 2n ** 64n - 1n;
 
@@ -51,6 +52,9 @@ function parseResult(text) {
   }) ?? undefined;
 }
 
+/** Like `parseResult`, and `JSON.stringify` accepts the result. */
+const parseReport = (text) => addToJson(parseResult(text));
+
 /**
  * Converts arguments to JSON for the native module. Throws for values that JSON would omit or
  * change.
@@ -72,4 +76,6 @@ const MAX_U32 = 2 ** 32 - 1;
 const MAX_I32 = 2 ** 31 - 1;
 const MIN_I32 = -(2 ** 31);
 
-module.exports = { MAX_I32, MAX_U32, MIN_I32, parseResult, toInteger, toJson, toOffset };
+module.exports = {
+  MAX_I32, MAX_U32, MIN_I32, parseReport, parseResult, toInteger, toJson, toOffset,
+};

@@ -8,7 +8,7 @@ const { Batcher } = require('./batcher');
 const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkOptions } = require('./fields');
 const { pickFields } = require('./json');
-const { MAX_U32, parseResult, toInteger, toJson, toOffset } = require('./numbers');
+const { MAX_U32, parseReport, toInteger, toJson, toOffset } = require('./numbers');
 const { checkString, optionsToJson, toPath } = require('./options');
 const { RecordPacker } = require('./packing');
 const { CloseOnce, ITEMS_PER_TURN, Waiters, yieldToEventLoop } = require('./waiting');
@@ -138,7 +138,7 @@ class QueueReader {
   }
 
   #call(method) {
-    return parseResult(native(() => this.#native.call(method)));
+    return parseReport(native(() => this.#native.call(method)));
   }
 
   rewind() {
@@ -232,11 +232,11 @@ class Queue {
 
   #call(method, args = {}) {
     const json = toJson(args);
-    return parseResult(native(() => this.#native.call(method, json)));
+    return parseReport(native(() => this.#native.call(method, json)));
   }
 
   async #callAsync(method) {
-    return parseResult(await nativeAsync(() => this.#native.callAsync(method)));
+    return parseReport(await nativeAsync(() => this.#native.callAsync(method)));
   }
 
   removeReader(name) {

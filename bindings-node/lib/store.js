@@ -8,7 +8,7 @@ const { Batcher } = require('./batcher');
 const { Cursor } = require('./cursor');
 const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions } = require('./fields');
-const { MAX_U32, parseResult, toInteger, toJson, toOffset } = require('./numbers');
+const { MAX_U32, parseReport, toInteger, toJson, toOffset } = require('./numbers');
 const { checkBoolean, checkString, optionsToJson, toDirectory, toPath } = require('./options');
 const { Packer } = require('./packing');
 const { checkName } = require('./topics');
@@ -122,13 +122,13 @@ class Store {
 
   #call(method, args = {}) {
     const json = toJson(args);
-    return parseResult(native(() => this.#native.call(method, json)));
+    return parseReport(native(() => this.#native.call(method, json)));
   }
 
   /** `args` is a function, so that invalid arguments reject the promise instead of throwing. */
   #callAsync(method, args = () => ({})) {
     return nativeAsync(async () =>
-      parseResult(await this.#native.callAsync(method, toJson(args()))));
+      parseReport(await this.#native.callAsync(method, toJson(args()))));
   }
 
   read(topic, queue, from, options) {

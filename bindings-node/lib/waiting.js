@@ -3,6 +3,8 @@
 // check again. This file handles conditions, timeouts, signals, and whether a wait keeps the
 // process running.
 
+// In jsdom and in Electron's renderers, the global timers are a browser's and have no `unref`.
+const { clearInterval, clearTimeout, setInterval, setTimeout } = require('node:timers');
 const { setImmediate: nextTurn } = require('node:timers/promises');
 const binding = require('../binding');
 const { closed, native, wrongType } = require('./errors');

@@ -12,7 +12,7 @@ const { SMALL, folder } = require('./folder');
 
 /** Loads the package as Jest does: JavaScript in a new context, native modules in this one. */
 function loadInNewContext() {
-  const context = vm.createContext({ Buffer, process, setTimeout, clearTimeout, setInterval, clearInterval });
+  const context = vm.createContext({ Buffer, process });
   const loaded = new Map();
   const load = (file) => {
     if (!file.endsWith('.js')) return require(file);
@@ -42,8 +42,23 @@ test('the package works in a context with its own globals', async () => {
   store.append({ topic: 'orders', body: new Uint8Array([116, 101, 97]).buffer });
   const { signal } = new AbortController();
   assert.equal(await store.wait('orders', 0, 1, { signal }), true);
+  assert.equal(await store.wait('orders', 0, 9, { timeoutMs: 1 }), false);
   assert.deepEqual([...store.read('orders', 0, 0)].map((it) => it.text()), ['tea', 'tea']);
   await store.close();
+});
+
+test('reports and their parts are converted to JSON', async () => {
+  const queue = spanlog.openQueue(folder());
+  const store = spanlog.open(folder(), SMALL);
+  store.append({ topic: 'orders', body: 'tea' });
+  const cursor = await store.cursor('billing', 'orders');
+  const reports = [
+    queue.reader().stat(), queue.stat(), queue.stat().readers, await queue.verify(),
+    store.inspect(), store.bounds('orders'), cursor.report(),
+  ];
+  const replacer = (key, value) => (typeof value === 'bigint' ? String(value) : value);
+  assert.equal(JSON.stringify(reports), JSON.stringify(structuredClone(reports), replacer));
+  await Promise.all([queue.close(), store.close()]);
 });
 
 test('messages, records and errors are converted to JSON', async () => {

@@ -165,10 +165,9 @@ fn waits_end_at_their_timeout_and_on_close() {
 
 /// Returns true if a reader's event descriptor is readable.
 fn is_signaled(fd: &impl AsRawFd) -> bool {
-    let path = format!("/proc/self/fdinfo/{}", fd.as_raw_fd());
-    let text = std::fs::read_to_string(path).unwrap();
-    let count = text.lines().find_map(|line| line.strip_prefix("eventfd-count:"));
-    count.expect("not an eventfd").trim() != "0"
+    let mut asked = libc::pollfd { fd: fd.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+    // SAFETY: the array has one element.
+    unsafe { libc::poll(&raw mut asked, 1, 0) == 1 }
 }
 
 #[test]

@@ -32,7 +32,13 @@ impl Directories {
         for path in self.reserve_paths() {
             if self.disk.stat(&path)?.is_none() {
                 let dir = self.root.join(PRIVATE_DIR);
-                self.disk.create_reserved(&dir, FILE_BYTES)?.link(&path)?;
+                let file = self.disk.create_reserved(&dir, FILE_BYTES)?;
+                if cfg!(fallbacks) && !file.is_reserved() {
+                    // On macOS, only writing allocates the blocks.
+                    file.write_at(0, &vec![0; FILE_BYTES as usize])?;
+                    file.sync()?;
+                }
+                file.link(&path)?;
             }
         }
         self.is_reserve_complete.store(true, Ordering::Relaxed);

@@ -33,6 +33,16 @@ fn pause(millis: u32) {
     assert!(!polls_readable(event.descriptor(), i32::try_from(millis).unwrap()));
 }
 
+/// That many calls fill the counter or the pipe.
+#[test]
+fn an_event_that_was_raised_many_times_is_cleared_at_once() {
+    let event = EventFd::new().unwrap();
+    (0..20_000).for_each(|_| event.raise());
+    assert!(polls_readable(event.descriptor(), 0));
+    event.try_clone().unwrap().clear();
+    assert!(!polls_readable(event.descriptor(), 0));
+}
+
 fn watches(store: &Store) -> [Watch; 3] {
     let all = [store.watch("orders", Some(7)), store.watch("orders", None), store.watch_appended()];
     all.map(Result::unwrap)

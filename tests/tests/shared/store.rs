@@ -401,6 +401,9 @@ fn the_owner_needs_no_descriptor_for_a_watch_that_is_not_polled() {
     let watches: Vec<_> = (0..200).map(|_| client.watch_appended().unwrap()).collect();
     let all = std::fs::read_dir("/proc/self/fd").unwrap();
     let targets = all.filter_map(|entry| entry.unwrap().path().read_link().ok());
-    let events = targets.filter(|target| target.ends_with("anon_inode:[eventfd]")).count();
+    let targets: Vec<_> = targets.map(|target| target.display().to_string()).collect();
+    let count = |kind| targets.iter().filter(|target| target.starts_with(kind)).count();
+    // With the fallbacks, an event consists of both ends of a pipe.
+    let events = count("anon_inode:[eventfd]") + count("pipe:") / 2;
     assert_eq!(events / watches.len(), 1, "{events} descriptors");
 }

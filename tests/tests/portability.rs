@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use spanlog::{Disk, ErrorKind, Message, Options, OsDisk, QueueOffset, ReadLimits, Result, Store};
+use spanlog_tests::fork::succeeds_in_child;
 
 const MIB: u64 = 1 << 20;
 
@@ -49,6 +50,15 @@ fn the_fallbacks_are_in_use_only_if_expected() {
         // SAFETY: the call takes only integers.
         assert_ne!(unsafe { libc::fcntl(event.as_raw_fd(), libc::F_GETFL) } & libc::O_NONBLOCK, 0);
     }
+}
+
+#[test]
+fn a_forked_child_does_not_remove_an_unnamed_file_of_its_parent() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = std::sync::Mutex::new(OsDisk.create(dir.path(), MIB).ok());
+    let take = || file.lock().unwrap().take();
+    assert!(succeeds_in_child(|| take().is_some()));
+    take().unwrap().link(&dir.path().join("a")).unwrap();
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use memmap2::{MmapOptions, MmapRaw};
 
@@ -29,8 +29,9 @@ enum Naming {
     Named,
     /// No name (`O_TMPFILE`). The operating system frees the file when it is closed.
     Unnamed,
-    /// A temporary name in [`PRIVATE_DIR`]. Dropping the file removes it.
-    Temporary,
+    /// A temporary name in [`PRIVATE_DIR`]. Dropping the file removes it, but only in the process
+    /// with this id and not in a forked child.
+    Temporary(u32),
 }
 
 /// An open file with its own descriptor.
@@ -56,7 +57,7 @@ impl OsFile {
     /// Creates a file with a temporary name, for file systems without `O_TMPFILE`.
     pub fn create_temporary(dir: &Path, len: u64) -> Result<Self> {
         let (file, path) = open_temporary(dir).map_err(failed("create file", dir))?;
-        Self::new(file, path, Naming::Temporary, len).with_size()
+        Self::new(file, path, Naming::Temporary(process::id()), len).with_size()
     }
 
     /// Implements [`Disk::open`](crate::disk::Disk::open).
@@ -198,7 +199,7 @@ impl File for OsFile {
                 );
             }
             Naming::Unnamed => system::link(&self.file, path),
-            Naming::Temporary => {
+            Naming::Temporary(_) => {
                 rename_no_replace(&name.0, path).map(|()| remove_private_dir(&name.0))
             }
         };
@@ -275,7 +276,7 @@ impl File for OsFile {
 impl Drop for OsFile {
     fn drop(&mut self) {
         let (path, naming) = self.name.get_mut();
-        if matches!(naming, Naming::Temporary) {
+        if matches!(naming, Naming::Temporary(creator) if *creator == process::id()) {
             // If this fails, the file is found by its prefix when the store is next opened.
             let _ = fs::remove_file(&*path);
             remove_private_dir(path);
@@ -293,20 +294,25 @@ fn is_tmpfile_unsupported(error: &io::Error) -> bool {
 /// Creates a file under an unused temporary name. Retries if another file's cleanup has just
 /// removed the empty directory.
 fn open_temporary(dir: &Path) -> io::Result<(SystemFile, PathBuf)> {
+    // Names are not reused, so that a file that is dropped late cannot remove another one.
+    static NEXT: AtomicU64 = AtomicU64::new(0);
     let private = dir.join(PRIVATE_DIR);
-    let mut number = 0_u64;
+    let mut retries = 0;
     loop {
         match fs::create_dir(&private) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path = private.join(format!("{UNNAMED_PREFIX}{}-{number}", process::id()));
         let mut options = OpenOptions::new();
         match open_file(&path, options.read(true).write(true).create_new(true), 0) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             // APFS may report a directory that is being removed in this way.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput && number < 8 => number += 1,
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput && retries < 8 => {
+                retries += 1
+            }
             outcome => return outcome.map(|file| (file, path)),
         }
     }

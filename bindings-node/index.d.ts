@@ -1211,8 +1211,9 @@ export interface Options {
    */
   placement?: 'rocketmq' | 'free-space' | 'hash';
   /**
-   * Length of the segment files of a new store; an existing store keeps its length. Default:
-   * `1GiB`; range: `4KiB` to `2147483647`.
+   * Length of the segment files of a new store; an existing store keeps its length. 0 selects it by
+   * the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB, which disks of 32 GiB and more
+   * get. Default: `0B`; range: `4KiB` to `2147483647`.
    */
   segmentSize?: number | Size;
   /**

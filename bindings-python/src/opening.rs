@@ -26,7 +26,8 @@ use crate::store::Store;
 ///         `free-space` (in proportion to free space) or `hash` (rendezvous hashing). Default:
 ///         "rocketmq".
 ///     segment_size: Length of the segment files of a new store; an existing store keeps its
-///         length. Default: "1GiB"; range: "4KiB" to "2147483647".
+///         length. 0 selects it by the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB,
+///         which disks of 32 GiB and more get. Default: "0B"; range: "4KiB" to "2147483647".
 ///     key_index: Whether to maintain an index of message keys in RocketMQ's format; without it, a
 ///         search by key reads the whole log. Default: True.
 ///     durability: When appended records are flushed to disk: `group` (before an append returns;

@@ -45,6 +45,9 @@ type Key = &'static str;
 /// RocketMQ stores file and message sizes as signed 32-bit integers.
 const MAX_SIZE: u64 = i32::MAX.unsigned_abs() as u64;
 
+/// The default of `mappedFileSizeCommitLog`.
+const SEGMENT_BYTES: u64 = 1 << 30;
+
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The supported keys and their setters.
@@ -160,7 +163,8 @@ impl Conf {
     pub fn parse(bytes: &[u8], path: &Path) -> spanlog::Result<Self> {
         let bytes = strip_byte_order_mark(bytes, path);
         let fault = |(line, what)| invalid(path, format!("line {line}: {what}"));
-        let mut values = Values::default();
+        let mut values =
+            Values { options: Options::new().segment_size(SEGMENT_BYTES), ..Values::default() };
         let mut seen: Vec<(Key, usize)> = Vec::new();
         for property in properties::parse(bytes).map_err(fault)? {
             let Some((key, set)) = find(&property, path)? else { continue };
@@ -242,7 +246,7 @@ impl Values {
     /// Sets the size of key index files. In a broker it does not depend on the segment size.
     fn set_index(&mut self) {
         let options = &mut self.options;
-        let is_usual = options.segment_size == Options::new().segment_size
+        let is_usual = options.segment_size == SEGMENT_BYTES
             && options.index_slots.is_none()
             && options.index_entries.is_none();
         if !is_usual {

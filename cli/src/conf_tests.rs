@@ -30,6 +30,7 @@ fn typical_broker_conf() {
         .directory(DirectoryOptions::new("/d1/log").role(Role::ReadWrite))
         .directory(DirectoryOptions::new("/d2/log").role(Role::ReadWrite))
         .directory(DirectoryOptions::new("/d9/log").role(Role::Draining))
+        .segment_size(1 << 30)
         .queue_file_size(6_000_020)
         .durability(Durability::Group)
         .retention(Duration::from_secs(48 * 3600))
@@ -63,7 +64,7 @@ fn index_sizes_are_those_of_the_broker() {
 
 #[test]
 fn missing_keys_use_defaults() {
-    assert_eq!(options("brokerName=a\nfoo=bar\n"), Options::new());
+    assert_eq!(options("brokerName=a\nfoo=bar\n"), Options::new().segment_size(1 << 30));
     assert_eq!(parse("").unwrap().root, Path::new("/s"));
     let conf = Conf::parse(b"", Path::new("broker.conf")).unwrap();
     assert!(conf.root.ends_with("store"));
@@ -164,7 +165,7 @@ fn invisible_characters_are_trimmed_or_rejected() {
 #[test]
 fn misspelled_keys_are_ignored() {
     let text = "filereservedtime=1\nfileReserveTime=1\nbrokerIP2=x\nbrokerId=0\n";
-    assert_eq!(options(text), Options::new());
+    assert_eq!(options(text), Options::new().segment_size(1 << 30));
 }
 
 #[test]

@@ -213,7 +213,7 @@ pub fn resync(source: &Source, mut from: u64, written: u64) -> Outcome<u64> {
         let rest = source.read(from, SEARCH_BYTES)?;
         let within = usize::try_from(CHUNK_BYTES).unwrap_or(0);
         let mut allowance = SEARCH_BYTES;
-        match resync_within(&rest, source.base + from, within, &mut allowance) {
+        match resync_within(&rest, source.base + from, source.len - from, within, &mut allowance) {
             Some(found) => return Ok(from + found as u64),
             None => from += CHUNK_BYTES,
         }

@@ -102,7 +102,7 @@ impl Target {
         spinner.finish_and_clear();
         let store = store?;
         let len = store.options().segment_size;
-        if self.has_segment_size && len != requested {
+        if self.has_segment_size && requested != 0 && len != requested {
             let (requested, len) = (HumanBytes(requested), HumanBytes(len));
             log::warn!(
                 "--segment-size {requested} is ignored: the segments of this store have {len}"

@@ -35,8 +35,7 @@
 //!
 //! # let dir = tempfile::tempdir().unwrap();
 //! # let path = dir.path();
-//! // A store allocates its first segment file at once; the default length is 1 GiB.
-//! let store = Store::open(path, Options::new().segment_size(1 << 20))?;
+//! let store = Store::open(path, Options::new())?;
 //! store.append(&Message::new("orders", 0, b"tea").tags("drink"))?;
 //! let batch = store.read("orders", 0, QueueOffset::ZERO, ReadLimits::default())?;
 //! for stored in batch.iter() {

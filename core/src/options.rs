@@ -214,8 +214,10 @@ option_table! {
     /// How the directory of each new segment is chosen: `rocketmq` (round-robin), `free-space` (in
     /// proportion to free space) or `hash` (rendezvous hashing).
     placement: Placement = "rocketmq";
-    /// Length of the segment files of a new store; an existing store keeps its length.
-    segment_size: u64 = "1GiB" from "4KiB" to "2147483647";
+    /// Length of the segment files of a new store; an existing store keeps its length. 0 selects
+    /// it by the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB, which disks of 32 GiB
+    /// and more get.
+    segment_size: u64 = "0B" from "4KiB" to "2147483647";
     /// Whether to maintain an index of message keys in RocketMQ's format; without it, a search by
     /// key reads the whole log.
     key_index: bool = "true";

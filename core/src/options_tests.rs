@@ -22,7 +22,7 @@ fn with(change: impl FnOnce(&mut Options)) -> Options {
 fn defaults_match_the_documentation() {
     let options = Options::new();
     options.validate().unwrap();
-    assert_eq!(options.segment_size, 1_073_741_824);
+    assert_eq!(options.segment_size, 0);
     assert_eq!(options.queue_file_size, 6_000_000);
     assert_eq!(options.retention, Duration::from_secs(259_200));
     assert_eq!(options.delete_hours.to_string(), "04");

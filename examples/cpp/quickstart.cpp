@@ -4,7 +4,7 @@
 #include <spanlog.hpp>
 
 int main(int argc, char **argv) try {
-    spanlog::Store store(argc > 1 ? argv[1] : "quickstart-store", {"segment_size=1MiB"});
+    spanlog::Store store(argc > 1 ? argv[1] : "quickstart-store");
 
     store.append(spanlog::Message("orders", 0, "tea").tags("drink").key("order-1"));
     store.append({{"orders", 0, "coffee"}, {"orders", 0, "cocoa"}});

@@ -24,7 +24,7 @@ def work(jobs: spanlog.Cursor, squares: list[int]) -> None:
 
 def main(root: str) -> None:
     squares: list[int] = []
-    with spanlog.open(root, segment_size=1 << 20) as store:
+    with spanlog.open(root) as store:
         with store.cursor("workers", "jobs", max_attempts=3) as jobs:
             for _ in range(4):
                 threading.Thread(target=work, args=(jobs, squares)).start()

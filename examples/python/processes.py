@@ -8,7 +8,7 @@ import spanlog
 
 
 def open_store(root: str) -> spanlog.Store:
-    return spanlog.open(root, shared=True, segment_size="1MiB")
+    return spanlog.open(root, shared=True)
 
 
 def work(root: str) -> None:

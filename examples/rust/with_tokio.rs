@@ -66,7 +66,7 @@ async fn main() -> Result {
     let dir = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: with-tokio DIRECTORY")?);
     let small = QueueOptions::new().segment_size(4096).capacity(16 << 10);
     let queue = Queue::open(dir.join("queue"), small)?;
-    let store = Store::open(dir.join("store"), Options::new().segment_size(1 << 20))?;
+    let store = Store::open(dir.join("store"), Options::new())?;
     tokio::try_join!(produce(&queue), forward(&queue, &store), print(&store))?;
     Ok(queue.close().and(store.close())?)
 }

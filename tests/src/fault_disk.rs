@@ -448,6 +448,11 @@ impl File for FaultFile {
         if self.disk.plan().sparse { Ok(()) } else { self.inner.reserve() }
     }
 
+    fn reserve_range(&self, range: Range<u64>) -> Result<bool> {
+        self.enter(Operation::Reserve)?;
+        if self.disk.plan().sparse { Ok(false) } else { self.inner.reserve_range(range) }
+    }
+
     fn link(&self, path: &Path) -> Result<()> {
         self.enter(Operation::Link)?;
         self.inner.link(path)

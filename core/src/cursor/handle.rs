@@ -24,7 +24,7 @@ use crate::read::{ReadLimits, Watch};
 /// use std::time::Duration;
 /// use spanlog::{CursorOptions, Message, Options, ReadLimits, Store};
 /// let dir = tempfile::tempdir().unwrap();
-/// let store = Store::open(dir.path(), Options::new().segment_size(1 << 20))?;
+/// let store = Store::open(dir.path(), Options::new())?;
 /// let cursor = store.cursor("billing", "orders", CursorOptions::default())?;
 /// store.append(&Message::new("orders", 0, b"tea"))?;
 /// let delivery = cursor.poll(ReadLimits::default(), Duration::from_secs(10))?;

@@ -1,16 +1,29 @@
 //! Allocation of new segments. The next segment is preallocated before it is needed.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::Directories;
-use crate::disk::is_out_of_resources;
+use crate::disk::{Disk, File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Placement;
 use crate::retention::{Directory, order};
 use crate::segment::name::segment_name;
-use crate::segment::{Segment, SegmentLocation};
+use crate::segment::{Segment, SegmentLocation, increment_end};
+
+/// RocketMQ's default segment length, and the longest one that is chosen automatically.
+const ROCKETMQ_SEGMENT_BYTES: u64 = 1 << 30;
+
+/// The shortest segment length that is chosen automatically.
+const MIN_SEGMENT_BYTES: u64 = 8 << 20;
+
+/// With this many segments on a disk, one fits between the default thresholds `force` and `refuse`.
+const SEGMENTS_PER_DISK: u64 = 32;
+
+/// More bytes than a record needs for its header, topic and properties.
+const RECORD_OVERHEAD_BYTES: u64 = 128 << 10;
 
 impl Directories {
     /// Returns a new, empty segment at `base`. Its file has its final name.
@@ -29,6 +42,28 @@ impl Directories {
             }
             _ => Err(error),
         })
+    }
+
+    /// Like [`Directories::next_segment`], but for an empty log: only the first increment of the
+    /// segment is reserved.
+    pub fn first_segment(&self, base: Position) -> Result<Arc<Segment>> {
+        let len = self.segment_len();
+        let reserved = increment_end(0, len);
+        if reserved == len {
+            return self.next_segment(base);
+        }
+        self.discard_preallocated();
+        self.probe();
+        let created = self.create_with(base, |dir| {
+            let file = self.disk.create(dir, len)?;
+            // A segment that is longer than the free space fails now. It would fill the disk, and
+            // retention never deletes the last segment.
+            let fits = self.disk.space(dir)?.available >= len;
+            file.reserve_range(0..if fits { reserved } else { len })?;
+            Ok(file)
+        });
+        let linked = created.and_then(|segment| segment.link().map(|()| segment));
+        linked.or_else(|_| self.next_segment(base))
     }
 
     /// Preallocates the segment at `base`. Returns false if this was already done.
@@ -99,10 +134,19 @@ impl Directories {
     /// # Errors
     /// As [`Directories::next_segment`].
     pub fn create_unnamed(&self, base: Position) -> Result<Arc<Segment>> {
+        self.create_with(base, |dir| self.disk.create_reserved(dir, self.segment_len()))
+    }
+
+    /// Like [`Directories::create_unnamed`]. `create` creates the file in a directory.
+    fn create_with(
+        &self,
+        base: Position,
+        create: impl Fn(&Path) -> Result<Arc<dyn File>>,
+    ) -> Result<Arc<Segment>> {
         let len = self.segment_len();
         let mut errors = Vec::new();
         for Directory { id: directory, path, .. } in self.candidates(base) {
-            match self.disk.create_reserved(&path, len) {
+            match create(&path) {
                 Ok(file) => {
                     let path = path.join(segment_name(base));
                     let location = SegmentLocation { base, len, path, directory };
@@ -128,6 +172,26 @@ impl Directories {
         let order = order(self.options.placement, base.get() / self.segment_len(), &all);
         order.into_iter().map(|at| all[at].clone()).collect()
     }
+}
+
+/// Returns the segment length for a store without segments, if the options do not set one.
+pub(super) fn default_segment_len(
+    disk: &dyn Disk,
+    root: &Path,
+    directories: &[Directory],
+    max_body: u64,
+) -> Result<u64> {
+    // A broker creates this file when it starts, before its first segment.
+    if disk.stat(&root.join("checkpoint"))?.is_some() {
+        return Ok(ROCKETMQ_SEGMENT_BYTES);
+    }
+    let writers = directories.iter().filter(|own| own.is_writer());
+    let spaces = writers.filter_map(|own| disk.space(&own.path).ok());
+    let sizes = spaces.map(|space| space.used.saturating_add(space.available));
+    let smallest = sizes.filter(|&size| size > 0).min().unwrap_or(u64::MAX);
+    let share = 1 << (smallest / SEGMENTS_PER_DISK).max(MIN_SEGMENT_BYTES).ilog2();
+    let record = (max_body + RECORD_OVERHEAD_BYTES).next_power_of_two();
+    Ok(record.max(share).min(ROCKETMQ_SEGMENT_BYTES))
 }
 
 fn allocation_error(mut errors: Vec<Error>, segment_len: u64) -> Error {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::base::sync::Mutex;
+use crate::directory::allocate::default_segment_len;
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label};
 use crate::directory::root::{check_ownership, default_directory, put_label, write_registry};
@@ -104,7 +105,11 @@ impl Directories {
             directory.thresholds = own.unwrap_or(options.thresholds);
         }
         let locks = lock(disk.as_ref(), root, options, &found, requested.len())?;
-        let registry = registry.unwrap_or_else(|| new_registry(options));
+        let mut registry = registry.unwrap_or_else(|| new_registry(options));
+        if registry.segment_len == 0 {
+            registry.segment_len =
+                default_segment_len(disk.as_ref(), root, &found, options.max_body)?;
+        }
         let state = State {
             is_registered,
             registry: Registry { directories: found, ..registry },

@@ -222,6 +222,11 @@ pub trait File: Send + Sync + Debug {
     /// still returns false.
     fn reserve(&self) -> Result<()>;
 
+    /// Like [`File::reserve`], but only for `range`, which must not be empty. Returns true if
+    /// stores to this range of a map cannot run out of space. May return false if there are holes
+    /// before it.
+    fn reserve_range(&self, range: Range<u64>) -> Result<bool>;
+
     /// Gives an unnamed file its name. Fails if the name exists. The name is durable after
     /// [`Disk::sync_dir`].
     fn link(&self, path: &Path) -> Result<()>;
@@ -250,7 +255,7 @@ pub trait File: Send + Sync + Debug {
     /// Fills `bytes` from offset `at`.
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()>;
 
-    /// Zeroes `from..to`. Allocated blocks stay allocated.
+    /// Zeroes `from..to`. A reserved file stays reserved; others may lose the blocks.
     fn zero(&self, from: u64, to: u64) -> Result<()>;
 
     /// Makes everything that was written so far durable (fsync). A failure is final for this file.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
-use crate::disk::{File, HEAD_BYTES, MapWriter, ok_unless_exhausted};
+use crate::disk::{File, HEAD_BYTES, MapWriter, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::record::{PADDING_BYTES, padding};
@@ -36,6 +36,10 @@ pub(super) struct Tail {
     pub(super) end: Position,
     /// The segment that records are appended to.
     pub(super) open: Option<(Arc<Segment>, Writer)>,
+    /// Appends past this position must grow the open segment first, or roll to the next one.
+    limit: Position,
+    /// The position up to which the open segment last failed to grow.
+    refused: Option<Position>,
     /// Appended bytes that wait to be written to their segments, oldest first. Each buffer has the
     /// position of its first byte, and does not extend past a segment.
     pub(super) staged: Vec<(Position, Vec<u8>)>,
@@ -59,7 +63,7 @@ pub(super) enum Writer {
 impl Tail {
     pub(super) fn at(end: Position) -> Self {
         let (open, staged, spare, is_size_checked, torn_len) = Default::default();
-        Self { end, open, staged, spare, is_size_checked, torn_len }
+        Self { end, open, limit: end, refused: None, staged, spare, is_size_checked, torn_len }
     }
 
     /// Writes `bytes` at the end of the log, without moving the end.
@@ -119,8 +123,7 @@ impl Tail {
     /// Returns true if the open segment has room for `size` bytes and a padding record.
     #[inline]
     fn has_room(&self, size: u64) -> bool {
-        let open = self.open.as_ref();
-        open.is_some_and(|(segment, _)| size + PADDING_BYTES <= segment.end() - self.end)
+        self.open.is_some() && size + PADDING_BYTES <= self.limit.since(self.end)
     }
 
     /// Fills the rest of the open segment with a padding record and moves the end to the next base.
@@ -153,7 +156,7 @@ impl Log {
     /// `stamp` receives the position and completes the records, and `accepted` runs once they are
     /// in the log. Both are called with the append lock held. `will_flush` is true if the caller
     /// flushes the records next. `index` adds everything below a position to the consume queues. It
-    /// is called without the append lock, and only before a new segment.
+    /// is called without the append lock, and only before the log takes more disk space.
     ///
     /// # Errors
     /// `TooLarge` if the records do not fit in a segment, `Poisoned`, `Closed`, or an error of
@@ -286,7 +289,7 @@ impl Log {
         Ok(tail)
     }
 
-    /// Opens the last segment if necessary, and rolls to a new one if `size` bytes do not fit.
+    /// Opens the last segment if necessary, and grows it by `size` bytes or rolls to a new one.
     fn make_room(&self, tail: &mut Tail, size: u64) -> Result<()> {
         if tail.open.is_none() {
             self.open_tail(tail)?;
@@ -301,7 +304,49 @@ impl Log {
                 .with_offset(size)
                 .with_limit(limit));
         }
-        self.roll_to_next(tail)
+        let (fits, is_empty) =
+            (size + PADDING_BYTES <= segment.end() - tail.end, segment.base() == tail.end);
+        if fits {
+            match self.grow(tail, size) {
+                // Another directory may have space.
+                Err(error) if !is_empty && !is_out_of_resources(&error) => {
+                    log::debug!("cannot grow the segment, trying a new one: {error}");
+                }
+                outcome => return outcome,
+            }
+        } else {
+            tail.refused = None;
+        }
+        self.roll_to_next(tail)?;
+        self.grow(tail, size)
+    }
+
+    /// Reserves disk space for `size` bytes and a padding record, which fit in the open segment.
+    fn grow(&self, tail: &mut Tail, size: u64) -> Result<()> {
+        let (segment, writer) = tail.open.as_mut().expect("the caller opened the tail");
+        let end = match segment.file()?.is_reserved() {
+            true => segment.end(),
+            false => segment.increment_end(tail.end + size + PADDING_BYTES),
+        };
+        let is_reserved = segment.grow(tail.end, end).inspect_err(|_| tail.refused = Some(end))?;
+        match (&*writer, is_reserved) {
+            (Writer::File(_), true) => *writer = self.reserved_writer(segment)?,
+            (Writer::Map(_) | Writer::Stage, false) => {
+                let text = "the file system did not allocate the blocks of the segment";
+                return Err(Error::new(ErrorKind::Io, text).at(segment.path()));
+            }
+            _ => {}
+        }
+        tail.limit = end;
+        Ok(())
+    }
+
+    /// Returns true if an append was refused because the open segment could not grow, and the space
+    /// is reserved now.
+    pub fn retry_growth(&self) -> bool {
+        let tail = self.tail.lock();
+        let refused = tail.open.as_ref().zip(tail.refused);
+        refused.is_some_and(|((segment, _), end)| segment.grow(tail.end, end).is_ok())
     }
 
     /// Ends the current segment and returns the position at which the next one begins.
@@ -327,14 +372,17 @@ impl Log {
 
     /// Creates the segment at `base`, pads the current one and continues in the new one.
     fn roll(&self, tail: &mut Tail, base: Position) -> Result<()> {
-        let segment = self.directories.next_segment(base)?;
+        let segment = match tail.end == self.start() {
+            true => self.directories.first_segment(base)?,
+            false => self.directories.next_segment(base)?,
+        };
         assert_eq!(segment.base(), base, "the next segment begins where the last one ends");
         self.prepare_notifier.notify_always();
         let writer = self.writer(&segment).and_then(|writer| tail.pad().map(|()| writer));
         let writer = writer.inspect_err(|_| drop(segment.remove()))?;
         assert_eq!(tail.end, base, "the last segment is padded to its end");
         self.segments.write().push(Arc::clone(&segment));
-        tail.open = Some((segment, writer));
+        (tail.open, tail.refused) = (Some((segment, writer)), None);
         // The padding is part of the log, even if the record that follows is refused.
         self.appended.publish(tail.end);
         Ok(())
@@ -366,20 +414,21 @@ impl Log {
     /// Prepares appending to `segment`.
     pub(super) fn writer(&self, segment: &Arc<Segment>) -> Result<Writer> {
         let file = segment.file()?;
-        // A sparse file of RocketMQ is used as it is, because reserving it could fill the disk.
         if self.path == WritePath::Staged || !file.is_reserved() {
             // Checked now, so that nothing is accepted that cannot be written.
             file.check_size_limit()?;
         }
-        Ok(match self.path {
-            WritePath::Staged if file.is_reserved() => Writer::Stage,
-            WritePath::Mapped if file.is_reserved() => {
-                let map = segment.map_for_writing()?;
-                Writer::Map(map.writer().expect("a segment has only one writer"))
-            }
-            // Without reserved blocks, each append writes to the file, so that a full disk is an
-            // error of that append.
-            _ => Writer::File(file),
-        })
+        // Without reserved blocks, each append writes to the file, so that a full disk is an error
+        // of that append.
+        if file.is_reserved() { self.reserved_writer(segment) } else { Ok(Writer::File(file)) }
+    }
+
+    /// Prepares appending to reserved blocks of `segment`.
+    fn reserved_writer(&self, segment: &Arc<Segment>) -> Result<Writer> {
+        if self.path == WritePath::Staged {
+            return Ok(Writer::Stage);
+        }
+        let map = segment.map_for_writing()?;
+        Ok(Writer::Map(map.writer().expect("a segment has only one writer")))
     }
 }

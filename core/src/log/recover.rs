@@ -16,11 +16,8 @@ use crate::base::report::path_text;
 use crate::base::watermark::Published;
 use crate::disk::{Access, File, Map};
 use crate::error::{Error, ErrorKind, Result};
-use crate::record::{Content, Damage, MessageView, classify, resync_within};
-use crate::segment::{Segment, SegmentList};
-
-/// Bytes that are made resident ahead of the scan.
-const WINDOW_BYTES: u64 = 8 * 1024 * 1024;
+use crate::record::{Content, Damage, MessageView, PADDING_BYTES, classify, resync_within};
+use crate::segment::{Segment, SegmentList, increment_end};
 
 /// Bytes that are searched before the file system is queried again for the next data.
 pub(super) const CHUNK_BYTES: u64 = 1024 * 1024;
@@ -234,12 +231,12 @@ impl Scan {
         self.populate(segment, map, from..end)
     }
 
+    /// Makes the head of the record at `from` resident, and the rest of its increment.
     fn make_resident(&mut self, segment: &Segment, map: &Map, from: u64) -> Result<()> {
-        let wanted = (from + WINDOW_BYTES).min(segment.len_bytes());
-        if self.resident >= wanted.saturating_sub(WINDOW_BYTES / 2) && self.resident > from {
+        if from + PADDING_BYTES <= self.resident {
             return Ok(());
         }
-        self.populate(segment, map, from..wanted)
+        self.populate(segment, map, from..increment_end(from + PADDING_BYTES, segment.len_bytes()))
     }
 
     fn populate(&mut self, segment: &Segment, map: &Map, range: Range<u64>) -> Result<()> {
@@ -259,34 +256,34 @@ fn find_record(segment: &Arc<Segment>, from: Position) -> Result<Option<Position
     let chunks = written_chunks(file.as_ref(), from - segment.base());
     segment.close_file();
     let (chunks, map) = (chunks?, segment.map()?);
-    for &chunk in &chunks {
-        map.populate(chunk..chunk + CHUNK_BYTES, Access::Read)?;
+    for chunk in &chunks {
+        map.populate(chunk.clone(), Access::Read)?;
     }
     Ok(search(&map, segment, &chunks))
 }
 
-/// Returns the offsets of the chunks for which the file system has data. Ranges that were never
+/// Returns the ranges of the chunks for which the file system has data. Ranges that were never
 /// written are skipped: reading them would create up to a gigabyte of zero pages per segment. The
 /// whole file is queried before any of it is touched, because the system reads ahead, and the pages
-/// it reads then count as data.
-pub(super) fn written_chunks(file: &dyn File, mut from: u64) -> Result<Vec<u64>> {
+/// it reads then count as data. Chunks are aligned, so that none spans two increments.
+pub(super) fn written_chunks(file: &dyn File, mut from: u64) -> Result<Vec<Range<u64>>> {
     let mut chunks = Vec::new();
     while let Some(chunk) = file.next_data(from)? {
-        chunks.push(chunk);
-        from = chunk + CHUNK_BYTES;
+        from = (chunk + 1).next_multiple_of(CHUNK_BYTES).min(file.len_bytes());
+        chunks.push(chunk..from);
     }
     Ok(chunks)
 }
 
-fn search(map: &Map, segment: &Segment, chunks: &[u64]) -> Option<Position> {
-    let mut allowance = chunks.len() as u64 * CHUNK_BYTES;
-    chunks.iter().find_map(|&chunk| {
-        let rest = map
-            .bytes(chunk..segment.len_bytes(), Published::all())
-            .expect("the whole file is mapped");
-        let position = segment.base() + chunk;
-        let within = CHUNK_BYTES as usize;
-        let found = resync_within(rest, position.get(), within, &mut allowance)?;
+/// Reads nothing after the last chunk: on a full tmpfs, reading a hole raises SIGBUS.
+fn search(map: &Map, segment: &Segment, chunks: &[Range<u64>]) -> Option<Position> {
+    let (mut allowance, end) = (chunks.len() as u64 * CHUNK_BYTES, chunks.last()?.end);
+    chunks.iter().find_map(|chunk| {
+        let rest = map.bytes(chunk.start..end, Published::all()).expect("the whole file is mapped");
+        let position = segment.base() + chunk.start;
+        let within = (chunk.end - chunk.start) as usize;
+        let found =
+            resync_within(rest, position.get(), segment.end() - position, within, &mut allowance)?;
         Some(position + found as u64)
     })
 }

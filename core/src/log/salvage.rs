@@ -9,7 +9,7 @@ use crate::base::watermark::Published;
 use crate::disk::{Access, Disk};
 use crate::error::Result;
 use crate::log::recover::{CHUNK_BYTES, Scan, written_chunks};
-use crate::record::MessageView;
+use crate::record::{MessageView, PADDING_BYTES};
 use crate::segment::{Segment, SegmentList};
 
 /// Saves all whole records at or after `end` to a new file in `dir`, one after the other. Returns
@@ -103,6 +103,10 @@ pub fn truncate_log(segments: &mut SegmentList, end: Position) -> Result<()> {
     }
     let file = last.file()?;
     file.zero(end - last.base(), last.len_bytes())?;
+    // Zeroing frees the blocks of a sparse file, and on tmpfs readers need them too.
+    if let Err(error) = last.grow(end, end + PADDING_BYTES) {
+        log::debug!("cannot reserve space after the end of the log yet: {error}");
+    }
     file.sync()
 }
 
@@ -112,8 +116,7 @@ pub fn written_after(segment: &Arc<Segment>, end: Position) -> Result<Option<Ran
     let chunks = written_chunks(segment.file()?.as_ref(), end - segment.base())?;
     let map = segment.map()?;
     let mut written: Option<Range<Position>> = None;
-    for from in chunks {
-        let to = (from + CHUNK_BYTES).min(segment.len_bytes());
+    for Range { start: from, end: to } in chunks {
         map.populate(from..to, Access::Read)?;
         let chunk = map.bytes(from..to, Published::all()).expect("the whole file is mapped");
         let Some(first) = chunk.iter().position(|&byte| byte != 0) else { continue };

@@ -2,11 +2,12 @@
 
 use std::ops::Range;
 
+use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::disk::prefetch;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, LogReader};
-use crate::record::{Content, MessageView, classify_structure, resync};
+use crate::record::{Content, MessageView, PADDING_BYTES, classify_structure, is_padding, resync};
 
 /// Bytes that one chunk covers.
 const CHUNK_BYTES: u64 = 256 * 1024;
@@ -44,7 +45,10 @@ impl Log {
     ) -> Result<Chunk> {
         let mut reader = self.reader();
         let left = reader.readable(position)?;
-        for len in [left.min(CHUNK_BYTES), left] {
+        // A padding may be followed by a hole, so nothing is loaded past the increment.
+        let increment_end = reader.segment_at(position)?.increment_end(position + PADDING_BYTES);
+        let mut len = left.min(CHUNK_BYTES).min(increment_end - position);
+        for _ in 0..2 {
             let span = reader
                 .span(position, u32::try_from(len).expect("a segment is shorter than 2 GiB"))?;
             let segment = reader.segment(span);
@@ -56,6 +60,8 @@ impl Log {
                 return Ok(chunk);
             }
             // The first record may be longer than the chunk.
+            let size = read_i32(reader.bytes(span), 0).and_then(|size| u64::try_from(size).ok());
+            len = left.min(size.unwrap_or(0));
         }
         Err(corrupt_at(&reader, position))
     }
@@ -130,11 +136,11 @@ fn walk_records(
                 chunk.records += 1;
                 chunk.end += u64::from(view.size());
             }
-            Content::Padding => {
+            _ if is_padding(rest, segment_end - chunk.end) => {
                 chunk.end = segment_end;
                 break;
             }
-            Content::Unwritten | Content::Damaged(_) => break,
+            _ => break,
         }
     }
     chunk

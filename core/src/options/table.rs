@@ -16,8 +16,8 @@ use crate::quantity::{parse_duration_ms, parse_ratio, parse_size_bytes};
 ///
 /// ```
 /// use spanlog::{OptionKind, Options};
-/// let option = Options::LIST.iter().find(|option| option.name == "segment_size").unwrap();
-/// assert_eq!((option.kind, option.default), (OptionKind::Size, "1GiB"));
+/// let option = Options::LIST.iter().find(|option| option.name == "max_body").unwrap();
+/// assert_eq!((option.kind, option.default), (OptionKind::Size, "4MiB"));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OptionInfo {

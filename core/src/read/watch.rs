@@ -27,7 +27,7 @@ use crate::tasks::{Engine, Task, WaitCondition, WaitTarget};
 /// use std::time::Duration;
 /// use spanlog::{Message, Options, Store};
 /// let dir = tempfile::tempdir().unwrap();
-/// let store = Store::open(dir.path(), Options::new().segment_size(1 << 20))?;
+/// let store = Store::open(dir.path(), Options::new())?;
 /// let watch = store.watch("orders", None)?;
 /// assert!(!watch.wait(Duration::ZERO)?);
 /// store.append(&Message::new("orders", 3, b"tea"))?;

@@ -41,7 +41,7 @@ pub use message::{Message, sys_flag};
 pub use offset_id::{offset_id, parse_offset_id};
 pub use parked::MAX_DELAY_MS;
 pub use properties::{find_properties, property, split_properties};
-pub use scan::{Content, classify, classify_structure, resync, resync_within};
+pub use scan::{Content, classify, classify_structure, is_padding, resync, resync_within};
 pub use topic::{escape_topic, unescape_topic};
 pub use unique_id::{UniqueId, UniqueIds};
 pub use view::{Damage, MessageView};

@@ -61,6 +61,13 @@ fn padding(rest: &[u8]) -> Content<'_> {
     }
 }
 
+/// Returns true if `head` begins a padding that fills the last `left` bytes of its segment.
+#[must_use]
+pub fn is_padding(head: &[u8], left: u64) -> bool {
+    let size = read_i32(head, SIZE).and_then(|size| u64::try_from(size).ok());
+    read_i32(head, MAGIC) == Some(MAGIC_PADDING) && size == Some(left)
+}
+
 /// Length of the header that DLedger writes before each record, in bytes.
 const DLEDGER_HEADER_BYTES: usize = 48;
 
@@ -90,17 +97,19 @@ const CHECKED_PER_BYTE: u64 = 8;
 /// position at which it is located.
 #[must_use]
 pub fn resync(rest: &[u8], position: u64) -> Option<usize> {
-    resync_within(rest, position, rest.len(), &mut (rest.len() as u64))
+    resync_within(rest, position, rest.len() as u64, rest.len(), &mut (rest.len() as u64))
 }
 
 /// Like [`resync`], but finds only what starts within the first `within` bytes, and reads past them
 /// only to check a record that starts there. `allowance` is the number of bytes that may still be
 /// checksummed: a caller that searches in several steps starts with the total number of bytes to
-/// search and passes the remainder on.
+/// search and passes the remainder on. The segment ends `left` bytes after `position`; `rest` may
+/// end earlier.
 #[must_use]
 pub fn resync_within(
     rest: &[u8],
     position: u64,
+    left: u64,
     within: usize,
     allowance: &mut u64,
 ) -> Option<usize> {
@@ -110,17 +119,19 @@ pub fn resync_within(
         start += distance;
         *allowance = allowance.saturating_add(CHECKED_PER_BYTE * distance as u64);
         let here = rest.get(start..)?;
+        if is_padding(here, left.saturating_sub(start as u64)) {
+            return Some(start);
+        }
         match classify_structure(here, position.checked_add(start as u64)?) {
-            Content::Padding => return Some(start),
             Content::Record(view) => {
-                if let Some(left) = allowance.checked_sub(u64::from(view.size())) {
-                    *allowance = left;
+                if let Some(remainder) = allowance.checked_sub(u64::from(view.size())) {
+                    *allowance = remainder;
                     if view.verify().is_ok() {
                         return Some(start);
                     }
                 }
             }
-            Content::Unwritten | Content::Damaged(_) => {}
+            Content::Padding | Content::Unwritten | Content::Damaged(_) => {}
         }
         start += 1;
     }

@@ -127,7 +127,8 @@ fn resync_within_finds_records_starting_in_range() {
         let mut damaged = vec![0; zeros];
         damaged.extend_from_slice(&bytes);
         let position = BASE - zeros as u64;
-        let search = |within| resync_within(&damaged, position, within, &mut 10_000);
+        let search =
+            |within| resync_within(&damaged, position, damaged.len() as u64, within, &mut 10_000);
         assert_eq!(search(zeros), None, "{zeros}");
         assert_eq!(search(zeros + 1), Some(zeros), "{zeros}");
         assert_eq!(search(usize::MAX), Some(zeros), "{zeros}");

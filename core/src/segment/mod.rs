@@ -4,6 +4,7 @@ pub mod name;
 
 mod budget;
 mod eviction;
+mod growth;
 mod list;
 mod resident;
 mod ring;
@@ -14,6 +15,7 @@ mod tests;
 
 pub use budget::Budget;
 pub use eviction::EvictionContext;
+pub use growth::increment_end;
 pub use list::SegmentList;
 pub use resident::resident_from;
 pub use ring::Ring;

@@ -33,6 +33,8 @@ pub struct Segment {
     is_name_durable: AtomicBool,
     /// True if all blocks of the file are known to be allocated.
     is_allocated: AtomicBool,
+    /// The offset up to which [`Segment::grow`] has reserved the blocks.
+    pub(super) grown: AtomicU64,
     /// True if an fsync of the file failed.
     has_sync_failed: AtomicBool,
     /// True if retention deleted the segment. Its file may no longer exist.
@@ -79,6 +81,7 @@ impl Segment {
             // The process that created the file may have been killed before the name was durable.
             is_name_durable: AtomicBool::new(access == Access::Read),
             is_allocated: AtomicBool::new(false),
+            grown: AtomicU64::new(0),
             has_sync_failed: AtomicBool::new(false),
             is_deleted: AtomicBool::new(false),
             last_store_ms: AtomicI64::new(i64::MIN),

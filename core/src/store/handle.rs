@@ -28,7 +28,7 @@ use crate::tasks::{Next, Task};
 /// ```
 /// use spanlog::{Message, Options, ReadLimits, Store};
 /// let dir = tempfile::tempdir().unwrap();
-/// let store = Store::open(dir.path(), Options::new().segment_size(1 << 20))?;
+/// let store = Store::open(dir.path(), Options::new())?;
 /// let receipt = store.append(&Message::new("orders", 0, b"first"))?;
 /// let batch = store.read("orders", 0, receipt.queue_offset, ReadLimits::default())?;
 /// assert_eq!(&*batch.iter().next().unwrap().decode()?.body()?, b"first");

@@ -29,7 +29,7 @@ impl Store {
     /// use std::time::Duration;
     /// use spanlog::{Message, Options, Store};
     /// let dir = tempfile::tempdir().unwrap();
-    /// let store = Store::open(dir.path(), Options::new().segment_size(1 << 20))?;
+    /// let store = Store::open(dir.path(), Options::new())?;
     /// let reminder = Message::new("reminders", 0, b"please pay").keys(&["order-7"]);
     /// store.append(&reminder.delay(Duration::from_secs(3600)))?;
     /// assert_eq!(store.cancel("reminders", "order-7")?, 1);

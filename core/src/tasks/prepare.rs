@@ -28,10 +28,16 @@ pub fn prepare_step(engine: Arc<Engine>) -> Step {
         };
         let (base, end) = (segment.base(), segment.end());
         let from = populated.max(appended).max(base);
-        let target = (appended + prefault).min(end);
+        // A growing segment takes disk space in proportion to the length of the log.
+        let ahead = match segment.file().is_ok_and(|file| !file.is_reserved()) {
+            true => prefault.min(appended.since(log.start()) / 2),
+            false => prefault,
+        };
+        let target = (appended + prefault).min(segment.increment_end(appended + ahead));
         if from < target && log.write_path() != WritePath::Staged {
             let to = (from + STEP_BYTES).min(target);
-            if segment.file()?.is_reserved() {
+            // If the segment cannot grow, the append that needs the space reports it.
+            if segment.grow(appended, to).unwrap_or(false) {
                 segment.map()?.populate(from - base..to - base, Access::Write)?;
             }
             populated = to;
@@ -39,7 +45,7 @@ pub fn prepare_step(engine: Arc<Engine>) -> Step {
                 return Ok(Next::Again);
             }
         }
-        let is_nearly_full = appended + (segment.len_bytes() / 4).max(prefault) >= end;
+        let is_nearly_full = appended + (segment.len_bytes() / 4).max(ahead) >= end;
         if is_nearly_full && now_ms >= retry_ms {
             segment.sync_name()?;
             // This is not an error yet: the append that needs the segment reports it.

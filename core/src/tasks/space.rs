@@ -11,7 +11,7 @@ impl Engine {
     pub fn count_refusal(&self, error: &Error) {
         if error.kind() == ErrorKind::Full {
             count(&self.log.counters.refused_appends, 1);
-            // If the thresholds are not the reason, the append needs a new segment.
+            // If the thresholds are not the reason, the append needs a new or grown segment.
             let needs_segment = self.directories.check_accepting().is_ok();
             self.directories.space.clear(self.segments_end() + u64::from(needs_segment));
         }
@@ -24,7 +24,7 @@ impl Engine {
         let delay_ms = directories.probe();
         if let Some(needed) = directories.space.needed()
             && directories.check_accepting().is_ok()
-            && (needed <= end || directories.preallocate(end).is_ok())
+            && (needed <= end || self.log.retry_growth() || directories.preallocate(end).is_ok())
         {
             directories.space.set();
         }

@@ -37,7 +37,7 @@ const TORN_BEFORE_RECORDS: &str =
 /// ```
 /// use spanlog::{Message, Options, Store, Verification};
 /// let dir = tempfile::tempdir().unwrap();
-/// let store = Store::open(dir.path(), Options::new().segment_size(1 << 20))?;
+/// let store = Store::open(dir.path(), Options::new())?;
 /// store.append(&Message::new("orders", 0, b"tea"))?;
 /// store.close()?;
 ///

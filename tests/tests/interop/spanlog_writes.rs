@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use spanlog::{Message, Placement, Store, Task};
-use spanlog_tests::oracle::{Oracle, Version};
+use spanlog::{Message, Options, Placement, Store, Task};
+use spanlog_tests::oracle::{Layout, Oracle, Version};
 
-use crate::contents::{check_same, count, read_contents};
+use crate::contents::{check_same, comparable, count, read_contents};
 use crate::world::{World, append_long_topic, options, write};
 
 /// Covers every placement strategy. After RocketMQ has closed the store, spanlog reads it again.
@@ -28,6 +28,26 @@ fn rocketmq_reads_a_closed_store() {
             world.check_read(&oracle, version, &answer);
             check_same(&read_contents(&world.open(placement)), &answer);
         }
+    }
+}
+
+/// The only segment is sparse. The settings are those of `docs/rocketmq.md`.
+#[test]
+fn rocketmq_reads_a_store_with_default_options() {
+    let Some(oracle) = Oracle::find() else { return };
+    let world = World::new();
+    let open = || Store::open(&world.root, Options::new().background(false)).unwrap();
+    let store = open();
+    write(&store, 0..10);
+    let (answer, len) = (read_contents(&store), store.options().segment_size);
+    store.close().expect("close failed");
+    let mut layout = Layout::new(&world.root, &[world.root.join("commitlog")], len, 6_000_000);
+    let scaled = |(name, count): (&str, u64)| (name.to_owned(), ((count * len) >> 30).to_string());
+    layout.settings =
+        [("maxHashSlotNum", 5_000_000), ("maxIndexNum", 20_000_000)].map(scaled).into();
+    for version in Version::ALL {
+        check_same(&comparable(oracle.read(version, &layout)), &answer);
+        check_same(&read_contents(&open()), &answer);
     }
 }
 

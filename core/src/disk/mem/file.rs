@@ -69,12 +69,12 @@ impl MemFile {
         state.link(&own, Arc::clone(&self.inode))
     }
 
-    fn allocate_blocks(&self) -> io::Result<()> {
+    fn allocate_blocks(&self, end: u64) -> io::Result<()> {
         let state = self.state.lock();
         self.check_writable(&state)?;
-        let missing = self.inode.unallocated_bytes(0, self.inode.len());
+        let missing = self.inode.unallocated_bytes(0, end);
         state.check_space(self.inode.device, missing)?;
-        self.inode.reserve();
+        self.inode.reserve(end);
         Ok(())
     }
 
@@ -107,8 +107,15 @@ impl File for MemFile {
     }
 
     fn reserve(&self) -> Result<()> {
+        self.reserve_range(0..self.inode.len()).map(drop)
+    }
+
+    /// Also allocates the blocks before the range.
+    fn reserve_range(&self, range: Range<u64>) -> Result<bool> {
+        self.check(range.start, Some(range.end))?;
         let to_error = |error| self.io_error("allocate file blocks", error);
-        self.allocate_blocks().map_err(|error| to_error(error).with_limit(self.inode.len()))
+        self.allocate_blocks(range.end).map_err(|error| to_error(error).with_limit(range.end))?;
+        Ok(true)
     }
 
     fn link(&self, path: &Path) -> Result<()> {

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::super::changes::{BLOCK_BYTES, Changes};
 use super::super::{EntryKind, Map};
@@ -27,7 +27,8 @@ pub struct Inode {
     /// The label of a directory.
     pub label: Mutex<Option<String>>,
     durable: Mutex<Vec<u8>>,
-    reserved: AtomicBool,
+    /// All blocks before this offset are allocated.
+    reserved: AtomicU64,
     named: AtomicBool,
     locked: AtomicBool,
 }
@@ -79,12 +80,12 @@ impl Inode {
 
     /// Returns true if all blocks are allocated.
     pub fn is_reserved(&self) -> bool {
-        self.reserved.load(Ordering::Relaxed)
+        self.reserved.load(Ordering::Relaxed) >= self.len()
     }
 
-    /// Allocates all blocks.
-    pub fn reserve(&self) {
-        self.reserved.store(true, Ordering::Relaxed);
+    /// Allocates all blocks before `end`.
+    pub fn reserve(&self, end: u64) {
+        self.reserved.fetch_max(end.next_multiple_of(BLOCK_BYTES), Ordering::Relaxed);
     }
 
     /// Returns true if the file has a name.
@@ -115,16 +116,16 @@ impl Inode {
 
     /// Returns the size of the allocated blocks in bytes.
     pub fn size_bytes(&self) -> u64 {
-        if self.is_reserved() {
-            self.len().next_multiple_of(BLOCK_BYTES)
-        } else {
-            self.changes().total_written_blocks() * BLOCK_BYTES
+        match self.reserved.load(Ordering::Relaxed) {
+            0 => self.changes().total_written_blocks() * BLOCK_BYTES,
+            _ => self.len().next_multiple_of(BLOCK_BYTES) - self.unallocated_bytes(0, self.len()),
         }
     }
 
     /// Returns the additional space that a write to `from..to` needs.
     pub fn unallocated_bytes(&self, from: u64, to: u64) -> u64 {
-        if self.is_reserved() || from == to {
+        let from = from.max(self.reserved.load(Ordering::Relaxed));
+        if from >= to {
             return 0;
         }
         let blocks = to.div_ceil(BLOCK_BYTES) - from / BLOCK_BYTES;
@@ -167,7 +168,7 @@ impl Inode {
         Self {
             kind: self.kind,
             label: Mutex::new(self.label.lock().clone()),
-            reserved: AtomicBool::new(self.is_reserved()),
+            reserved: AtomicU64::new(self.reserved.load(Ordering::Relaxed)),
             ..Self::with_bytes(self.number, self.device, bytes)
         }
     }

@@ -93,6 +93,18 @@ impl OsFile {
         Ok(())
     }
 
+    /// Implements [`File::reserve_range`].
+    fn allocate_range(&self, range: Range<u64>) -> io::Result<bool> {
+        let blocks = range.end.div_ceil(STAT_BLOCK_BYTES);
+        let has_blocks = || self.file.metadata().map(|found| found.blocks() >= blocks);
+        let is_in_place = self.overwrites_in_place();
+        // A full copy-on-write file system refuses even blocks that the file already has.
+        if is_in_place || !has_blocks()? {
+            self.allocate_blocks(range.start, range.end)?;
+        }
+        Ok(is_in_place && has_blocks()?)
+    }
+
     /// Sets the length of a new file.
     fn with_size(self) -> Result<Self> {
         self.check_size_limit()?;
@@ -180,6 +192,14 @@ impl File for OsFile {
                 Err(self.io_error("allocate file blocks", error).with_limit(self.len))
             }
             _ => Ok(()),
+        }
+    }
+
+    fn reserve_range(&self, range: Range<u64>) -> Result<bool> {
+        self.check(range.start, Some(range.end))?;
+        match self.allocate_range(range) {
+            Err(error) if calls::is_unsupported(&error) => Ok(false),
+            outcome => outcome.map_err(|error| self.io_error("allocate file blocks", error)),
         }
     }
 

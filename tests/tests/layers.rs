@@ -18,7 +18,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("quantity", &["base", "error"]),
     ("options", &["base", "choices", "error", "quantity"]),
     ("retention", &["base", "choices", "error", "options"]),
-    ("segment", &["base", "error", "disk"]),
+    ("segment", &["base", "error", "disk", "record"]),
     ("segment::name", &["base", "error"]),
     ("directory", &["base", "error", "disk", "options", "record", "retention", "segment"]),
     ("log", &["base", "error", "disk", "segment", "record", "directory"]),

@@ -16,7 +16,9 @@ use crate::base::report::path_text;
 use crate::base::watermark::Published;
 use crate::disk::{Access, File, Map};
 use crate::error::{Error, ErrorKind, Result};
-use crate::record::{Content, Damage, MessageView, PADDING_BYTES, classify, resync_within};
+use crate::record::{
+    Content, Damage, MessageView, PADDING_BYTES, classify, is_padding, resync_within,
+};
 use crate::segment::{Segment, SegmentList, increment_end};
 
 /// Bytes that are searched before the file system is queried again for the next data.
@@ -215,7 +217,7 @@ impl Scan {
         Ok(Some((segment, map)))
     }
 
-    /// Makes a record resident that extends past the window.
+    /// Makes a record resident that extends past the window. A padding may cover a hole.
     fn make_record_resident(
         &mut self,
         segment: &Segment,
@@ -225,7 +227,7 @@ impl Scan {
     ) -> Result<()> {
         let size = read_i32(rest, 0).and_then(|size| u64::try_from(size).ok()).unwrap_or(0);
         let end = (from + size).min(segment.len_bytes());
-        if end <= self.resident {
+        if end <= self.resident || is_padding(rest, segment.len_bytes() - from) {
             return Ok(());
         }
         self.populate(segment, map, from..end)

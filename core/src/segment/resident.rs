@@ -4,6 +4,7 @@ use crate::base::bytes::read_i32;
 use crate::base::watermark::Published;
 use crate::disk::{Access, Map};
 use crate::error::Result;
+use crate::record::is_padding;
 
 /// Length of the record prefix that contains the record's size, in bytes.
 const HEAD_BYTES: u64 = 8;
@@ -15,6 +16,9 @@ pub fn resident_from(map: &Map, from: u64) -> Result<&[u8]> {
     map.populate(from..end.min(from + HEAD_BYTES), Access::Read)?;
     let rest = map.bytes(from.min(end)..end, Published::all()).unwrap_or_default();
     let size = read_i32(rest, 0).and_then(|size| u64::try_from(size).ok()).unwrap_or(0);
-    map.populate(from..end.min(from + size), Access::Read)?;
+    // A padding may cover a hole.
+    if !is_padding(rest, rest.len() as u64) {
+        map.populate(from..end.min(from + size), Access::Read)?;
+    }
     Ok(rest)
 }

@@ -27,7 +27,9 @@ pub fn prepare_step(engine: Arc<Engine>) -> Step {
             return Ok(Next::Idle);
         };
         let (base, end) = (segment.base(), segment.end());
-        let from = populated.max(appended).max(base);
+        // A new segment is listed before the padding of the previous one is published.
+        let appended = appended.max(base);
+        let from = populated.max(appended);
         // A growing segment takes disk space in proportion to the length of the log.
         let ahead = match segment.file().is_ok_and(|file| !file.is_reserved()) {
             true => prefault.min(appended.since(log.start()) / 2),

@@ -443,11 +443,6 @@ impl File for FaultFile {
         self.inner.is_reserved()
     }
 
-    fn reserve(&self) -> Result<()> {
-        self.enter(Operation::Reserve)?;
-        if self.disk.plan().sparse { Ok(()) } else { self.inner.reserve() }
-    }
-
     fn reserve_range(&self, range: Range<u64>) -> Result<bool> {
         self.enter(Operation::Reserve)?;
         if self.disk.plan().sparse { Ok(false) } else { self.inner.reserve_range(range) }

@@ -156,6 +156,15 @@ fn growing_segment_is_mapped_and_takes_space_in_proportion() {
 }
 
 #[test]
+fn appends_and_the_background_thread_grow_the_same_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(disk) = mount(dir.path(), None, GIB) else { return };
+    let store = Store::open(disk.dir(), Options::new()).unwrap();
+    append_all(&store, 0..100);
+    assert_eq!(count(&store), 100);
+}
+
+#[test]
 fn segment_longer_than_the_disk_is_refused_at_once() {
     let store = open(&memory(16 * MIB), defaults().segment_size(32 * MIB)).unwrap();
     assert_eq!(append(&store, 0).unwrap_err().kind(), ErrorKind::Full);

@@ -220,7 +220,13 @@ pub trait File: Send + Sync + Debug {
     /// with [`ErrorKind::Full`](crate::ErrorKind::Full) if the disk has too little space. If the
     /// file system cannot allocate blocks in advance, the call succeeds and [`File::is_reserved`]
     /// still returns false.
-    fn reserve(&self) -> Result<()>;
+    fn reserve(&self) -> Result<()> {
+        if self.len_bytes() == 0 {
+            Ok(())
+        } else {
+            self.reserve_range(0..self.len_bytes()).map(drop)
+        }
+    }
 
     /// Like [`File::reserve`], but only for `range`, which must not be empty. Returns true if
     /// stores to this range of a map cannot run out of space. May return false if there are holes

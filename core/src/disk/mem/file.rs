@@ -106,10 +106,6 @@ impl File for MemFile {
         self.inode.is_reserved()
     }
 
-    fn reserve(&self) -> Result<()> {
-        self.reserve_range(0..self.inode.len()).map(drop)
-    }
-
     /// Also allocates the blocks before the range.
     fn reserve_range(&self, range: Range<u64>) -> Result<bool> {
         self.check(range.start, Some(range.end))?;

@@ -58,7 +58,7 @@
  * describes the options. These are their names, defaults and values for a store:
  *
  *   placement=rocketmq (rocketmq, free-space, hash)
- *   segment_size=1GiB (4KiB to 2147483647)
+ *   segment_size=0B (4KiB to 2147483647)
  *   key_index=true
  *   durability=async (group, async, async=DURATION,SIZE)
  *   thresholds=clean:75%,force:85%,refuse:90%,floor:0B

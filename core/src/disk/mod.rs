@@ -220,7 +220,18 @@ pub trait File: Send + Sync + Debug {
     /// with [`ErrorKind::Full`](crate::ErrorKind::Full) if the disk has too little space. If the
     /// file system cannot allocate blocks in advance, the call succeeds and [`File::is_reserved`]
     /// still returns false.
-    fn reserve(&self) -> Result<()>;
+    fn reserve(&self) -> Result<()> {
+        if self.len_bytes() == 0 {
+            Ok(())
+        } else {
+            self.reserve_range(0..self.len_bytes()).map(drop)
+        }
+    }
+
+    /// Like [`File::reserve`], but only for `range`, which must not be empty. Returns true if
+    /// stores to this range of a map cannot run out of space. May return false if there are holes
+    /// before it.
+    fn reserve_range(&self, range: Range<u64>) -> Result<bool>;
 
     /// Gives an unnamed file its name. Fails if the name exists. The name is durable after
     /// [`Disk::sync_dir`].
@@ -250,7 +261,7 @@ pub trait File: Send + Sync + Debug {
     /// Fills `bytes` from offset `at`.
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()>;
 
-    /// Zeroes `from..to`. Allocated blocks stay allocated.
+    /// Zeroes `from..to`. A reserved file stays reserved; others may lose the blocks.
     fn zero(&self, from: u64, to: u64) -> Result<()>;
 
     /// Makes everything that was written so far durable (fsync). A failure is final for this file.

@@ -40,6 +40,11 @@ skip() { result skipped "$SECONDS" "$1: $2"; }
 # have_passed: succeeds if no check of this script failed.
 have_passed() { ! grep '^failed' "$own_results"; }
 
+# add_target TARGET: installs Rust's standard library for a target, unless it exists.
+add_target() {
+    [ -d "$(rustc --print target-libdir --target "$1")" ] || rustup --quiet target add "$1"
+}
+
 # build_library: builds the C library in $BUILD.
 build_library() {
     cargo build --quiet --locked --profile "$PROFILE" -p spanlog-ffi

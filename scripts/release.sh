@@ -87,10 +87,9 @@ check "npm pack" node packaging/npm.mjs pack "$out"
 portable_packages &
 available=()
 for platform; do
-    requires "$platform" rustup target add "$platform" || continue
-    check "$platform: build" packaging/build.sh "$platform" "$out"
-    available+=("$platform")
+    if requires "$platform" add_target "$platform"; then available+=("$platform"); fi
 done
+[ ${#available[@]} = 0 ] || check "build for ${available[*]}" packaging/build.sh "$out" "${available[@]}"
 wait
 # After all builds, so that pip and npm have to choose among the packages.
 for platform in "${available[@]}"; do test_packages "$platform" & done

@@ -13,7 +13,7 @@ oldest=$(sed -nE 's/^rust-version = "(.*)"/\1.0/p' Cargo.toml)
 check_for() {
     local triple=$1
     shift
-    if [ -d "$(rustc --print target-libdir --target "$triple")" ] || rustup --quiet target add "$triple"; then
+    if add_target "$triple"; then
         check "$@" --target "$triple"
     else
         skip "$1" "rustup cannot install $triple"

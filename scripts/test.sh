@@ -63,6 +63,9 @@ everything() {
     check "examples in the documentation" cargo test --doc --locked
     packages
     suite test-cross-language.txt scripts/test-cross-language.sh
+    suite test-portability.txt scripts/test-portability.sh
+    # Each processor and each C library once. `make release` checks all platforms.
+    suite release.txt scripts/release.sh --draft aarch64-unknown-linux-gnu x86_64-unknown-linux-musl
     RUSTDOCFLAGS="-D warnings" check "documentation" cargo doc --workspace --no-deps --locked
 }
 

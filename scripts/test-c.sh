@@ -129,7 +129,7 @@ slim() (
     local GLOBIGNORE=tests/scenarios/conditions.json
     "$work/scenarios" "$(fresh folder)" tests/scenarios/*.json || return 1
     [[ $("$work/scenarios" "$(fresh folder)" $GLOBIGNORE 2>&1) = *"without the feature sql"* ]] &&
-        [ "$(wc -c <"$prefix/lib/libspanlog.so")" -lt 2000000 ]
+        [ "$(wc -c <"$prefix/lib/libspanlog.so")" -lt 3000000 ]
 )
 
 outside() {

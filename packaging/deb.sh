@@ -39,7 +39,7 @@ dependencies() {
 package() {
     local tree=$work/$1
     install -d "$tree/DEBIAN" "$tree/usr/share/doc/$1"
-    install -m 644 LICENSE "$tree/usr/share/doc/$1/copyright"
+    cat LICENSE NOTICE >"$tree/usr/share/doc/$1/copyright"
     gzip -9n <CHANGELOG.md >"$tree/usr/share/doc/$1/changelog.gz"
     cat >"$tree/DEBIAN/control" <<END
 Package: $1

@@ -69,6 +69,7 @@ function packPlatform(out, target, library) {
   const name = packageName(platform);
   const description = `The native module of spanlog for ${target}`;
   addFile(library, 'spanlog.node');
+  addFile(source('NOTICE'));
   addText(main, `module.exports = { version: '${version}', load: () => require('./spanlog.node') };`);
   addText('README.md', `# ${name}\n\n${description}. \`npm install spanlog\` installs it.`);
   pack(out, {

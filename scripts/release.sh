@@ -63,6 +63,7 @@ have_documents() {
 }
 
 portable_packages() {
+    check "NOTICE is up to date" sh -c 'packaging/notice.py | diff NOTICE -'
     check "cargo publish --dry-run" pack_crates
     check "cargo install spanlog-cli" install_crates
     check "source distribution" maturin sdist -m bindings-python/Cargo.toml --out "$out"

@@ -50,6 +50,13 @@ fill() {
     chmod 644 "$2"
 }
 
+# Prints the undefined symbols of an object that only discarded code used. `ld -r` makes them
+# required, even those that Rust declares as weak because older C libraries lack them.
+unused_symbols() {
+    binutils readelf --relocs --wide "$1" | awk '!seen[$5]++ { print $5 }' | LC_ALL=C sort >"$work/used"
+    binutils nm --undefined-only "$1" | awk '{ print $2 }' | LC_ALL=C sort | LC_ALL=C comm -23 - "$work/used"
+}
+
 # Links the static library into one object that only exports the documented symbols. Otherwise it
 # could not be linked together with another static library of the same Rust compiler.
 localize() {
@@ -59,9 +66,9 @@ localize() {
     # Remove the LLVM bitcode: its version can differ from that of the linker plugin of ar.
     binutils objcopy --keep-global-symbols=packaging/exported-symbols.txt --strip-debug \
         -R .llvmbc -R .llvmcmd "$work/spanlog.o"
-    # Discarded code leaves undefined symbols that an older C library may lack.
-    binutils nm --undefined-only "$work/spanlog.o" | awk '{ print $2 }' >"$work/undefined"
-    binutils objcopy --strip-unneeded-symbols="$work/undefined" "$work/spanlog.o"
+    unused_symbols "$work/spanlog.o" >"$work/unused"
+    # objcopy fails if the list is empty.
+    [ ! -s "$work/unused" ] || binutils objcopy --strip-symbols="$work/unused" "$work/spanlog.o"
     binutils ar rcsD "$work/libspanlog.a" "$work/spanlog.o"
 }
 

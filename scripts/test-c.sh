@@ -116,8 +116,8 @@ two_static_libraries() {
 
 static_program() {
     # shellcheck disable=SC2046
-    gcc examples/c/quickstart.c -static $(pkg-config --static --cflags --libs spanlog) -o "$work/static" &&
-        "$work/static" "$(fresh folder)/s"
+    gcc examples/c/quickstart.c -static $(pkg-config --static --cflags --libs spanlog) -Wl,--fatal-warnings \
+        -o "$work/static" && "$work/static" "$(fresh folder)/s"
 }
 
 # `make install SLIM=1` has the same functions, and refuses only conditions.

@@ -11,13 +11,13 @@ import spanlog
 
 def main(root: str) -> None:
     # Only the important message waits until it is flushed to disk.
-    with spanlog.open(f"{root}/mixed") as store:
+    with spanlog.open(f"{root}/mixed", segment_size=1 << 20) as store:
         store.append("metrics", b"temperature 21")
         receipt = store.append("payments", b"42 from ann to bob", durable=True)
         print("payment durable:", store.watermarks().flushed >= receipt.end)
 
     # All messages are important: appends in different threads share one flush.
-    with spanlog.open(f"{root}/group", durability="group") as store:
+    with spanlog.open(f"{root}/group", segment_size=1 << 20, durability="group") as store:
 
         def pay(number: int) -> int:
             return store.append("payments", b"%d cents" % number, queue=number % 4).end

@@ -6,14 +6,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Disk, MemDisk, OsDisk};
+use spanlog::disk::{Clock, Disk, MemDisk, OsDisk};
 use spanlog::{
-    CursorOptions, Durability, ErrorKind, Message, Next, Options, Queue, QueueOffset, QueueOptions,
-    ReadLimits, Receipt, Result, Store, Task, Verification,
+    CursorOptions, Durability, ErrorKind, Message, Next, OnDamage, Options, Queue, QueueOffset,
+    QueueOptions, ReadLimits, Receipt, Result, Store, Task, Verification,
 };
 use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
-use spanlog_tests::small_store::{ROOT, TOPIC, open};
+use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, open};
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -63,6 +63,19 @@ fn append_all(store: &Store, numbers: std::ops::Range<u64>) {
     }
 }
 
+/// Returns keys whose slots are spread over the index file.
+fn key(number: u64) -> String {
+    fastrand::Rng::with_seed(number).u64(..).to_string()
+}
+
+fn append_with_keys(store: &Store, numbers: std::ops::Range<u64>) {
+    for number in numbers {
+        store.append(&Message::new(TOPIC, 0, b"tea").keys(&[&key(number)])).unwrap();
+    }
+    store.wait_indexed().unwrap();
+    run_tasks(store);
+}
+
 /// Checks all messages, and returns their number.
 fn count(store: &Store) -> u64 {
     store.wait_indexed().unwrap();
@@ -100,7 +113,7 @@ fn segment_length_depends_on_the_smallest_disk() {
 }
 
 #[test]
-fn first_message_and_first_record_take_at_most_16_mib() {
+fn first_messages_and_first_record_take_at_most_16_mib() {
     let small = [(None, 64 * MIB), (Some(Kind::Ext4), 64 * MIB), (Some(Kind::Btrfs), 256 * MIB)];
     for (kind, size) in small.into_iter().chain([(None, 40 * GIB), (Some(Kind::Ext4), 40 * GIB)]) {
         let dir = tempfile::tempdir().unwrap();
@@ -119,11 +132,11 @@ fn first_message_and_first_record_take_at_most_16_mib() {
             let store = Store::open(disk.dir().join("store"), defaults()).unwrap();
             let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
             if round == 0 {
-                store.append(&Message::new(TOPIC, 0, b"tea").keys(&["order-7"])).unwrap();
-                store.wait_indexed().unwrap();
+                append_with_keys(&store, 0..1);
                 assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);
                 cursor.ack(0, QueueOffset::ZERO).unwrap();
             }
+            append_with_keys(&store, 1 + round * 30..31 + round * 30);
             run_tasks(&store);
             check(before);
             store.close().unwrap();
@@ -282,6 +295,60 @@ fn log_continues_on_another_disk_if_the_segment_cannot_grow() {
     verify(&root);
     fs::remove_dir_all(root.join("consumequeue")).unwrap();
     assert_eq!(count(&Store::open(&root, options).unwrap()), 11);
+}
+
+#[test]
+fn search_after_damage_reads_no_hole_of_a_full_tmpfs() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(disk) = mount(dir.path(), None, 40 * MIB) else { return };
+    let log = disk.dir().join("log");
+    let options = with_log_in(&log).directory(dir.path().join("other")).on_damage(OnDamage::Skip);
+    let store = Store::open(dir.path().join("root"), options).unwrap();
+    append_all(&store, 0..10);
+    append_with_keys(&store, 0..1);
+    drop(disk.fill());
+    append_all(&store, 10..21);
+    store.wait_indexed().unwrap();
+    let file = fs::File::options().write(true).open(log.join("0".repeat(20))).unwrap();
+    file.write_all_at(b"junk", 4).unwrap();
+    assert_eq!(store.query(TOPIC, &key(0), &Default::default()).unwrap().len(), 1);
+}
+
+#[test]
+fn recovery_from_a_failed_flush_does_not_fill_the_hole_after_a_padding() {
+    let memory = memory(GIB);
+    memory.set_capacity(Path::new("/a"), 48 * MIB);
+    memory.set_capacity(Path::new("/b"), 48 * MIB);
+    let disk = Arc::new(FaultDisk::new(memory.clone()));
+    let options = with_log_in(Path::new("/a")).directory("/b");
+    let store = open(&disk, options.clone()).unwrap();
+    append_all(&store, 0..10);
+    memory.set_capacity(Path::new("/a"), 7 * MIB);
+    assert_eq!(append(&store, 10).unwrap().position.get(), 32 * MIB);
+    disk.fail_nth(Operation::Sync, 1, Failure::Io);
+    store.flush().unwrap_err();
+    drop(store);
+    let _store = open(&disk, options.clone()).unwrap();
+    assert_eq!(count(&open(&Arc::new(memory.crash(&mut || false)), options).unwrap()), 11);
+}
+
+#[test]
+fn key_index_is_mapped_after_its_first_entries() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mount) = mount(dir.path(), Some(Kind::Ext4), 8 * GIB) else { return };
+    for numbers in [0..100, 100..200, 200..300] {
+        let disk = Arc::new(FaultDisk::new(Arc::new(OsDisk::new())));
+        let clock = Arc::new(Clock::manual(NOW_MS));
+        let store = Store::open_on(disk.clone(), clock, mount.dir(), defaults()).unwrap();
+        append_with_keys(&store, numbers.clone());
+        // Each message has two entries, and takes six writes until the file is mapped.
+        assert_eq!(disk.count(Operation::WriteAt) < 300, numbers.start > 0);
+        for number in 0..numbers.end {
+            assert_eq!(store.query(TOPIC, &key(number), &Default::default()).unwrap().len(), 1);
+        }
+        store.close().unwrap();
+        verify(mount.dir());
+    }
 }
 
 #[test]

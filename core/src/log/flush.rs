@@ -1,5 +1,6 @@
 //! Flushing: advances `flushed` to `appended`.
 
+use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,8 +9,9 @@ use crate::base::offsets::Position;
 use crate::disk::{HEAD_BYTES, is_out_of_resources, timed};
 use crate::error::Result;
 use crate::log::salvage::rewrite;
-use crate::log::{Log, WritePath};
-use crate::segment::Segment;
+use crate::log::{Log, Scan, WritePath};
+use crate::record::PADDING_BYTES;
+use crate::segment::{Segment, SegmentList};
 
 impl Log {
     /// Makes everything durable that was appended before the call. A segment whose flush fails is
@@ -69,7 +71,7 @@ impl Log {
     ) -> Result<()> {
         let range = self.flushed().max(segment.base())..end.min(segment.end());
         if self.has_suspect_tail() && segment.is_writable() {
-            rewrite(slice::from_ref(segment), range.clone())?;
+            rewrite(slice::from_ref(segment), range.start..written_end(segment, &range)?)?;
         }
         for (at, bytes) in staged.iter().filter(|(at, _)| segment.covers(*at)) {
             let file = segment.file()?;
@@ -123,4 +125,19 @@ impl Log {
         let flushed = self.flushed.wait_or_run(position, || self.flush());
         flushed.inspect_err(|_| self.save_poison())
     }
+}
+
+/// Returns the end of `range`, or of the head of a padding in it. The rest of a padding may be a
+/// hole for which the disk has no space.
+fn written_end(segment: &Arc<Segment>, range: &Range<Position>) -> Result<Position> {
+    if range.end < segment.end() {
+        return Ok(range.end);
+    }
+    let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), range.start);
+    let mut end = range.start + PADDING_BYTES;
+    scan.run(&mut |view| {
+        end += u64::from(view.size());
+        Ok(())
+    })?;
+    Ok(if scan.position() == range.end { end.min(range.end) } else { range.end })
 }

@@ -1,13 +1,15 @@
 //! Walks over visible records in chunks, while other threads append.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::disk::prefetch;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::{Log, LogReader};
+use crate::log::{Log, LogReader, Scan};
 use crate::record::{Content, MessageView, PADDING_BYTES, classify_structure, is_padding, resync};
+use crate::segment::SegmentList;
 
 /// Bytes that one chunk covers.
 const CHUNK_BYTES: u64 = 256 * 1024;
@@ -111,6 +113,12 @@ impl Log {
     fn resume_after_damage(&self, position: Position) -> Result<Position> {
         let mut reader = self.reader();
         let left = reader.readable(position)?;
+        let segment = reader.segment_at(position)?;
+        if position + left == segment.end() {
+            // A scan skips the hole that may follow the padding.
+            let scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), position);
+            return Ok(scan.next_record()?.unwrap_or(segment.end()));
+        }
         let span =
             reader.span(position, u32::try_from(left).expect("a segment is shorter than 2 GiB"))?;
         let rest = reader.bytes(span).get(1..).unwrap_or_default();

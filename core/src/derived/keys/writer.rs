@@ -26,6 +26,11 @@ const SLOT_CHUNK_BYTES: u64 = 2 << 20;
 /// Bytes of entries that are prepared at once.
 const ENTRY_CHUNK_BYTES: u64 = 256 * 1024;
 
+/// In a file with several chunks of slots, entries below this number are written by system calls,
+/// which allocate single blocks instead of huge pages. These numbers fit into one byte, so a reader
+/// cannot see half of one.
+const SPARSE_ENTRIES: u32 = 255;
+
 /// Adds entries to the key index. It holds a lock, so there is only one at a time.
 #[derive(Debug)]
 pub struct KeyWriter<'a> {
@@ -131,9 +136,11 @@ impl<'a> KeyWriter<'a> {
 pub(super) struct Active {
     file: Arc<IndexFile>,
     map: Arc<Map>,
-    /// Set if a store to the mapping could need a new block. The file is written by system calls
-    /// then.
+    /// Set if a store to the mapping could need a new block, and for `SPARSE_ENTRIES`. The file is
+    /// written by system calls then.
     unmapped: Option<Arc<dyn File>>,
+    /// True while the first entries are written: see `SPARSE_ENTRIES`.
+    is_sparse: bool,
     begin_ms: i64,
     /// Number of slots that point to an entry.
     used_slots: u32,
@@ -155,10 +162,12 @@ impl Active {
         let count = file.count.load(Ordering::Relaxed);
         let slot_bytes = file.shape.slot_at(file.shape.slots);
         let next = file.shape.entry_at(count);
+        let is_sparse = count < SPARSE_ENTRIES && slot_bytes > SLOT_CHUNK_BYTES;
         let mut active = Self {
             file: Arc::clone(file),
             map,
-            unmapped: Some(opened).filter(|file| !file.overwrites_in_place()),
+            unmapped: Some(opened).filter(|file| is_sparse || !file.overwrites_in_place()),
+            is_sparse,
             begin_ms: 0,
             used_slots: 0,
             prepared_slots: vec![0; slot_bytes.div_ceil(64 * SLOT_CHUNK_BYTES) as usize],
@@ -282,6 +291,19 @@ impl Active {
     /// would kill the process, so the blocks are allocated first.
     #[cold]
     fn prepare(&mut self, slot_at: u64, entry_at: u64) -> Result<()> {
+        if self.is_sparse {
+            if entry_at < self.file.shape.entry_at(SPARSE_ENTRIES) {
+                // Loading the pages before the write makes them huge pages.
+                self.prepare_range(entry_at..entry_at + ENTRY_BYTES)?;
+                return self.prepare_range(slot_at..slot_at + SLOT_BYTES);
+            }
+            if self.unmapped.as_ref().is_some_and(|file| file.overwrites_in_place()) {
+                let header = self.map.populate(0..INDEX_HEADER_BYTES, Access::Write);
+                header.map_err(|error| error.at(self.file.path()))?;
+                self.unmapped = None;
+            }
+            self.is_sparse = false;
+        }
         if !self.is_slot_prepared(slot_at) {
             let chunk = slot_at / SLOT_CHUNK_BYTES;
             self.prepare_range(chunk * SLOT_CHUNK_BYTES..(chunk + 1) * SLOT_CHUNK_BYTES)?;

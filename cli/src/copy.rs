@@ -58,8 +58,8 @@ pub struct CopyArgs {
 /// Runs `spanlog copy`. Fails with [`Failure::damaged`] if the verification of the copy fails.
 pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let source = args.store.target()?.open_read_only(output)?;
-    let options = args.options(source.options())?;
-    let target = Store::open(&args.to, options.clone().deliver(false))?;
+    let target = Store::open(&args.to, args.options(source.options())?.deliver(false))?;
+    let segment_size = target.options().segment_size;
     let is_new = target.watermarks().appended == Position::ZERO;
     let records = copy(&source, &target, output)?;
     copy_cursors(&source, &target)?;
@@ -74,7 +74,7 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
             "root": args.to.to_string_lossy(),
             "records": records,
             "bytes": bytes,
-            "segment_size": options.segment_size,
+            "segment_size": segment_size,
             "is_sound": is_sound,
         }))?,
         false => output.line(format_args!(

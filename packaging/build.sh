@@ -19,7 +19,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 archive() {
-    local name=spanlog-$version-$PLATFORM
+    local name=spanlog-$version-$RUST_PLATFORM
     DESTDIR=$work packaging/install.sh /usr/local
     mv "$work/usr/local" "$work/$name"
     install -D -t "$work/$name/bin" "$BUILD/spanlog"
@@ -27,23 +27,23 @@ archive() {
     tar -czf "$out/$name.tar.gz" --owner=0 --group=0 -C "$work" "$name"
 }
 
-for PLATFORM; do
-    export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$PLATFORM")_LINKER=$(cross_compiler "$PLATFORM")"
+for RUST_PLATFORM; do
+    export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$RUST_PLATFORM")_LINKER=$(cross_compiler "$RUST_PLATFORM")"
 done
 # One at a time, so that the libraries do not get the features that the command needs.
 for crate in cli ffi node; do
     cargo build --locked --profile "$profile" "${@/#/--target=}" -p spanlog-$crate
 done
-for PLATFORM; do
-    export PLATFORM BUILD=$CARGO_TARGET_DIR/$PLATFORM/$profile
-    case $PLATFORM in
+for RUST_PLATFORM; do
+    export RUST_PLATFORM BUILD=$CARGO_TARGET_DIR/$RUST_PLATFORM/$profile
+    case $RUST_PLATFORM in
     *-gnu) suffix=so policy=(--compatibility "manylinux_${oldest_glibc/./_}") ;;
     *-musl) suffix=so policy=(--compatibility musllinux_1_2) ;;
     *-darwin) suffix=dylib policy=() ;;
     esac
-    maturin build --locked --profile "$profile" --target "$PLATFORM" "${policy[@]}" --auditwheel check \
+    maturin build --locked --profile "$profile" --target "$RUST_PLATFORM" "${policy[@]}" --auditwheel check \
         -m bindings-python/Cargo.toml --out "$out"
-    node packaging/npm.mjs pack "$out" "$PLATFORM" "$BUILD/libspanlog_node.$suffix"
+    node packaging/npm.mjs pack "$out" "$RUST_PLATFORM" "$BUILD/libspanlog_node.$suffix"
     archive
-    [[ $PLATFORM != *-gnu ]] || packaging/deb.sh "$out"
+    [[ $RUST_PLATFORM != *-gnu ]] || packaging/deb.sh "$out"
 done

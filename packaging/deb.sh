@@ -5,7 +5,7 @@
 #   packaging/deb.sh FOLDER
 #
 # BUILD      directory that contains the libraries and the command; by default they are built
-# PLATFORM   Rust target of the files in BUILD, default: this machine
+# RUST_PLATFORM   Rust target of the files in BUILD, default: this machine
 # COMMAND    a spanlog command that runs on this machine, for manual pages; default: the one in BUILD
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -13,7 +13,7 @@ cd "$(dirname "$0")/.."
 mkdir -p "$1"
 out=$(realpath "$1")
 source packaging/platforms.sh
-processor=${PLATFORM:-$(uname -m)}
+processor=${RUST_PLATFORM:-$(uname -m)}
 triplet=${processor%%-*}-linux-gnu
 arch=$(debian_arch "$triplet")
 if [ -z "${BUILD:-}" ]; then

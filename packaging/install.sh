@@ -8,9 +8,9 @@
 #
 # DESTDIR    directory to install to instead of /, for packages; installed files do not contain it
 # LIBDIR     directory for libraries under PREFIX, default: lib
-# SLIM       if set, builds the library for size and without conditions in SQL
+# SLIM       if 1, builds the library for size and without SQL filter conditions
 # BUILD      directory that contains the libraries that cargo built; by default they are built
-# PLATFORM   Rust target of the libraries in BUILD, default: this machine
+# RUST_PLATFORM   Rust target of the libraries in BUILD, default: this machine
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
@@ -18,9 +18,9 @@ export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 prefix=$1
 libdir=${LIBDIR:-lib}
 if [ -z "${BUILD:-}" ]; then
-    profile=release
-    [ -z "${SLIM:-}" ] || profile=slim
-    cargo build --quiet --locked --profile $profile ${SLIM:+--no-default-features} -p spanlog-ffi
+    profile=release features=
+    [ "${SLIM:-}" != 1 ] || profile=slim features=--no-default-features
+    cargo build --quiet --locked --profile $profile $features -p spanlog-ffi
     BUILD=${CARGO_TARGET_DIR:-target}/${CARGO_BUILD_TARGET:-}/$profile
 fi
 source packaging/platforms.sh
@@ -28,14 +28,17 @@ IFS=. read -r major minor _ <<<"$version"
 soversion=$major
 lib=${DESTDIR:-}$prefix/$libdir
 include=${DESTDIR:-}$prefix/include
-case ${PLATFORM:-$OSTYPE} in
+case ${RUST_PLATFORM:-$OSTYPE} in
 *darwin*)
     suffix=dylib file=libspanlog.$version.dylib soname=libspanlog.$soversion.dylib
     install_name=@rpath/$soname system_libraries="iconv" search_path=DYLD_LIBRARY_PATH
+    # shellcheck disable=SC2016
+    rpath=' -Wl,-rpath,${libdir}'
     ;;
 *)
     suffix=so file=libspanlog.so.$version soname=libspanlog.so.$soversion
     install_name=$soname system_libraries="util rt pthread m dl c" search_path=LD_LIBRARY_PATH
+    rpath=
     ;;
 esac
 
@@ -44,7 +47,7 @@ trap 'rm -rf "$work"' EXIT
 
 fill() {
     sed "s|@prefix@|$prefix|; s|@libdir@|$libdir|; s|@version@|$version|; s|@major@|$major|
-         s|@minor@|$minor|; s|@file@|$file|; s|@install_name@|$install_name|
+         s|@minor@|$minor|; s|@rpath@|$rpath|; s|@file@|$file|; s|@install_name@|$install_name|
          s|@link_flags@|-l${system_libraries// / -l}|; s|@link_list@|${system_libraries// /;}|
          s|@up@|$(sed -E 's|[^/]+|..|g' <<<"$libdir")|" "$1" >"$2"
     chmod 644 "$2"

@@ -23,5 +23,9 @@ for crate in json.loads(cargo("metadata", "--format-version=1"))["packages"]:
         continue
     print(f"== {crate['name']}: {crate['license']}, {crate['repository']}")
     folder = Path(crate["manifest_path"]).parent
-    for file in sorted(folder.glob("NOTICE*" if "Apache" in crate["license"] else "LICENSE*")):
+    files = sorted(folder.glob("NOTICE*" if "Apache" in crate["license"] else "LICENSE*"))
+    if not files and "Apache" not in crate["license"]:
+        # The crate omits its license file, so this directory must have a copy.
+        files = [Path(__file__).with_name(f"{crate['name'].removesuffix('-sys')}-license.txt")]
+    for file in files:
         print(f"\n{file.read_text().strip()}\n")

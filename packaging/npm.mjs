@@ -62,7 +62,7 @@ function packMain(out) {
 }
 
 function packPlatform(out, target, library) {
-  const platform = PLATFORMS[target]
+  const platform = PLATFORMS[target.replace('-alpine-', '-unknown-')]
     ?? fail(`unsupported target ${target}, expected one of ${Object.keys(PLATFORMS).join(', ')}`);
   const [os, cpu, libc] = platform.map((value) => [value]);
   const { version, keywords, license, homepage, bugs, repository, type, main, engines } = manifest;

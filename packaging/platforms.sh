@@ -22,9 +22,9 @@ wheel_tag() {
     esac
 }
 
-# binutils TOOL ARGUMENTS...: runs ld, nm or the like for the processor of $PLATFORM, if that is set.
+# binutils TOOL ARGUMENTS...: runs ld, nm or the like for the processor of $RUST_PLATFORM, if that is set.
 binutils() {
-    "${PLATFORM:+${PLATFORM%%-*}-linux-gnu-}$1" "${@:2}"
+    "${RUST_PLATFORM:+${RUST_PLATFORM%%-*}-linux-gnu-}$1" "${@:2}"
 }
 
 # cross_compiler PLATFORM: prints the path of a C compiler and linker for the platform. It is zig,

@@ -3,6 +3,7 @@
 # compiler and no network. The checkout and the temporary directory keep their paths. qemu runs the
 # programs of another processor; that needs Linux 6.7, where a namespace can register it.
 #
+#   scripts/container.sh PLATFORM --check       succeeds if this machine can create and run it
 #   scripts/container.sh PLATFORM               creates the container unless it exists
 #   scripts/container.sh PLATFORM COMMAND...
 set -euo pipefail
@@ -15,6 +16,7 @@ shift
 processor=${platform%%-*}
 arch=$(debian_arch "$platform")
 root=$CARGO_TARGET_DIR/containers/$platform
+recipe=("$PWD"/{scripts/container,packaging/platforms}.sh)
 
 # private_apt ARGUMENTS...: runs apt-get for the container's processor and for source packages,
 # without changing the state of this machine.
@@ -95,26 +97,37 @@ create() (
     [ -e "$root/usr/bin/node" ] || add_node
     # The C program that runs the scenarios is compiled with it.
     unpack_source cjson "$root/src/cjson"
-    touch "$root/created"
+    cat "${recipe[@]}" >"$root/recipe"
 )
 
-run() {
-    local path mounts=() emulation=()
-    for path in "${TMPDIR:-/tmp}" "$PWD" "$CARGO_TARGET_DIR"; do mounts+=(--bind "$path" "$path"); done
+# sandbox ARGUMENTS...: runs bubblewrap, with qemu if the platform has another processor.
+sandbox() {
+    local emulation=()
     # shellcheck disable=SC2016
     [ "$processor" = "$(uname -m)" ] || emulation=(unshare --map-root-user --mount sh -ec '
         mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
         cat "$0" >/proc/sys/fs/binfmt_misc/register
         exec "$@"' "/usr/lib/binfmt.d/qemu-$processor.conf")
-    "${emulation[@]}" bwrap --bind "$root" / --proc /proc --dev /dev "${mounts[@]}" --chdir "$start" \
-        --unshare-net --die-with-parent --setenv PATH /usr/bin --setenv LD_LIBRARY_PATH /usr/lib \
+    "${emulation[@]}" bwrap --unshare-net --die-with-parent "$@"
+}
+
+run() {
+    local path mounts=()
+    for path in "${TMPDIR:-/tmp}" "$PWD" "$CARGO_TARGET_DIR"; do mounts+=(--bind "$path" "$path"); done
+    sandbox --bind "$root" / --proc /proc --dev /dev "${mounts[@]}" --chdir "$start" \
+        --setenv PATH /usr/bin --setenv LD_LIBRARY_PATH /usr/lib \
         --unsetenv PYTHONDONTWRITEBYTECODE --setenv PYTHONPYCACHEPREFIX /var/cache/python "$@"
 }
 
-if [ $# -eq 0 ]; then
-    if [ ! "$root/created" -nt scripts/container.sh ]; then create; fi
-    run python3 --version
-    run node --version
-else
-    run "$@"
-fi
+needs() { echo "the container for $platform needs $1" >&2 && exit 1; }
+
+case ${1:-} in
+--check)
+    grep -qx ID=debian /etc/os-release || needs Debian
+    type "$processor-linux-gnu-gcc" || needs "gcc for its processor"
+    [[ $platform != *-gnu ]] || type micromamba || needs micromamba
+    sandbox --bind / / --proc /proc true || needs "bubblewrap and namespaces, and for qemu Linux 6.7"
+    ;;
+"") if ! cat "${recipe[@]}" | cmp -s - "$root/recipe"; then create; fi ;;
+*) run "$@" ;;
+esac

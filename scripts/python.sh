@@ -11,8 +11,7 @@ list=scripts/requirements.txt
 if ! cmp -s "$list" "$tools/installed.txt"; then
     rm -rf "$tools"
     python3 -m venv "$tools"
-    "$tools/bin/pip" install --quiet --requirement "$list"
-    cp "$list" "$tools/installed.txt"
+    "$tools/bin/pip" install --quiet --requirement "$list" && cp "$list" "$tools/installed.txt"
 fi
 PATH=$tools/bin:$PATH
 

@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 source scripts/checks.sh
 source scripts/python.sh
 source packaging/platforms.sh
-export PROFILE=dist COMMAND=$target/$CARGO_BUILD_TARGET/debug/spanlog
+export PROFILE=dist
 out=$target/packages unavailable=failed publish_flags=()
 if [ "${1:-}" = --draft ]; then
     # install_crates compiles the packaged crates too.
@@ -18,10 +18,12 @@ if [ "${1:-}" = --draft ]; then
     shift
 fi
 [ $# -gt 0 ] || set -- "${platforms[@]}"
+# One check builds all platforms.
+hang_timeout_s=$((hang_timeout_s * $#))
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-# requires NAME COMMAND...: runs a command that obtains a tool for the checks NAME.
+# requires NAME COMMAND...: runs a command that finds or installs the tools for the checks NAME.
 requires() {
     local output
     output=$("${@:2}" 2>&1 </dev/null) && return
@@ -72,7 +74,7 @@ portable_packages() {
 test_packages() {
     local kind kinds=(wheel npm archive) verb=install
     if [[ $1 = *-linux-* ]]; then
-        requires "$1: run" scripts/container.sh "$1" || return
+        check "$1: create container" scripts/container.sh "$1"
         verb=run
     fi
     [[ $1 != *-gnu ]] || kinds+=(deb)
@@ -81,20 +83,34 @@ test_packages() {
     done
 }
 
+has_interpreters() {
+    echo "needs Python 3.11, Node.js 20.17 and npm 10.8, or later versions"
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' && scripts/pack-node.sh --check &&
+        printf '10.8\n%s\n' "$(npm --version)" | sort -CV
+}
+
+requires packages has_interpreters || { have_passed; exit; }
 rm -rf "$out"
 mkdir -p "$out"
-cargo build --quiet --locked -p spanlog-cli || exit 1
+# A copy, because `cargo publish` builds the command again.
+export COMMAND=$work/spanlog
+cargo build --quiet --locked -p spanlog-cli && cp "$target/$CARGO_BUILD_TARGET/debug/spanlog" "$COMMAND" || exit 1
 check "npm pack" node packaging/npm.mjs pack "$out"
 portable_packages &
+started=($!)
 available=()
 for platform; do
-    if requires "$platform" add_target "$platform"; then available+=("$platform"); fi
+    [[ $platform != *-linux-* ]] || requires "$platform" scripts/container.sh "$platform" --check || continue
+    requires "$platform" add_target "$platform" || continue
+    available+=("$platform")
 done
 [ ${#available[@]} = 0 ] || check "build for ${available[*]}" packaging/build.sh "$out" "${available[@]}"
-wait
 # After all builds, so that pip and npm have to choose among the packages.
-for platform in "${available[@]}"; do test_packages "$platform" & done
-wait
+for platform in "${available[@]}"; do
+    test_packages "$platform" &
+    started+=($!)
+done
+for job in "${started[@]}"; do wait "$job" || exit 1; done
 shopt -s nullglob
 check "twine check" twine check --strict "$out"/*.whl "$out/spanlog-$version.tar.gz"
 check "version, README, license and changelog" have_documents

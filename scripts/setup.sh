@@ -3,7 +3,7 @@
 #
 #   scripts/setup.sh build    a C toolchain and Rust
 #   scripts/setup.sh demo     also Python and Node.js
-#   scripts/setup.sh test     also Java and Maven (for RocketMQ's store), mkfs, clang, valgrind, cmake
+#   scripts/setup.sh test     also Java and Maven (for RocketMQ's store), mkfs, tools for C, qemu
 #
 # Fails only if the project cannot be built. Prints other dependencies that it could not install; tests
 # that need them are skipped.

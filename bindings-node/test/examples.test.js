@@ -161,12 +161,14 @@ test('send_webhooks', async (t) => {
   t.after(() => server.close());
   const args = [path.join(HOME, 'send_webhooks.mjs'), folder(), `http://127.0.0.1:${server.address().port}`];
   const first = start(...args);
+  t.after(() => first.kill('SIGKILL'));
   first.stdin.end('1\n2\n');
   await printed(first, /all input is stored/);
   await printed(first, /attempt [2-9] failed: status 503/);
   first.kill('SIGKILL');
   await once(first, 'close');
   const second = start(...args);
+  t.after(() => second.kill('SIGKILL'));
   second.stdin.end('3\n');
   await printed(second, /failed: status 503/);
   isUp = true;

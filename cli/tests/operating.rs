@@ -286,6 +286,8 @@ fn copy_preserves_messages() {
     let copied = cli.run(line).object();
     assert_eq!((&copied["records"], &copied["is_sound"]), (&json!(2000), &json!(true)));
     assert_eq!(copied["segment_size"], 16_384);
+    let automatic = cli.run("copy --to @/automatic --to-segment-size 0 --json").object();
+    assert!(automatic["segment_size"].as_u64() >= Some(8 << 20));
     let messages = |root: &str| {
         let lines = cli.run(&format!("export --root @/{root}")).objects();
         let strip = |mut line: Value| {

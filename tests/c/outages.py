@@ -142,11 +142,11 @@ def telemetry(program, folder):
 
     # The buffer overflows while an upload hangs.
     end_input(child, lines[1:])
-    assert sum(file.stat().st_size for file in Path(folder).rglob("*")) < 20 << 20
     respond(204)
     assert child.stdout.readline() == b"dropped old samples\n"
     unconfirmed, _ = next_upload()
     kill(child)
+    assert sum(file.stat().st_size for file in Path(folder).rglob("*")) < 20 << 20
 
     child = start([program, folder, upload], [])
     end_input(child)

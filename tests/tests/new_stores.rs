@@ -298,7 +298,7 @@ fn log_continues_on_another_disk_if_the_segment_cannot_grow() {
 }
 
 #[test]
-fn search_after_damage_reads_no_hole_of_a_full_tmpfs() {
+fn search_after_corruption_reads_no_hole_of_a_full_tmpfs() {
     let dir = tempfile::tempdir().unwrap();
     let Some(disk) = mount(dir.path(), None, 40 * MIB) else { return };
     let log = disk.dir().join("log");

@@ -56,7 +56,9 @@ fill() {
 # Prints the undefined symbols of an object that only discarded code used. `ld -r` makes them
 # required, even those that Rust declares as weak because older C libraries lack them.
 unused_symbols() {
-    binutils readelf --relocs --wide "$1" | awk '!seen[$5]++ { print $5 }' | LC_ALL=C sort >"$work/used"
+    # Not readelf, which takes minutes for an object with many sections.
+    binutils objdump --reloc "$1" | awk '{ sub(/[-+]0x.*/, "", $3) } !seen[$3]++ { print $3 }' |
+        LC_ALL=C sort >"$work/used"
     binutils nm --undefined-only "$1" | awk '{ print $2 }' | LC_ALL=C sort | LC_ALL=C comm -23 - "$work/used"
 }
 

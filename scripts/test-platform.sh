@@ -35,8 +35,9 @@ test_wheel() {
     if is_macos; then
         is_mach_o "$work/spanlog/_spanlog.abi3.so"
     else
+        # Without --basetemp, pytest deletes the files of the other platforms' runs when it exits.
         PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTHONPATH=$work:$(echo "$tools"/lib/python3*/site-packages) \
-            inside python3 -m pytest bindings-python/tests/test_scenarios.py
+            inside python3 -m pytest --basetemp="$work/pytest" bindings-python/tests/test_scenarios.py
     fi
 }
 

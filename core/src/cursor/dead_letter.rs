@@ -4,7 +4,7 @@
 use crate::base::counters::count;
 use crate::base::offsets::QueueOffset;
 use crate::cursor::name::dead_letter_topic;
-use crate::cursor::{Delivery, Member};
+use crate::cursor::{Delivery, Member, Progress};
 use crate::error::{ErrorKind, Result};
 use crate::read::{ReadLimits, read_queue};
 use crate::record::{Message, offset_id, property};
@@ -18,14 +18,25 @@ const REPLACED: [&str; 4] =
     [property::KEYS, property::TAGS, property::DELAY, property::RECORD_CHECKSUM];
 
 impl Member {
+    pub fn dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
+        self.engine.check_open()?;
+        let _moving = self.entry.moving.lock();
+        let check = |progress: &Progress| progress.is_pending(offset.get());
+        let is_pending = check(self.entry.state().queues.get(&queue).unwrap_or(&Progress::new(0)))?;
+        if is_pending {
+            self.copy_dead_letter(queue, offset)?;
+        }
+        // Also if it is not pending: an earlier call may have failed to save this.
+        self.ack(queue, offset)
+    }
+
     /// Moves the messages of a poll that were delivered too often. If this fails, they remain due.
     pub(crate) fn move_dead_letters(&self, delivery: &mut Delivery) {
         for (queue, offset, due_ms) in std::mem::take(&mut delivery.exhausted) {
             if !self.renew(queue, offset, due_ms) {
                 continue;
             }
-            let outcome = self.move_dead_letter(queue, offset);
-            if let Err(error) = outcome.and_then(|()| self.ack(queue, offset)) {
+            if let Err(error) = self.dead_letter(queue, offset) {
                 delivery.fail(queue, error);
             }
         }
@@ -42,7 +53,7 @@ impl Member {
         is_own && progress.postpone(offset.get(), Some(self.member), due_ms).is_ok()
     }
 
-    fn move_dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
+    fn copy_dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
         let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
         let batch = read_queue(&self.engine, (self.topic(), queue), offset, one)?;
         let Some(stored) = batch.get(0).filter(|stored| stored.queue_offset() == offset) else {

@@ -15,7 +15,8 @@ use crate::read::{ReadLimits, Watch};
 ///
 /// Each message is delivered to one of the threads that poll the cursor, and to one of its handles
 /// if it is opened several times. A message that is not acknowledged is delivered again, at once if
-/// its handle is closed or the process crashes.
+/// its handle is closed or the process crashes, unless the handle
+/// [keeps leases](crate::CursorOptions::keep_leases).
 ///
 /// Acknowledgements survive a crash of the process as soon as the call returns, and a power failure
 /// after [`Cursor::commit`]. Closing the cursor or the store commits too.
@@ -103,13 +104,27 @@ impl Cursor {
     }
 
     /// Extends the time for processing a message: it is delivered again `time` from now, unless it
-    /// is acknowledged. If the cursor is closed before, it is delivered again at once.
+    /// is acknowledged. If the cursor is closed before, it is delivered again at once, unless it
+    /// [keeps leases](crate::CursorOptions::keep_leases).
     ///
     /// # Errors
     /// As [`Cursor::nack`].
     pub fn extend(&self, queue: u32, offset: QueueOffset, time: Duration) -> Result<()> {
         local!(&self.0, |remote| remote.change(&CursorRequest::Extend(queue, offset, time)))
             .extend(queue, offset, time)
+    }
+
+    /// Moves a delivered message to the topic `%DLQ%NAME` now, and acknowledges it. NAME is the
+    /// name of the cursor. Has no effect if the message is already acknowledged or moved.
+    ///
+    /// The copy is flushed first. After a crash, the message may be both copied and pending.
+    ///
+    /// # Errors
+    /// As [`Cursor::ack`], [`Store::read`](crate::Store::read) and
+    /// [`Store::append`](crate::Store::append), which fails if `%DLQ%NAME` is not a valid topic.
+    pub fn dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
+        local!(&self.0, |remote| remote.change(&CursorRequest::DeadLetter(queue, offset)))
+            .dead_letter(queue, offset)
     }
 
     /// Makes everything that the cursors of this store have saved survive a power failure, with one
@@ -154,8 +169,8 @@ impl Cursor {
         local!(&self.0, CursorRequest::Report).report()
     }
 
-    /// Creates a watch for new messages of the topic. It does not report messages that are due
-    /// again: see [`Cursor::next_due_ms`].
+    /// Creates a watch for new messages of the topic, and for calls that unblock a queue or make a
+    /// message due sooner. It does not report that time has passed: see [`Cursor::next_due_ms`].
     ///
     /// # Errors
     /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
@@ -165,7 +180,7 @@ impl Cursor {
 
     /// Returns when the next unacknowledged message of this handle's queues is due again, in
     /// milliseconds since 1970, or `None` if there is none. For callers that wait with a descriptor
-    /// and their own timer.
+    /// and their own timer. An ordered queue is due when all its unacknowledged messages are.
     #[must_use]
     pub fn next_due_ms(&self) -> Option<i64> {
         local!(&self.0, |remote| or_default(remote.call(CursorRequest::NextDue))).next_due_ms()

@@ -47,6 +47,7 @@ impl Member {
         engine.index_appended();
         let initial = initial_state(engine, topic, &options);
         let (entry, member) = registry.join(topic, name, initial)?;
+        entry.state().is_ordered |= options.ordered;
         Ok(Self { engine: Arc::clone(engine), entry, options, member })
     }
 
@@ -83,8 +84,13 @@ impl Member {
     }
 
     pub fn extend(&self, queue: u32, offset: QueueOffset, time: Duration) -> Result<()> {
-        let (member, due_ms) = (Some(self.member), self.time_after(time));
+        let (member, due_ms) = (self.lease_holder(), self.time_after(time));
         self.change(queue, offset, &|progress| progress.postpone(offset.get(), member, due_ms))
+    }
+
+    /// Returns the member whose closing ends the leases that this handle grants.
+    pub(super) fn lease_holder(&self) -> Option<u32> {
+        (!self.options.keep_leases).then_some(self.member)
     }
 
     pub(super) fn time_after(&self, delay: Duration) -> i64 {
@@ -109,14 +115,17 @@ impl Member {
             return Err(Error::new(ErrorKind::Invalid, text).with_offset(offset.get()));
         };
         let (due_ms, load) = (progress.next_due_ms(), progress.load());
+        let all_due_ms = progress.all_due_ms();
         apply(progress)?;
         // Waiting polls sleep until the time that was the next one before.
         let is_sooner =
             progress.next_due_ms().is_some_and(|now| due_ms.is_none_or(|due| now < due));
         let has_room = progress.load() < load && mem::take(&mut progress.lacks_room);
+        // `None` is less than any time: the queue can deliver new messages.
+        let is_unblocked = progress.all_due_ms() < all_due_ms && state.is_ordered;
         let outcome = self.entry.save(&mut state);
         drop(state);
-        if is_sooner || has_room {
+        if is_sooner || has_room || is_unblocked {
             self.entry.queues.wake(&self.engine);
         }
         outcome
@@ -155,7 +164,7 @@ impl Member {
 
     pub(super) fn next_due_in(&self, state: &CursorState) -> Option<i64> {
         let own = state.queues.iter().filter(|(queue, _)| self.options.includes(**queue));
-        own.filter_map(|(_, progress)| progress.next_due_ms()).min()
+        own.filter_map(|(_, progress)| self.redelivery_ms(progress)).min()
     }
 
     /// Makes the messages of this handle due again, and commits. If the store was closed, that has

@@ -43,6 +43,16 @@ pub struct CursorOptions {
     /// Whether queues with higher numbers are served first, like the priority topics of RocketMQ
     /// 5.5. Default false: all queues are served in fair shares.
     pub by_priority: bool,
+    /// Whether each queue is processed in order (FIFO). A poll may deliver several consecutive
+    /// messages of a queue, which then delivers no new ones until all are acknowledged. When all
+    /// its unacknowledged messages are due, they are redelivered in order, one at a time. All
+    /// handles that poll a queue should have the same value. Default false.
+    pub ordered: bool,
+    /// Whether a message that this handle delivers or extends stays invisible until its time ends,
+    /// even if the handle is closed or the process crashes. For brokers, whose consumers outlive
+    /// the handle. Like rejected messages, these do not count towards `max_pending`, which then
+    /// only limits one poll; a queue stops at 65,536 unacknowledged messages. Default false.
+    pub keep_leases: bool,
     /// Tags of the messages to deliver. Others are skipped, so all handles of a cursor should have
     /// the same filter. Default: all messages.
     pub tags: TagFilter,
@@ -61,6 +71,8 @@ impl Default for CursorOptions {
             hold_bytes: None,
             max_attempts: None,
             by_priority: false,
+            ordered: false,
+            keep_leases: false,
             tags: TagFilter::all(),
             condition: None,
         }

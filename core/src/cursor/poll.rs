@@ -107,15 +107,35 @@ impl Member {
 
     /// Returns how many more messages may be delivered before one is acknowledged.
     pub(super) fn free_slots(&self, progress: &Progress) -> usize {
-        progress.free_slots(self.options.max_pending)
+        let is_blocked = self.options.ordered && !progress.pending().is_empty();
+        if is_blocked { 0 } else { progress.free_slots(self.options.max_pending) }
+    }
+
+    /// Returns the time of the next redelivery in a queue.
+    pub(super) fn redelivery_ms(&self, progress: &Progress) -> Option<i64> {
+        if self.options.ordered { progress.all_due_ms() } else { progress.next_due_ms() }
+    }
+
+    fn is_due(&self, progress: &Progress, now_ms: i64) -> bool {
+        self.redelivery_ms(progress).is_some_and(|due_ms| due_ms <= now_ms)
+    }
+
+    /// Returns up to `count` messages to redeliver, with the number of their deliveries.
+    fn due(&self, progress: &Progress, now_ms: i64, count: usize) -> Vec<(u64, u32)> {
+        if !self.options.ordered {
+            return progress.due(now_ms, count).collect();
+        }
+        // Only the first, so that the others keep their attempts if it fails again.
+        let first = progress.pending().first_key_value().filter(|_| self.is_due(progress, now_ms));
+        first.map(|(&offset, pending)| (offset, pending.attempts)).into_iter().collect()
     }
 
     /// Returns true if the queue has a message to deliver.
     fn has_messages(&self, queue: &ConsumeQueue, progress: &mut Progress, now_ms: i64) -> bool {
         let has_new = progress.next() < queue.bounds().max.get();
         let has_room = self.free_slots(progress) > 0;
-        progress.lacks_room |= has_new && !has_room;
-        has_new && has_room || progress.next_due_ms().is_some_and(|due_ms| due_ms <= now_ms)
+        progress.lacks_room |= has_new && !has_room && !self.options.ordered;
+        has_new && has_room || self.is_due(progress, now_ms)
     }
 
     /// Delivers messages of one queue until the delivery has the size `goal`: first those that are
@@ -130,8 +150,9 @@ impl Member {
     ) -> Result<()> {
         let count = goal.max_messages.saturating_sub(delivery.len());
         let max_attempts = self.options.max_attempts.unwrap_or(u32::MAX);
+        let due = self.due(progress, now_ms, count).into_iter();
         let (dead, mut due): (Vec<_>, Vec<_>) =
-            progress.due(now_ms, count).partition(|&(_, attempts)| attempts >= max_attempts);
+            due.partition(|&(_, attempts)| attempts >= max_attempts);
         for (offset, _) in dead {
             // No other member may handle it at the same time.
             let due_ms = self.due_ms(now_ms);
@@ -233,7 +254,7 @@ impl Member {
         for offset in own.take_while(|offset| offsets.contains(offset)) {
             // The offsets between the messages have none that the cursor delivers.
             progress.skip(end..offset);
-            attempts.push(progress.deliver(offset, self.member, due_ms));
+            attempts.push(progress.deliver(offset, self.lease_holder(), due_ms));
             end = offset + 1;
         }
         let last = batch.next().get().min(offsets.end);

@@ -35,7 +35,7 @@ pub struct Pending {
     pub attempts: u32,
     /// Time of the next delivery, in milliseconds since 1970.
     pub due_ms: i64,
-    /// The member that is processing it, or `None` if it was rejected.
+    /// The member that is processing it, or `None` if it was rejected or its lease is kept.
     pub member: Option<u32>,
 }
 
@@ -87,10 +87,10 @@ impl Progress {
 
     /// Records a delivery of `offset` to a member, which is repeated at `due_ms` unless the message
     /// is acknowledged. Returns the number of deliveries of this message so far.
-    pub fn deliver(&mut self, offset: u64, member: u32, due_ms: i64) -> u32 {
+    pub fn deliver(&mut self, offset: u64, member: Option<u32>, due_ms: i64) -> u32 {
         let attempts = self.pending.get(&offset).map_or(0, |pending| pending.attempts);
         let attempts = attempts.saturating_add(1);
-        self.set(offset, Pending { attempts, due_ms, member: Some(member) });
+        self.set(offset, Pending { attempts, due_ms, member });
         self.next = self.next.max(offset.saturating_add(1));
         attempts
     }
@@ -134,8 +134,14 @@ impl Progress {
         self.due.first().map(|&(due_ms, _)| due_ms)
     }
 
+    /// Returns the time at which all pending messages are due, in milliseconds since 1970.
+    #[must_use]
+    pub fn all_due_ms(&self) -> Option<i64> {
+        self.due.last().map(|&(due_ms, _)| due_ms)
+    }
+
     /// Changes the time of the next delivery of a pending message. `member` continues to process
-    /// it; `None` means that it was rejected.
+    /// it; `None` means that the time does not depend on a member.
     ///
     /// # Errors
     /// `Invalid` if the message is not pending.
@@ -183,6 +189,15 @@ impl Progress {
         let is_changed = !self.pending.is_empty() || self.is_changed;
         let moved = Self::saved(self.next, std::mem::take(&mut self.pending));
         *self = Self { is_changed, lacks_room: self.lacks_room, ..moved };
+    }
+
+    /// Returns true if the message is pending, false if it is acknowledged.
+    ///
+    /// # Errors
+    /// `Invalid` if the message was not delivered.
+    pub fn is_pending(&self, offset: u64) -> Result<bool> {
+        self.check_delivered(offset.saturating_add(1), offset)?;
+        Ok(self.pending.contains_key(&offset))
     }
 
     /// Acknowledges one message. Repeating this does nothing.

@@ -44,6 +44,9 @@ pub struct Entry {
     pub name: Arc<str>,
     /// The queues of the topic. All handles share them, so that each can wake the others.
     pub queues: Arc<TopicQueues>,
+    /// Held while a message is moved to the dead-letter topic, so that it is copied only once.
+    /// Locked before the state.
+    pub moving: Mutex<()>,
     journal: Arc<Journal>,
     state: Mutex<CursorState>,
     /// Number of open handles. Increased only under the lock of the registry's entries.
@@ -335,7 +338,8 @@ impl Entry {
     fn new(journal: Arc<Journal>, topic: &str, name: &str, state: CursorState) -> Self {
         let queues = Arc::new(TopicQueues::new(topic));
         let (topic, name, state) = (topic.into(), name.into(), Mutex::new(state));
-        Self { topic, name, queues, journal, state, members: AtomicU32::new(0) }
+        let (moving, members) = Default::default();
+        Self { topic, name, queues, moving, journal, state, members }
     }
 
     fn key(&self) -> Key {

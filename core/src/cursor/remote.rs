@@ -45,6 +45,8 @@ struct SentOptions {
     hold_bytes: Option<u64>,
     max_attempts: Option<u32>,
     by_priority: bool,
+    ordered: bool,
+    keep_leases: bool,
     tags: TagFilter,
     #[serde(skip)]
     condition: Option<crate::record::PropertyFilter>,
@@ -68,6 +70,7 @@ pub enum CursorRequest {
     Commit,
     Report,
     NextDue,
+    DeadLetter(u32, QueueOffset),
 }
 
 /// The messages that a client processes, by queue and offset, with their attempts and deadlines.
@@ -79,7 +82,8 @@ pub struct RemoteCursor {
     pub(super) name: String,
     pub(super) topic: String,
     pub(super) handle: Arc<Handle>,
-    visibility: Duration,
+    /// `None` if the cursor keeps leases: the journal has them, so there is nothing to reclaim.
+    visibility: Option<Duration>,
     /// Locked during the calls that change it, so that no reclaim misses their results.
     held: Arc<Held>,
 }
@@ -93,7 +97,8 @@ impl RemoteCursor {
         options: CursorOptions,
     ) -> Result<Self> {
         let condition = options.condition.as_ref().map(|condition| condition.as_str().to_owned());
-        let (visibility, held) = (Duration::from_millis(options.visibility_ms), Arc::default());
+        let visibility = Duration::from_millis(options.visibility_ms);
+        let (visibility, held) = ((!options.keep_leases).then_some(visibility), Arc::default());
         let request = OpenRequest::Cursor(topic, name, options, condition);
         let own = Arc::clone(&held);
         let handle = Handle::open(client, &request, Some(Box::new(move |to| reclaim(to, &own))))?;
@@ -118,7 +123,8 @@ impl RemoteCursor {
     fn poll_once(&self, limits: ReadLimits) -> Result<(Delivery, u64)> {
         let mut held = self.held.lock();
         let (delivery, seen): (Delivery, u64) = self.call(CursorRequest::Poll(limits))?;
-        let (before, deadline) = (held.len(), Deadline::after(self.visibility));
+        let Some(visibility) = self.visibility else { return Ok((delivery, seen)) };
+        let (before, deadline) = (held.len(), Deadline::after(visibility));
         for one in delivery.iter() {
             held.insert((one.queue(), one.queue_offset()), (one.attempt(), deadline));
         }
@@ -134,7 +140,9 @@ impl RemoteCursor {
         let mut held = self.held.lock();
         self.handle.call::<()>(request)?;
         match *request {
-            CursorRequest::Ack(queue, offset) | CursorRequest::Nack(queue, offset, _) => {
+            CursorRequest::Ack(queue, offset)
+            | CursorRequest::DeadLetter(queue, offset)
+            | CursorRequest::Nack(queue, offset, _) => {
                 held.remove(&(queue, offset));
             }
             CursorRequest::Extend(queue, offset, time) => {
@@ -173,6 +181,7 @@ impl Service for Member {
             CursorRequest::AckUpTo(queue, end) => encode(&self.ack_up_to(queue, end)?),
             CursorRequest::Nack(queue, offset, delay) => encode(&self.nack(queue, offset, delay)?),
             CursorRequest::Extend(queue, at, time) => encode(&self.extend(queue, at, time)?),
+            CursorRequest::DeadLetter(queue, offset) => encode(&self.dead_letter(queue, offset)?),
             CursorRequest::Seek(seek) => encode(&self.seek(seek)?),
             CursorRequest::Commit => encode(&self.commit()?),
             CursorRequest::Report => encode(&self.report()?),

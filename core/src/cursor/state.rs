@@ -28,6 +28,8 @@ pub struct CursorState {
     pub served: Option<u32>,
     /// Time of the last poll or change, in milliseconds since 1970. Not saved.
     pub updated_ms: i64,
+    /// True if an ordered handle was opened. Not saved.
+    pub is_ordered: bool,
 }
 
 impl CursorState {

@@ -9,7 +9,7 @@ const MEMBER: u32 = 7;
 
 fn deliver(progress: &mut Progress, offsets: std::ops::Range<u64>, due_ms: i64) {
     for offset in offsets {
-        progress.deliver(offset, MEMBER, due_ms);
+        progress.deliver(offset, Some(MEMBER), due_ms);
     }
 }
 
@@ -57,7 +57,7 @@ fn unacknowledged_messages_are_redelivered_when_due() {
     progress.acknowledge(1).unwrap();
     assert_eq!((due(&progress, 99), progress.next_due_ms()), (vec![], Some(100)));
     assert_eq!(due(&progress, 100), [(0, 1), (2, 1), (3, 1)]);
-    assert_eq!(progress.deliver(0, MEMBER, 200), 2);
+    assert_eq!(progress.deliver(0, Some(MEMBER), 200), 2);
     progress.postpone(2, None, 150).unwrap();
     assert_eq!(due(&progress, 100), [(3, 1)]);
     assert_eq!(due(&progress, 200), [(3, 1), (2, 1), (0, 2)]);
@@ -69,7 +69,7 @@ fn unacknowledged_messages_are_redelivered_when_due() {
 fn only_the_messages_of_a_released_member_become_due() {
     let mut progress = Progress::new(0);
     deliver(&mut progress, 0..2, 100);
-    progress.deliver(2, MEMBER + 1, 100);
+    progress.deliver(2, Some(MEMBER + 1), 100);
     progress.postpone(1, None, 100).unwrap();
     progress.release(|member| member == MEMBER);
     assert_eq!(due(&progress, 0), [(0, 1)]);
@@ -129,7 +129,7 @@ fn retention_and_power_loss_adjust_progress() {
     let mut progress = sample();
     progress.acknowledge(18).unwrap();
     progress.truncate(18);
-    progress.deliver(18, MEMBER, 500);
+    progress.deliver(18, Some(MEMBER), 500);
     assert_eq!(pending(&progress), [12, 14, 15, 16, 17, 18]);
 }
 

@@ -1,6 +1,6 @@
 //! `spanlog cursors`: lists, resets, copies, imports and exports named consumers.
 
-mod rocketmq;
+pub mod rocketmq;
 
 use std::fs::File;
 use std::io;

@@ -35,12 +35,12 @@ pub use layout::{
     MAGIC_PADDING, MAGIC_V1, MAGIC_V2, MAX_PROPERTIES_BYTES, MAX_TOPIC_BYTES, MIN_RECORD_BYTES,
     PADDING_BYTES,
 };
-pub use message::{Message, sys_flag};
+pub use message::{Message, check_topic, sys_flag};
 pub use offset_id::{offset_id, parse_offset_id};
 pub use parked::MAX_DELAY_MS;
 pub use properties::{find_properties, property, split_properties};
 pub use scan::{Content, classify, classify_structure, is_padding, resync, resync_within};
-pub use topic::{escape_topic, unescape_topic};
+pub use topic::{escape_topic, is_system_topic, unescape_topic};
 pub use unique_id::{UniqueId, UniqueIds};
 pub use view::{Damage, MessageView};
 
@@ -49,8 +49,6 @@ pub use crate::base::hash::java_hash;
 
 pub(crate) use encode::{padding, record_bytes, stamp_checksum, stamp_fields, write_record};
 pub(crate) use frame::{FrameHead, MAX_FRAME_PAYLOAD_BYTES, frame_bytes, frame_seed, frame_start};
-pub(crate) use message::check_topic;
 pub(crate) use properties::split_keys;
 pub(crate) use scan::{DLEDGER_PREFIX_BYTES, is_dledger_entry};
-pub(crate) use topic::is_system_topic;
 pub(crate) use view::{DELAY_TOPIC, STORE_TIME_PREFIX_BYTES, is_directory_name, store_ms_of};

@@ -1,0 +1,104 @@
+//! The command line.
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgAction, Parser};
+use spanlog::quantity::parse_duration_ms;
+use spanlog_cli::StoreArgs;
+
+use crate::catalog::{Group, MAX_QUEUES, Settings, Topic};
+
+type Parsed<T> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Serves a spanlog store to RocketMQ 5 clients, without a JVM
+#[derive(Debug, Parser)]
+#[command(version, long_about = None)]
+pub struct Args {
+    /// Address for clients; port 0 selects a free port
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:8081")]
+    pub listen: SocketAddr,
+    /// Create a topic or replace its settings. The store remembers them
+    #[arg(long = "topic", value_name = "NAME[,queues=N]", value_parser = parse_topic)]
+    pub topics: Vec<(String, Topic)>,
+    /// Create a consumer group or replace its settings: fifo, from-end, max-attempts=N,
+    /// retry-delay=DURATION. The store remembers them
+    #[arg(long = "group", value_name = "NAME[,SETTING...]", value_parser = parse_group)]
+    pub groups: Vec<(String, Group)>,
+    /// Refuse unknown topics and groups instead of creating them
+    #[arg(long)]
+    pub no_auto_create: bool,
+    /// Age and interval at which a producer is asked to decide an open transaction
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_interval)]
+    pub transaction_check: Duration,
+    /// Maximum number of connections; further ones are closed
+    #[arg(long, value_name = "N", default_value = "1024")]
+    pub max_connections: NonZeroUsize,
+    /// Require TLS, with this certificate chain (PEM)
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    pub tls_cert: Option<PathBuf>,
+    /// Private key of the certificate (PEM)
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
+    /// Require the access keys and permissions in this file (RocketMQ's plain_acl.yml)
+    #[arg(long, value_name = "FILE")]
+    pub acl: Option<PathBuf>,
+    /// Log more; can be repeated
+    #[arg(short, long, action = ArgAction::Count)]
+    pub verbose: u8,
+    #[command(flatten)]
+    pub store: StoreArgs,
+}
+
+fn parse_topic(text: &str) -> Parsed<(String, Topic)> {
+    parse_settings(text, |topic: &mut Topic, setting| {
+        match setting {
+            ("queues", Some(value)) => topic.queues = parse_count(value, MAX_QUEUES)?,
+            _ => return Err("expected queues=N".into()),
+        }
+        Ok(())
+    })
+}
+
+fn parse_group(text: &str) -> Parsed<(String, Group)> {
+    parse_settings(text, |group: &mut Group, setting| {
+        match setting {
+            ("fifo", None) => group.fifo = true,
+            ("from-end", None) => group.from_end = true,
+            ("max-attempts", Some(value)) => group.max_attempts = parse_count(value, 1_000_000)?,
+            ("retry-delay", Some(value)) => group.retry_delay = Some(parse_interval(value)?),
+            _ => return Err("expected fifo, from-end, max-attempts=N or retry-delay=TIME".into()),
+        }
+        Ok(())
+    })
+}
+
+/// Parses `NAME,SETTING,SETTING=VALUE`.
+fn parse_settings<T: Settings>(
+    text: &str,
+    set: impl Fn(&mut T, (&str, Option<&str>)) -> Parsed<()>,
+) -> Parsed<(String, T)> {
+    let mut parts = text.split(',');
+    let (name, mut settings) = (parts.next().unwrap_or_default(), T::default());
+    T::check_name(name).map_err(|refusal| refusal.text)?;
+    for part in parts {
+        let setting = part.split_once('=').map_or((part, None), |(key, value)| (key, Some(value)));
+        set(&mut settings, setting).map_err(|error| format!("{part}: {error}"))?;
+    }
+    Ok((name.to_owned(), settings))
+}
+
+fn parse_count(text: &str, max: u32) -> Parsed<u32> {
+    let count = text.parse().ok().filter(|count| (1..=max).contains(count));
+    count.ok_or_else(|| format!("expected a number from 1 to {max}").into())
+}
+
+fn parse_interval(text: &str) -> Parsed<Duration> {
+    match parse_duration_ms(text)? {
+        ms @ 1..=86_400_000 => Ok(Duration::from_millis(ms)),
+        _ => Err("expected a duration from 1ms to 1d".into()),
+    }
+}

@@ -1,0 +1,136 @@
+//! The state that all requests share.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rocketmq_proxy::v2::Code;
+use rocketmq_proxy::{ClientSessionRegistry, ResourceIdentity};
+use spanlog::Store;
+use tokio_util::sync::CancellationToken;
+
+use crate::args::Args;
+use crate::catalog::{self, DEAD_LETTER_PREFIX, Group, MAX_QUEUES, Settings, Topic};
+use crate::status::{Refusal, Reply};
+use crate::subscription::Subscription;
+use crate::transactions::Producers;
+
+/// The name of the broker and of its cluster in routes.
+pub const NAME: &str = "spanlog";
+
+/// Maximum number of subscriptions that are in use at a time. Each has a file descriptor.
+const MAX_SUBSCRIPTIONS: usize = 10_000;
+
+/// A store and its clients. Everything that has to survive a restart is in the store.
+pub struct Broker {
+    pub store: Store,
+    /// Canceled when the broker begins to shut down.
+    pub shutdown: CancellationToken,
+    /// The clients that the proxy knows.
+    pub sessions: ClientSessionRegistry,
+    pub producers: Producers,
+    /// Spreads messages without a message group over the queues.
+    pub sent: AtomicU32,
+    /// Age at which an open transaction is checked.
+    pub transaction_check: Duration,
+    pub has_acl: bool,
+    auto_create: bool,
+    /// By group and topic.
+    subscriptions: Mutex<HashMap<(String, String), Arc<Subscription>>>,
+}
+
+impl Broker {
+    pub fn new(store: Store, args: &Args) -> Self {
+        Self {
+            store,
+            shutdown: CancellationToken::new(),
+            sessions: ClientSessionRegistry::default(),
+            producers: Producers::default(),
+            sent: AtomicU32::default(),
+            transaction_check: args.transaction_check,
+            has_acl: args.acl.is_some(),
+            auto_create: !args.no_auto_create,
+            subscriptions: Mutex::default(),
+        }
+    }
+
+    /// Runs work that may wait for a disk, in a thread that serves no connections.
+    pub async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Reply<T> + Send + 'static,
+    ) -> Reply<T> {
+        let broker = Arc::clone(self);
+        let outcome = tokio::task::spawn_blocking(move || work(&broker)).await;
+        outcome.map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?
+    }
+
+    /// Runs `step` periodically until the broker shuts down.
+    pub async fn repeat(self: &Arc<Self>, interval: Duration, step: fn(&Self) -> Reply<()>) {
+        while self.shutdown.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
+            if let Err(refusal) = self.blocking(step).await {
+                log::warn!("a background step failed: {}", refusal.text);
+            }
+        }
+    }
+
+    /// Returns the settings of a topic or group. Creates it if that is allowed.
+    pub async fn settings<T: Settings>(self: &Arc<Self>, name: &str) -> Reply<T> {
+        T::check_name(name)?;
+        if let Some(settings) = catalog::find(&self.store, name)? {
+            return Ok(settings);
+        }
+        if !self.auto_create {
+            return Err(Refusal::new(T::NOT_FOUND, format!("{} {name} does not exist", T::KIND)));
+        }
+        let name = name.to_owned();
+        self.blocking(move |broker| catalog::create(&broker.store, &name)).await
+    }
+
+    /// Returns the number of queues of a topic. Creates the topic if that is allowed.
+    pub async fn queue_count(self: &Arc<Self>, topic: &str) -> Reply<u32> {
+        match topic.strip_prefix(DEAD_LETTER_PREFIX) {
+            Some(group) => self.settings::<Group>(group).await.map(|_| 1),
+            None => Ok(self.settings::<Topic>(topic).await?.queues.clamp(1, MAX_QUEUES)),
+        }
+    }
+
+    /// Returns the subscription of a group to a topic. Opens it if necessary.
+    pub async fn subscription(
+        self: &Arc<Self>,
+        group: &ResourceIdentity,
+        topic: &ResourceIdentity,
+    ) -> Reply<Arc<Subscription>> {
+        let key = (group.to_string(), topic.to_string());
+        if let Some(subscription) = self.subscriptions.lock().get(&key) {
+            subscription.touch();
+            return Ok(Arc::clone(subscription));
+        }
+        self.queue_count(&key.1).await?;
+        let group = self.settings(&key.0).await?;
+        self.blocking(move |broker| broker.subscribe(key, &group)).await
+    }
+
+    fn subscribe(&self, key: (String, String), group: &Group) -> Reply<Arc<Subscription>> {
+        if self.subscriptions.lock().len() >= MAX_SUBSCRIPTIONS {
+            let text = format!("too many active subscriptions: the limit is {MAX_SUBSCRIPTIONS}");
+            return Err(Refusal::new(Code::TooManyRequests, text));
+        }
+        // If another request is faster, this one is closed after the lock is released.
+        let opened = Arc::new(Subscription::open(&self.store, &key.0, &key.1, group)?);
+        Ok(Arc::clone(self.subscriptions.lock().entry(key).or_insert_with(|| Arc::clone(&opened))))
+    }
+
+    /// Closes idle subscriptions, renews leases and flushes acknowledgements.
+    pub fn maintain_subscriptions(&self) -> Reply<()> {
+        let mut open = self.subscriptions.lock();
+        // Keeps the idle ones until the lock is released, because closing a cursor flushes.
+        let all: Vec<_> = open.values().cloned().collect();
+        open.retain(|_, one| Arc::strong_count(one) > 2 || !one.is_idle());
+        drop(open);
+        all.iter().for_each(|subscription| subscription.renew_leases(&self.sessions));
+        // One commit includes all cursors of the store.
+        Ok(all.first().map_or(Ok(()), |subscription| subscription.cursor.commit())?)
+    }
+}

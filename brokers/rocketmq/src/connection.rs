@@ -1,0 +1,111 @@
+//! Limits the memory that one connection holds.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use rocketmq_proxy::v2::Code;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use crate::status::{Refusal, Reply};
+
+/// A connection gets no further messages while it has not read this much of earlier responses.
+const MAX_UNSENT_BYTES: usize = 16 << 20;
+
+/// A request fails if the other unanswered requests of its connection are larger than this.
+const MAX_UNANSWERED_BYTES: usize = 64 << 20;
+
+tokio::task_local! {
+    /// The connection of the current request. The proxy has no way to pass it to its services.
+    pub static CONNECTION: Arc<Connection>;
+}
+
+/// The connection of a client.
+pub struct Connection {
+    pub peer: SocketAddr,
+    /// Canceled when the connection has ended.
+    pub closed: CancellationToken,
+    unsent: Arc<AtomicUsize>,
+    unanswered: Arc<AtomicUsize>,
+    /// Keeps concurrent reads from passing the check of `unsent` together.
+    reading: Arc<Mutex<()>>,
+}
+
+/// Bytes that count towards a total until this is dropped.
+pub struct Charge {
+    own: AtomicUsize,
+    total: Arc<AtomicUsize>,
+}
+
+/// A buffer that is counted for as long as it exists.
+struct Counted {
+    bytes: Bytes,
+    _charge: Charge,
+}
+
+impl Connection {
+    pub fn new(peer: SocketAddr) -> Self {
+        let (closed, unsent, unanswered, reading) = Default::default();
+        Self { peer, closed, unsent, unanswered, reading }
+    }
+
+    /// Counts a part of a response until it is written to the socket or discarded.
+    pub fn count_unsent(&self, bytes: Bytes) -> Bytes {
+        let charge = Charge::new(&self.unsent);
+        charge.add(bytes.len());
+        Bytes::from_owner(Counted { bytes, _charge: charge })
+    }
+
+    /// Returns the permission to read one batch of messages for this client.
+    pub async fn begin_read(&self) -> Reply<OwnedMutexGuard<()>> {
+        let guard = Arc::clone(&self.reading).lock_owned().await;
+        let unsent = self.unsent.load(Relaxed);
+        if unsent >= MAX_UNSENT_BYTES {
+            let text = format!("{unsent} bytes of responses are unread, limit {MAX_UNSENT_BYTES}");
+            return Err(Refusal::new(Code::TooManyRequests, text));
+        }
+        Ok(guard)
+    }
+
+    /// Returns the charge for the bytes of a new request.
+    pub fn begin_request(&self) -> Charge {
+        Charge::new(&self.unanswered)
+    }
+}
+
+impl Charge {
+    fn new(total: &Arc<AtomicUsize>) -> Self {
+        Self { own: AtomicUsize::new(0), total: Arc::clone(total) }
+    }
+
+    /// Returns the new total.
+    fn add(&self, len: usize) -> usize {
+        self.own.fetch_add(len, Relaxed);
+        self.total.fetch_add(len, Relaxed) + len
+    }
+
+    /// Counts a part of a request. Fails if the other requests have used up the limit.
+    pub fn receive(&self, len: usize) -> Result<(), Status> {
+        if self.add(len).saturating_sub(self.own.load(Relaxed)) > MAX_UNANSWERED_BYTES {
+            let text = format!("the unanswered requests exceed {MAX_UNANSWERED_BYTES} bytes");
+            return Err(Status::resource_exhausted(text));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.total.fetch_sub(*self.own.get_mut(), Relaxed);
+    }
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}

@@ -1,0 +1,174 @@
+//! The gRPC service: that of `rocketmq-proxy`, with corrections where it differs from RocketMQ.
+
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt, future};
+use rocketmq_proxy::v2::messaging_service_server::MessagingService;
+use rocketmq_proxy::v2::{self, pull_message_response, receive_message_response};
+use rocketmq_proxy::{
+    DefaultMessagingProcessor, PreparedTransactionRegistration, ProxyGrpcService, ResourceIdentity,
+};
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::broker::Broker;
+use crate::message::{complete, keep_times};
+use crate::status::status;
+
+type Answer<T> = Result<Response<T>, Status>;
+type Items<T> = BoxStream<'static, Result<T, Status>>;
+
+/// The gRPC service of a broker.
+pub struct Grpc {
+    pub broker: Arc<Broker>,
+    pub proxy: ProxyGrpcService<DefaultMessagingProcessor>,
+}
+
+/// Implements each call with a method of `self` or of the proxy.
+macro_rules! messaging_service {
+    ($($call:ident($request:ty) -> $response:ty => $($method:ident).+;)*) => {
+        #[tonic::async_trait]
+        impl MessagingService for Grpc {
+            type ReceiveMessageStream = Items<v2::ReceiveMessageResponse>;
+            type PullMessageStream = Items<v2::PullMessageResponse>;
+            type TelemetryStream = Items<v2::TelemetryCommand>;
+
+            $(async fn $call(&self, request: Request<$request>) -> Answer<$response> {
+                self.$($method).+(request).await
+            })*
+        }
+    };
+}
+
+messaging_service! {
+    send_message(v2::SendMessageRequest) -> v2::SendMessageResponse => send;
+    change_invisible_duration(v2::ChangeInvisibleDurationRequest)
+        -> v2::ChangeInvisibleDurationResponse => hide;
+    receive_message(v2::ReceiveMessageRequest) -> Self::ReceiveMessageStream => receive;
+    pull_message(v2::PullMessageRequest) -> Self::PullMessageStream => pull;
+    end_transaction(v2::EndTransactionRequest) -> v2::EndTransactionResponse => decide;
+    telemetry(Streaming<v2::TelemetryCommand>) -> Self::TelemetryStream => open_telemetry;
+
+    query_route(v2::QueryRouteRequest) -> v2::QueryRouteResponse => proxy.query_route;
+    heartbeat(v2::HeartbeatRequest) -> v2::HeartbeatResponse => proxy.heartbeat;
+    recall_message(v2::RecallMessageRequest) -> v2::RecallMessageResponse => proxy.recall_message;
+    ack_message(v2::AckMessageRequest) -> v2::AckMessageResponse => proxy.ack_message;
+    update_offset(v2::UpdateOffsetRequest) -> v2::UpdateOffsetResponse => proxy.update_offset;
+    get_offset(v2::GetOffsetRequest) -> v2::GetOffsetResponse => proxy.get_offset;
+    query_offset(v2::QueryOffsetRequest) -> v2::QueryOffsetResponse => proxy.query_offset;
+    query_assignment(v2::QueryAssignmentRequest)
+        -> v2::QueryAssignmentResponse => proxy.query_assignment;
+    forward_message_to_dead_letter_queue(v2::ForwardMessageToDeadLetterQueueRequest)
+        -> v2::ForwardMessageToDeadLetterQueueResponse
+        => proxy.forward_message_to_dead_letter_queue;
+    notify_client_termination(v2::NotifyClientTerminationRequest)
+        -> v2::NotifyClientTerminationResponse => proxy.notify_client_termination;
+    sync_lite_subscription(v2::SyncLiteSubscriptionRequest)
+        -> v2::SyncLiteSubscriptionResponse => proxy.sync_lite_subscription;
+}
+
+impl Grpc {
+    async fn send(
+        &self,
+        mut request: Request<v2::SendMessageRequest>,
+    ) -> Answer<v2::SendMessageResponse> {
+        request.get_mut().messages.iter_mut().for_each(keep_times);
+        self.proxy.send_message(request).await
+    }
+
+    /// The proxy refuses a duration of zero, to which the client for Python rounds short delays.
+    async fn hide(
+        &self,
+        mut request: Request<v2::ChangeInvisibleDurationRequest>,
+    ) -> Answer<v2::ChangeInvisibleDurationResponse> {
+        let duration = request.get_mut().invisible_duration.get_or_insert_default();
+        if (duration.seconds, duration.nanos) == (0, 0) {
+            duration.nanos = 1;
+        }
+        self.proxy.change_invisible_duration(request).await
+    }
+
+    async fn receive(
+        &self,
+        request: Request<v2::ReceiveMessageRequest>,
+    ) -> Answer<Items<v2::ReceiveMessageResponse>> {
+        let topic = request.get_ref().message_queue.as_ref().and_then(|queue| queue.topic.clone());
+        let correct = move |mut item: v2::ReceiveMessageResponse| {
+            if let Some(receive_message_response::Content::Message(message)) = &mut item.content {
+                complete(message, topic.clone());
+            }
+            item
+        };
+        Ok(self.proxy.receive_message(request).await?.map(|items| items.map_ok(correct).boxed()))
+    }
+
+    async fn pull(
+        &self,
+        request: Request<v2::PullMessageRequest>,
+    ) -> Answer<Items<v2::PullMessageResponse>> {
+        let topic = request.get_ref().message_queue.as_ref().and_then(|queue| queue.topic.clone());
+        let correct = move |mut item: v2::PullMessageResponse| {
+            if let Some(pull_message_response::Content::Message(message)) = &mut item.content {
+                complete(message, topic.clone());
+            }
+            item
+        };
+        Ok(self.proxy.pull_message(request).await?.map(|items| items.map_ok(correct).boxed()))
+    }
+
+    /// The proxy accepts a decision only if it remembers that this client prepared the message, so
+    /// none after a restart or from another producer. Registers it for the duration of the call.
+    async fn decide(
+        &self,
+        mut request: Request<v2::EndTransactionRequest>,
+    ) -> Answer<v2::EndTransactionResponse> {
+        if request.get_ref().resolution() == v2::TransactionResolution::Unspecified {
+            // The producer does not know the outcome yet.
+            let status = Some(status(&Ok(())).into());
+            return Ok(Response::new(v2::EndTransactionResponse { status }));
+        }
+        let (client, id) =
+            (client_id(&request), request.get_ref().transaction_id.trim().to_owned());
+        // The proxy requires this field, which older clients do not set.
+        request.get_mut().set_source(v2::TransactionSource::SourceClient);
+        self.broker.sessions.track_prepared_transaction(registration(&client, &id));
+        let answer = self.proxy.end_transaction(request).await;
+        self.broker.sessions.remove_prepared_transaction(&client, &id, "");
+        answer
+    }
+
+    /// Adds the checks of open transactions to the stream, and ends it at shutdown.
+    async fn open_telemetry(
+        &self,
+        request: Request<Streaming<v2::TelemetryCommand>>,
+    ) -> Answer<Items<v2::TelemetryCommand>> {
+        let client = client_id(&request);
+        let replies = self.proxy.telemetry(request).await?.into_inner();
+        let (observe, checks) = self.broker.transaction_checks(client);
+        // `None` ends the stream when the replies have ended.
+        let replies = replies.inspect_ok(observe).map(Some).chain(stream::iter([None]));
+        let commands = stream::select(replies, checks.map(|check| Some(Ok(check))))
+            .scan((), |(), item| future::ready(item))
+            .take_until(self.broker.shutdown.clone().cancelled_owned());
+        Ok(Response::new(commands.boxed()))
+    }
+}
+
+fn client_id<T>(request: &Request<T>) -> String {
+    let id = request.metadata().get("x-mq-client-id").and_then(|value| value.to_str().ok());
+    id.unwrap_or_default().to_owned()
+}
+
+fn registration(client: &str, transaction: &str) -> PreparedTransactionRegistration {
+    PreparedTransactionRegistration {
+        client_id: client.to_owned(),
+        transaction_id: transaction.to_owned(),
+        topic: ResourceIdentity::new("", ""),
+        message_id: String::new(),
+        producer_group: String::new(),
+        transaction_state_table_offset: 0,
+        commit_log_message_id: String::new(),
+        message: v2::Message::default(),
+        orphaned_transaction_recovery_duration: None,
+    }
+}

@@ -1,0 +1,94 @@
+//! Serves a spanlog store to RocketMQ 5 clients.
+//!
+//! A request passes through `server` (connections), `grpc` (corrections of the proxy), the crate
+//! `rocketmq-proxy` (validation, access control) and `services` to a method of [`Broker`].
+#![recursion_limit = "256"]
+
+mod args;
+mod broker;
+mod catalog;
+mod connection;
+mod consume;
+mod grpc;
+mod message;
+mod offsets;
+mod produce;
+mod proxy;
+mod server;
+mod services;
+mod status;
+mod subscription;
+mod takeover;
+mod tls;
+mod transactions;
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::Parser;
+use spanlog::Store;
+use spanlog_cli::{Failure, Outcome};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::args::Args;
+use crate::broker::Broker;
+use crate::tls::Tls;
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let args = Args::parse();
+    spanlog_cli::start_logger(args.verbose, false);
+    // Each connection and each subscription has a descriptor, and the store needs some too.
+    if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
+        log::warn!("cannot raise the limit on open files: {error}");
+    }
+    run(&args).await.map_or_else(|failure| failure.report(false, false), |()| ExitCode::SUCCESS)
+}
+
+async fn run(args: &Args) -> Outcome<()> {
+    // Mistakes in these options must be reported before a broker's store is changed.
+    let tls = Tls::new(args.tls_cert.as_deref().zip(args.tls_key.as_deref()))?;
+    let acl = proxy::read_acl(args.acl.as_deref()).await?;
+    let cannot_listen = |error| Failure::other(&format!("listen on {}", args.listen), &error);
+    let listener = TcpListener::bind(args.listen).await.map_err(cannot_listen)?;
+    let address = listener.local_addr().map_err(cannot_listen)?;
+    if !address.ip().is_loopback() && acl.is_none() {
+        log::warn!("without --acl, every client that reaches {address} can send and consume");
+    }
+    let broker = Arc::new(Broker::new(open_store(args)?, args));
+    let service = proxy::service(&broker, acl)?;
+    stop_on_signal(&broker).map_err(|error| Failure::other("handle signals", &error))?;
+    // Standard output may be closed.
+    let _ = writeln!(io::stdout(), "listening on {address}");
+    tokio::join!(
+        server::serve(listener, tls, service, args.max_connections),
+        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::maintain_subscriptions),
+        broker.repeat(args.transaction_check, Broker::check_transactions),
+    );
+    Ok(broker.store.close()?)
+}
+
+fn open_store(args: &Args) -> Outcome<Store> {
+    let target = args.store.target()?;
+    if target.options.read_only {
+        return Err(Failure::usage("cannot serve a read-only store"));
+    }
+    let store = Store::open(target.root, target.options.deliver(true))?;
+    takeover::import(&store)?;
+    args.topics.iter().try_for_each(|(name, topic)| catalog::save(&store, name, topic))?;
+    args.groups.iter().try_for_each(|(name, group)| catalog::save(&store, name, group))?;
+    Ok(store)
+}
+
+fn stop_on_signal(broker: &Broker) -> io::Result<()> {
+    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
+        let (mut signal, shutdown) = (signal(kind)?, broker.shutdown.clone());
+        tokio::spawn(async move {
+            signal.recv().await;
+            shutdown.cancel();
+        });
+    }
+    Ok(())
+}

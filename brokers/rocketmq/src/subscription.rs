@@ -1,0 +1,183 @@
+//! The consumers of one group and one topic. They share a cursor with the name of the group.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rocketmq_proxy::v2::Code;
+use rocketmq_proxy::{ClientSessionRegistry, ConsumerFilterExpression};
+use spanlog::{Cursor, CursorOptions, PropertyFilter, QueueOffset, Store, TagFilter, Watch};
+use tokio::io::unix::AsyncFd;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::catalog::Group;
+use crate::connection::Connection;
+use crate::status::{Refusal, Reply};
+
+/// How often leases are checked and acknowledgements flushed.
+pub const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The lease of a push consumer. It is renewed after a third of this time.
+pub const PUSH_LEASE: Duration = Duration::from_secs(15);
+
+/// Renewal ends after this time, so that a hanging listener cannot keep a message forever.
+const MAX_RENEWAL: Duration = Duration::from_secs(3600);
+
+/// A subscription is closed after this time without requests.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Number of combinations of filter and invisible time whose handles stay open.
+const MAX_HANDLES: usize = 8;
+
+/// The queue and the offset of a message.
+pub type Address = (u32, QueueOffset);
+
+/// The filter and the invisible time of a request.
+type Terms = (ConsumerFilterExpression, Duration);
+
+/// The consumers of one group and one topic.
+pub struct Subscription {
+    /// The handle for everything but polls.
+    pub cursor: Cursor,
+    /// Held by the one long poll that waits for messages, so that a message does not wake all.
+    pub turn: tokio::sync::Mutex<()>,
+    options: CursorOptions,
+    /// The handles for polls, oldest first.
+    handles: Mutex<VecDeque<(Terms, Arc<Cursor>)>>,
+    watch: AsyncFd<Watch>,
+    /// Notified after the watch was cleared.
+    cleared: Notify,
+    /// The messages that push consumers are processing.
+    leases: Mutex<HashMap<Address, Lease>>,
+    last_used: Mutex<Instant>,
+}
+
+/// A push consumer's claim on a message.
+#[derive(Clone)]
+pub struct Lease {
+    client: Arc<str>,
+    connection: Arc<Connection>,
+    delivered: Instant,
+    renewed: Instant,
+}
+
+impl Subscription {
+    /// Opens the cursor of a group. May wait for the disk.
+    pub fn open(store: &Store, name: &str, topic: &str, group: &Group) -> Reply<Self> {
+        let options = CursorOptions {
+            ordered: group.fifo,
+            from_end: group.from_end,
+            max_attempts: Some(group.max_attempts),
+            keep_leases: true,
+            ..CursorOptions::default()
+        };
+        let cursor = store.cursor(name, topic, options.clone())?;
+        // SAFETY: the descriptor stays open and the same for as long as the watch exists.
+        let watch = unsafe { AsyncFd::register(cursor.watch()?) }
+            .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
+        let (turn, handles, cleared, leases) = Default::default();
+        let last_used = Mutex::new(Instant::now());
+        Ok(Self { cursor, turn, options, handles, watch, cleared, leases, last_used })
+    }
+
+    /// Returns a handle that polls on these terms. May wait for the disk.
+    pub fn handle(&self, store: &Store, terms: &Terms) -> Reply<Arc<Cursor>> {
+        let mut handles = self.handles.lock();
+        if let Some((_, handle)) = handles.iter().find(|(own, _)| key(own) == key(terms)) {
+            return Ok(Arc::clone(handle));
+        }
+        let (tags, condition) = parse_filter(&terms.0)?;
+        let visibility_ms = u64::try_from(terms.1.as_millis()).unwrap_or(u64::MAX).max(1);
+        let options = CursorOptions { tags, condition, visibility_ms, ..self.options.clone() };
+        let handle = Arc::new(store.cursor(self.cursor.name(), self.cursor.topic(), options)?);
+        if handles.len() == MAX_HANDLES {
+            handles.pop_front();
+        }
+        handles.push_back((terms.clone(), Arc::clone(&handle)));
+        Ok(handle)
+    }
+
+    /// Returns a future that is ready if the topic or the cursor changes after this call.
+    pub fn changed(&self) -> impl Future<Output = ()> {
+        let cleared = self.cleared.notified();
+        async {
+            tokio::select! {
+                () = cleared => {}
+                Ok(mut ready) = self.watch.readable() => {
+                    ready.clear_ready();
+                    self.watch.get_ref().clear();
+                    self.cleared.notify_waiters();
+                }
+            }
+        }
+    }
+
+    /// Records a request.
+    pub fn touch(&self) {
+        *self.last_used.lock() = Instant::now();
+    }
+
+    /// Returns true if the subscription can be closed.
+    pub fn is_idle(&self) -> bool {
+        self.last_used.lock().elapsed() > IDLE_TIMEOUT && self.leases.lock().is_empty()
+    }
+
+    /// Starts to renew the lease of a message, or stops with `None`.
+    pub fn set_renewal(&self, address: Address, lease: Option<Lease>) {
+        match lease {
+            Some(lease) => self.leases.lock().insert(address, lease),
+            None => self.leases.lock().remove(&address),
+        };
+    }
+
+    /// Renews the leases of the push consumers that are still connected.
+    pub fn renew_leases(&self, sessions: &ClientSessionRegistry) {
+        let due = |(&address, lease): (_, &Lease)| lease.is_due().then_some(address);
+        let due: Vec<_> = self.leases.lock().iter().filter_map(due).collect();
+        for address @ (queue, offset) in due {
+            // The lock keeps a renewal from replacing the delay of a message that was rejected.
+            let mut leases = self.leases.lock();
+            let Some(lease) = leases.get_mut(&address) else { continue };
+            lease.renewed = Instant::now();
+            if !lease.is_held(sessions) || self.cursor.extend(queue, offset, PUSH_LEASE).is_err() {
+                leases.remove(&address);
+            }
+        }
+    }
+}
+
+impl Lease {
+    pub fn new(client: &str, connection: Arc<Connection>) -> Self {
+        let now = Instant::now();
+        Self { client: client.into(), connection, delivered: now, renewed: now }
+    }
+
+    fn is_due(&self) -> bool {
+        self.renewed.elapsed() >= PUSH_LEASE / 3
+    }
+
+    /// If the connection has ended, the client may never have received the message.
+    fn is_held(&self, sessions: &ClientSessionRegistry) -> bool {
+        !self.connection.closed.is_cancelled()
+            && self.delivered.elapsed() < MAX_RENEWAL
+            && sessions.get(&self.client).is_some()
+    }
+}
+
+fn key((filter, invisible): &Terms) -> (&str, &str, &Duration) {
+    (&filter.expression_type, &filter.expression, invisible)
+}
+
+/// Parses tags or an SQL condition.
+pub fn parse_filter(
+    filter: &ConsumerFilterExpression,
+) -> Reply<(TagFilter, Option<PropertyFilter>)> {
+    let text = &filter.expression;
+    let parsed = match &*filter.expression_type {
+        "SQL92" => PropertyFilter::parse(text).map(|condition| (TagFilter::all(), Some(condition))),
+        _ => TagFilter::parse(text).map(|tags| (tags, None)),
+    };
+    parsed.map_err(Refusal::invalid_as(Code::IllegalFilterExpression))
+}

@@ -1,0 +1,179 @@
+"""Calls and arguments that the tests with the official clients do not cover."""
+
+import gzip
+import hmac
+import json
+import time
+
+import pytest
+from protocol import Stub, bodies, message, parts, pb, queue, seconds
+from server import spanlog
+
+GROUP = {"group": {"name": "g"}, "message_queue": queue()}
+
+
+@pytest.fixture
+def stub(server):
+    return Stub(server.start("--topic", "t,queues=1"))
+
+
+def route(stub, topic):
+    endpoints = {"addresses": [{"host": "localhost", "port": 1}]}
+    return stub.call("QueryRoute", topic={"name": topic}, endpoints=endpoints)
+
+
+def handle(message):
+    return message.system_properties.receipt_handle
+
+
+def test_group_is_rewound_to_a_time(server, stub):
+    stub.send(b"early")
+    time.sleep(0.01)
+    between = seconds(time.time())
+    stub.send(b"late")
+    offsets = [
+        stub.call("QueryOffset", message_queue=queue(), query_offset_policy=how, timestamp=between)
+        for how in (pb.BEGINNING, pb.TIMESTAMP, pb.END)
+    ]
+    assert [response.offset for response in offsets] == [0, 1, 2]
+    assert [stub.ack(handle(one)) for one in stub.receive()] == [pb.OK] * 2
+    assert stub.call("GetOffset", **GROUP).offset == 2
+    assert stub.call("UpdateOffset", offset=3, **GROUP).status.code == pb.ILLEGAL_OFFSET
+    assert stub.call("UpdateOffset", offset=1, **GROUP).status.code == pb.OK
+    server.restart()
+    assert bodies(Stub(server).receive()) == [b"late"]
+
+
+def test_pull_waits_and_filters(stub):
+    fields = {"offset": 0, "batch_size": 9, "long_polling_timeout": seconds(20), **GROUP}
+    waiting = stub.call("PullMessage", **fields)
+    stub.send(b"tea", tag="drink")
+    assert bodies(parts(waiting, "message")) == [b"tea"]
+    stub.send(b"cake", tag="food")
+    assert stub.call("QueryOffset", message_queue=queue(), query_offset_policy=pb.END).offset == 2
+    food = list(stub.call("PullMessage", filter_expression={"expression": "food"}, **fields))
+    assert (bodies(parts(food, "message")), parts(food, "next_offset")) == ([b"cake"], [2])
+
+
+def test_message_keeps_its_fields(stub):
+    times = {"born_timestamp": seconds(1000), "delivery_timestamp": seconds(int(time.time()) + 2)}
+    fields = {"tag": "x", "keys": ["a", "b"], "message_type": pb.DELAY, **times}
+    sent = stub.send(gzip.compress(b"tea"), "a%b", {"p": "1"}, body_encoding=pb.GZIP, **fields)
+    [got] = stub.receive(topic="a%b")
+    system = got.system_properties
+    assert (got.topic.name, got.body, dict(got.user_properties)) == ("a%b", b"tea", {"p": "1"})
+    assert (system.message_id, system.tag, system.keys) == (sent.message_id, "x", ["a", "b"])
+    assert system.born_timestamp.seconds == 1000
+    assert system.delivery_timestamp.seconds == times["delivery_timestamp"]["seconds"]
+
+
+def test_delivery_time_in_the_past_means_now(stub):
+    stub.send(b"late", message_type=pb.DELAY, delivery_timestamp=seconds(1000))
+    assert bodies(stub.receive()) == [b"late"]
+
+
+def test_invalid_requests_get_specific_codes(stub):
+    for code, fields in [
+        (pb.ILLEGAL_TOPIC, {"topic": "../t"}),
+        (pb.ILLEGAL_TOPIC, {"topic": "rmq_sys_wheel_timer"}),
+        (pb.BAD_REQUEST, {"properties": {"a\x02REAL_TOPIC": "other"}}),
+        (pb.MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, {"properties": {"REAL_TOPIC": "other"}}),
+        (pb.PAYLOAD_TOO_LARGE, {"properties": {"a": "x" * 40000}}),
+        (pb.BAD_REQUEST, {"message_type": pb.DELAY, "delivery_timestamp": seconds(2**62)}),
+        (pb.UNSUPPORTED, {"message_type": pb.LITE, "lite_topic": "a"}),
+    ]:
+        assert stub.try_send(b"x", **fields).status.code == code, fields
+    nested = {"type": pb.SQL, "expression": "(" * 100000}
+    for code, fields in [
+        (pb.ILLEGAL_CONSUMER_GROUP, {"group": "a/b"}),
+        (pb.ILLEGAL_TOPIC, {"topic": "RMQ_SYS_TRANS_HALF_TOPIC"}),
+        (pb.ILLEGAL_FILTER_EXPRESSION, {"filter_expression": nested}),
+        (pb.ILLEGAL_INVISIBLE_TIME, {"invisible": 2**62}),
+        (pb.MESSAGE_NOT_FOUND, {}),
+    ]:
+        assert stub.try_receive(**fields) == (code, [])
+
+
+def test_no_message_of_a_request_overtakes_a_refused_one(stub):
+    messages = [message(b"1"), message(b"2", properties={"a": "x" * 40000}), message(b"3")]
+    entries = stub.call("SendMessage", messages=messages).entries
+    assert [entry.status.code for entry in entries] == [pb.OK] + [pb.PAYLOAD_TOO_LARGE] * 2
+    assert bodies(stub.receive()) == [b"1"]
+
+
+def test_handle_of_a_message_lost_in_a_power_failure_acknowledges_no_other(stub):
+    stub.send(b"new")
+    [got] = stub.receive()
+    for other in ["0:0:1", "0:1:1", "7:0:1", "0:0", f"0:{2**64 - 1}:1"]:
+        assert stub.ack(other) == pb.INVALID_RECEIPT_HANDLE
+    assert stub.call("GetOffset", **GROUP).offset == 0
+    assert [stub.ack(handle(got)), stub.ack(handle(got))] == [pb.OK] * 2
+
+
+def test_leases_survive_changing_invisible_times(stub):
+    for number in range(20):
+        stub.send(b"%d" % number)
+        assert bodies(stub.receive(invisible=3600 + number)) == [b"%d" % number]
+
+
+def test_lease_of_a_push_consumer_ends_with_its_connection(server, stub):
+    stub.send(b"job")
+    stub.receive(auto_renew=True)
+    stub.channel.close()
+    [again] = Stub(server).receive()
+    assert (again.body, again.system_properties.delivery_attempt) == (b"job", 2)
+
+
+def test_decision_can_be_repeated_but_not_reversed(stub):
+    for first, reverse in [(pb.ROLLBACK, pb.COMMIT), (pb.COMMIT, pb.ROLLBACK)]:
+        sent = stub.send(b"%d" % first, message_type=pb.TRANSACTION)
+        steps = [pb.TRANSACTION_RESOLUTION_UNSPECIFIED, first, first, reverse]
+        codes = [stub.decide(sent, resolution) for resolution in steps]
+        assert codes == [pb.OK] * 3 + [pb.INVALID_TRANSACTION_ID]
+    assert bodies(stub.receive()) == [b"%d" % pb.COMMIT]
+
+
+def signed(server, name):
+    now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    signature = hmac.new(b"secret-secret", now.encode(), "sha1").hexdigest().upper()
+    text = f"MQv2-HMAC-SHA1 Credential={name}, SignedHeaders=x-mq-date-time, Signature={signature}"
+    return Stub(server, metadata=[("x-mq-date-time", now), ("authorization", text)])
+
+
+def test_account_cannot_decide_a_transaction_of_another_topic(server, tmp_path):
+    account = {"secretKey": "secret-secret", "defaultTopicPerm": "DENY", "defaultGroupPerm": "DENY"}
+    accounts = [
+        {"accessKey": name, "topicPerms": [f"{name}=PUB"], **account}
+        for name in ("billing", "shipping")
+    ]
+    (tmp_path / "acl.yml").write_text(json.dumps({"accounts": accounts}))
+    server.start("--acl", tmp_path / "acl.yml")
+    billing, shipping = signed(server, "billing"), signed(server, "shipping")
+    sent = billing.send(b"paid", "billing", message_type=pb.TRANSACTION)
+    assert shipping.decide(sent, pb.ROLLBACK, "billing") == pb.FORBIDDEN
+    assert shipping.decide(sent, pb.ROLLBACK, "shipping") == pb.FORBIDDEN
+    assert Stub(server).decide(sent, pb.ROLLBACK, "billing") == pb.UNAUTHORIZED
+    assert billing.decide(sent, pb.COMMIT, "billing") == pb.OK
+
+
+def test_store_remembers_topics_and_groups(server):
+    server.start("--topic", "t,queues=3", "--group", "g,from-end")
+    Stub(server).send(b"x", "automatic")
+    server.kill()
+    stub = Stub(server.start("--no-auto-create"))
+    counts = [len(route(stub, topic).message_queues) for topic in ("t", "automatic", "%DLQ%g")]
+    assert counts == [3, 8, 1]
+    assert stub.try_receive(topic="automatic") == (pb.MESSAGE_NOT_FOUND, [])
+    assert route(stub, "unknown").status.code == pb.TOPIC_NOT_FOUND
+    assert stub.try_send(b"x", "unknown").status.code == pb.TOPIC_NOT_FOUND
+    assert stub.try_receive(group="unknown") == (pb.CONSUMER_GROUP_NOT_FOUND, [])
+
+
+def test_backup_of_a_running_server_has_messages_settings_and_progress(server, stub, tmp_path):
+    stub.send(b"done")
+    assert stub.ack(handle(stub.receive()[0])) == pb.OK
+    stub.send(b"open")
+    spanlog("copy", "--root", server.root, "--to", tmp_path / "backup")
+    server.kill()
+    server.root = tmp_path / "backup"
+    assert bodies(Stub(server.start("--no-auto-create")).receive()) == [b"open"]

@@ -1,0 +1,107 @@
+//! The `spanlog` command-line tool. It is a library only so that `brokers/rocketmq` can select a
+//! store with the same options; this interface is not stable.
+// clippy.toml restricts the use of files, clock and threads in the library, not in the command.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+mod append;
+mod args;
+mod bench;
+mod clean;
+mod conf;
+mod copy;
+mod cursors;
+mod delete;
+mod destroy;
+mod directory;
+mod disks;
+mod dump;
+mod escape;
+mod explain;
+mod export;
+mod failure;
+mod generate;
+mod import;
+mod inspect;
+mod interrupt;
+mod lines;
+mod logger;
+mod map;
+mod message;
+mod metrics;
+mod opening;
+mod options;
+mod output;
+mod pending;
+mod progress;
+mod properties;
+mod query;
+mod queue;
+mod read;
+mod recover;
+mod repair;
+mod saved;
+mod table;
+mod tail;
+mod verify;
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use args::{Cli, Command};
+pub use cursors::rocketmq::parse as parse_consumer_offsets;
+pub use failure::{Failure, Outcome};
+pub use logger::start as start_logger;
+pub use opening::StoreArgs;
+use output::Output;
+use signal_hook::consts::SIGXFSZ;
+use signal_hook::flag;
+
+/// Runs the command.
+pub fn main() -> ExitCode {
+    // With a handler for SIGXFSZ, a write past `ulimit -f` returns an error instead of killing the
+    // process. A failure to install the handler is ignored: nothing else depends on it.
+    let _ = flag::register(SIGXFSZ, Arc::default());
+    let cli = match args::parse() {
+        Ok(cli) => cli,
+        Err(code) => return code,
+    };
+    logger::start(cli.verbose, cli.json);
+    let mut output = Output::new(cli.json, cli.no_color);
+    let outcome = run(&cli, &mut output);
+    let flushed = output.flush();
+    match outcome.and(flushed) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => failure.report(cli.json, matches!(cli.command, Command::Queue(_))),
+    }
+}
+
+fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
+    match &cli.command {
+        Command::Tail(args) => tail::run(args, output),
+        Command::Cursors(args) => cursors::run(args, output),
+        Command::Append(args) => append::run(args, output),
+        Command::Pending(args) => pending::run(args, output),
+        Command::Read(args) => read::run(args, output),
+        Command::Query(args) => query::query(args, output),
+        Command::Get(args) => query::get(args, output),
+        Command::Inspect(args) => inspect::run(args, output),
+        Command::Disks(args) => disks::run(args, output),
+        Command::Clean(args) => clean::run(args, output),
+        Command::Metrics(args) => metrics::run(args, output),
+        Command::Trim(args) => delete::trim(args, output),
+        Command::DeleteTopic(args) => delete::topic(args, output),
+        Command::Recover(args) => recover::run(args, output),
+        Command::Verify(args) => verify::run(args, output),
+        Command::Repair(args) => repair::run(args, output),
+        Command::Dump(args) => dump::run(args, output),
+        Command::Map(args) => map::run(args, output),
+        Command::Export(args) => export::run(args, output),
+        Command::Import(args) => import::run(args, output),
+        Command::Copy(args) => copy::run(args, output),
+        Command::Destroy(args) => destroy::run(args, output),
+        Command::Bench(args) => bench::run(args, output),
+        Command::Queue(args) => queue::run(args, output),
+        Command::Completions(args) => generate::completions(args, output),
+        Command::Man(args) => generate::man(args, output),
+    }
+}

@@ -179,5 +179,5 @@ pub fn parse_filter(
         "SQL92" => PropertyFilter::parse(text).map(|condition| (TagFilter::all(), Some(condition))),
         _ => TagFilter::parse(text).map(|tags| (tags, None)),
     };
-    parsed.map_err(Refusal::invalid_as(Code::IllegalFilterExpression))
+    parsed.map_err(|error| Refusal::new(Code::IllegalFilterExpression, error.message()))
 }

@@ -33,8 +33,6 @@ struct Pop {
     queue: u32,
     #[serde(rename = "pt")]
     time_ms: i64,
-    #[serde(rename = "so")]
-    start: u64,
 }
 
 /// A message of the revive topic: RocketMQ's `PopCheckPoint`, `AckMsg` or `BatchAckMsg`.
@@ -42,6 +40,9 @@ struct Pop {
 struct Revive {
     #[serde(flatten)]
     pop: Pop,
+    /// Not a part of `pop`: after a renewal, it differs between delivery and acknowledgement.
+    #[serde(rename = "so")]
+    start: u64,
     /// The number of delivered messages.
     #[serde(default, rename = "n")]
     count: u8,
@@ -91,7 +92,7 @@ impl<'a> Unacknowledged<'a> {
                 .map_err(|error| self.corrupt(view.position(), error))?;
             let key = |offset| (revive.pop.clone(), offset);
             let distance = |at: u8| revive.distances.get(usize::from(at)).map_or(at.into(), |d| *d);
-            let offset = |at| revive.pop.start.saturating_add(distance(at));
+            let offset = |at| revive.start.saturating_add(distance(at));
             delivered.extend((0..revive.count).map(offset).map(key));
             let offsets = revive.acknowledged.iter().chain(&revive.acknowledged_list);
             acknowledged.extend(offsets.copied().map(key));

@@ -41,6 +41,7 @@ if [ "$purpose" = test ]; then
     have curl || needed+=(curl)
     have_jdk || needed+=(default-jdk-headless)
     have mvn || needed+=(maven)
+    have openssl || needed+=(openssl)
     # For the packages of other platforms.
     have aarch64-linux-gnu-gcc || needed+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
     have x86_64-linux-gnu-gcc || needed+=(gcc-x86-64-linux-gnu libc6-dev-amd64-cross)

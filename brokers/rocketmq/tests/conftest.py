@@ -1,5 +1,9 @@
 import pytest
-from server import Server
+
+pytest.register_assert_rewrite("clients", "server", "stored")
+
+from clients import LANGUAGES, Driver  # noqa: E402
+from server import Server  # noqa: E402
 
 
 @pytest.fixture
@@ -10,3 +14,34 @@ def server(tmp_path):
     server.close()
     print(server.stderr)
     assert "panicked" not in server.stderr
+
+
+@pytest.fixture
+def start_driver(server, tmp_path):
+    """A function that starts a process for clients in a language."""
+    drivers = []
+
+    def start(language):
+        drivers.append(Driver(language, server.address, tmp_path))
+        return drivers[-1]
+
+    yield start
+    for driver in drivers:
+        driver.kill()
+
+
+@pytest.fixture(params=LANGUAGES)
+def language(request):
+    return request.param
+
+
+@pytest.fixture
+def clients(start_driver, language):
+    """Creates official clients. The test runs once per language."""
+    return start_driver(language)
+
+
+@pytest.fixture(params=["simple", "push"])
+def subscribe(request, clients):
+    """Creates consumers. The test runs once per language and kind of consumer."""
+    return getattr(clients, request.param)

@@ -1,0 +1,108 @@
+"""Measures spanlog-rocketmq and RocketMQ's JVM broker, one after the other, with Load.java."""
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import closing, contextmanager
+from pathlib import Path
+from statistics import median, quantiles
+
+import jvm
+from server import Server
+
+CONDITIONS = """
+Medians of {rounds} rounds after {warm_up} rounds of warm-up, with {seconds} s per phase.
+Client and server share {cores} cores. Official Java client, plain text, 1 KiB bodies, 8 queues,
+{flush}. Throughput: 32 concurrent sends; then 4 concurrent receives of 32 messages, each
+acknowledged. Latency: 200 messages/s to a push consumer. RocketMQ 5.5.0 runs its name server,
+broker and proxy in one JVM with G1, whose heap grows on demand from 64m to at most {heap}.
+Total RSS includes mapped files, so it grows with the number of messages."""
+
+
+@contextmanager
+def spanlog_server(home, options):
+    durability = "group" if options.flush == "SYNC_FLUSH" else "async"
+    with closing(Server(home)) as server:
+        yield server.start("--durability", durability, "--segment-size", "1GiB")
+
+
+def jvm_server(home, options):
+    topics, groups = {"throughput": 8, "latency": 8}, {"simple": False, "push": False}
+    jvm.write_tables(home / "store/config", topics, groups)
+    heap = ["-XX:+UseG1GC", "-Xms64m", f"-Xmx{options.heap}"]
+    return jvm.broker(home, {"flushDiskType": options.flush}, heap)
+
+
+def cpu_seconds(pid):
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def mebibytes(pid, field):
+    words = Path(f"/proc/{pid}/status").read_text().split()
+    return int(words[words.index(f"{field}:") + 1]) / 1024
+
+
+def run_phase(client, phase, seconds):
+    print(phase, seconds * 1000, file=client.stdin, flush=True)
+    return json.loads(client.stdout.readline())
+
+
+def run_round(client, pid, seconds):
+    figures = {}
+    for phase in ("send", "consume"):
+        start, cpu = time.monotonic(), cpu_seconds(pid)
+        [count] = run_phase(client, phase, seconds)
+        figures[f"{phase}, messages/s"] = count / (time.monotonic() - start)
+        cpu = cpu_seconds(pid) - cpu
+        figures[f"{phase}, server CPU per message, us"] = cpu * 1e6 / max(count, 1)
+    latencies = run_phase(client, "latency", seconds)
+    for name, times in zip(("send", "end-to-end"), latencies, strict=True):
+        for percentile in (50, 99):
+            figures[f"{name} latency p{percentile}, ms"] = quantiles(times, n=100)[percentile - 1]
+    figures["anonymous RSS, MiB"] = mebibytes(pid, "RssAnon")
+    figures["total RSS, MiB"] = mebibytes(pid, "VmRSS")
+    return figures
+
+
+def measure(start, options):
+    """Returns the medians. Logs every round, which shows whether the warm-up was long enough."""
+    rounds = []
+    with tempfile.TemporaryDirectory() as home, start(Path(home), options) as server:
+        java = jvm.java(jvm.HERE / "java/target/client", home)
+        command = [*java, Path(__file__).with_name("Load.java"), server.address]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        with subprocess.Popen(command, **pipes) as client:
+            assert client.stdout.readline() == "ready\n"
+            for _ in range(options.warm_up + options.rounds):
+                rounds.append(run_round(client, server.pid, options.seconds))
+                print(start.__name__, *map(number, rounds[-1].values()), file=sys.stderr)
+    return {name: median(row[name] for row in rounds[options.warm_up :]) for name in rounds[0]}
+
+
+def number(value):
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--warm-up", type=int, default=8, help="rounds that are not counted")
+    parser.add_argument("--rounds", type=int, default=5, help="rounds that are counted")
+    parser.add_argument("--seconds", type=int, default=3, help="length of each of the 3 phases")
+    parser.add_argument("--heap", default="1g", help="maximum heap of the JVM broker")
+    parser.add_argument("--flush", choices=["ASYNC_FLUSH", "SYNC_FLUSH"], default="ASYNC_FLUSH")
+    options = parser.parse_args()
+    ours, theirs = measure(spanlog_server, options), measure(jvm_server, options)
+    print("| | spanlog-rocketmq | JVM broker and proxy | ratio |\n|---|--:|--:|--:|")
+    for name in ours:
+        cells = map(number, (ours[name], theirs[name], ours[name] / theirs[name]))
+        print(f"| {name} | {' | '.join(cells)} |")
+    print(CONDITIONS.format(cores=len(os.sched_getaffinity(0)), **vars(options)))
+
+
+if __name__ == "__main__":
+    main()

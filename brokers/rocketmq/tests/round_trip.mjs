@@ -19,5 +19,4 @@ for (let remaining = bodies.length; remaining > 0; ) {
     remaining -= 1;
   }
 }
-await Promise.all([producer.shutdown(), consumer.shutdown()]);
 process.exit(0);

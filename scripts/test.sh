@@ -27,6 +27,7 @@ suite() {
 lint() (
     source scripts/python.sh
     check "format" cargo fmt --all --check
+    check "format of the RocketMQ broker" cargo fmt --check --manifest-path brokers/rocketmq/Cargo.toml
     check "dependencies" cargo deny --locked check bans licenses sources
     check "lints" cargo clippy --workspace --all-targets --locked -- -D warnings
 )
@@ -55,6 +56,19 @@ packages() {
     wait $!
 }
 
+brokers() {
+    if ! scripts/pack-node.sh --check; then
+        skip "brokers" "their tests need Node.js 20.17 and npm"
+        return
+    fi
+    suite mqtt.xml scripts/test-mqtt.sh
+    if hash javac mvn protoc 2>/dev/null; then
+        suite rocketmq.xml scripts/test-rocketmq.sh
+    else
+        skip "RocketMQ broker" "needs a JDK, Maven and protoc"
+    fi
+}
+
 everything() {
     java &
     lint
@@ -63,6 +77,7 @@ everything() {
     check "examples in the documentation" cargo test --doc --locked
     packages
     suite test-cross-language.txt scripts/test-cross-language.sh
+    brokers
     suite test-portability.txt scripts/test-portability.sh
     # Each processor and each C library once. `make release` checks all platforms.
     suite release.txt scripts/release.sh --draft aarch64-unknown-linux-gnu x86_64-unknown-linux-musl

@@ -1,0 +1,33 @@
+# Builds brokers/rocketmq and installs the official clients, for its tests and its benchmark.
+# $python has the Python client and pytest.
+export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH" PYTHONDONTWRITEBYTECODE=1
+clients=$PWD/brokers/rocketmq/tests
+environment=$(realpath -m "${CARGO_TARGET_DIR:-target}")/python/rocketmq
+python=$environment/bin/python
+
+install_python_client() {
+    cmp -s "$clients/requirements.txt" "$environment/requirements.txt" && return
+    python3 -m venv --clear "$environment"
+    "$python" -m pip install --quiet --disable-pip-version-check -r "$clients/requirements.txt"
+    cp "$clients/requirements.txt" "$environment"
+}
+
+# build_java client|broker: builds the programs that use the Java client or the JVM broker.
+build_java() (
+    cd "$clients/java"
+    stamp=target/$1/built
+    [ -e "$stamp" ] && [ -z "$(find pom.xml "$1" -newer "$stamp")" ] && return
+    mvn -q -B -Dstyle.color=never -P"$1" compiler:compile dependency:build-classpath </dev/null
+    touch "$stamp"
+)
+
+# build_broker PROFILE [ARGUMENT...]: builds the broker and sets SPANLOG_ROCKETMQ, unless it is set.
+build_broker() {
+    [ -z "${SPANLOG_ROCKETMQ:-}" ] || return 0
+    local built
+    built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/rocketmq
+    # With an explicit target, cargo would compile the dependencies of build scripts twice.
+    env -u CARGO_BUILD_TARGET cargo rustc --quiet --locked --target-dir "$built" \
+        --manifest-path brokers/rocketmq/Cargo.toml --profile "$@"
+    export SPANLOG_ROCKETMQ=$built/${1/dev/debug}/spanlog-rocketmq
+}

@@ -1078,6 +1078,14 @@ export class Cursor implements AsyncIterable<Message> {
    */
   extend(message: Message, ms: number): void;
   /**
+   * Moves a delivered message to the topic `%DLQ%NAME` now, and acknowledges it. NAME is the name
+   * of the cursor. Has no effect if the message is already acknowledged or moved. Resolves when the
+   * copy is durable.
+   *
+   * @throws The errors of {@link Cursor.ack}, {@link Store.read} and {@link Store.append}.
+   */
+  deadLetter(message: Message): Promise<void>;
+  /**
    * Makes all acknowledgements so far survive a power failure, including those of the store's other
    * cursors.
    *
@@ -1158,6 +1166,18 @@ export interface CursorOptions {
    * Default: false, which serves all queues in fair shares.
    */
   byPriority?: boolean;
+  /**
+   * Whether each queue is processed in order (FIFO). A queue delivers no new messages while any is
+   * unacknowledged. When all of those are due, they are redelivered in order, one at a time.
+   * Default: false.
+   */
+  ordered?: boolean;
+  /**
+   * Whether a delivered or extended message stays invisible until its time ends, even if this
+   * handle is closed or the process crashes. Such messages do not count towards `maxPending`.
+   * Default: false.
+   */
+  keepLeases?: boolean;
   /**
    * Delivers only messages with one of these tags, for example `tea || coffee`. Others are skipped,
    * so all handles of a cursor should have the same filter. Default: all messages.

@@ -1121,6 +1121,18 @@ typedef struct spanlog_cursor_options {
      * Default: all messages.
      */
     const char *where;
+    /**
+     * Whether each queue is processed in order (FIFO): a spanlog_switch. A queue delivers no new
+     * messages while any is unacknowledged. When all of those are due, they are redelivered in
+     * order, one at a time. Default: off.
+     */
+    int32_t ordered;
+    /**
+     * Whether a delivered or extended message stays invisible until its time ends, even if this
+     * handle is closed or the process crashes: a spanlog_switch. Such messages do not count
+     * towards `max_pending`. Default: off.
+     */
+    int32_t keep_leases;
 } spanlog_cursor_options;
 #define SPANLOG_CURSOR_OPTIONS_INIT SPANLOG_SIZED(spanlog_cursor_options)
 
@@ -1208,13 +1220,24 @@ SPANLOG_API spanlog_status spanlog_cursor_nack(
 
 /**
  * Extends the time for processing a message: it is delivered again `time_ms` milliseconds from
- * now, unless it is acknowledged. If this handle is closed before, it is delivered again at once.
+ * now, unless it is acknowledged. If this handle is closed before, it is delivered again at once,
+ * except with `keep_leases`.
  *
  * Errors: SPANLOG_STATUS_INVALID if `time_ms` is negative; otherwise as spanlog_cursor_nack().
  */
 SPANLOG_API spanlog_status spanlog_cursor_extend(
     spanlog_cursor *cursor, uint32_t queue, uint64_t offset, int64_t time_ms,
     spanlog_error **error);
+
+/**
+ * Moves a delivered message to the topic "%DLQ%NAME" now, and acknowledges it. NAME is the name of
+ * the cursor. Has no effect if the message is already acknowledged or moved. Waits until the copy
+ * is durable.
+ *
+ * Errors: as spanlog_cursor_ack(), spanlog_store_read() and spanlog_store_append().
+ */
+SPANLOG_API spanlog_status spanlog_cursor_dead_letter(
+    spanlog_cursor *cursor, uint32_t queue, uint64_t offset, spanlog_error **error);
 
 /**
  * Makes everything that the cursors of this store have saved survive a power failure, with one

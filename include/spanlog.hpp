@@ -450,6 +450,12 @@ struct CursorOptions {
     std::uint32_t max_attempts = 0;
     /// Whether queues with higher numbers are served first, instead of all in fair shares.
     bool by_priority = false;
+    /// Whether each queue is processed in order (FIFO). A queue delivers no new messages while any
+    /// is unacknowledged. When all of those are due, they are redelivered in order, one at a time.
+    bool ordered = false;
+    /// Whether a delivered or extended message stays invisible until its time ends, even if this
+    /// handle is closed or the process crashes. Such messages do not count towards `max_pending`.
+    bool keep_leases = false;
     /// Only delivers messages that have one of these tags, such as "a || b". Empty for all
     /// messages.
     std::string tags;
@@ -474,6 +480,8 @@ struct CursorOptions {
         raw.max_pending = number(max_pending);
         raw.max_attempts = max_attempts;
         raw.by_priority = by_priority ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
+        raw.ordered = ordered ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
+        raw.keep_leases = keep_leases ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
         raw.tags = tags.c_str();
         raw.where = where.empty() ? nullptr : where.c_str();
         if (hold_age) raw.hold_age_ms = number(static_cast<std::uint64_t>(hold_age->count()));
@@ -540,6 +548,18 @@ public:
     void extend(std::uint32_t queue, std::uint64_t offset, std::chrono::milliseconds time) {
         detail::called([&](auto error) {
             return spanlog_cursor_extend(cursor_.get(), queue, offset, time.count(), error);
+        }).value();
+    }
+    /// Moves a delivered message to the topic "%DLQ%NAME" now, and acknowledges it. NAME is the
+    /// name of the cursor. Has no effect if the message is already acknowledged or moved. Waits
+    /// until the copy is durable.
+    void dead_letter(const MessageView &message) {
+        dead_letter(message.queue(), message.queue_offset());
+    }
+    /// Moves the message at `offset` of a queue to the dead-letter topic.
+    void dead_letter(std::uint32_t queue, std::uint64_t offset) {
+        detail::called([&](auto error) {
+            return spanlog_cursor_dead_letter(cursor_.get(), queue, offset, error);
         }).value();
     }
     /// Makes everything that the cursors of the store have saved survive a power failure.

@@ -143,6 +143,11 @@ class Cursor {
     this.#call('extend', { ...locationOf('extend', message), ms: toInteger('ms', ms) });
   }
 
+  async deadLetter(message) {
+    const json = toJson(locationOf('deadLetter', message));
+    await nativeAsync(() => this.#native.deadLetter(json));
+  }
+
   async commit() {
     await nativeAsync(() => this.#native.commit());
   }

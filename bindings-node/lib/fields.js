@@ -48,7 +48,7 @@ const FIELDS = {
   FollowOptions: fields(`${READ} ${ITERATION}`),
   QueryOptions: fields('kind fromMs toMs maxMessages verify'),
   CursorOptions: fields('queues fromEnd visibilityMs maxPending holdAgeMs holdBytes maxAttempts'
-    + ' byPriority tags where'),
+    + ' byPriority ordered keepLeases tags where'),
   Seek: fields('queue offset timeMs'),
   PollOptions: fields(`${BATCH} timeoutMs ${ITERATION}`),
   VerifyOptions: fields(VERIFY),

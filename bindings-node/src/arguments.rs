@@ -94,6 +94,8 @@ impl Arguments {
         }
         options.max_attempts = self.get("maxAttempts").map(Field::integer32).transpose()?;
         options.by_priority = self.get("byPriority").map_or(Ok(false), Field::boolean)?;
+        options.ordered = self.get("ordered").map_or(Ok(false), Field::boolean)?;
+        options.keep_leases = self.get("keepLeases").map_or(Ok(false), Field::boolean)?;
         if let Some(tags) = self.get("tags") {
             options.tags = TagFilter::parse(tags.text()?)?;
         }

@@ -112,6 +112,16 @@ impl NativeCursor {
         Work::json(move || cursor?.commit().map(|()| Value::Null))
     }
 
+    /// Moves a message to the dead-letter topic. The arguments are JSON.
+    #[napi(catch_unwind)]
+    pub fn dead_letter(&self, args: String) -> AsyncTask<Work> {
+        let cursor = self.opened();
+        Work::json(move || {
+            let args = Arguments::parse(&args)?;
+            cursor?.dead_letter(args.queue()?, args.offset("offset")?).map(|()| Value::Null)
+        })
+    }
+
     /// Requests one notification with `id` once there may be new messages to poll.
     #[napi(catch_unwind)]
     pub fn watch(&self, notifier: &NativeNotifier, id: u32) -> Result<()> {

@@ -125,7 +125,7 @@ async function use(handle, name, methods) {
 test('the lists contain all public methods', () => {
   const rows = [
     [Store, STORE, CLOSING],
-    [Cursor, CURSOR, [...CLOSING, 'name', 'topic', 'ack', 'nack', 'extend']],
+    [Cursor, CURSOR, [...CLOSING, 'name', 'topic', 'ack', 'nack', 'extend', 'deadLetter']],
     [Queue, QUEUE, CLOSING],
     [QueueReader, READER, ['name', 'commit']],
   ];
@@ -153,6 +153,7 @@ test('calls on a closed cursor fail', async () => {
     await store[close]();
     for (const cursor of [one, two]) {
       await assertClosed(cursor, CURSOR);
+      await assert.rejects(cursor.deadLetter(message), { code: 'SPANLOG_CLOSED' });
       for (const method of ['ack', 'nack', 'extend']) {
         const args = method === 'extend' ? [message, 5] : [message];
         assert.throws(() => cursor[method](...args), { code: 'SPANLOG_CLOSED' });

@@ -280,6 +280,7 @@ const CURSORS = {
     };
   },
   ack: (world, step) => cursorOf(world, step).ackAt(step.queue, toInteger(step.offset)),
+  dead_letter: (world, step) => cursorOf(world, step).deadLetter(messageAt(step)),
   nack: (world, step) =>
     cursorOf(world, step).nack(messageAt(step), { delayMs: step.delay_ms }),
   extend: (world, step) => cursorOf(world, step).extend(messageAt(step), step.time_ms),

@@ -86,6 +86,7 @@ export async function working(jobs: Cursor): Promise<void> {
   jobs.extend(job, 60_000);
   if (job.queueOffset === queueOffset) jobs.nack(job, { delayMs: 5 });
   else jobs.nack(job);
+  await jobs.deadLetter(job);
 }
 
 const small: QueueOptions = { onFull: 'block=5ms', maxRecord: 1 << 20, directories: ['/a'] };

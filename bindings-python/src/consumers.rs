@@ -37,6 +37,12 @@ impl Store {
     ///         Default: None (no limit).
     ///     by_priority: Whether queues with higher numbers are served first. Default: False (all
     ///         queues are served in fair shares).
+    ///     ordered: Whether each queue is processed in order (FIFO). A queue delivers no new
+    ///         messages while any is unacknowledged. When all of those are due, they are
+    ///         redelivered in order, one at a time. Default: False.
+    ///     keep_leases: Whether a delivered or extended message stays invisible until its time
+    ///         ends, even if this handle is closed or the process crashes. Such messages do not
+    ///         count towards `max_pending`. Default: False.
     ///     tags: Deliver only messages with one of these tags, such as "a || b", and skip the
     ///         others. All handles of a cursor should have the same filter. Default: None (all).
     ///     where: Deliver only messages whose properties meet this condition: see read. Default:
@@ -54,8 +60,8 @@ impl Store {
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
         name, topic, *, queues=None, from_end=false, visibility_ms=None, max_pending=None,
-        hold_age_ms=None, hold_bytes=None, max_attempts=None, by_priority=false, tags=None,
-        r#where=None
+        hold_age_ms=None, hold_bytes=None, max_attempts=None, by_priority=false, ordered=false,
+        keep_leases=false, tags=None, r#where=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     fn cursor(
@@ -71,6 +77,8 @@ impl Store {
         #[pyo3(from_py_with = arguments::hold_bytes)] hold_bytes: Option<u64>,
         #[pyo3(from_py_with = arguments::max_attempts)] max_attempts: Option<u32>,
         #[pyo3(from_py_with = arguments::by_priority)] by_priority: bool,
+        #[pyo3(from_py_with = arguments::ordered)] ordered: bool,
+        #[pyo3(from_py_with = arguments::keep_leases)] keep_leases: bool,
         #[pyo3(from_py_with = arguments::tags)] tags: Option<&str>,
         #[pyo3(from_py_with = arguments::condition)] r#where: Option<&str>,
     ) -> PyResult<Cursor> {
@@ -82,6 +90,8 @@ impl Store {
             hold_bytes,
             max_attempts,
             by_priority,
+            ordered,
+            keep_leases,
             tags,
             condition,
             ..CursorOptions::default()

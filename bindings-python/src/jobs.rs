@@ -121,6 +121,28 @@ impl Cursor {
         self.inner()?.extend(queue, QueueOffset::new(offset), time).map_err(into_exception)
     }
 
+    /// Moves a delivered message to the topic %DLQ%NAME now, and acknowledges it.
+    ///
+    /// NAME is the name of the cursor. Has no effect if the message is already acknowledged or
+    /// moved. Waits until the copy is durable.
+    ///
+    /// Args:
+    ///     message: The Message.
+    ///
+    /// Raises:
+    ///     InvalidError: The message was not delivered, or %DLQ%NAME is not a valid topic.
+    ///     CorruptError: The message is corrupt.
+    ///     StorageError, FullError: The change cannot be saved. Repeat the call.
+    ///     ClosedError: The cursor or its store was closed.
+    fn dead_letter(
+        &self,
+        py: Python<'_>,
+        #[pyo3(from_py_with = arguments::message)] message: &Message,
+    ) -> PyResult<()> {
+        let ((queue, offset), cursor) = (message.queue_and_offset(), self.inner()?);
+        py.detach(|| cursor.dead_letter(queue, QueueOffset::new(offset))).map_err(into_exception)
+    }
+
     /// Returns the number of messages that are not acknowledged, including those being processed.
     ///
     /// Returns:

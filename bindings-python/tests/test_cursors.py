@@ -193,7 +193,7 @@ CALLS: dict[str, Callable[[spanlog.Cursor], object]] = {
 
 def test_every_method_of_a_closed_cursor_raises_closed_error(store: spanlog.Store) -> None:
     public = {name for name in dir(spanlog.Cursor) if not name.startswith("_")}
-    assert public - {"close", "ack", "nack", "extend"} == set(CALLS)
+    assert public - {"close", "ack", "nack", "extend", "dead_letter"} == set(CALLS)
     cursor = store.cursor("billing", "orders")
     fill(store, 1)
     (message,) = cursor.poll()
@@ -204,6 +204,7 @@ def test_every_method_of_a_closed_cursor_raises_closed_error(store: spanlog.Stor
         lambda cursor: cursor.ack(message),
         lambda cursor: cursor.nack(message),
         lambda cursor: cursor.extend(message, 1),
+        lambda cursor: cursor.dead_letter(message),
     ]
     for closed in (cursor, other):
         for call in (*CALLS.values(), *with_message):

@@ -333,6 +333,9 @@ class World:
             other.append_many("jobs", [b""] * (step["offset"] + 1), queue=step["queue"])
             return other.read("jobs", step["queue"], step["offset"])[0]
 
+    def op_dead_letter(self, step: Step) -> None:
+        self.cursor(step).dead_letter(self.message_at(step))
+
     def op_nack(self, step: Step) -> None:
         self.cursor(step).nack(self.message_at(step), step.get("delay_ms", 0) / 1000)
 

@@ -81,6 +81,14 @@ pub struct spanlog_cursor_options<'a> {
     /// Only messages whose properties meet this condition are delivered: see spanlog_read_options.
     /// Default: all messages.
     pub r#where: In<'a, c_char>,
+    /// Whether each queue is processed in order (FIFO): a spanlog_switch. A queue delivers no new
+    /// messages while any is unacknowledged. When all of those are due, they are redelivered in
+    /// order, one at a time. Default: off.
+    pub ordered: i32,
+    /// Whether a delivered or extended message stays invisible until its time ends, even if this
+    /// handle is closed or the process crashes: a spanlog_switch. Such messages do not count
+    /// towards `max_pending`. Default: off.
+    pub keep_leases: i32,
 }
 
 fn options(given: In<'_, spanlog_cursor_options<'_>>) -> Result<CursorOptions> {
@@ -96,6 +104,8 @@ fn options(given: In<'_, spanlog_cursor_options<'_>>) -> Result<CursorOptions> {
     let limit = |given| (given != 0).then(|| number(given, 0));
     (options.hold_age_ms, options.hold_bytes) = (limit(given.hold_age_ms), limit(given.hold_bytes));
     options.by_priority = choice(given.by_priority, "by_priority", &SWITCHES)?.unwrap_or(false);
+    options.ordered = choice(given.ordered, "ordered", &SWITCHES)?.unwrap_or(false);
+    options.keep_leases = choice(given.keep_leases, "keep_leases", &SWITCHES)?.unwrap_or(false);
     options.max_attempts = (given.max_attempts != 0).then_some(given.max_attempts);
     (options.tags, options.condition) = filters(given.tags, given.r#where)?;
     Ok(options)
@@ -267,7 +277,8 @@ pub extern "C" fn spanlog_cursor_nack(
 }
 
 /// Extends the time for processing a message: it is delivered again `time_ms` milliseconds from
-/// now, unless it is acknowledged. If this handle is closed before, it is delivered again at once.
+/// now, unless it is acknowledged. If this handle is closed before, it is delivered again at once,
+/// except with `keep_leases`.
 ///
 /// Errors: SPANLOG_STATUS_INVALID if `time_ms` is negative; otherwise as spanlog_cursor_nack().
 #[unsafe(no_mangle)]
@@ -282,6 +293,21 @@ pub extern "C" fn spanlog_cursor_extend(
         let time = duration(time_ms, "time_ms")?;
         self::cursor(cursor)?.extend(queue, QueueOffset::new(offset), time)
     })
+}
+
+/// Moves a delivered message to the topic "%DLQ%NAME" now, and acknowledges it. NAME is the name of
+/// the cursor. Has no effect if the message is already acknowledged or moved. Waits until the copy
+/// is durable.
+///
+/// Errors: as spanlog_cursor_ack(), spanlog_store_read() and spanlog_store_append().
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_cursor_dead_letter(
+    cursor: *mut spanlog_cursor,
+    queue: u32,
+    offset: u64,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || self::cursor(cursor)?.dead_letter(queue, QueueOffset::new(offset)))
 }
 
 /// Makes everything that the cursors of this store have saved survive a power failure, with one

@@ -68,7 +68,7 @@ fn layouts() -> Vec<Layout> {
         spanlog_progress { done, total }
         spanlog_cursor_options {
             struct_size, queues, queue_count, visibility_ms, max_pending, hold_age_ms, hold_bytes,
-            from_end, max_attempts, by_priority, reserved, tags, r#where,
+            from_end, max_attempts, by_priority, reserved, tags, r#where, ordered, keep_leases,
         }
         spanlog_seek { struct_size, offset, time_ms, queue, kind }
         spanlog_lag { struct_size, messages, bytes, age_ms, has_age, reserved }

@@ -182,6 +182,14 @@ static void rejected_jobs_become_dead_letters(const std::string &folder) {
     CHECK(cursor.poll(std::chrono::milliseconds(0)).empty());
     const auto dead = store.read("%DLQ%workers", 0, 0);
     CHECK(dead.size() == 1 && dead[0].body() == "tea");
+    options.ordered = options.keep_leases = true;
+    options.visibility = std::chrono::hours(1);
+    const auto leased = store.cursor("broker", "jobs", options).poll(HANG_TIMEOUT);
+    auto broker = store.cursor("broker", "jobs", options);
+    CHECK(leased.size() == 1 && broker.poll(std::chrono::milliseconds(0)).empty());
+    broker.dead_letter(*leased.begin());
+    CHECK(store.read("%DLQ%broker", 0, 0).size() == 1);
+    CHECK(options.raw().ordered == SPANLOG_SWITCH_ON);
     options.visibility = std::chrono::seconds(0);
     try {
         store.cursor("workers", "jobs", options);

@@ -65,6 +65,10 @@ static spanlog_status open_cursor(spanlog_store *store, const cJSON *step, spanl
             options.hold_bytes = count(value);
         } else if (IS("max_attempts")) {
             options.max_attempts = (uint32_t)value->valueint;
+        } else if (IS("ordered")) {
+            options.ordered = cJSON_IsTrue(value) ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
+        } else if (IS("keep_leases")) {
+            options.keep_leases = cJSON_IsTrue(value) ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
         } else if (IS("by_priority")) {
             options.by_priority = cJSON_IsTrue(value) ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
         } else if (IS("tags")) {
@@ -130,7 +134,7 @@ int on_cursor(const char *op, const cJSON *step, cJSON *result, spanlog_error **
               spanlog_status *status) {
     static const char *const known[] = {"poll",   "ack",  "ack_up_to", "nack",   "extend",
                                         "commit", "seek", "lag",       "report", "close_cursor",
-                                        NULL};
+                                        "dead_letter", NULL};
     if (word(op, known) == INT32_MAX) return 0;
     spanlog_cursor *cursor = *named_handle(cursors, step, "cursor", 0);
     uint32_t queue = (uint32_t)number(step, "queue", 0);
@@ -142,6 +146,7 @@ int on_cursor(const char *op, const cJSON *step, cJSON *result, spanlog_error **
     if (IS("ack")) *status = spanlog_cursor_ack(cursor, queue, offset, error);
     if (IS("nack")) *status = spanlog_cursor_nack(cursor, queue, offset, delay_ms, error);
     if (IS("extend")) *status = spanlog_cursor_extend(cursor, queue, offset, time_ms, error);
+    if (IS("dead_letter")) *status = spanlog_cursor_dead_letter(cursor, queue, offset, error);
     if (IS("ack_up_to")) {
         *status = spanlog_cursor_ack_up_to(cursor, queue, number(step, "end", 0), error);
     }

@@ -113,6 +113,7 @@ static void call_with_null(void) {
     check("spanlog_cursor_ack_up_to", spanlog_cursor_ack_up_to(NULL, 0, 0, &error), ANY_ERROR);
     check("spanlog_cursor_nack", spanlog_cursor_nack(NULL, 0, 0, 0, &error), ANY_ERROR);
     check("spanlog_cursor_extend", spanlog_cursor_extend(NULL, 0, 0, 0, &error), ANY_ERROR);
+    check("spanlog_cursor_dead_letter", spanlog_cursor_dead_letter(NULL, 0, 0, &error), ANY_ERROR);
     check("spanlog_cursor_commit", spanlog_cursor_commit(NULL, &error), ANY_ERROR);
     check("spanlog_cursor_seek", spanlog_cursor_seek(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_cursor_lag", spanlog_cursor_lag(NULL, NULL, &error), ANY_ERROR);
@@ -220,6 +221,7 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_cursor_ack_up_to", spanlog_cursor_ack_up_to(freed.cursor, 1, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_nack", spanlog_cursor_nack(freed.cursor, 1, 1, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_extend", spanlog_cursor_extend(freed.cursor, 1, 1, 1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_cursor_dead_letter", spanlog_cursor_dead_letter(freed.cursor, 1, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_commit", spanlog_cursor_commit(freed.cursor, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_seek", spanlog_cursor_seek(freed.cursor, &spanlog_seek_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_lag", spanlog_cursor_lag(freed.cursor, &spanlog_lag_1, &error), SPANLOG_STATUS_CLOSED);
@@ -323,6 +325,7 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_cursor_ack_up_to", spanlog_cursor_ack_up_to((void *)handles.store, 1, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_nack", spanlog_cursor_nack((void *)handles.store, 1, 1, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_extend", spanlog_cursor_extend((void *)handles.store, 1, 1, 1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_cursor_dead_letter", spanlog_cursor_dead_letter((void *)handles.store, 1, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_commit", spanlog_cursor_commit((void *)handles.store, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_seek", spanlog_cursor_seek((void *)handles.store, &spanlog_seek_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_lag", spanlog_cursor_lag((void *)handles.store, &spanlog_lag_1, &error), SPANLOG_STATUS_INVALID);
@@ -419,6 +422,7 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_cursor_ack_up_to", spanlog_cursor_ack_up_to(handles.cursor, 0, 0, &error), ANY_STATUS);
     check("spanlog_cursor_nack", spanlog_cursor_nack(handles.cursor, 0, 0, 0, &error), ANY_STATUS);
     check("spanlog_cursor_extend", spanlog_cursor_extend(handles.cursor, 0, 0, 0, &error), ANY_STATUS);
+    check("spanlog_cursor_dead_letter", spanlog_cursor_dead_letter(handles.cursor, 0, 0, &error), ANY_STATUS);
     check("spanlog_cursor_commit", spanlog_cursor_commit(handles.cursor, &error), ANY_STATUS);
     check("spanlog_cursor_seek", spanlog_cursor_seek(handles.cursor, NULL, &error), ANY_STATUS);
     check("spanlog_cursor_lag", spanlog_cursor_lag(handles.cursor, NULL, &error), ANY_STATUS);

@@ -101,7 +101,7 @@ SIZE(spanlog_progress, 16);
 AT(spanlog_progress, done, 0);
 AT(spanlog_progress, total, 8);
 
-SIZE(spanlog_cursor_options, 88);
+SIZE(spanlog_cursor_options, 96);
 AT(spanlog_cursor_options, struct_size, 0);
 AT(spanlog_cursor_options, queues, 8);
 AT(spanlog_cursor_options, queue_count, 16);
@@ -115,6 +115,8 @@ AT(spanlog_cursor_options, by_priority, 64);
 AT(spanlog_cursor_options, reserved, 68);
 AT(spanlog_cursor_options, tags, 72);
 AT(spanlog_cursor_options, where, 80);
+AT(spanlog_cursor_options, ordered, 88);
+AT(spanlog_cursor_options, keep_leases, 92);
 
 SIZE(spanlog_seek, 32);
 AT(spanlog_seek, struct_size, 0);

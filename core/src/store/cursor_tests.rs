@@ -17,6 +17,9 @@ use crate::record::Message;
 use crate::store::Store;
 use crate::tasks::Task;
 
+#[path = "cursor_broker_tests.rs"]
+mod broker;
+
 const NOW_MS: i64 = 1_700_000_000_000;
 const VISIBILITY_MS: u64 = 1000;
 

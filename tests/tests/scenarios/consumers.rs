@@ -40,6 +40,7 @@ impl Cursors {
                 let time = Duration::from_millis(number(step, "time_ms", 0));
                 cursor().extend(queue(step), offset(step, "offset"), time).map(null)
             }
+            "dead_letter" => cursor().dead_letter(queue(step), offset(step, "offset")).map(null),
             "commit" => cursor().commit().map(null),
             "seek" => cursor().seek(seek(step)).map(null),
             "lag" => cursor().lag().map(|lag| json!(lag)),
@@ -94,6 +95,8 @@ fn options(given: &Value) -> CursorOptions {
             "max_pending" => options.max_pending = count() as usize,
             "hold_bytes" => options.hold_bytes = Some(count()),
             "max_attempts" => options.max_attempts = Some(count() as u32),
+            "ordered" => options.ordered = value.as_bool().expect("expected a boolean"),
+            "keep_leases" => options.keep_leases = value.as_bool().expect("expected a boolean"),
             "by_priority" => options.by_priority = value.as_bool().expect("expected a boolean"),
             "tags" => options.tags = TagFilter::parse(text(given, name)).unwrap(),
             "where" => {

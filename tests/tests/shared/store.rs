@@ -262,6 +262,25 @@ fn delays_do_not_end_early() {
 }
 
 #[test]
+fn order_and_kept_leases_survive_a_takeover() {
+    let (dir, clock) = (tempdir().unwrap(), Arc::new(Clock::manual(1 << 40)));
+    let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
+    let (owner, client) = (open(), open());
+    let options = CursorOptions { ordered: true, keep_leases: true, ..CursorOptions::default() };
+    let [first, second] = [0, 1].map(|_| client.cursor("broker", "jobs", options.clone()).unwrap());
+    ["one", "two"].into_iter().for_each(|body| _ = put(&owner, body));
+    assert_eq!(take(&first, LONG), Some((0, 1)));
+    second.extend(0, QueueOffset::ZERO, LONG * 100).unwrap();
+    let due_ms = second.next_due_ms();
+    owner.close().unwrap();
+    assert_eq!(take(&first, NOW), None);
+    first.close().unwrap();
+    assert_eq!((take(&second, NOW), second.next_due_ms()), (None, due_ms));
+    second.dead_letter(0, QueueOffset::ZERO).unwrap();
+    assert_eq!(take(&second, LONG), Some((1, 1)));
+}
+
+#[test]
 fn a_client_waits_for_space() {
     let dir = tempdir().unwrap();
     let (owner, client, log) = (open(&dir), open(&dir), dir.path().join("commitlog"));

@@ -1,0 +1,157 @@
+//! Tests of ordered cursors, kept leases and explicit dead letters.
+
+use super::*;
+use crate::derived::TagFilter;
+
+const LEASE: Duration = Duration::from_millis(VISIBILITY_MS);
+const FIRST: QueueOffset = QueueOffset::ZERO;
+
+fn ordered() -> CursorOptions {
+    CursorOptions { ordered: true, ..quick() }
+}
+
+fn leasing() -> CursorOptions {
+    CursorOptions { keep_leases: true, ..quick() }
+}
+
+/// Returns a world with `count` messages in queue 0, and a cursor.
+fn filled(count: u64, options: CursorOptions) -> (World, Cursor) {
+    let world = World::new();
+    world.append(0, count);
+    let cursor = world.cursor(options);
+    (world, cursor)
+}
+
+fn dead_count(world: &World) -> usize {
+    world.store.wait_indexed().unwrap();
+    world.store.read("%DLQ%billing", 0, FIRST, ReadLimits::default()).unwrap().len()
+}
+
+#[test]
+fn ordered_queue_is_blocked_until_all_its_messages_are_acknowledged() {
+    let (world, cursor) = filled(4, ordered());
+    assert_eq!(poll(&cursor, 2), [(0, 0, 1), (0, 1, 1)]);
+    world.append(1, 1);
+    ack(&cursor, 0, 0).unwrap();
+    assert_eq!(poll(&world.cursor(CursorOptions { ordered: true, ..leasing() }), 9), [(1, 0, 1)]);
+    cursor.nack(0, QueueOffset::new(1), LEASE).unwrap();
+    assert_eq!(poll(&cursor, 9), []);
+    ack(&cursor, 0, 1).unwrap();
+    assert_eq!(poll(&cursor, 9), [(0, 2, 1), (0, 3, 1)]);
+}
+
+#[test]
+fn poisoned_message_does_not_use_up_the_attempts_of_later_ones() {
+    let (world, cursor) = filled(3, CursorOptions { max_attempts: Some(3), ..ordered() });
+    poll(&cursor, 2);
+    cursor.nack(0, QueueOffset::new(1), Duration::ZERO).unwrap();
+    for expected in [(0, 0, 2), (0, 0, 3), (0, 1, 2)] {
+        let due_ms = world.clock.now_ms() + VISIBILITY_MS as i64;
+        assert_eq!((poll(&cursor, 9), cursor.next_due_ms()), (vec![], Some(due_ms)));
+        world.clock.advance(VISIBILITY_MS as i64);
+        assert_eq!(poll(&cursor, 9), [expected]);
+    }
+    assert_eq!(dead_count(&world), 1);
+}
+
+#[test]
+fn ordered_cursor_with_a_filter_continues_after_a_crash() {
+    let options = || CursorOptions { tags: TagFilter::parse("a").unwrap(), ..ordered() };
+    let (world, old) = filled(0, options());
+    for tag in ["a", "b", "a", "b", "a"] {
+        world.store.append(&Message::new("orders", 0, b"job").tags(tag)).unwrap();
+    }
+    assert_eq!(poll(&old, 2), [(0, 0, 1), (0, 2, 1)]);
+    let world = world.after_crash(false);
+    let cursor = world.cursor(options());
+    for (offset, attempt) in [(0, 2), (2, 2), (4, 1)] {
+        assert_eq!(poll(&cursor, 9), [(0, offset, attempt)]);
+        ack(&cursor, 0, offset).unwrap();
+    }
+}
+
+#[test]
+fn any_handle_that_unblocks_an_ordered_queue_wakes_the_watch() {
+    let calls: [fn(&Cursor) -> Result<()>; 4] = [
+        |cursor| cursor.ack(0, FIRST),
+        |cursor| cursor.dead_letter(0, FIRST),
+        |cursor| cursor.nack(0, FIRST, Duration::ZERO),
+        |cursor| cursor.extend(0, FIRST, Duration::ZERO),
+    ];
+    for (call, count) in calls.into_iter().flat_map(|call| [(call, 1), (call, 2)]) {
+        let (world, cursor) = filled(3, ordered());
+        let (other, watch) = (world.cursor(leasing()), cursor.watch().unwrap());
+        for &(_, offset, _) in &poll(&cursor, count)[1..] {
+            cursor.nack(0, QueueOffset::new(offset), Duration::ZERO).unwrap();
+        }
+        watch.clear();
+        assert!(poll(&cursor, 9).is_empty() && !watch.wait(Duration::ZERO).unwrap());
+        call(&other).unwrap();
+        assert!(watch.wait(Duration::ZERO).unwrap() && !poll(&cursor, 9).is_empty());
+    }
+}
+
+#[test]
+fn kept_leases_survive_their_handle_and_a_crash() {
+    let (world, cursor) = filled(2, CursorOptions { max_pending: 1, ..leasing() });
+    assert_eq!([poll(&cursor, 9), poll(&cursor, 9)], [[(0, 0, 1)], [(0, 1, 1)]]);
+    drop(cursor);
+    let old = world.cursor(leasing());
+    old.extend(0, FIRST, LEASE * 5).unwrap();
+    let world = world.after_crash(false);
+    let cursor = world.cursor(leasing());
+    assert_eq!(poll(&cursor, 9), []);
+    world.clock.advance(VISIBILITY_MS as i64);
+    assert_eq!(poll(&cursor, 9), [(0, 1, 2)]);
+}
+
+#[test]
+fn last_attempt_can_be_extended() {
+    let (world, cursor) = filled(1, CursorOptions { max_attempts: Some(1), ..leasing() });
+    poll(&cursor, 9);
+    cursor.extend(0, FIRST, LEASE * 3).unwrap();
+    for count in [0, 1] {
+        world.clock.advance(2 * VISIBILITY_MS as i64);
+        assert_eq!((poll(&cursor, 9), dead_count(&world)), (vec![], count));
+    }
+}
+
+#[test]
+fn concurrent_calls_move_a_dead_letter_once() {
+    let (world, cursor) = filled(20, quick());
+    for queue in [0, 7] {
+        assert_eq!(cursor.dead_letter(queue, FIRST).unwrap_err().kind(), ErrorKind::Invalid);
+    }
+    poll(&cursor, 20);
+    ack(&cursor, 0, 3).unwrap();
+    let move_all = || (0..20).for_each(|at| cursor.dead_letter(0, QueueOffset::new(at)).unwrap());
+    thread::scope(|scope| (0..4).for_each(|_| _ = scope.spawn(move_all)));
+    assert_eq!((dead_count(&world), cursor.next_due_ms()), (19, None));
+}
+
+#[test]
+fn dead_letter_without_a_valid_topic_stays_pending() {
+    let (world, _) = filled(1, quick());
+    let cursor = world.store.cursor("two words", "orders", quick()).unwrap();
+    poll(&cursor, 1);
+    assert_eq!(cursor.dead_letter(0, FIRST).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(cursor.lag().unwrap().messages, 1);
+}
+
+#[test]
+fn dead_letters_of_delayed_and_prepared_messages_are_not_parked_again() {
+    let (world, cursor) = filled(0, quick());
+    let message = Message::new("orders", 0, b"job");
+    world.store.commit(&world.store.prepare(&message).unwrap()).unwrap();
+    world.store.append(&message.delay(LEASE)).unwrap();
+    world.clock.advance(2 * VISIBILITY_MS as i64);
+    world.store.run(Task::Deliver).unwrap();
+    world.store.wait_indexed().unwrap();
+    for (queue, offset, _) in poll(&cursor, 9) {
+        cursor.dead_letter(queue, QueueOffset::new(offset)).unwrap();
+    }
+    let world = world.after_crash(false);
+    assert_eq!(dead_count(&world), 2);
+    assert!(world.store.delayed(None, 9).unwrap().is_empty());
+    assert!(world.store.transactions(Duration::ZERO, 9).unwrap().is_empty());
+}

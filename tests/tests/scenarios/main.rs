@@ -23,7 +23,8 @@ use crate::world::World;
 /// Scenarios that depend on the absence of background threads, or have clients of their own.
 const NOT_FOR_CLIENTS: &[&str] = &[
     "closed",
-    "cursors_gone",
+    "cursors_gone
+    cursors_ordered",
     "delay",
     "directories",
     "full",
@@ -76,6 +77,7 @@ scenarios! {
     cursors,
     cursors_again,
     cursors_gone,
+    cursors_ordered,
     cursors_seek,
     delay,
     delete_topic,

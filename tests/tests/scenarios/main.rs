@@ -23,8 +23,7 @@ use crate::world::World;
 /// Scenarios that depend on the absence of background threads, or have clients of their own.
 const NOT_FOR_CLIENTS: &[&str] = &[
     "closed",
-    "cursors_gone
-    cursors_ordered",
+    "cursors_gone",
     "delay",
     "directories",
     "full",

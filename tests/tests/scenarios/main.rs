@@ -76,6 +76,7 @@ scenarios! {
     cursors,
     cursors_again,
     cursors_gone,
+    cursors_ordered,
     cursors_seek,
     delay,
     delete_topic,

@@ -11,10 +11,11 @@ use rocketmq_proxy::{ClientSessionRegistry, ResourceIdentity};
 use spanlog::Store;
 use tokio_util::sync::CancellationToken;
 
+use crate::acl::{Acl, Permission, SUB, authorize_group, authorize_topic};
 use crate::args::Args;
 use crate::catalog::{self, DEAD_LETTER_PREFIX, Group, MAX_QUEUES, Settings, Topic};
 use crate::status::{Refusal, Reply};
-use crate::subscription::Subscription;
+use crate::subscription::{IDLE_TIMEOUT, Subscription};
 use crate::transactions::Producers;
 
 /// The name of the broker and of its cluster in routes.
@@ -35,14 +36,14 @@ pub struct Broker {
     pub sent: AtomicU32,
     /// Age at which an open transaction is checked.
     pub transaction_check: Duration,
-    pub has_acl: bool,
+    pub acl: Option<Acl>,
     auto_create: bool,
     /// By group and topic.
     subscriptions: Mutex<HashMap<(String, String), Arc<Subscription>>>,
 }
 
 impl Broker {
-    pub fn new(store: Store, args: &Args) -> Self {
+    pub fn new(store: Store, acl: Option<Acl>, args: &Args) -> Self {
         Self {
             store,
             shutdown: CancellationToken::new(),
@@ -50,7 +51,7 @@ impl Broker {
             producers: Producers::default(),
             sent: AtomicU32::default(),
             transaction_check: args.transaction_check,
-            has_acl: args.acl.is_some(),
+            acl,
             auto_create: !args.no_auto_create,
             subscriptions: Mutex::default(),
         }
@@ -88,26 +89,28 @@ impl Broker {
         self.blocking(move |broker| catalog::create(&broker.store, &name)).await
     }
 
-    /// Returns the number of queues of a topic. Creates the topic if that is allowed.
-    pub async fn queue_count(self: &Arc<Self>, topic: &str) -> Reply<u32> {
+    /// Checks the permission for a topic, may create it, and returns its number of queues.
+    pub async fn use_topic(self: &Arc<Self>, topic: &str, wanted: Permission) -> Reply<u32> {
+        authorize_topic(topic, wanted)?;
         match topic.strip_prefix(DEAD_LETTER_PREFIX) {
             Some(group) => self.settings::<Group>(group).await.map(|_| 1),
             None => Ok(self.settings::<Topic>(topic).await?.queues.clamp(1, MAX_QUEUES)),
         }
     }
 
-    /// Returns the subscription of a group to a topic. Opens it if necessary.
+    /// Checks the permissions for a group and a topic, and returns their subscription.
     pub async fn subscription(
         self: &Arc<Self>,
         group: &ResourceIdentity,
         topic: &ResourceIdentity,
     ) -> Reply<Arc<Subscription>> {
         let key = (group.to_string(), topic.to_string());
+        authorize_group(&key.0).and(authorize_topic(&key.1, SUB))?;
         if let Some(subscription) = self.subscriptions.lock().get(&key) {
             subscription.touch();
             return Ok(Arc::clone(subscription));
         }
-        self.queue_count(&key.1).await?;
+        self.use_topic(&key.1, SUB).await?;
         let group = self.settings(&key.0).await?;
         self.blocking(move |broker| broker.subscribe(key, &group)).await
     }
@@ -122,8 +125,9 @@ impl Broker {
         Ok(Arc::clone(self.subscriptions.lock().entry(key).or_insert_with(|| Arc::clone(&opened))))
     }
 
-    /// Closes idle subscriptions, renews leases and flushes acknowledgements.
+    /// Closes idle sessions and subscriptions, renews leases and flushes acknowledgements.
     pub fn maintain_subscriptions(&self) -> Reply<()> {
+        self.sessions.reap_expired(IDLE_TIMEOUT, IDLE_TIMEOUT);
         let mut open = self.subscriptions.lock();
         // Keeps the idle ones until the lock is released, because closing a cursor flushes.
         let all: Vec<_> = open.values().cloned().collect();

@@ -1,6 +1,7 @@
 //! Topics and consumer groups. Their settings are JSON values in the state of the store, which
 //! retention never deletes.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
@@ -20,8 +21,13 @@ const MAX_NAMES: usize = 10_000;
 /// Precedes the name of a group in that of its dead-letter topic.
 pub const DEAD_LETTER_PREFIX: &str = "%DLQ%";
 
+/// Precedes it in those of the retry topics of a RocketMQ broker.
+pub const RETRY_PREFIX: &str = "%RETRY%";
+
 /// The settings of a topic or a group.
-pub trait Settings: Default + PartialEq + Serialize + DeserializeOwned + Send + 'static {
+pub trait Settings:
+    Debug + Default + PartialEq + Serialize + DeserializeOwned + Send + 'static
+{
     /// "topic" or "group".
     const KIND: &str;
     /// The status for an unknown name.
@@ -50,7 +56,7 @@ impl Settings for Topic {
 
     fn check_name(name: &str) -> Reply<()> {
         check_topic(name).map_err(Refusal::invalid_as(Code::IllegalTopic))?;
-        match is_system_topic(name) {
+        match is_system_topic(name) || name.starts_with(RETRY_PREFIX) {
             true => Err(Refusal::new(Code::IllegalTopic, format!("{name} is a system topic"))),
             false => Ok(()),
         }
@@ -103,9 +109,11 @@ pub fn find<T: Settings>(store: &Store, name: &str) -> Result<Option<T>> {
 
 /// Creates `name` or replaces its settings, durably.
 pub fn save<T: Settings>(store: &Store, name: &str, settings: &T) -> Result<()> {
-    // A restart with the same options must not need disk space.
-    if find::<T>(store, name).is_ok_and(|saved| saved.as_ref() == Some(settings)) {
-        return Ok(());
+    match find::<T>(store, name) {
+        // A restart with the same options must not need disk space.
+        Ok(Some(old)) if old == *settings => return Ok(()),
+        Ok(Some(old)) => log::warn!("changing {name} from {old:?} to {settings:?}"),
+        _ => {}
     }
     let value = serde_json::to_vec(settings).expect("settings contain no maps");
     store.set_state(&key::<T>(name), Some(&value))

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use rocketmq_proxy::v2::Code;
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -29,6 +29,8 @@ pub struct Connection {
     pub peer: SocketAddr,
     /// Canceled when the connection has ended.
     pub closed: CancellationToken,
+    /// Notified by each authenticated request.
+    pub admitted: Notify,
     unsent: Arc<AtomicUsize>,
     unanswered: Arc<AtomicUsize>,
     /// Keeps concurrent reads from passing the check of `unsent` together.
@@ -37,7 +39,7 @@ pub struct Connection {
 
 /// Bytes that count towards a total until this is dropped.
 pub struct Charge {
-    own: AtomicUsize,
+    own: usize,
     total: Arc<AtomicUsize>,
 }
 
@@ -49,13 +51,13 @@ struct Counted {
 
 impl Connection {
     pub fn new(peer: SocketAddr) -> Self {
-        let (closed, unsent, unanswered, reading) = Default::default();
-        Self { peer, closed, unsent, unanswered, reading }
+        let (closed, admitted, unsent, unanswered, reading) = Default::default();
+        Self { peer, closed, admitted, unsent, unanswered, reading }
     }
 
     /// Counts a part of a response until it is written to the socket or discarded.
     pub fn count_unsent(&self, bytes: Bytes) -> Bytes {
-        let charge = Charge::new(&self.unsent);
+        let mut charge = Charge::new(&self.unsent);
         charge.add(bytes.len());
         Bytes::from_owner(Counted { bytes, _charge: charge })
     }
@@ -72,25 +74,30 @@ impl Connection {
     }
 
     /// Returns the charge for the bytes of a new request.
-    pub fn begin_request(&self) -> Charge {
-        Charge::new(&self.unanswered)
+    pub fn begin_request(&self) -> Result<Charge, Status> {
+        self.admitted.notify_one();
+        // Up to this limit, a consumer that gets no messages can still acknowledge.
+        if self.unsent.load(Relaxed) >= 4 * MAX_UNSENT_BYTES {
+            return Err(Status::resource_exhausted("too many responses are unread"));
+        }
+        Ok(Charge::new(&self.unanswered))
     }
 }
 
 impl Charge {
     fn new(total: &Arc<AtomicUsize>) -> Self {
-        Self { own: AtomicUsize::new(0), total: Arc::clone(total) }
+        Self { own: 0, total: Arc::clone(total) }
     }
 
     /// Returns the new total.
-    fn add(&self, len: usize) -> usize {
-        self.own.fetch_add(len, Relaxed);
+    fn add(&mut self, len: usize) -> usize {
+        self.own += len;
         self.total.fetch_add(len, Relaxed) + len
     }
 
     /// Counts a part of a request. Fails if the other requests have used up the limit.
-    pub fn receive(&self, len: usize) -> Result<(), Status> {
-        if self.add(len).saturating_sub(self.own.load(Relaxed)) > MAX_UNANSWERED_BYTES {
+    pub fn receive(&mut self, len: usize) -> Result<(), Status> {
+        if self.add(len) - self.own > MAX_UNANSWERED_BYTES {
             let text = format!("the unanswered requests exceed {MAX_UNANSWERED_BYTES} bytes");
             return Err(Status::resource_exhausted(text));
         }
@@ -100,7 +107,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.total.fetch_sub(*self.own.get_mut(), Relaxed);
+        self.total.fetch_sub(self.own, Relaxed);
     }
 }
 

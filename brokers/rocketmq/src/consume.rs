@@ -1,24 +1,22 @@
-//! Receives and acknowledges messages, for push consumers and simple consumers.
+//! Delivers messages to push consumers and simple consumers.
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ProxyMessageExt, ReceiveMessageRequest, ReceivedMessage};
 use spanlog::{Cursor, Delivery, MissedRange, QueueOffset, ReadLimits};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::acknowledge::{Handle, MAX_INVISIBLE, check_invisible, now_ms, time_after};
 use crate::broker::Broker;
-use crate::connection::CONNECTION;
+use crate::connection::{CONNECTION, Connection};
 use crate::message::for_consumer;
 use crate::status::{Refusal, Reply};
-use crate::subscription::{Address, Lease, PUSH_LEASE, Subscription};
+use crate::subscription::{Lease, PUSH_LEASE, Subscription};
 
 /// The property from which the proxy takes the receipt handle.
 const RECEIPT_HANDLE: &str = "POP_CK";
-
-/// The longest invisible time. It is also the longest delay of a retry.
-const MAX_INVISIBLE: Duration = Duration::from_secs(24 * 3600);
 
 impl Broker {
     /// Delivers messages to the consumer `client`, or waits for some. They can come from any queue:
@@ -30,14 +28,16 @@ impl Broker {
     ) -> Reply<Vec<ReceivedMessage>> {
         let invisible_duration = invisible_time(request)?;
         let subscription = self.subscription(&request.group, &request.target.topic).await?;
+        let attempt = request.attempt_id.as_deref().inspect(|id| subscription.abandon(id));
         let messages = self.long_poll(&subscription, request).await?;
-        let lease = request.auto_renew.then(|| Lease::new(client, CONNECTION.get()));
+        let lease = request.auto_renew.then(|| Lease::new(client, attempt, CONNECTION.get()));
+        let expiry_ms = if request.auto_renew { i64::MAX } else { time_after(invisible_duration) };
         let deliver = |mut message: ProxyMessageExt| {
             let queue = message.queue_id.cast_unsigned();
             let offset = QueueOffset::new(message.queue_offset.cast_unsigned());
             subscription.set_renewal((queue, offset), lease.clone());
-            let handle = format!("{queue}:{offset}:{}", message.store_timestamp);
-            message.message.put_property(RECEIPT_HANDLE, handle);
+            let handle = Handle { queue, offset, store_ms: message.store_timestamp, expiry_ms };
+            message.message.put_property(RECEIPT_HANDLE, handle.to_string());
             ReceivedMessage { message, invisible_duration }
         };
         Ok(messages.into_iter().map(deliver).collect())
@@ -92,48 +92,42 @@ impl Broker {
         let terms = (request.filter_expression.clone(), invisible_time(request)?);
         let (limits, permission) =
             (read_limits(request.batch_size), connection.begin_read().await?);
+        let polling = Arc::clone(&subscription.polling).write_owned().await;
         self.blocking(move |broker| {
             let _permission = permission;
             let cursor = subscription.handle(&broker.store, &terms)?;
             let delivery = cursor.poll(limits, Duration::ZERO)?;
-            report_losses(&cursor, &delivery);
-            // A corrupt message is retried like one that a consumer could not process.
-            let report = |error| log::error!("cannot deliver to group {}: {error}", cursor.name());
-            let copy = |stored| for_consumer(&stored, &connection).map_err(report).ok();
             let has_more = !delivery.is_empty() || !delivery.missed().is_empty();
             let due_ms = if has_more { Some(0) } else { cursor.next_due_ms() };
-            Ok((delivery.iter().filter_map(copy).collect(), due_ms))
+            drop(polling);
+            report_losses(&cursor, &delivery);
+            Ok((copy_valid(&subscription, &delivery, &connection), due_ms))
         })
         .await
     }
-
-    /// Ends the renewal of the message with this receipt handle, and applies `change` to it.
-    pub fn settle(
-        &self,
-        subscription: &Subscription,
-        handle: &str,
-        change: impl FnOnce(&Cursor, u32, QueueOffset) -> spanlog::Result<()>,
-    ) -> Reply<()> {
-        let invalid = || Refusal::new(Code::InvalidReceiptHandle, "unknown receipt handle");
-        let ((queue, offset), store_ms) = parse_handle(handle).ok_or_else(invalid)?;
-        // After a power failure, another message can have the same offset.
-        let batch = self.store.read(subscription.cursor.topic(), queue, offset, read_limits(1))?;
-        if let Some(stored) = batch.get(0)
-            && stored.decode()?.store_ms() != store_ms
-        {
-            return Err(invalid());
-        }
-        subscription.set_renewal((queue, offset), None);
-        change(&subscription.cursor, queue, offset)
-            .map_err(Refusal::invalid_as(Code::InvalidReceiptHandle))
-    }
 }
 
-/// Parses `QUEUE:OFFSET:STORE_TIME`.
-fn parse_handle(handle: &str) -> Option<(Address, i64)> {
-    let (queue, rest) = handle.split_once(':')?;
-    let (offset, store_ms) = rest.split_once(':')?;
-    Some(((queue.parse().ok()?, QueueOffset::new(offset.parse().ok()?)), store_ms.parse().ok()?))
+/// Copies the messages of a delivery. A corrupt one is retried as if a consumer had failed, and so
+/// are those that must not overtake it.
+fn copy_valid(
+    subscription: &Subscription,
+    delivery: &Delivery,
+    connection: &Connection,
+) -> Vec<ProxyMessageExt> {
+    let (mut copies, mut blocked) = (Vec::new(), None);
+    for stored in delivery.iter() {
+        if blocked == Some(stored.queue()) {
+            continue;
+        }
+        match for_consumer(&stored, connection) {
+            Ok(copy) => copies.push(copy),
+            Err(error) => {
+                log::error!("cannot deliver to group {}: {error}", subscription.cursor.name());
+                blocked = subscription.is_fifo.then_some(stored.queue());
+            }
+        }
+    }
+    copies
 }
 
 /// Returns the limits of one response. Its first message may be larger.
@@ -143,20 +137,6 @@ pub fn read_limits(batch_size: u32) -> ReadLimits {
 
 fn invisible_time(request: &ReceiveMessageRequest) -> Reply<Duration> {
     if request.auto_renew { Ok(PUSH_LEASE) } else { check_invisible(request.invisible_duration) }
-}
-
-/// Returns `time` if a message may be invisible for that long.
-pub fn check_invisible(time: Duration) -> Reply<Duration> {
-    if time > MAX_INVISIBLE {
-        let text = format!("the invisible time is {time:?}, limit {MAX_INVISIBLE:?}");
-        return Err(Refusal::new(Code::IllegalInvisibleTime, text));
-    }
-    Ok(time)
-}
-
-/// Returns the time in milliseconds since 1970.
-pub fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
 }
 
 fn time_until(due_ms: i64) -> Duration {

@@ -9,11 +9,15 @@ use rocketmq_proxy::v2::{self, pull_message_response, receive_message_response};
 use rocketmq_proxy::{
     DefaultMessagingProcessor, PreparedTransactionRegistration, ProxyGrpcService, ResourceIdentity,
 };
+use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::broker::Broker;
 use crate::message::{complete, keep_times};
 use crate::status::status;
+
+/// The header that identifies a client.
+pub const CLIENT_ID: &str = "x-mq-client-id";
 
 type Answer<T> = Result<Response<T>, Status>;
 type Items<T> = BoxStream<'static, Result<T, Status>>;
@@ -22,6 +26,8 @@ type Items<T> = BoxStream<'static, Result<T, Status>>;
 pub struct Grpc {
     pub broker: Arc<Broker>,
     pub proxy: ProxyGrpcService<DefaultMessagingProcessor>,
+    /// The proxy refuses a compressed request if all its buffers are in use.
+    pub gzip_slots: Semaphore,
 }
 
 /// Implements each call with a method of `self` or of the proxy.
@@ -73,6 +79,9 @@ impl Grpc {
         mut request: Request<v2::SendMessageRequest>,
     ) -> Answer<v2::SendMessageResponse> {
         request.get_mut().messages.iter_mut().for_each(keep_times);
+        let mut all = request.get_ref().messages.iter().flat_map(|one| &one.system_properties);
+        let is_compressed = all.any(|system| system.body_encoding() == v2::Encoding::Gzip);
+        let _slot = if is_compressed { self.gzip_slots.acquire().await.ok() } else { None };
         self.proxy.send_message(request).await
     }
 
@@ -155,7 +164,7 @@ impl Grpc {
 }
 
 fn client_id<T>(request: &Request<T>) -> String {
-    let id = request.metadata().get("x-mq-client-id").and_then(|value| value.to_str().ok());
+    let id = request.metadata().get(CLIENT_ID).and_then(|value| value.to_str().ok());
     id.unwrap_or_default().to_owned()
 }
 

@@ -1,9 +1,12 @@
 //! Serves a spanlog store to RocketMQ 5 clients.
 //!
-//! A request passes through `server` (connections), `grpc` (corrections of the proxy), the crate
-//! `rocketmq-proxy` (validation, access control) and `services` to a method of [`Broker`].
+//! A request passes through `server` (connections), `request` (authentication, sizes), `grpc`
+//! (corrections of the proxy), the crate `rocketmq-proxy` (validation) and `services` to a method
+//! of [`Broker`], which checks the permissions.
 #![recursion_limit = "256"]
 
+mod acknowledge;
+mod acl;
 mod args;
 mod broker;
 mod catalog;
@@ -14,6 +17,7 @@ mod message;
 mod offsets;
 mod produce;
 mod proxy;
+mod request;
 mod server;
 mod services;
 mod status;
@@ -32,6 +36,7 @@ use spanlog_cli::{Failure, Outcome};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::acl::Acl;
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::tls::Tls;
@@ -50,15 +55,15 @@ async fn main() -> ExitCode {
 async fn run(args: &Args) -> Outcome<()> {
     // Mistakes in these options must be reported before a broker's store is changed.
     let tls = Tls::new(args.tls_cert.as_deref().zip(args.tls_key.as_deref()))?;
-    let acl = proxy::read_acl(args.acl.as_deref()).await?;
+    let acl = args.acl.as_deref().map(Acl::read).transpose()?;
     let cannot_listen = |error| Failure::other(&format!("listen on {}", args.listen), &error);
     let listener = TcpListener::bind(args.listen).await.map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
     if !address.ip().is_loopback() && acl.is_none() {
         log::warn!("without --acl, every client that reaches {address} can send and consume");
     }
-    let broker = Arc::new(Broker::new(open_store(args)?, args));
-    let service = proxy::service(&broker, acl)?;
+    let broker = Arc::new(Broker::new(open_store(args)?, acl, args));
+    let service = proxy::service(&broker)?;
     stop_on_signal(&broker).map_err(|error| Failure::other("handle signals", &error))?;
     // Standard output may be closed.
     let _ = writeln!(io::stdout(), "listening on {address}");
@@ -75,7 +80,11 @@ fn open_store(args: &Args) -> Outcome<Store> {
     if target.options.read_only {
         return Err(Failure::usage("cannot serve a read-only store"));
     }
-    let store = Store::open(target.root, target.options.deliver(true))?;
+    if !target.options.key_index {
+        // Transactions and the retries of a RocketMQ broker are found by their ids.
+        log::warn!("enabling the key index, which the broker needs");
+    }
+    let store = Store::open(target.root, target.options.deliver(true).key_index(true))?;
     takeover::import(&store)?;
     args.topics.iter().try_for_each(|(name, topic)| catalog::save(&store, name, topic))?;
     args.groups.iter().try_for_each(|(name, group)| catalog::save(&store, name, group))?;

@@ -11,6 +11,7 @@ use rocketmq_proxy::{
 use spanlog::{Boundary, QueueOffset, Seek};
 use tokio::time::Instant;
 
+use crate::acl::SUB;
 use crate::broker::Broker;
 use crate::connection::{CONNECTION, Connection};
 use crate::consume::read_limits;
@@ -62,7 +63,7 @@ impl Broker {
     ) -> Reply<QueueOffset> {
         let (topic, queue) = queue_of(&request.target);
         let (policy, time_ms) = (request.policy, request.timestamp_ms.unwrap_or(0));
-        self.queue_count(&topic).await?;
+        self.use_topic(&topic, SUB).await?;
         self.blocking(move |Self { store, .. }| {
             store.wait_indexed()?;
             Ok(match (store.bounds(&topic, queue), policy) {

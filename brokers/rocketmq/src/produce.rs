@@ -11,6 +11,7 @@ use spanlog::record::java_hash;
 use spanlog::record::property::{KEYS, TAGS};
 use spanlog::{Durability, Message};
 
+use crate::acl::PUB;
 use crate::broker::Broker;
 use crate::connection::CONNECTION;
 use crate::message::{BORN_MS, DELIVER_MS, MESSAGE_GROUP, TIMER_MS};
@@ -37,7 +38,7 @@ impl Broker {
             let text = "lite and priority messages are not supported";
             return Err(Refusal::new(Code::Unsupported, text));
         }
-        let queue = self.select_queue(message, self.queue_count(message.topic()).await?);
+        let queue = self.select_queue(message, self.use_topic(message.topic(), PUB).await?);
         if message.property(IS_PREPARED).is_some() {
             self.producers.add_topic(client, &entry.topic);
         }
@@ -89,7 +90,7 @@ impl Broker {
     /// Cancels a delayed message. Its recall handle is its id.
     pub async fn recall(self: &Arc<Self>, request: &RecallMessageRequest) -> Reply<()> {
         let (topic, id) = (request.topic.to_string(), request.recall_handle.clone());
-        self.queue_count(&topic).await?;
+        self.use_topic(&topic, PUB).await?;
         match self.blocking(move |broker| Ok(broker.store.cancel(&topic, &id)?)).await? {
             0 => Err(Refusal::new(Code::BadRequest, "the message was delivered or recalled")),
             _ => Ok(()),

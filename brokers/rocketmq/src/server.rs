@@ -7,32 +7,26 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use rocketmq_proxy::v2::messaging_service_server::MessagingServiceServer;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 use tonic::Status;
-use tonic::body::Body;
-use tonic::codegen::Service;
-use tonic::transport::server::TcpConnectInfo;
 
-use crate::connection::{CONNECTION, Connection};
+use crate::connection::Connection;
 use crate::grpc::Grpc;
-use crate::proxy::max_request_bytes;
+use crate::request::respond;
 use crate::tls::Tls;
 
 /// Maximum number of concurrent requests of a connection.
 const MAX_STREAMS: u32 = 1024;
 
-/// Time that a client has for the handshake, for its first request, and for answering a ping.
+/// Maximum size of the headers of a request. The proxy keeps some of them in a session.
+const MAX_HEADER_BYTES: u32 = 8 << 10;
+
+/// Time that a client has for the handshake, for its first authenticated request, and for a ping.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time that clients have to finish their requests and read the responses during a shutdown.
@@ -72,17 +66,17 @@ async fn serve_connection(
     socket.set_nodelay(true)?;
     let connection = Arc::new(Connection::new(socket.peer_addr()?));
     let _closed = connection.closed.drop_guard_ref();
-    let (shutdown, requested) = (&grpc.broker.shutdown, Notify::new());
+    let (shutdown, admitted) = (&grpc.broker.shutdown, connection.admitted.notified());
     let handshake = timeout(CLIENT_TIMEOUT, tls.accept(socket));
     let Some(stream) = shutdown.run_until_cancelled(handshake).await else { return Ok(()) };
     let service = service_fn(|request| {
-        requested.notify_one();
-        CONNECTION.scope(Arc::clone(&connection), respond(request, Arc::clone(&grpc)))
+        let response = respond(request, Arc::clone(&grpc), Arc::clone(&connection));
+        async { Ok::<_, Infallible>(response.await.unwrap_or_else(Status::into_http)) }
     });
     let mut served = pin!(protocol().serve_connection(TokioIo::new(stream??), service));
     tokio::select! {
         outcome = &mut served => return Ok(outcome?),
-        Err(elapsed) = timeout(CLIENT_TIMEOUT, requested.notified()) => return Err(elapsed.into()),
+        Err(elapsed) = timeout(CLIENT_TIMEOUT, admitted) => return Err(elapsed.into()),
         () = shutdown.cancelled() => served.as_mut().graceful_shutdown(),
     }
     Ok(served.await?)
@@ -92,28 +86,6 @@ fn protocol() -> http2::Builder<TokioExecutor> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).auto_date_header(false).max_concurrent_streams(MAX_STREAMS);
     builder.keep_alive_interval(CLIENT_TIMEOUT).keep_alive_timeout(CLIENT_TIMEOUT);
+    builder.max_header_list_size(MAX_HEADER_BYTES);
     builder
-}
-
-/// Answers a request, and counts its bytes and those of the response.
-async fn respond(
-    mut request: Request<Incoming>,
-    grpc: Arc<Grpc>,
-) -> Result<Response<Body>, Infallible> {
-    let connection = CONNECTION.get();
-    let addresses = TcpConnectInfo { local_addr: None, remote_addr: Some(connection.peer) };
-    request.extensions_mut().insert(addresses);
-    // The charge lasts until the response begins, or longer if the request is a stream.
-    let charge = Arc::new(connection.begin_request());
-    let counter = Arc::clone(&charge);
-    let request = request.map(|body| {
-        StreamBody::new(body.into_data_stream().map(move |data| {
-            let data = data.map_err(|error| Status::from_error(error.into()))?;
-            counter.receive(data.len()).map(|()| Frame::data(data))
-        }))
-    });
-    let max_bytes = max_request_bytes(&grpc.broker);
-    let mut service = MessagingServiceServer::from_arc(grpc).max_decoding_message_size(max_bytes);
-    let count = move |frame: Frame<_>| frame.map_data(|data| connection.count_unsent(data));
-    Ok(service.call(request).await?.map(|body| Body::new(body.map_frame(count))))
 }

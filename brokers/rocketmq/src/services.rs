@@ -17,11 +17,11 @@ use rocketmq_proxy_core::{
     ProxyContext, ServerSettingsPolicy, SettingsBackoffPolicy, SettingsPolicyProvider,
     SettingsPolicyValues,
 };
-use spanlog::Cursor;
 
+use crate::acknowledge::now_ms;
+use crate::acl::{ANY, PUB, authorize_group, authorize_topic};
 use crate::broker::{Broker, NAME};
 use crate::catalog::{self, Group};
-use crate::consume::{check_invisible, now_ms};
 use crate::status::{Refusal, status};
 
 /// RocketMQ's permission bits of a queue that can be read and written.
@@ -69,7 +69,7 @@ impl RouteService for Services {
         _: &'a [proxy::ResolvedEndpoint],
     ) -> ProxyServiceFuture<'a, TopicRouteData> {
         Box::pin(async {
-            let queues = self.0.queue_count(&topic.to_string()).await?;
+            let queues = self.0.use_topic(&topic.to_string(), ANY).await?;
             // The proxy replaces the address by the one that the client connected to.
             let master = HashMap::from([(0, NAME.into())]);
             Ok(TopicRouteData {
@@ -97,7 +97,9 @@ impl MetadataService for Services {
         group: &'a ResourceIdentity,
     ) -> ProxyServiceFuture<'a, Option<SubscriptionGroupMetadata>> {
         Box::pin(async {
-            let consume_message_orderly = self.0.settings::<Group>(&group.to_string()).await?.fifo;
+            let group = group.to_string();
+            authorize_group(&group)?;
+            let consume_message_orderly = self.0.settings::<Group>(&group).await?.fifo;
             Ok(Some(SubscriptionGroupMetadata { consume_message_orderly, ..Default::default() }))
         })
     }
@@ -114,7 +116,7 @@ impl SettingsPolicyProvider for Services {
         Box::pin(async {
             let values = match &settings.pub_sub {
                 Some(PubSub::Subscription(v2::Subscription { group: Some(group), .. })) => {
-                    // The client is not authorized yet, so the group must not be created here.
+                    // Only an authorized request may create the group.
                     let name = ResourceIdentity::new(&group.resource_namespace, &group.name);
                     let group = catalog::find(&self.0.store, &name.to_string());
                     consumer_settings(&group.map_err(Refusal::from)?.unwrap_or_default())
@@ -190,6 +192,7 @@ impl TransactionService for Services {
         request: &'a proxy::EndTransactionRequest,
     ) -> ProxyServiceFuture<'a, proxy::EndTransactionPlan> {
         Box::pin(async {
+            authorize_topic(&request.topic.to_string(), PUB)?;
             let request = request.clone();
             let reply = self.0.blocking(move |broker| broker.decide(&request)).await;
             Ok(proxy::EndTransactionPlan { status: status(&reply) })
@@ -222,31 +225,26 @@ impl ConsumerService for Services {
             let subscription = self.0.subscription(&request.group, &request.topic).await?;
             let mut results = Vec::new();
             for entry in &request.entries {
-                let reply = self.0.settle(&subscription, &entry.receipt_handle, Cursor::ack);
+                let reply = self.0.ack(&subscription, &entry.receipt_handle).await;
                 results.push(proxy::AckMessageResultEntry {
                     status: status(&reply),
                     message_id: entry.message_id.clone(),
                     receipt_handle: entry.receipt_handle.clone(),
                 });
-                tokio::task::consume_budget().await;
             }
             Ok(results)
         })
     }
 
-    /// Simple consumers renew a lease with this call, and push consumers reject a message.
     fn change_invisible_duration<'a>(
         &'a self,
         _: &'a ProxyContext,
         request: &'a proxy::ChangeInvisibleDurationRequest,
     ) -> ProxyServiceFuture<'a, proxy::ChangeInvisibleDurationPlan> {
         Box::pin(async {
-            let subscription = self.0.subscription(&request.group, &request.topic).await?;
-            let receipt_handle = request.receipt_handle.clone();
-            let reply = check_invisible(request.invisible_duration).and_then(|time| {
-                let extend = |cursor: &Cursor, queue, offset| cursor.extend(queue, offset, time);
-                self.0.settle(&subscription, &receipt_handle, extend)
-            });
+            let reply = self.0.hide(request).await;
+            let unchanged = |_| request.receipt_handle.clone();
+            let receipt_handle = reply.as_ref().map_or_else(unchanged, ToString::to_string);
             Ok(proxy::ChangeInvisibleDurationPlan { status: status(&reply), receipt_handle })
         })
     }
@@ -257,10 +255,7 @@ impl ConsumerService for Services {
         request: &'a proxy::ForwardMessageToDeadLetterQueueRequest,
     ) -> ProxyServiceFuture<'a, proxy::ForwardMessageToDeadLetterQueuePlan> {
         Box::pin(async {
-            let subscription = self.0.subscription(&request.group, &request.topic).await?;
-            let handle = request.receipt_handle.clone();
-            let work = move |own: &Broker| own.settle(&subscription, &handle, Cursor::dead_letter);
-            let status = status(&self.0.blocking(work).await);
+            let status = status(&self.0.dead_letter(request).await);
             Ok(proxy::ForwardMessageToDeadLetterQueuePlan { status })
         })
     }

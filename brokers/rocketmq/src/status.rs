@@ -51,6 +51,7 @@ impl From<Refusal> for ProxyError {
         match code {
             Code::TopicNotFound => canonical::topic_not_found(text).into(),
             Code::ConsumerGroupNotFound => canonical::subscription_group_not_found(text).into(),
+            Code::Forbidden => canonical::authorization_denied("request").into(),
             Code::TooManyRequests => Self::too_many_requests("store"),
             Code::InternalServerError => canonical::internal("store", text).into(),
             _ => canonical::argument(text).into(),

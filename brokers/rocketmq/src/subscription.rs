@@ -9,7 +9,7 @@ use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ClientSessionRegistry, ConsumerFilterExpression};
 use spanlog::{Cursor, CursorOptions, PropertyFilter, QueueOffset, Store, TagFilter, Watch};
 use tokio::io::unix::AsyncFd;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, RwLock};
 use tokio::time::Instant;
 
 use crate::catalog::Group;
@@ -25,8 +25,8 @@ pub const PUSH_LEASE: Duration = Duration::from_secs(15);
 /// Renewal ends after this time, so that a hanging listener cannot keep a message forever.
 const MAX_RENEWAL: Duration = Duration::from_secs(3600);
 
-/// A subscription is closed after this time without requests.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A subscription or a session is closed after this time without requests.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Number of combinations of filter and invisible time whose handles stay open.
 const MAX_HANDLES: usize = 8;
@@ -43,6 +43,11 @@ pub struct Subscription {
     pub cursor: Cursor,
     /// Held by the one long poll that waits for messages, so that a message does not wake all.
     pub turn: tokio::sync::Mutex<()>,
+    /// Locked exclusively by polls, which hold the cursor's own lock while they read the disk.
+    /// Acknowledgements wait here, so that they do not block the threads of the connections.
+    pub polling: Arc<RwLock<()>>,
+    /// Whether the group consumes each queue in order.
+    pub is_fifo: bool,
     options: CursorOptions,
     /// The handles for polls, oldest first.
     handles: Mutex<VecDeque<(Terms, Arc<Cursor>)>>,
@@ -58,6 +63,8 @@ pub struct Subscription {
 #[derive(Clone)]
 pub struct Lease {
     client: Arc<str>,
+    /// The id of the request that received the message.
+    attempt: Option<Arc<str>>,
     connection: Arc<Connection>,
     delivered: Instant,
     renewed: Instant,
@@ -77,9 +84,20 @@ impl Subscription {
         // SAFETY: the descriptor stays open and the same for as long as the watch exists.
         let watch = unsafe { AsyncFd::register(cursor.watch()?) }
             .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
-        let (turn, handles, cleared, leases) = Default::default();
-        let last_used = Mutex::new(Instant::now());
-        Ok(Self { cursor, turn, options, handles, watch, cleared, leases, last_used })
+        let (turn, polling, handles, cleared, leases) = Default::default();
+        let (is_fifo, last_used) = (group.fifo, Mutex::new(Instant::now()));
+        Ok(Self {
+            cursor,
+            turn,
+            polling,
+            is_fifo,
+            options,
+            handles,
+            watch,
+            cleared,
+            leases,
+            last_used,
+        })
     }
 
     /// Returns a handle that polls on these terms. May wait for the disk.
@@ -132,11 +150,17 @@ impl Subscription {
         };
     }
 
+    /// Stops renewing the leases of a request. A client repeats its id if it got no response.
+    pub fn abandon(&self, attempt: &str) {
+        self.leases.lock().retain(|_, lease| lease.attempt.as_deref() != Some(attempt));
+    }
+
     /// Renews the leases of the push consumers that are still connected.
     pub fn renew_leases(&self, sessions: &ClientSessionRegistry) {
         let due = |(&address, lease): (_, &Lease)| lease.is_due().then_some(address);
         let due: Vec<_> = self.leases.lock().iter().filter_map(due).collect();
         for address @ (queue, offset) in due {
+            let _no_poll = self.polling.blocking_read();
             // The lock keeps a renewal from replacing the delay of a message that was rejected.
             let mut leases = self.leases.lock();
             let Some(lease) = leases.get_mut(&address) else { continue };
@@ -149,9 +173,10 @@ impl Subscription {
 }
 
 impl Lease {
-    pub fn new(client: &str, connection: Arc<Connection>) -> Self {
+    pub fn new(client: &str, attempt: Option<&str>, connection: Arc<Connection>) -> Self {
         let now = Instant::now();
-        Self { client: client.into(), connection, delivered: now, renewed: now }
+        let (client, attempt) = (client.into(), attempt.map(Arc::from));
+        Self { client, attempt, connection, delivered: now, renewed: now }
     }
 
     fn is_due(&self) -> bool {

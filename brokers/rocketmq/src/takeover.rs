@@ -12,7 +12,7 @@ use spanlog_cli::{Failure, Outcome, parse_consumer_offsets};
 
 use crate::catalog::{self, Group, Settings, Topic};
 use crate::subscription::Address;
-use unacknowledged::{RETRY_PREFIX, Unacknowledged};
+use unacknowledged::Unacknowledged;
 
 /// The key of the state with the checksum of the consumer offsets that were imported last.
 const IMPORTED: &str = "rocketmq/imported-offsets";
@@ -88,15 +88,15 @@ fn read<T>(store: &Store, name: &str, parse: impl Fn(&[u8]) -> Result<T>) -> Out
 }
 
 fn import_offsets(store: &Store) -> Outcome<()> {
-    let parse = |bytes: &[u8]| Ok((parse_consumer_offsets(bytes)?, crc32fast::hash(bytes)));
-    let Some((all, checksum)) = read(store, "consumerOffset.json", parse)? else { return Ok(()) };
-    let checksum = checksum.to_be_bytes();
+    let Some(all) = read(store, "consumerOffset.json", parse_consumer_offsets)? else {
+        return Ok(());
+    };
+    let checksum = md5::compute(serde_json::to_vec(&all).expect("the keys are numbers")).0;
     if store.state(IMPORTED)?.is_some_and(|imported| imported == checksum) {
         return Ok(());
     }
     let is_served = |cursor: &&CursorOffsets| {
         Topic::check_name(&cursor.topic).and(Group::check_name(&cursor.name)).is_ok()
-            && !cursor.topic.starts_with(RETRY_PREFIX)
     };
     let served: Vec<_> = all.iter().filter(is_served).cloned().collect();
     store.set_cursors(&served)?;

@@ -17,6 +17,7 @@ use rocketmq_proxy::{
 use spanlog::{ErrorKind, KeyKind, KeyQuery, MessageView, ParkedMessage};
 use tokio::sync::mpsc;
 
+use crate::acl::{ACCOUNT, PUB};
 use crate::broker::Broker;
 use crate::message::{complete, convert};
 use crate::status::{Refusal, Reply, status};
@@ -32,7 +33,10 @@ const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 pub struct Producers(Mutex<HashMap<String, Producer>>);
 
 struct Producer {
+    /// The topics in its settings.
     topics: HashSet<ResourceIdentity>,
+    /// The topics in which it has prepared messages.
+    prepared: HashSet<ResourceIdentity>,
     /// Takes open transactions, each with the producer's name for its topic.
     checks: mpsc::Sender<(ParkedMessage, ResourceIdentity)>,
 }
@@ -41,7 +45,7 @@ impl Producers {
     /// Records that a producer may be asked about a topic, even if its settings do not list it.
     pub fn add_topic(&self, client: &str, topic: &ResourceIdentity) {
         if let Some(producer) = self.0.lock().get_mut(client) {
-            producer.topics.insert(topic.clone());
+            producer.prepared.insert(topic.clone());
         }
     }
 }
@@ -51,7 +55,7 @@ impl Broker {
     pub fn decide(&self, request: &EndTransactionRequest) -> Reply<()> {
         let (topic, id) = (request.topic.to_string(), &request.transaction_id);
         let is_commit = request.resolution == TransactionResolution::Commit;
-        if self.has_acl {
+        if self.acl.is_some() {
             self.check_topic_of(id, &topic)?;
         }
         let is_committed = || Ok::<_, Refusal>(!self.store.query(&topic, id, &by_id())?.is_empty());
@@ -63,7 +67,7 @@ impl Broker {
         }
     }
 
-    /// Checks that a transaction is in the topic for which the proxy has authorized the client.
+    /// Checks that a transaction is in the topic for which the client was authorized.
     fn check_topic_of(&self, id: &str, topic: &str) -> Reply<()> {
         let query = KeyQuery { max_messages: usize::MAX, ..by_id() };
         for stored in self.store.query(HALF_TOPIC, id, &query)?.iter() {
@@ -79,8 +83,8 @@ impl Broker {
         let mut by_topic = HashMap::<_, Vec<_>>::new();
         let mut producers = self.producers.0.lock();
         producers.retain(|_, producer| !producer.checks.is_closed());
-        for Producer { topics, checks } in producers.values() {
-            for topic in topics {
+        for Producer { topics, prepared, checks } in producers.values() {
+            for topic in topics.union(prepared) {
                 by_topic
                     .entry(topic.to_string())
                     .or_default()
@@ -102,19 +106,21 @@ impl Broker {
     }
 
     /// Returns a function that must see the proxy's replies on the telemetry stream of a client,
-    /// and the checks to send on it. The proxy confirms only topics that the client may send to.
+    /// and the checks to send on it.
     pub fn transaction_checks(
         self: &Arc<Self>,
         client: String,
     ) -> (impl Fn(&TelemetryCommand) + use<>, impl Stream<Item = TelemetryCommand> + use<>) {
         let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_CHECKS);
-        let broker = Arc::clone(self);
+        let (broker, account) = (Arc::clone(self), ACCOUNT.get());
         let observe = move |reply: &TelemetryCommand| {
             let Some(mut topics) = published_topics(reply) else { return };
+            if let Some(account) = &account {
+                topics.retain(|topic| account.may_use_topic(&topic.to_string(), PUB));
+            }
             let mut producers = broker.producers.0.lock();
-            let earlier = producers.remove(&client).filter(|old| old.checks.same_channel(&sender));
-            topics.extend(earlier.into_iter().flat_map(|old| old.topics));
-            producers.insert(client.clone(), Producer { topics, checks: sender.clone() });
+            let prepared = producers.remove(&client).map(|old| old.prepared).unwrap_or_default();
+            producers.insert(client.clone(), Producer { topics, prepared, checks: sender.clone() });
         };
         let broker = Arc::clone(self);
         let checks = stream::poll_fn(move |context| receiver.poll_recv(context));

@@ -94,6 +94,11 @@ class Stub:
         names = {"group": {"name": "g"}, "topic": {"name": "t"}}
         return self.call("AckMessage", entries=entries, **names).status.code
 
+    def hide(self, handle, time):
+        fields = {"receipt_handle": handle, "invisible_duration": seconds(time)}
+        names = {"group": {"name": "g"}, "topic": {"name": "t"}}
+        return self.call("ChangeInvisibleDuration", **fields, **names).status.code
+
     def decide(self, sent, resolution, topic="t"):
         ids = {"message_id": sent.message_id, "transaction_id": sent.transaction_id}
         response = self.call("EndTransaction", topic={"name": topic}, resolution=resolution, **ids)

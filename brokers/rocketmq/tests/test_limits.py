@@ -1,5 +1,6 @@
 """Limits, slow clients, TLS, a full disk, and shutdown."""
 
+import gzip
 import itertools
 import os
 import re
@@ -71,6 +72,26 @@ def test_size_of_a_message_is_limited(server):
     with pytest.raises(grpc.RpcError):
         stub.try_send(bytes(2 * MIB))
     assert bodies(drain(stub)) == [bytes(MIB)]
+
+
+def test_only_bodies_may_be_large(server):
+    stub = Stub(server.start())
+    for call, fields in [
+        ("SendMessage", {"messages": [{}] * 100_000}),
+        ("SendMessage", {"messages": [message(b"x", keys=[""] * 100_000)]}),
+        ("AckMessage", {"entries": [{}] * 100_000}),
+        ("QueryRoute", {"endpoints": {"addresses": [{}] * 2000}}),
+    ]:
+        with pytest.raises(grpc.RpcError):
+            stub.call(call, **fields)
+    assert stub.call("SendMessage", messages=[message(bytes(MIB))] * 4).status.code == pb.OK
+
+
+def test_compressed_sends_wait_for_a_buffer(server):
+    stub, body = Stub(server.start("--durability", "group")), gzip.compress(bytes(100_000))
+    with ThreadPoolExecutor(64) as pool:
+        responses = pool.map(lambda _: stub.try_send(body, body_encoding=pb.GZIP), range(128))
+        assert {response.status.code for response in responses} == {pb.OK}
 
 
 def test_number_of_connections_is_limited(server):

@@ -1,8 +1,6 @@
 """Calls and arguments that the tests with the official clients do not cover."""
 
 import gzip
-import hmac
-import json
 import time
 
 import pytest
@@ -83,10 +81,11 @@ def test_invalid_requests_get_specific_codes(stub):
         (pb.UNSUPPORTED, {"message_type": pb.LITE, "lite_topic": "a"}),
     ]:
         assert stub.try_send(b"x", **fields).status.code == code, fields
-    nested = {"type": pb.SQL, "expression": "(" * 100000}
+    nested = {"type": pb.SQL, "expression": "a" + "+1" * 2000}
     for code, fields in [
         (pb.ILLEGAL_CONSUMER_GROUP, {"group": "a/b"}),
         (pb.ILLEGAL_TOPIC, {"topic": "RMQ_SYS_TRANS_HALF_TOPIC"}),
+        (pb.ILLEGAL_TOPIC, {"topic": "%RETRY%g"}),
         (pb.ILLEGAL_FILTER_EXPRESSION, {"filter_expression": nested}),
         (pb.ILLEGAL_INVISIBLE_TIME, {"invisible": 2**62}),
         (pb.MESSAGE_NOT_FOUND, {}),
@@ -104,7 +103,7 @@ def test_no_message_of_a_request_overtakes_a_refused_one(stub):
 def test_handle_of_a_message_lost_in_a_power_failure_acknowledges_no_other(stub):
     stub.send(b"new")
     [got] = stub.receive()
-    for other in ["0:0:1", "0:1:1", "7:0:1", "0:0", f"0:{2**64 - 1}:1"]:
+    for other in ["0:0:1:1", "0:1:1:1", "7:0:1:1", "0:0", f"0:{2**64 - 1}:1:1"]:
         assert stub.ack(other) == pb.INVALID_RECEIPT_HANDLE
     assert stub.call("GetOffset", **GROUP).offset == 0
     assert [stub.ack(handle(got)), stub.ack(handle(got))] == [pb.OK] * 2
@@ -124,6 +123,12 @@ def test_lease_of_a_push_consumer_ends_with_its_connection(server, stub):
     assert (again.body, again.system_properties.delivery_attempt) == (b"job", 2)
 
 
+def test_lease_of_a_push_consumer_ends_if_it_repeats_its_request(stub):
+    stub.send(b"job")
+    for _ in range(2):
+        assert bodies(stub.receive(auto_renew=True, attempt_id="same")) == [b"job"]
+
+
 def test_decision_can_be_repeated_but_not_reversed(stub):
     for first, reverse in [(pb.ROLLBACK, pb.COMMIT), (pb.COMMIT, pb.ROLLBACK)]:
         sent = stub.send(b"%d" % first, message_type=pb.TRANSACTION)
@@ -133,27 +138,27 @@ def test_decision_can_be_repeated_but_not_reversed(stub):
     assert bodies(stub.receive()) == [b"%d" % pb.COMMIT]
 
 
-def signed(server, name):
-    now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    signature = hmac.new(b"secret-secret", now.encode(), "sha1").hexdigest().upper()
-    text = f"MQv2-HMAC-SHA1 Credential={name}, SignedHeaders=x-mq-date-time, Signature={signature}"
-    return Stub(server, metadata=[("x-mq-date-time", now), ("authorization", text)])
+def test_expired_handle_cannot_change_the_lease_of_the_next_consumer(stub):
+    stub.send(b"job")
+    [expired], [current] = stub.receive(invisible=0.001), stub.receive()
+    assert stub.hide(handle(expired), 0) == pb.INVALID_RECEIPT_HANDLE
+    assert stub.try_receive() == (pb.MESSAGE_NOT_FOUND, [])
+    assert stub.hide(handle(current), 0) == pb.OK
+    assert bodies(stub.receive()) == [b"job"]
 
 
-def test_account_cannot_decide_a_transaction_of_another_topic(server, tmp_path):
-    account = {"secretKey": "secret-secret", "defaultTopicPerm": "DENY", "defaultGroupPerm": "DENY"}
-    accounts = [
-        {"accessKey": name, "topicPerms": [f"{name}=PUB"], **account}
-        for name in ("billing", "shipping")
-    ]
-    (tmp_path / "acl.yml").write_text(json.dumps({"accounts": accounts}))
-    server.start("--acl", tmp_path / "acl.yml")
-    billing, shipping = signed(server, "billing"), signed(server, "shipping")
-    sent = billing.send(b"paid", "billing", message_type=pb.TRANSACTION)
-    assert shipping.decide(sent, pb.ROLLBACK, "billing") == pb.FORBIDDEN
-    assert shipping.decide(sent, pb.ROLLBACK, "shipping") == pb.FORBIDDEN
-    assert Stub(server).decide(sent, pb.ROLLBACK, "billing") == pb.UNAUTHORIZED
-    assert billing.decide(sent, pb.COMMIT, "billing") == pb.OK
+def test_corrupt_message_is_not_overtaken_and_its_dead_letter_is_marked(server):
+    stub = Stub(server.start("--topic", "t,queues=1", "--group", "g,fifo,max-attempts=2"))
+    for body in (b"first", b"pay 100", b"third"):
+        stub.send(body)
+    with open(server.root / "commitlog" / ("0" * 20), "r+b") as segment:
+        segment.seek(segment.read(4096).index(b"pay 100"))
+        segment.write(b"pay 900")
+    [first] = stub.receive(invisible=0.1)
+    assert stub.ack(handle(first)) == pb.OK
+    assert bodies(stub.receive(invisible=0.1)) == [b"third"]
+    [dead] = stub.receive(topic="%DLQ%g", group="operator")
+    assert dead.user_properties["DLQ_CORRUPT"] == "true"
 
 
 def test_store_remembers_topics_and_groups(server):

@@ -17,6 +17,9 @@ const ORIGIN: [&str; 4] =
 const REPLACED: [&str; 4] =
     [property::KEYS, property::TAGS, property::DELAY, property::RECORD_CHECKSUM];
 
+/// Marks the copy of a message with a wrong checksum, because the copy has a valid one.
+const CORRUPT: &str = "DLQ_CORRUPT";
+
 impl Member {
     pub fn dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
         self.engine.check_open()?;
@@ -65,7 +68,8 @@ impl Member {
         let origin = ORIGIN.into_iter().zip([self.topic(), &id, self.topic(), &id]);
         let origin = origin.filter(|(name, _)| view.property(name).is_none());
         let kept = view.properties().filter(|(name, _)| !REPLACED.contains(name));
-        let kept: Vec<_> = kept.collect();
+        let mark = view.verify().is_err().then_some((CORRUPT, "true"));
+        let kept: Vec<_> = kept.chain(mark).collect();
         let properties: Vec<_> = kept.iter().copied().chain(origin).collect();
         let keys: Vec<_> = view.keys().collect();
         let message = Message {

@@ -1,5 +1,7 @@
 //! Tag filters. They compare the hash in the index entry first, and then the tags of the message.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::base::hash::java_hash;
@@ -39,12 +41,9 @@ impl TagFilter {
         if matches!(expression, "" | "*") {
             return Ok(Self::all());
         }
-        let mut tags: Vec<String> = Vec::new();
-        for tag in expression.split("||").map(str::trim).filter(|tag| !tag.is_empty()) {
-            if !tags.iter().any(|known| known == tag) {
-                tags.push(tag.to_owned());
-            }
-        }
+        let mut seen = BTreeSet::from([""]);
+        let tags = expression.split("||").map(str::trim).filter(|tag| seen.insert(tag));
+        let tags: Vec<String> = tags.map(str::to_owned).collect();
         if tags.is_empty() {
             let text = format!("the tag expression {expression:?} contains no tag");
             return Err(Error::new(ErrorKind::Invalid, text));

@@ -158,3 +158,15 @@ fn length_and_depth_are_limited() {
     let many = vec!["a=1"; 500].join(" OR ");
     assert!(PropertyFilter::parse(&many).is_ok());
 }
+
+#[test]
+fn long_chains_of_operators_do_not_overflow_the_stack() {
+    for link in ["+1", "=1", "::a", "[1]", ".a", "||a", " IS NULL", " IN(1)", " LIKE a", " OR a"] {
+        let chain = format!("a{}", link.repeat(4000 / link.len()));
+        for around in ["_", "(_) = 1", "f(_)", "(_).*", "a.(_)", "(SELECT _)", "_ = ANY(1)", "_ )"]
+        {
+            let error = PropertyFilter::parse(&around.replace('_', &chain)).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Invalid, "{link} in {around}");
+        }
+    }
+}

@@ -12,11 +12,9 @@ use spanlog::{
     ReadLimits, Result, Store,
 };
 
+use crate::catalog::RETRY_PREFIX;
 use crate::subscription::Address;
 use crate::transactions::by_id;
-
-/// Precedes the name of a group in those of its retry topics.
-pub const RETRY_PREFIX: &str = "%RETRY%";
 
 /// Precedes the name of the cluster in that of the revive topic.
 const REVIVE_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
@@ -133,8 +131,8 @@ impl<'a> Unacknowledged<'a> {
         if copy.property("RETRY_TOPIC").is_some_and(|origin| origin != topic) {
             return Ok(());
         }
-        let id = copy.unique_id().filter(|_| self.store.options().key_index);
-        let originals = id.map(|id| self.store.query(topic, id, &by_id())).transpose()?;
+        let originals =
+            copy.unique_id().map(|id| self.store.query(topic, id, &by_id())).transpose()?;
         match originals.as_ref().and_then(|originals| originals.iter().last()) {
             Some(original) => drop(found.insert((original.queue(), original.queue_offset()))),
             None => log::warn!(

@@ -3,10 +3,10 @@
 
 use std::cmp::Ordering;
 
-use sqlparser::ast::{BinaryOperator, Expr, InTarget, Spanned, UnaryOperator, Value};
+use sqlparser::ast::{BinaryOperator, Expr, InTarget, UnaryOperator, Value};
 use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::Token;
+use sqlparser::tokenizer::{Location, Token};
 
 use super::{Condition, EQUAL, Operand};
 use crate::error::{Error, ErrorKind, Result};
@@ -65,7 +65,35 @@ fn parse_error(text: &str, error: ParserError) -> Error {
 /// Returns an error for an expression that RocketMQ does not support. Like sqlparser's errors, it
 /// ends with the position.
 fn unsupported<T>(what: &str, expression: &Expr) -> Parsed<T> {
-    Err(ParserError::ParserError(format!("{what}{}", expression.span().start)))
+    Err(ParserError::ParserError(format!("{what}{}", start(expression))))
+}
+
+/// Returns where an expression starts, if that is known. sqlparser's `span` is recursive, and
+/// overflows the stack on a long chain of operators.
+fn start(mut expression: &Expr) -> Location {
+    loop {
+        expression = match expression {
+            Expr::Identifier(name) => return name.span.start,
+            Expr::Value(value) => return value.span.start,
+            Expr::Function(function) => {
+                let name = function.name.0.first().and_then(|part| part.as_ident());
+                return name.map_or(Location::empty(), |name| name.span.start);
+            }
+            Expr::Exists { subquery, .. } => {
+                let select = subquery.body.as_select();
+                return select.map_or(Location::empty(), |select| select.select_token.0.span.start);
+            }
+            Expr::Nested(expr)
+            | Expr::IsNull(expr)
+            | Expr::IsNotNull(expr)
+            | Expr::BinaryOp { left: expr, .. }
+            | Expr::UnaryOp { expr, .. }
+            | Expr::Between { expr, .. }
+            | Expr::In { expr, .. }
+            | Expr::Like { expr, .. } => expr,
+            _ => return Location::empty(),
+        };
+    }
 }
 
 /// Converts an expression of sqlparser.

@@ -52,7 +52,7 @@ def run_phase(client, phase, seconds):
     return json.loads(client.stdout.readline())
 
 
-def run_round(client, pid, seconds):
+def run_round(client, pid, seconds, is_warm_up):
     figures = {}
     for phase in ("send", "consume"):
         start, cpu = time.monotonic(), cpu_seconds(pid)
@@ -60,7 +60,8 @@ def run_round(client, pid, seconds):
         figures[f"{phase}, messages/s"] = count / (time.monotonic() - start)
         cpu = cpu_seconds(pid) - cpu
         figures[f"{phase}, server CPU per message, us"] = cpu * 1e6 / max(count, 1)
-    latencies = run_phase(client, "latency", seconds)
+    # The warm-up spends most of its time under full load, which the JIT compilers need.
+    latencies = run_phase(client, "latency", 1 if is_warm_up else seconds)
     for name, times in zip(("send", "end-to-end"), latencies, strict=True):
         for percentile in (50, 99):
             figures[f"{name} latency p{percentile}, ms"] = quantiles(times, n=100)[percentile - 1]
@@ -78,8 +79,8 @@ def measure(start, options):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         with subprocess.Popen(command, **pipes) as client:
             assert client.stdout.readline() == "ready\n"
-            for _ in range(options.warm_up + options.rounds):
-                rounds.append(run_round(client, server.pid, options.seconds))
+            for is_warm_up in [True] * options.warm_up + [False] * options.rounds:
+                rounds.append(run_round(client, server.pid, options.seconds, is_warm_up))
                 print(start.__name__, *map(number, rounds[-1].values()), file=sys.stderr)
     return {name: median(row[name] for row in rounds[options.warm_up :]) for name in rounds[0]}
 
@@ -90,7 +91,7 @@ def number(value):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--warm-up", type=int, default=8, help="rounds that are not counted")
+    parser.add_argument("--warm-up", type=int, default=11, help="rounds that are not counted")
     parser.add_argument("--rounds", type=int, default=5, help="rounds that are counted")
     parser.add_argument("--seconds", type=int, default=3, help="length of each of the 3 phases")
     parser.add_argument("--heap", default="1g", help="maximum heap of the JVM broker")

@@ -64,7 +64,9 @@ def start(kind, *arguments, address, credentials=(), namespace="", tls=False):
 
 
 def subscription(topic, tags, sql):
-    return {topic: rocketmq.FilterExpression(sql or tags, FilterType.SQL if sql else FilterType.TAG)}
+    return {
+        topic: rocketmq.FilterExpression(sql or tags, FilterType.SQL if sql else FilterType.TAG)
+    }
 
 
 def producer(topic, inbox, **options):

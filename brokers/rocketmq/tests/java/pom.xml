@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Programs that use RocketMQ's official Java client. The profile "broker" builds the programs in
-     broker/ instead, which run the JVM broker: the two contain conflicting protocol classes. -->
+<!-- client/ uses RocketMQ's official Java client, and broker/ runs the JVM broker. Each has its own
+     profile, because their dependencies contain conflicting protocol classes. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>org.spanlog</groupId>

@@ -1,6 +1,7 @@
 """TLS, namespaces and access keys, with the official clients."""
 
 import subprocess
+from contextlib import contextmanager
 
 import pytest
 from clients import ClientError
@@ -53,12 +54,15 @@ def test_namespaces_separate_topics_of_the_same_name(server, clients):
     clients.simple().expect("global")
 
 
+@contextmanager
 def refused():
-    types = {"UnauthorizedException", "ForbiddenException"}
-    return pytest.raises(ClientError, check=lambda error: bool(types & set(error.types)))
+    with pytest.raises(ClientError) as raised:
+        yield
+    # The Python client reports a refused route query as a plain Exception.
+    assert raised.value.types[-1] in ("UnauthorizedException", "ForbiddenException", "Exception")
 
 
-def test_access_keys_allow_only_what_the_acl_lists(server, clients, tmp_path):
+def test_access_keys_allow_only_what_the_acl_lists(server, clients, start_driver, tmp_path):
     (tmp_path / "plain_acl.yml").write_text(ACL)
     server.start("--acl", tmp_path / "plain_acl.yml")
     keys = ["shop-key", "shop-secret"]
@@ -74,6 +78,9 @@ def test_access_keys_allow_only_what_the_acl_lists(server, clients, tmp_path):
             producer.send("forbidden")
     with refused():
         clients.simple("salaries", credentials=keys).receive()
+    # If its group is refused, a Java consumer waits for its settings until it times out.
+    with refused():
+        start_driver("python").simple(group="audit", credentials=keys).receive()
     clients.simple(credentials=keys).expect("committed")
     clients.producer(credentials=keys).send("allowed")
     clients.push(credentials=keys).expect("allowed")

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::broker::Broker;
-use crate::message::{complete, keep_times};
+use crate::message::{complete, decompress, is_compressed, keep_times};
 use crate::status::status;
 
 /// The header that identifies a client.
@@ -26,7 +26,7 @@ type Items<T> = BoxStream<'static, Result<T, Status>>;
 pub struct Grpc {
     pub broker: Arc<Broker>,
     pub proxy: ProxyGrpcService<DefaultMessagingProcessor>,
-    /// The proxy refuses a compressed request if all its buffers are in use.
+    /// Limits the memory for decompressed requests.
     pub gzip_slots: Semaphore,
 }
 
@@ -79,9 +79,22 @@ impl Grpc {
         mut request: Request<v2::SendMessageRequest>,
     ) -> Answer<v2::SendMessageResponse> {
         request.get_mut().messages.iter_mut().for_each(keep_times);
-        let mut all = request.get_ref().messages.iter().flat_map(|one| &one.system_properties);
-        let is_compressed = all.any(|system| system.body_encoding() == v2::Encoding::Gzip);
-        let _slot = if is_compressed { self.gzip_slots.acquire().await.ok() } else { None };
+        if !request.get_ref().messages.iter().any(is_compressed) {
+            return self.proxy.send_message(request).await;
+        }
+        let _slot = self.gzip_slots.acquire().await;
+        let messages = std::mem::take(&mut request.get_mut().messages);
+        match self
+            .broker
+            .blocking(|broker| decompress(messages, broker.store.options().max_body))
+            .await
+        {
+            Ok(messages) => request.get_mut().messages = messages,
+            refused => {
+                let status = Some(status(&refused).into());
+                return Ok(Response::new(v2::SendMessageResponse { status, entries: Vec::new() }));
+            }
+        }
         self.proxy.send_message(request).await
     }
 

@@ -1,12 +1,15 @@
 //! Converts messages between the store, the proxy and the protocol.
 
+use std::io::Read;
 use std::time::{Duration, UNIX_EPOCH};
 
+use flate2::bufread::MultiGzDecoder;
 use rocketmq_proxy::{ProxyMessage, ProxyMessageExt, v2};
 use spanlog::record::offset_id;
 use spanlog::{MessageView, Result, Stored};
 
 use crate::connection::Connection;
+use crate::status::{Refusal, Reply};
 
 /// The property with the message group of a FIFO message.
 pub const MESSAGE_GROUP: &str = "__SHARDINGKEY";
@@ -46,6 +49,28 @@ pub fn for_consumer(stored: &Stored<'_>, connection: &Connection) -> Result<Prox
     copy.message.set_body_bytes(body);
     copy.reconsume_times = stored.attempt().saturating_sub(1).cast_signed();
     Ok(copy)
+}
+
+/// Returns true if a producer has compressed the body.
+pub fn is_compressed(message: &v2::Message) -> bool {
+    message.system_properties.as_ref().is_some_and(|own| own.body_encoding() == v2::Encoding::Gzip)
+}
+
+/// Decompresses bodies, to at most `max_bytes` in total.
+pub fn decompress(mut messages: Vec<v2::Message>, max_bytes: u64) -> Reply<Vec<v2::Message>> {
+    let mut left = max_bytes;
+    for message in messages.iter_mut().filter(|message| is_compressed(message)) {
+        let mut body = Vec::new();
+        let read = MultiGzDecoder::new(&*message.body).take(left + 1).read_to_end(&mut body);
+        let len =
+            read.map_err(|error| Refusal::new(v2::Code::MessageCorrupted, error.to_string()))?;
+        left = left.checked_sub(len as u64).ok_or_else(|| {
+            Refusal::new(v2::Code::PayloadTooLarge, format!("the bodies exceed {max_bytes} bytes"))
+        })?;
+        message.body = body.into();
+        message.system_properties.get_or_insert_default().set_body_encoding(v2::Encoding::Identity);
+    }
+    Ok(messages)
 }
 
 /// Puts the times of a producer's message into properties. The proxy would drop the time of its

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use rocketmq_proxy::{DefaultMessagingProcessor, ProxyConfig, ProxyGrpcService, RuntimeConfig};
-use rocketmq_runtime::RuntimeContext;
 use spanlog::record::MAX_DELAY_MS;
 use spanlog_cli::{Failure, Outcome};
 use tokio::sync::Semaphore;
@@ -23,12 +22,10 @@ const GZIP_SLOTS: usize = 16;
 pub fn service(broker: &Arc<Broker>) -> Outcome<Grpc> {
     let services = Arc::new(Services(Arc::clone(broker)));
     let processor = Arc::new(DefaultMessagingProcessor::new(services.clone()));
-    let context = RuntimeContext::from_current("proxy").service_context("proxy");
     let proxy =
         ProxyGrpcService::try_new(config(broker).into(), processor, broker.sessions.clone())
             .map_err(|error| Failure::other("start the proxy", &io::Error::other(error)))?
-            .with_settings_policy_provider(services)
-            .with_cpu_crypto_executor(context.cpu_crypto().clone());
+            .with_settings_policy_provider(services);
     Ok(Grpc { broker: Arc::clone(broker), proxy, gzip_slots: Semaphore::new(GZIP_SLOTS) })
 }
 
@@ -42,7 +39,8 @@ fn config(broker: &Broker) -> ProxyConfig {
     // The store checks the size of a body, and reports it with a more specific status.
     config.grpc.max_message_body_size = max_send_bytes(broker);
     config.grpc.max_decompressed_request_bytes = max_send_bytes(broker);
-    config.grpc.gzip_decode_slots = GZIP_SLOTS;
+    // The proxy would refuse concurrent compressed requests, so `Grpc` decompresses them.
+    config.grpc.gzip_decode_slots = 0;
     config.grpc.timer_max_delay_ms = MAX_DELAY_MS;
     // Every topic takes all types of messages.
     config.settings.validate_message_type = false;

@@ -69,6 +69,8 @@ def test_size_of_a_message_is_limited(server):
     stub = Stub(server.start("--max-body", "1MiB"))
     stub.send(bytes(MIB))
     assert stub.try_send(bytes(MIB + 1)).status.code == pb.PAYLOAD_TOO_LARGE
+    bomb = stub.try_send(gzip.compress(bytes(20 * MIB)), body_encoding=pb.GZIP)
+    assert bomb.status.code == pb.PAYLOAD_TOO_LARGE
     with pytest.raises(grpc.RpcError):
         stub.try_send(bytes(2 * MIB))
     assert bodies(drain(stub)) == [bytes(MIB)]

@@ -26,15 +26,16 @@ def handle(message):
 
 def test_group_is_rewound_to_a_time(server, stub):
     stub.send(b"early")
-    time.sleep(0.01)
-    between = seconds(time.time())
+    time.sleep(1)
     stub.send(b"late")
+    early, late = stub.receive()
+    between = late.system_properties.store_timestamp
     offsets = [
         stub.call("QueryOffset", message_queue=queue(), query_offset_policy=how, timestamp=between)
         for how in (pb.BEGINNING, pb.TIMESTAMP, pb.END)
     ]
     assert [response.offset for response in offsets] == [0, 1, 2]
-    assert [stub.ack(handle(one)) for one in stub.receive()] == [pb.OK] * 2
+    assert [stub.ack(handle(one)) for one in (early, late)] == [pb.OK] * 2
     assert stub.call("GetOffset", **GROUP).offset == 2
     assert stub.call("UpdateOffset", offset=3, **GROUP).status.code == pb.ILLEGAL_OFFSET
     assert stub.call("UpdateOffset", offset=1, **GROUP).status.code == pb.OK
@@ -78,6 +79,7 @@ def test_invalid_requests_get_specific_codes(stub):
         (pb.MESSAGE_PROPERTY_CONFLICT_WITH_TYPE, {"properties": {"REAL_TOPIC": "other"}}),
         (pb.PAYLOAD_TOO_LARGE, {"properties": {"a": "x" * 40000}}),
         (pb.BAD_REQUEST, {"message_type": pb.DELAY, "delivery_timestamp": seconds(2**62)}),
+        (pb.MESSAGE_CORRUPTED, {"body_encoding": pb.GZIP}),
         (pb.UNSUPPORTED, {"message_type": pb.LITE, "lite_topic": "a"}),
     ]:
         assert stub.try_send(b"x", **fields).status.code == code, fields

@@ -11,6 +11,7 @@ import { fileURLToPath } from 'node:url';
 const USAGE = `usage:
   npm.mjs pack OUT                           packs the main package into OUT
   npm.mjs pack OUT RUST_TARGET LIBRARY       packs the package of one platform into OUT
+  npm.mjs pack-mqtt OUT                      packs aedes-persistence-spanlog into OUT
   npm.mjs install OUT PROJECT [NPM_FLAG...]  runs "npm install spanlog" with the packages in OUT`;
 
 /** npm's `os`, `cpu` and `libc` for each Rust target. bindings-node/binding.js lists them too. */
@@ -59,6 +60,15 @@ function packMain(out) {
   for (const name of files) addFile(source(`bindings-node/${name}`));
   const versions = Object.values(PLATFORMS).map((it) => [packageName(it), manifest.version]);
   pack(out, { ...fields, optionalDependencies: Object.fromEntries(versions) });
+}
+
+/** The package has the version of spanlog, and depends on exactly that version. */
+function packMqtt(out) {
+  const own = JSON.parse(fs.readFileSync(source('brokers/mqtt/package.json')));
+  const { files, dependencies, devDependencies, private: _, ...fields } = own;
+  const { version } = manifest;
+  for (const name of files) addFile(source(`brokers/mqtt/${name}`));
+  pack(out, { ...fields, version, dependencies: { ...dependencies, spanlog: version } });
 }
 
 function packPlatform(out, target, library) {
@@ -112,5 +122,6 @@ async function install(out, project, ...flags) {
 const [command, ...args] = process.argv.slice(2);
 if (command === 'pack' && args.length === 1) packMain(...args);
 else if (command === 'pack' && args.length === 3) packPlatform(...args);
+else if (command === 'pack-mqtt' && args.length === 1) packMqtt(...args);
 else if (command === 'install' && args.length >= 2) await install(...args);
 else fail(USAGE);

@@ -96,6 +96,7 @@ mkdir -p "$out"
 export COMMAND=$work/spanlog
 cargo build --quiet --locked -p spanlog-cli && cp "$target/$CARGO_BUILD_TARGET/debug/spanlog" "$COMMAND" || exit 1
 check "npm pack" node packaging/npm.mjs pack "$out"
+check "npm pack for MQTT" node packaging/npm.mjs pack-mqtt "$out"
 portable_packages &
 started=($!)
 available=()

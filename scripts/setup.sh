@@ -31,6 +31,8 @@ if [ "$purpose" = test ]; then
     have mkfs.ext4 || needed+=(e2fsprogs)
     have mkfs.btrfs || needed+=(btrfs-progs)
     have losetup && have mount || needed+=(util-linux mount)
+    have mosquitto_pub || needed+=(mosquitto-clients)
+    have openssl || needed+=(openssl)
     # For the tests of the C interface.
     have clang++ || needed+=(clang libclang-rt-14-dev)
     have valgrind || needed+=(valgrind)

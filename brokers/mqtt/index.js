@@ -1,0 +1,297 @@
+'use strict';
+// The persistence interface of aedes. Each change is in the log before its method returns.
+
+const { Readable } = require('node:stream');
+const { QlobberTrue } = require('qlobber');
+const QlobberSub = require('qlobber/aedes/qlobber-sub');
+const { failure, warn } = require('./lib/errors');
+const { Journal } = require('./lib/journal');
+const { Outgoing } = require('./lib/outgoing');
+const { Publications } = require('./lib/publications');
+const { Tables } = require('./lib/tables');
+
+const SYNTAX = { separator: '/', wildcard_one: '+', wildcard_some: '#', match_empty_levels: true };
+
+function checkLimits({ maxQueued = 50_000, onFull = 'refuse' }) {
+  if (!Number.isSafeInteger(maxQueued) || maxQueued < 1) {
+    throw failure('invalid', `maxQueued is ${maxQueued}, expected a positive integer`);
+  }
+  if (onFull !== 'refuse' && onFull !== 'drop-oldest') {
+    throw failure('invalid', `onFull is ${onFull}, expected refuse or drop-oldest`);
+  }
+  return { maxQueued, onFull };
+}
+
+function createMatcher(filters) {
+  const matcher = new QlobberTrue(SYNTAX);
+  for (const filter of filters) matcher.add(filter);
+  return matcher;
+}
+
+function toSubscription({ key: topic, value: { qos, rh, rap, nl, subscriptionIdentifier } }) {
+  return { topic, qos, rh, rap, nl, ...(subscriptionIdentifier && { subscriptionIdentifier }) };
+}
+
+class SpanlogPersistence {
+  #root;
+  #options;
+  #limits;
+  #journal;
+  #tables;
+  #outgoing;
+  #publications;
+  #subscribers = new QlobberSub(SYNTAX);
+  /** The QoS 2 packets that aedes is about to publish. */
+  #unpublished = new WeakSet();
+
+  constructor(root, { maxQueued, onFull, ...options } = {}) {
+    this.#root = root;
+    this.#options = options;
+    this.#limits = checkLimits({ maxQueued, onFull });
+  }
+
+  get store() {
+    return this.#journal?.store;
+  }
+
+  async setup(broker) {
+    if (!this.#tables) await this.#open();
+    this.broker = broker;
+    // A broker with a fixed id would reuse the counters of queued messages.
+    broker.counter = Math.max(broker.counter ?? 0, this.#outgoing.maxCounter);
+    if (!broker.authorizePublish) return;
+    this.#publications = new Publications(broker, () => this.flush(), (client, packet) =>
+      this.#unpublished.delete(packet) ? incomingRows(client, packet) : []);
+  }
+
+  async #open() {
+    this.#journal = await Journal.open(this.#root, this.#options);
+    try {
+      this.#tables = new Tables(this.#journal);
+    } catch (error) {
+      await this.#journal.close();
+      throw error;
+    }
+    this.#outgoing = new Outgoing(this.#tables, this.#limits);
+    for (const { id, key } of this.#tables.all('subscriptions')) this.#index(id, key);
+    for (const { id, key, value } of this.#tables.all('incoming')) {
+      if (value.isClean) this.#tables.forget('incoming', id, key);
+    }
+  }
+
+  flush() {
+    return this.#journal.flush();
+  }
+
+  async destroy() {
+    await this.#publications?.settle();
+    await this.#tables?.close();
+  }
+
+  // Retained messages.
+
+  async storeRetained(packet) {
+    if (packet.payload.length === 0) this.#tables.remove('retained', '', packet.topic);
+    else this.#tables.write({ packet, put: [['retained', '', packet.topic, {}]] });
+  }
+
+  createRetainedStream(filter) {
+    return this.createRetainedStreamCombi([filter]);
+  }
+
+  createRetainedStreamCombi(filters) {
+    return Readable.from(this.#readAll(this.#retained(filters)));
+  }
+
+  *#retained(filters) {
+    const rows = this.#tables.rows('retained', '');
+    for (const filter of filters) {
+      if (/[+#]/.test(filter)) {
+        const matcher = createMatcher([filter]);
+        for (const row of rows.values()) if (matcher.test(row.key)) yield row;
+      } else if (rows.has(filter)) {
+        yield rows.get(filter);
+      }
+    }
+  }
+
+  /** Skips unreadable packets: aedes does not handle errors of these streams. */
+  *#readAll(rows) {
+    for (const row of rows) {
+      const packet = row.record && this.#readOrWarn(row);
+      if (packet) yield packet;
+    }
+  }
+
+  #readOrWarn(row) {
+    try {
+      return this.#tables.packet(row);
+    } catch (error) {
+      return warn('read a packet', error);
+    }
+  }
+
+  // Subscriptions.
+
+  async addSubscriptions({ id }, subscriptions) {
+    const topics = subscriptions.map(({ topic }) => topic);
+    // aedes has validated only one of them. An invalid filter in the log would fail each replay.
+    createMatcher(topics);
+    await this.#changeSubscriptions(id, topics, (topic, index) => {
+      const { qos, rh, rap, nl, subscriptionIdentifier } = subscriptions[index];
+      const value = { qos, rh, rap, nl, subscriptionIdentifier };
+      const old = this.#tables.rows('subscriptions', id).get(topic)?.value;
+      if (old && Object.keys(value).every((name) => old[name] === value[name])) return;
+      this.#tables.write({ put: [['subscriptions', id, topic, value]] });
+    });
+  }
+
+  async removeSubscriptions({ id }, topics) {
+    const remove = (topic) => this.#tables.remove('subscriptions', id, topic);
+    await this.#changeSubscriptions(id, topics, remove);
+  }
+
+  async cleanSubscriptions(client) {
+    const topics = [...this.#tables.rows('subscriptions', client.id).keys()];
+    if (topics.length > 0) await this.removeSubscriptions(client, topics);
+  }
+
+  /** Queuing starts or stops after the flush, when aedes starts or stops delivering. */
+  async #changeSubscriptions(id, topics, change) {
+    try {
+      topics.forEach(change);
+      await this.flush();
+    } finally {
+      for (const topic of topics) this.#index(id, topic);
+    }
+  }
+
+  #index(clientId, topic) {
+    const value = this.#tables.rows('subscriptions', clientId).get(topic)?.value;
+    if (value?.qos > 0) this.#subscribers.add(topic, { clientId, topic, ...value });
+    else this.#subscribers.remove(topic, { clientId, topic });
+  }
+
+  async subscriptionsByClient({ id }) {
+    return [...this.#tables.rows('subscriptions', id).values()].map(toSubscription);
+  }
+
+  async subscriptionsByTopic(topic) {
+    const matches = this.#subscribers.match(topic);
+    // [MQTT-4.7.2-1]: aedes would not deliver these messages, so they would fill the queue.
+    return topic.startsWith('$') ? matches.filter((match) => match.topic[0] === '$') : matches;
+  }
+
+  async countOffline() {
+    const clientsCount = this.#tables.clients('subscriptions').size;
+    return { subsCount: this.#subscribers.subscriptionsCount, clientsCount };
+  }
+
+  getClientList(topic) {
+    const clients = [...this.#tables.clients('subscriptions')];
+    return Readable.from(clients.filter(([, rows]) => rows.has(topic)).map(([id]) => id));
+  }
+
+  // Messages to clients.
+
+  async outgoingEnqueue(subscription, packet) {
+    this.#outgoing.enqueue([subscription], packet, []);
+  }
+
+  async outgoingEnqueueCombi(subscriptions, packet) {
+    const publication = this.#publications?.find(packet);
+    this.#outgoing.enqueue(subscriptions, packet, publication?.rows.splice(0) ?? []);
+    publication?.onStored();
+  }
+
+  /** With QoS 2, losing a step that the client has seen would deliver the message twice. */
+  async outgoingUpdate(client, packet) {
+    const isRelease = packet.cmd === 'pubrel';
+    if (isRelease) this.#outgoing.markReceived(client, packet);
+    else this.#outgoing.markSent(client, packet);
+    if (!client.clean && (isRelease || packet.qos === 2)) await this.flush();
+  }
+
+  async outgoingClearMessageId(client, packet) {
+    if (packet.messageId === undefined) return this.#outgoing.decline(client, packet);
+    return this.#outgoing.acknowledge(client, packet);
+  }
+
+  outgoingStream(client) {
+    return Readable.from(this.#outgoing.packets(client));
+  }
+
+  // QoS 2 messages from clients, until their PUBREL.
+
+  /**
+   * In a broker, the id is stored in one record with the queued message. If only the id survived a
+   * crash, aedes would acknowledge and discard the retransmission.
+   */
+  async incomingStorePacket(client, packet) {
+    if (this.#publications) this.#unpublished.add(packet);
+    else this.#outgoing.enqueue([], packet, incomingRows(client, packet));
+  }
+
+  /** aedes takes any error to mean that the packet is new. */
+  async incomingGetPacket({ id }, { cmd, messageId }) {
+    const row = this.#tables.rows('incoming', id).get(messageId);
+    if (!row) throw failure('gone', 'no such packet');
+    const packet = { ...this.#readOrWarn(row), messageId };
+    // The original of a retransmission may still be waiting for its flush.
+    if (cmd === 'publish') await this.flush();
+    return packet;
+  }
+
+  async incomingDelPacket(client, { messageId }) {
+    try {
+      this.#tables.remove('incoming', client.id, messageId);
+      if (!client.clean) await this.flush();
+    } catch (error) {
+      // aedes sends PUBCOMP despite an error, and would discard the next message with this id.
+      client.conn?.destroy(error);
+      throw error;
+    }
+  }
+
+  async cleanIncoming({ id }) {
+    for (const key of this.#tables.rows('incoming', id).keys()) {
+      this.#tables.remove('incoming', id, key);
+    }
+  }
+
+  // Wills.
+
+  async putWill({ id }, packet) {
+    Object.assign(packet, { brokerId: this.broker.id, clientId: id });
+    // A client with a will must be able to connect and empty its queue while the disk is full.
+    this.#tables.write({ packet, put: [['wills', id, '', { brokerId: packet.brokerId }]] }, false);
+  }
+
+  async getWill({ id }) {
+    const row = this.#tables.rows('wills', id).get('');
+    return row && this.#readOrWarn(row);
+  }
+
+  /** Never fails: aedes would leave the rejection unhandled, which ends the process. */
+  async delWill(client) {
+    const will = this.getWill(client);
+    try {
+      this.#tables.remove('wills', client.id, '');
+    } catch (error) {
+      this.#tables.forget('wills', client.id, '');
+      warn('delete a will', error);
+    }
+    return will;
+  }
+
+  streamWill(brokers = {}) {
+    const isOrphan = ({ value }) => !Object.hasOwn(brokers, value.brokerId);
+    return Readable.from(this.#readAll([...this.#tables.all('wills')].filter(isOrphan)));
+  }
+}
+
+function incomingRows({ id, clean, closed }, { messageId }) {
+  return clean && closed ? [] : [['incoming', id, messageId, { isClean: clean }]];
+}
+
+module.exports = { SpanlogPersistence };

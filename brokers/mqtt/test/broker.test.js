@@ -1,0 +1,187 @@
+'use strict';
+// The broker in the test's process, where a test can delay or fail its flushes.
+
+const assert = require('node:assert/strict');
+const { once } = require('node:events');
+const { test } = require('node:test');
+const { promisify } = require('node:util');
+const { createScanner } = require('aedes-persistence-spanlog/lib/connection');
+const { Server } = require('aedes-persistence-spanlog/lib/server');
+const { generate } = require('mqtt-packet');
+const { connect, createReader, publish } = require('./client');
+const { HANG_TIMEOUT_MS } = require('./limits');
+const { createPersistence, newRoot, range, setUsage, until } = require('./stores');
+
+const ANSWERS = { 1: 'puback', 2: 'pubrec' };
+
+async function start(t, options) {
+  const persistence = createPersistence(newRoot(), { segmentSize: '4MiB' });
+  const server = new Server(persistence, {
+    host: '127.0.0.1', port: 0, maxPacket: 1 << 20, timeoutMs: HANG_TIMEOUT_MS, log() {},
+    ...options,
+  });
+  const { port } = await server.start();
+  t.after(() => server.broker.closed || server.stop());
+  const queued = () =>
+    persistence.outgoingStream({ id: 'reader' }).map(({ payload }) => Number(payload)).toArray();
+  return { server, port, persistence, queued, other: await connect(port, 'other') };
+}
+
+/** Delays flushes until `release` is called. */
+function holdFlushes(t, { store }) {
+  const flush = store.flush.bind(store);
+  let resume;
+  const resumed = new Promise((resolve) => { resume = resolve; });
+  const { mock } = t.mock.method(store, 'flush', () => resumed.then(flush));
+  return { mock, started: () => until(() => mock.callCount() > 0), release: resume };
+}
+
+for (const qos of [1, 2]) {
+  test(`QoS ${qos} is acknowledged in order, after a shared flush`, async (t) => {
+    const { port, persistence, queued, other } = await start(t);
+    await createReader(port, qos);
+    const [writer, flushes] = [await connect(port, 'writer'), holdFlushes(t, persistence)];
+    writer.send(...range(50).map((number) => publish(number + 1, qos)));
+    await until(async () => (await queued()).length === 50);
+    await other.expectNothing();
+    flushes.release();
+    assert.deepEqual(writer.received, []);
+    for (const id of range(50)) assert.equal((await writer.expect(ANSWERS[qos])).messageId, id + 1);
+    assert.ok(flushes.mock.callCount() <= 2);
+  });
+
+  test(`QoS ${qos} is not acknowledged if the flush fails`, async (t) => {
+    const { port, persistence } = await start(t);
+    await createReader(port, qos);
+    t.mock.method(persistence.store, 'flush', async () => { throw new Error('injected'); });
+    for (const dup of [false, true]) {
+      await (await connect(port, 'writer')).request(publish(1, qos, { dup }), 'close');
+    }
+  });
+
+  test(`QoS ${qos} is queued when it is sent again after a full disk`, async (t) => {
+    const { port, persistence, queued } = await start(t);
+    await createReader(port, qos);
+    await setUsage(persistence, 99);
+    await (await connect(port, 'writer')).request(publish(1, qos), 'close');
+    await setUsage(persistence, 10);
+    await (await connect(port, 'writer')).request(publish(1, qos, { dup: true }), ANSWERS[qos]);
+    assert.deepEqual(await queued(), [1]);
+  });
+
+  test(`a shutdown answers QoS ${qos} that waits for its flush, and accepts no more`, async (t) => {
+    const { server, port, persistence, queued } = await start(t);
+    await createReader(port, qos);
+    const [writer, flushes] = [await connect(port, 'writer'), holdFlushes(t, persistence)];
+    writer.send(publish(1, qos));
+    await flushes.started();
+    const stopped = server.stop();
+    writer.send(publish(2, qos));
+    assert.deepEqual(await queued(), [1]);
+    flushes.release();
+    await writer.expect(ANSWERS[qos]);
+    await writer.expect('close');
+    await stopped;
+  });
+}
+
+test('each step of QoS 2 and of subscribing is durable before its answer', async (t) => {
+  const { port, persistence: { store }, other: writer } = await start(t);
+  const reader = await connect(port, 'reader');
+  const durable = async (answer) => {
+    const packet = await answer;
+    assert.equal(store.watermarks().flushed, store.watermarks().appended, packet.cmd);
+    return packet;
+  };
+  await durable(reader.subscribe('t', 2));
+  writer.send(publish(1, 2), publish(1, 2, { dup: true }));
+  const { messageId } = await durable(reader.expect('publish'));
+  await writer.expect('pubrec');
+  await writer.expect('pubrec');
+  await durable(reader.request({ cmd: 'pubrec', messageId }, 'pubrel'));
+  await durable(writer.request({ cmd: 'pubrel', messageId: 1 }, 'pubcomp'));
+});
+
+test('mixed QoS and overlapping subscriptions deliver each message once', async (t) => {
+  const { port, queued, other } = await start(t);
+  const reader = await connect(port, 'reader');
+  for (const filter of ['t/#', 't/+/u']) await reader.subscribe(filter, 2);
+  const fields = (id) => ({ topic: 't//u', retain: id % 3 > 0 && id % 2 > 0 });
+  other.send(...range(60).map((id) => publish(id, id % 3, fields(id))));
+  const found = [];
+  while (found.length < 60) found.push(Number((await reader.expect('publish')).payload));
+  assert.deepEqual(found.sort((a, b) => a - b), range(60));
+  await reader.expectNothing();
+  assert.deepEqual(await queued(), range(60).filter((id) => id % 3 > 0));
+});
+
+test('a message that arrives while its subscriber connects is sent once', async (t) => {
+  const { server: { broker }, port } = await start(t);
+  await createReader(port, 1);
+  broker.once('client', () => broker.publish(publish(1, 1)));
+  const reader = await connect(port, 'reader');
+  await reader.expect('publish');
+  await reader.expectNothing();
+});
+
+test('a handler that calls the previous one can still deny a message', async (t) => {
+  const { server: { broker }, port, queued, other } = await start(t);
+  await createReader(port, 1);
+  const previous = broker.authorizePublish;
+  broker.authorizePublish = (client, packet, done) =>
+    previous(client, packet, () => done(packet.messageId === 2 ? new Error('denied') : null));
+  await other.request(publish(1, 1), 'puback');
+  await other.request(publish(2, 1), 'close');
+  assert.deepEqual(await queued(), [1]);
+});
+
+test('a broker with a fixed id does not reuse the counters of queued messages', async () => {
+  const [{ Aedes }, root] = [await import('aedes'), newRoot()];
+  for (const count of [1, 2]) {
+    const persistence = createPersistence(root);
+    const broker = await Aedes.createBroker({ id: 'fixed', persistence });
+    await persistence.addSubscriptions({ id: 'reader' }, [{ topic: 't', qos: 1 }]);
+    await promisify(broker.publish)(publish(count, 1));
+    const packets = await persistence.outgoingStream({ id: 'reader' }).toArray();
+    await new Promise((resolve) => broker.close(resolve));
+    await persistence.destroy();
+    assert.equal(new Set(packets.map(({ brokerCounter }) => brokerCounter)).size, count);
+  }
+});
+
+/** Publishes 30 MB to a subscriber whose socket takes no data, whatever the kernel's buffers. */
+async function flood({ server, port }) {
+  const [reader, writer] = [await connect(port, 'reader'), await connect(port, 'writer')];
+  await reader.subscribe('t', 0);
+  const socket = server.broker.clients.reader.conn;
+  socket.cork();
+  writer.send(...Array(300).fill(publish(1, 0, { payload: Buffer.alloc(100_000) })));
+  return { reader, writer, socket };
+}
+
+test('a slow subscriber pauses only its publishers, with bounded memory', async (t) => {
+  const context = await start(t);
+  const { reader, socket } = await flood(context);
+  await until(() => socket.writableNeedDrain);
+  for (const id of range(50)) await context.other.request(publish(id, 1, { topic: 'u' }), 'puback');
+  const buffered = socket.writableLength;
+  socket.uncork();
+  assert.ok(buffered < 1 << 20, `${buffered} bytes`);
+  await until(() => reader.received.length === 300);
+});
+
+test('a subscriber that does not read is disconnected', async (t) => {
+  const { writer, socket } = await flood(await start(t, { timeoutMs: 20 }));
+  await once(socket, 'error');
+  await writer.request(publish(1, 1), 'puback');
+});
+
+test('packet lengths are found at any chunk boundary', () => {
+  const packets = [200, 0, 20_000, 5].map((bytes) =>
+    generate(publish(1, 0, { payload: Buffer.alloc(bytes, 255) })));
+  const bytes = Buffer.concat([generate({ cmd: 'pingreq' }), ...packets]);
+  for (const size of [1, 2, 3, 7, bytes.length]) {
+    const chunks = range(bytes.length).map((at) => bytes.subarray(at * size, (at + 1) * size));
+    assert.equal(Math.max(...chunks.map(createScanner())), 20_003);
+  }
+});

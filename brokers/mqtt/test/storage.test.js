@@ -1,0 +1,162 @@
+'use strict';
+// Replay, snapshots, full disks and limits, without a broker.
+
+const assert = require('node:assert/strict');
+const { execFileSync, spawnSync } = require('node:child_process');
+const { once } = require('node:events');
+const { test } = require('node:test');
+const { isDeepStrictEqual } = require('node:util');
+const memory = require('aedes-persistence');
+const spanlog = require('spanlog');
+const { rounds } = require('./limits');
+const { contents, operate } = require('./operations');
+const { SEGMENT_SIZE, newRoot, open, range, setUsage, until } = require('./stores');
+
+const READER = { id: 'reader' };
+const FULL = { code: 'SPANLOG_FULL' };
+const message = (brokerCounter, bytes = 4000) =>
+  ({ topic: 't', payload: Buffer.alloc(bytes, 1), qos: 1, brokerId: 'broker', brokerCounter });
+const enqueue = (it, ...args) => it.outgoingEnqueue({ clientId: READER.id }, message(...args));
+const queued = (it) => it.outgoingStream(READER).map((packet) => packet.brokerCounter).toArray();
+
+function segments({ store }) {
+  const { start, appended } = store.watermarks();
+  return Number(appended - start) / SEGMENT_SIZE;
+}
+
+async function createModel() {
+  const model = memory();
+  await model.setup({ id: 'broker' });
+  return model;
+}
+
+async function openFor(t, root, options) {
+  const it = await open(root, options);
+  t.after(() => it.destroy());
+  return it;
+}
+
+/** Writes six segments of obsolete records. */
+async function churn(it) {
+  for (const number of range(100)) await it.storeRetained(message(number));
+}
+
+test('random operations and reopening match the memory persistence', async () => {
+  for (const seed of range(rounds(1))) {
+    const [root, model] = [newRoot(), await createModel()];
+    let it = await open(root);
+    for (const number of range(1500)) {
+      await Promise.all([operate(it, seed, number), operate(model, seed, number)]);
+      if (number % 150 === 149) it = await it.destroy().then(() => open(root));
+      if (number % 75 === 74) assert.deepEqual(await contents(it), await contents(model));
+    }
+    await it.destroy();
+  }
+});
+
+for (const [method, count] of [['append', 3], ['append', 90], ['setState', 4], ['trim', 5]]) {
+  test(`a kill at ${method} ${count} of snapshots loses nothing`, async (t) => {
+    for (const seed of range(rounds(1))) {
+      const [root, model] = [newRoot(), await createModel()];
+      const args = [require.resolve('./operations'), root, seed, method, count];
+      const { signal, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' });
+      assert.equal(signal, 'SIGKILL', stderr);
+      for (const number of range(Number(stdout))) await operate(model, seed, number);
+      const found = await contents(await openFor(t, root));
+      // One operation was in progress.
+      if (isDeepStrictEqual(found, await contents(model))) continue;
+      await operate(model, seed, Number(stdout));
+      assert.deepEqual(found, await contents(model));
+    }
+  });
+}
+
+test('an old message does not keep old segments, and a copy contains it', async (t) => {
+  const [root, backup] = [newRoot(), newRoot()];
+  const it = await open(root);
+  await enqueue(it, 1);
+  await churn(it);
+  await until(() => segments(it) < 3);
+  await it.destroy();
+  execFileSync(process.env.SPANLOG_COMMAND, ['copy', '--root', root, '--to', backup]);
+  for (const path of [root, backup]) assert.deepEqual(await queued(await openFor(t, path)), [1]);
+});
+
+test('a failed snapshot is reported and repeated', async (t) => {
+  const it = await openFor(t);
+  const failing = t.mock.method(it.store, 'setState', async () => { throw new Error('injected'); });
+  await enqueue(it, 1);
+  await Promise.all([once(process, 'warning'), churn(it)]);
+  assert.equal(it.store.watermarks().start, 0n);
+  failing.mock.restore();
+  await until(() => it.storeRetained(message(0, 1)).then(() => it.store.watermarks().start > 0n));
+  assert.deepEqual(await queued(it), [1]);
+});
+
+test('a store with missing records or an unknown format is refused', async () => {
+  const root = newRoot();
+  const it = await open(root);
+  for (const number of range(40)) await enqueue(it, number + 1);
+  it.store.append({ topic: 'mqtt', body: 'future', flag: 2 });
+  await it.destroy();
+  await assert.rejects(open(root), { code: 'SPANLOG_VERSION' });
+  const store = spanlog.open(root);
+  await store.trim(SEGMENT_SIZE);
+  await store.close();
+  await assert.rejects(open(root), { code: 'SPANLOG_GONE' });
+});
+
+test('a full disk refuses messages, and acknowledgements free space', async (t) => {
+  const it = await openFor(t);
+  for (const number of range(60)) await enqueue(it, number + 1, 6000);
+  await setUsage(it, 87);
+  await assert.rejects(enqueue(it, 61), FULL);
+  await it.putWill(READER, message(0));
+  for (const number of range(59)) {
+    await it.outgoingUpdate(READER, { ...message(number + 1), messageId: 7 });
+    await it.outgoingClearMessageId(READER, { messageId: 7 });
+  }
+  await until(() => segments(it) < 3);
+  await setUsage(it, 99);
+  await assert.rejects(it.outgoingUpdate(READER, { ...message(60), messageId: 7 }), FULL);
+  await it.delWill(READER);
+  await setUsage(it, 10);
+  await enqueue(it, 62);
+  assert.deepEqual(await queued(it), [60, 62]);
+});
+
+test('queued payloads are not in memory', async (t) => {
+  const it = await openFor(t, newRoot(), { segmentSize: '16MiB' });
+  for (const number of range(256)) await enqueue(it, number + 1, 256 << 10);
+  await until(() => {
+    globalThis.gc();
+    const { heapUsed, arrayBuffers } = process.memoryUsage();
+    return heapUsed + arrayBuffers < 48 << 20;
+  });
+  assert.equal((await queued(it)).length, 256);
+});
+
+test('a full queue refuses messages or drops the oldest', async (t) => {
+  const refusing = await openFor(t, newRoot(), { maxQueued: 2 });
+  const dropping = await openFor(t, newRoot(), { maxQueued: 2, onFull: 'drop-oldest' });
+  for (const number of [1, 2]) await enqueue(refusing, number);
+  for (const number of [1, 2, 3]) await enqueue(dropping, number);
+  await assert.rejects(enqueue(refusing, 3), FULL);
+  await assert.rejects(enqueue(dropping, 4, SEGMENT_SIZE / 2), { code: 'SPANLOG_TOO_LARGE' });
+  assert.deepEqual([await queued(refusing), await queued(dropping)], [[1, 2], [2, 3]]);
+  await assert.rejects(open(newRoot(), { onFull: 'block' }), { code: 'SPANLOG_INVALID' });
+});
+
+test('messages with the same counter or message id stay distinct', async (t) => {
+  const it = await openFor(t);
+  for (const number of [1, 1, 2]) await enqueue(it, number);
+  const packets = await it.outgoingStream(READER).toArray();
+  for (const one of packets) await it.outgoingUpdate(READER, Object.assign(one, { messageId: 1 }));
+  assert.deepEqual(packets.map(({ messageId }) => messageId), [1, 2, 3]);
+});
+
+test('an invalid filter is not stored', async (t) => {
+  const it = await openFor(t);
+  await assert.rejects(it.addSubscriptions(READER, [{ topic: 'a/'.repeat(200), qos: 1 }]));
+  assert.equal(it.store.watermarks().appended, 0n);
+});

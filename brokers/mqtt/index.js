@@ -228,8 +228,14 @@ class SpanlogPersistence {
    * crash, aedes would acknowledge and discard the retransmission.
    */
   async incomingStorePacket(client, packet) {
-    if (this.#publications) this.#unpublished.add(packet);
-    else this.#outgoing.enqueue([], packet, incomingRows(client, packet));
+    if (!this.#publications) {
+      this.#outgoing.enqueue([], packet, incomingRows(client, packet));
+    } else if (this.#tables.rows('incoming', client.id).has(packet.messageId)) {
+      // `incomingGetPacket` failed although the packet is a retransmission.
+      throw failure('io', `failed to flush message ${packet.messageId}`);
+    } else {
+      this.#unpublished.add(packet);
+    }
   }
 
   /** aedes takes any error to mean that the packet is new. */

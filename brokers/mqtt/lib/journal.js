@@ -83,11 +83,27 @@ class Journal {
   /** Appends a change and returns its location. `isNew` is true if the change adds data. */
   append(change, isNew) {
     const body = encode(change);
+    if (this.end.position >= this.#nextMeasurement || (isNew && this.isFull)) this.#measure();
     if (isNew) this.#admit(body.length);
-    const receipt = this.store.append({ topic: TOPIC, flag: FORMAT_VERSION, body });
+    const receipt = this.#appendBody(body);
     const [position, offset] = [Number(receipt.position), Number(receipt.queueOffset)];
     this.end = { position: Number(receipt.end), offset: offset + 1 };
     return { position, offset, bytes: this.end.position - position };
+  }
+
+  #appendBody(body) {
+    try {
+      return this.store.append({ topic: TOPIC, flag: FORMAT_VERSION, body });
+    } catch (error) {
+      this.isFull ||= error.code === 'SPANLOG_FULL';
+      throw error;
+    }
+  }
+
+  #measure() {
+    const hasSpace = (disk) => disk.takesSegments && ['none', 'clean'].includes(disk.pressure);
+    this.isFull = !this.store.disks().some(hasSpace);
+    this.#nextMeasurement = this.end.position + this.segmentSize / 16;
   }
 
   /** Refuses new data before the store does, so that acknowledgements and snapshots still fit. */
@@ -95,11 +111,6 @@ class Journal {
     const limit = this.segmentSize / 2;
     if (bytes > limit) {
       throw failure('too_large', `the record has ${bytes} bytes, expected at most ${limit}`);
-    }
-    if (this.isFull || this.end.position >= this.#nextMeasurement) {
-      const hasSpace = (disk) => disk.takesSegments && ['none', 'clean'].includes(disk.pressure);
-      this.isFull = !this.store.disks().some(hasSpace);
-      this.#nextMeasurement = this.end.position + this.segmentSize / 16;
     }
     if (this.isFull) throw failure('full', 'disk usage is above the threshold "force"');
   }

@@ -63,7 +63,8 @@ class Publications {
     if (packet.qos !== 1) return callback();
     const { durable, done } = this.#start(packet, client);
     this.#early.set(packet, done);
-    return durable.then(callback);
+    // An error closes the connection, so the PUBACKs of the same flush must be sent first.
+    return durable.then((error) => (error ? setImmediate(callback, error) : callback()));
   }
 
   #onPublish(packet, client, callback) {
@@ -82,7 +83,6 @@ class Publications {
     const delivered = new Promise((resolve) => this.#publish(packet, client, resolve))
       .catch((error) => error);
     delivered.then(publication.onStored);
-    // An error closes the connection, so it waits for the acknowledgements of earlier messages.
     const durable = stored.then((error) => this.#flush().then(() => error, (failed) => failed));
     publication.done = Promise.all([durable, delivered]).then(([first, second]) => {
       if (this.#active.get(key) === publication) this.#active.delete(key);

@@ -113,7 +113,7 @@ class Tables {
 
   #snapshotIfDue() {
     const { isFull, segmentSize } = this.#journal;
-    const allowed = Math.max(isFull ? this.#liveBytes / 8 : this.#liveBytes, segmentSize);
+    const allowed = Math.max(isFull ? this.#liveBytes / 16 : this.#liveBytes, segmentSize);
     if (this.#snapshot || this.#isClosing || this.#logBytes - this.#liveBytes <= allowed) return;
     if (performance.now() < this.#retryAt) return;
     this.#snapshot = this.#writeSnapshot().catch((error) => {
@@ -129,21 +129,20 @@ class Tables {
   async #writeSnapshot() {
     const { end, segmentSize } = this.#journal;
     const replacedBytes = this.#logBytes;
-    let [budget, untrimmedBytes] = [0, 0];
+    let [budget, trimmed] = [0, 0];
     for (const record of this.#records) {
       if (record.offset >= end.offset) break;
       if (this.#isClosing) return;
       const before = this.#logBytes;
-      if (untrimmedBytes >= segmentSize) {
+      if (record.position - trimmed >= segmentSize) {
         await this.#journal.trim(record);
-        untrimmedBytes = 0;
+        trimmed = record.position;
       } else if (budget <= 0) {
         await nextTurn();
         budget = STEP_BYTES;
       }
       // Writes at least as much as the clients did meanwhile, so that they cannot outrun it.
       budget += this.#logBytes - before - record.bytes;
-      untrimmedBytes += record.bytes;
       if (record.rows.size > 0) this.#rewrite(record);
     }
     await this.#journal.trim(end);

@@ -12,6 +12,8 @@ const EXCLUDED = [
   // They fail, because they expect PUBACK before the message can be durable.
   'restore multiple QoS 1 subscriptions not clean w/ authorizeSubscribe',
   'subscribe and publish QoS 1 in parallel',
+  // It fails, because it needs the duplicate that the memory persistence sends during a connect.
+  'offline message support for direct publish',
   // They listen on fixed ports.
   'multiple clients subscribe same topic, and all clients still receive message except the ' +
     'closed one',

@@ -51,12 +51,13 @@ for (const qos of [1, 2]) {
   });
 
   test(`QoS ${qos} is not acknowledged if the flush fails`, async (t) => {
-    const { port, persistence } = await start(t);
+    const { port, persistence, queued } = await start(t);
     await createReader(port, qos);
     t.mock.method(persistence.store, 'flush', async () => { throw new Error('injected'); });
     for (const dup of [false, true]) {
       await (await connect(port, 'writer')).request(publish(1, qos, { dup }), 'close');
     }
+    assert.deepEqual(await queued(), qos === 1 ? [1, 1] : [1]);
   });
 
   test(`QoS ${qos} is queued when it is sent again after a full disk`, async (t) => {

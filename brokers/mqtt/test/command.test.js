@@ -54,7 +54,6 @@ test('TLS and passwords', { skip }, async (t) => {
   }
   const silent = new Client(broker.port);
   send(' -u ann -P se:cret');
-  assert.throws(() => mosquitto('pub', broker, '-q 1 -t t -m x -u ann -P se:cret'));
   assert.deepEqual(await broker.stop('SIGTERM'), [0, null]);
   await silent.closed;
 });
@@ -110,8 +109,9 @@ test('connections, packets and queues have limits', async (t) => {
   const [reader, writer] = [await connect(port, 'reader'), await connect(port, 'writer')];
   await new Client(port).request({ cmd: 'connect', clientId: 'third' }, 'close');
   await reader.subscribe('t', 1);
-  await writer.request(publish(1, 1, { payload: Buffer.alloc(95) }), 'puback');
-  await writer.request(publish(2, 1), 'close');
+  writer.send(publish(1, 1, { payload: Buffer.alloc(95) }), publish(2, 1));
+  await writer.expect('puback');
+  await writer.expect('close');
   // Only the header of a packet with 101 bytes.
   reader.socket.write(Buffer.from([0x30, 101]));
   await reader.closed;

@@ -20,7 +20,10 @@ async function advance(persistence, client, index, messageId) {
   if (!packet) return undefined;
   if (!packet.messageId) return persistence.outgoingUpdate(client, { ...packet, messageId });
   if (packet.qos !== 2) return persistence.outgoingClearMessageId(client, packet);
-  return persistence.outgoingUpdate(client, { cmd: 'pubrel', messageId: packet.messageId });
+  // Without its own `brokerId`, a PUBREL overwrites an earlier one in the memory persistence.
+  const release = { cmd: 'pubrel', messageId: packet.messageId };
+  Object.defineProperty(release, 'brokerId', { value: messageId });
+  return persistence.outgoingUpdate(client, release);
 }
 
 function operate(it, seed, number) {
@@ -69,7 +72,8 @@ async function runUntilKilled(root, seed, method, count) {
   const original = persistence.store[method].bind(persistence.store);
   let [completed, calls] = [0, 0];
   persistence.store[method] = (...args) => {
-    if (new Error().stack.includes('writeSnapshot') && ++calls === Number(count)) {
+    const isSnapshot = method !== 'append' || new Error().stack.includes('writeSnapshot');
+    if (isSnapshot && ++calls === Number(count)) {
       fs.writeSync(1, String(completed));
       process.kill(process.pid, 'SIGKILL');
     }

@@ -92,7 +92,7 @@ class Outgoing {
     this.#sentEarly.get(client).add(row);
   }
 
-  /** Replaces a message with its PUBREL. There is no row if aedes sent a retained message. */
+  /** Replaces a message with its PUBREL. aedes sends retained messages without a row. */
   markReceived(client, { messageId }) {
     const row = this.#sent(client.id).rows.get(messageId);
     if (row) this.#update(row, { isReceived: true });

@@ -1,5 +1,5 @@
 'use strict';
-// An MQTT client that sends only what a test tells it to, and the command as a child process.
+// An MQTT client without automatic answers, and the command as a child process.
 
 const assert = require('node:assert/strict');
 const { spawn } = require('node:child_process');

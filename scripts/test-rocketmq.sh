@@ -11,7 +11,7 @@ source scripts/rocketmq-clients.sh
     install_python_client
     build_java client
     tests/interop/build.sh
-    scripts/node-tools.sh "$clients"
+    scripts/node-tools.sh brokers/rocketmq/tests
 ) &
 # Lints during the build, because `cargo clippy` would compile all dependencies again.
 RUSTC_WORKSPACE_WRAPPER=clippy-driver build_broker "$PROFILE" -- -D warnings

@@ -32,7 +32,6 @@ if [ "$purpose" = test ]; then
     have mkfs.btrfs || needed+=(btrfs-progs)
     have losetup && have mount || needed+=(util-linux mount)
     have mosquitto_pub || needed+=(mosquitto-clients)
-    have openssl || needed+=(openssl)
     # For the tests of the C interface.
     have clang++ || needed+=(clang libclang-rt-14-dev)
     have valgrind || needed+=(valgrind)

@@ -24,6 +24,8 @@ suite() {
     echo "$((SECONDS - start)) s"
 }
 
+have_python() { python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'; }
+
 lint() (
     source scripts/python.sh
     check "format" cargo fmt --all --check
@@ -43,7 +45,7 @@ java() {
 # Runs in parallel, because most of these tests wait.
 packages() {
     suite test-c.txt scripts/test-c.sh &
-    if python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))'; then
+    if have_python; then
         suite python-wheel.xml scripts/test-python.sh
     else
         skip "Python" "needs Python 3.11"
@@ -62,10 +64,10 @@ brokers() {
         return
     fi
     suite mqtt.xml scripts/test-mqtt.sh
-    if hash javac mvn protoc 2>/dev/null; then
+    if hash javac mvn protoc 2>/dev/null && have_python; then
         suite rocketmq.xml scripts/test-rocketmq.sh
     else
-        skip "RocketMQ broker" "needs a JDK, Maven and protoc"
+        skip "RocketMQ broker" "needs a JDK, Maven, protoc and Python 3.11"
     fi
 }
 

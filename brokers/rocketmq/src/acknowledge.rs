@@ -1,4 +1,4 @@
-//! What a consumer does with a message that it has received.
+//! Acknowledgements, changes of leases, and dead letters.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::subscription::Subscription;
 pub const MAX_INVISIBLE: Duration = Duration::from_secs(24 * 3600);
 
 /// A receipt handle: the consumer's reference to a message. It stays valid across restarts.
-pub struct Handle {
+pub struct ReceiptHandle {
     pub queue: u32,
     pub offset: QueueOffset,
     /// After a power failure, another message can have the same offset.
@@ -29,29 +29,36 @@ impl Broker {
     /// Acknowledges a message. A late acknowledgement counts too: the message was processed.
     pub async fn ack(&self, subscription: &Subscription, handle: &str) -> Reply<()> {
         let _no_poll = subscription.polling.read().await;
-        self.apply(subscription, &Handle::parse(handle)?, Cursor::ack)
+        self.apply(subscription, &ReceiptHandle::parse(handle)?, Cursor::ack)
     }
 
     /// Sets the time until a message is delivered again, and returns its new handle. Simple
     /// consumers renew a lease in this way, and push consumers reject a message.
-    pub async fn hide(self: &Arc<Self>, request: &ChangeInvisibleDurationRequest) -> Reply<Handle> {
+    pub async fn set_invisible(
+        self: &Arc<Self>,
+        client: &str,
+        request: &ChangeInvisibleDurationRequest,
+    ) -> Reply<ReceiptHandle> {
         let subscription = self.subscription(&request.group, &request.topic).await?;
         let time = check_invisible(request.invisible_duration)?;
         let _no_poll = subscription.polling.read().await;
-        let handle = Handle::parse(&request.receipt_handle)?.unexpired()?;
+        let handle =
+            ReceiptHandle::parse(&request.receipt_handle)?.current(&subscription, client)?;
         let extend = |cursor: &Cursor, queue, offset| cursor.extend(queue, offset, time);
         self.apply(&subscription, &handle, extend)?;
-        Ok(Handle { expiry_ms: time_after(time), ..handle })
+        Ok(ReceiptHandle { expiry_ms: time_after(time), ..handle })
     }
 
     /// Moves a message to the dead-letter topic. FIFO push consumers do this after their retries.
     pub async fn dead_letter(
         self: &Arc<Self>,
+        client: &str,
         request: &ForwardMessageToDeadLetterQueueRequest,
     ) -> Reply<()> {
         let subscription = self.subscription(&request.group, &request.topic).await?;
-        let handle = Handle::parse(&request.receipt_handle)?.unexpired()?;
         let _no_poll = Arc::clone(&subscription.polling).read_owned().await;
+        let handle =
+            ReceiptHandle::parse(&request.receipt_handle)?.current(&subscription, client)?;
         self.blocking(move |broker| broker.apply(&subscription, &handle, Cursor::dead_letter)).await
     }
 
@@ -59,7 +66,7 @@ impl Broker {
     fn apply(
         &self,
         subscription: &Subscription,
-        &Handle { queue, offset, store_ms, .. }: &Handle,
+        &ReceiptHandle { queue, offset, store_ms, .. }: &ReceiptHandle,
         change: impl FnOnce(&Cursor, u32, QueueOffset) -> spanlog::Result<()>,
     ) -> Reply<()> {
         let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
@@ -75,7 +82,7 @@ impl Broker {
     }
 }
 
-impl Handle {
+impl ReceiptHandle {
     fn parse(text: &str) -> Reply<Self> {
         let mut parts = text.splitn(4, ':');
         let mut parse = || {
@@ -89,12 +96,14 @@ impl Handle {
         parse().ok_or_else(|| invalid("was not issued by this broker"))
     }
 
-    fn unexpired(self) -> Reply<Self> {
-        if now_ms() < self.expiry_ms { Ok(self) } else { Err(invalid("has expired")) }
+    /// Fails if the message may have been delivered to another consumer.
+    fn current(self, subscription: &Subscription, client: &str) -> Reply<Self> {
+        let is_taken = subscription.is_held_by_other((self.queue, self.offset), client);
+        if is_taken || now_ms() >= self.expiry_ms { Err(invalid("has expired")) } else { Ok(self) }
     }
 }
 
-impl fmt::Display for Handle {
+impl fmt::Display for ReceiptHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}:{}", self.queue, self.offset, self.store_ms, self.expiry_ms)
     }

@@ -71,6 +71,9 @@ impl Acl {
             if account.access_key.is_empty() || account.secret_key.is_empty() {
                 return Err("every account needs an accessKey and a secretKey".into());
             }
+            if !account.access_key.bytes().all(|c| c.is_ascii_graphic() && !b"/,".contains(&c)) {
+                return Err("an accessKey must be ASCII without spaces, slashes and commas".into());
+            }
             if let Some(other) = accounts.insert(account.access_key.clone(), Arc::new(account)) {
                 return Err(format!("the accessKey {} occurs twice", other.access_key));
             }

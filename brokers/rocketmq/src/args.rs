@@ -70,7 +70,7 @@ fn parse_group(text: &str) -> Parsed<(String, Group)> {
             ("from-end", None) => group.from_end = true,
             ("max-attempts", Some(value)) => group.max_attempts = parse_count(value, 1_000_000)?,
             ("retry-delay", Some(value)) => group.retry_delay = Some(parse_interval(value)?),
-            _ => return Err("expected fifo, from-end, max-attempts=N or retry-delay=TIME".into()),
+            _ => return Err("expected fifo, from-end, max-attempts or retry-delay".into()),
         }
         Ok(())
     })

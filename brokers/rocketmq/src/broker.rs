@@ -93,6 +93,7 @@ impl Broker {
     pub async fn use_topic(self: &Arc<Self>, topic: &str, wanted: Permission) -> Reply<u32> {
         authorize_topic(topic, wanted)?;
         match topic.strip_prefix(DEAD_LETTER_PREFIX) {
+            Some(group) if self.auto_create => Group::check_name(group).map(|()| 1),
             Some(group) => self.settings::<Group>(group).await.map(|_| 1),
             None => Ok(self.settings::<Topic>(topic).await?.queues.clamp(1, MAX_QUEUES)),
         }
@@ -125,16 +126,23 @@ impl Broker {
         Ok(Arc::clone(self.subscriptions.lock().entry(key).or_insert_with(|| Arc::clone(&opened))))
     }
 
-    /// Closes idle sessions and subscriptions, renews leases and flushes acknowledgements.
-    pub fn maintain_subscriptions(&self) -> Reply<()> {
+    /// Renews the leases of push consumers.
+    pub fn renew_leases(&self) -> Reply<()> {
+        let all: Vec<_> = self.subscriptions.lock().values().cloned().collect();
+        all.iter().for_each(|subscription| subscription.renew_leases(&self.sessions));
+        Ok(())
+    }
+
+    /// Closes idle sessions and subscriptions, and flushes acknowledgements.
+    pub fn maintain(&self) -> Reply<()> {
         self.sessions.reap_expired(IDLE_TIMEOUT, IDLE_TIMEOUT);
         let mut open = self.subscriptions.lock();
-        // Keeps the idle ones until the lock is released, because closing a cursor flushes.
-        let all: Vec<_> = open.values().cloned().collect();
-        open.retain(|_, one| Arc::strong_count(one) > 2 || !one.is_idle());
+        // These are closed after the lock is released, because that flushes.
+        let _idle: Vec<_> =
+            open.extract_if(|_, one| Arc::strong_count(one) == 1 && one.is_idle()).collect();
+        let any = open.values().next().cloned();
         drop(open);
-        all.iter().for_each(|subscription| subscription.renew_leases(&self.sessions));
         // One commit includes all cursors of the store.
-        Ok(all.first().map_or(Ok(()), |subscription| subscription.cursor.commit())?)
+        Ok(any.map_or(Ok(()), |subscription| subscription.cursor.commit())?)
     }
 }

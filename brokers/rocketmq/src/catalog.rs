@@ -18,10 +18,10 @@ pub const MAX_QUEUES: u32 = 1024;
 /// Clients cannot create more topics than this, or more groups.
 const MAX_NAMES: usize = 10_000;
 
-/// Precedes the name of a group in that of its dead-letter topic.
+/// Prefix of dead-letter topics.
 pub const DEAD_LETTER_PREFIX: &str = "%DLQ%";
 
-/// Precedes it in those of the retry topics of a RocketMQ broker.
+/// Prefix of the retry topics of a RocketMQ broker.
 pub const RETRY_PREFIX: &str = "%RETRY%";
 
 /// The settings of a topic or a group.

@@ -30,7 +30,7 @@ pub struct Connection {
     /// Canceled when the connection has ended.
     pub closed: CancellationToken,
     /// Notified by each authenticated request.
-    pub admitted: Notify,
+    pub authenticated: Notify,
     unsent: Arc<AtomicUsize>,
     unanswered: Arc<AtomicUsize>,
     /// Keeps concurrent reads from passing the check of `unsent` together.
@@ -51,8 +51,8 @@ struct Counted {
 
 impl Connection {
     pub fn new(peer: SocketAddr) -> Self {
-        let (closed, admitted, unsent, unanswered, reading) = Default::default();
-        Self { peer, closed, admitted, unsent, unanswered, reading }
+        let (closed, authenticated, unsent, unanswered, reading) = Default::default();
+        Self { peer, closed, authenticated, unsent, unanswered, reading }
     }
 
     /// Counts a part of a response until it is written to the socket or discarded.
@@ -62,7 +62,7 @@ impl Connection {
         Bytes::from_owner(Counted { bytes, _charge: charge })
     }
 
-    /// Returns the permission to read one batch of messages for this client.
+    /// Returns the permit to read one batch of messages for this client.
     pub async fn begin_read(&self) -> Reply<OwnedMutexGuard<()>> {
         let guard = Arc::clone(&self.reading).lock_owned().await;
         let unsent = self.unsent.load(Relaxed);
@@ -75,12 +75,16 @@ impl Connection {
 
     /// Returns the charge for the bytes of a new request.
     pub fn begin_request(&self) -> Result<Charge, Status> {
-        self.admitted.notify_one();
-        // Up to this limit, a consumer that gets no messages can still acknowledge.
-        if self.unsent.load(Relaxed) >= 4 * MAX_UNSENT_BYTES {
-            return Err(Status::resource_exhausted("too many responses are unread"));
+        self.authenticated.notify_one();
+        self.check_unsent().map(|()| Charge::new(&self.unanswered))
+    }
+
+    /// Fails if there is no room for any response. Until then, a consumer can still acknowledge.
+    pub fn check_unsent(&self) -> Result<(), Status> {
+        match self.unsent.load(Relaxed) < 4 * MAX_UNSENT_BYTES {
+            true => Ok(()),
+            false => Err(Status::resource_exhausted("too many responses are unread")),
         }
-        Ok(Charge::new(&self.unanswered))
     }
 }
 

@@ -8,7 +8,7 @@ use rocketmq_proxy::{ProxyMessageExt, ReceiveMessageRequest, ReceivedMessage};
 use spanlog::{Cursor, Delivery, MissedRange, QueueOffset, ReadLimits};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::acknowledge::{Handle, MAX_INVISIBLE, check_invisible, now_ms, time_after};
+use crate::acknowledge::{MAX_INVISIBLE, ReceiptHandle, check_invisible, now_ms, time_after};
 use crate::broker::Broker;
 use crate::connection::{CONNECTION, Connection};
 use crate::message::for_consumer;
@@ -36,7 +36,8 @@ impl Broker {
             let queue = message.queue_id.cast_unsigned();
             let offset = QueueOffset::new(message.queue_offset.cast_unsigned());
             subscription.set_renewal((queue, offset), lease.clone());
-            let handle = Handle { queue, offset, store_ms: message.store_timestamp, expiry_ms };
+            let handle =
+                ReceiptHandle { queue, offset, store_ms: message.store_timestamp, expiry_ms };
             message.message.put_property(RECEIPT_HANDLE, handle.to_string());
             ReceivedMessage { message, invisible_duration }
         };
@@ -90,11 +91,10 @@ impl Broker {
     ) -> Reply<(Vec<ProxyMessageExt>, Option<i64>)> {
         let (subscription, connection) = (Arc::clone(subscription), CONNECTION.get());
         let terms = (request.filter_expression.clone(), invisible_time(request)?);
-        let (limits, permission) =
-            (read_limits(request.batch_size), connection.begin_read().await?);
+        let (limits, permit) = (read_limits(request.batch_size), connection.begin_read().await?);
         let polling = Arc::clone(&subscription.polling).write_owned().await;
         self.blocking(move |broker| {
-            let _permission = permission;
+            let _permit = permit;
             let cursor = subscription.handle(&broker.store, &terms)?;
             let delivery = cursor.poll(limits, Duration::ZERO)?;
             let has_more = !delivery.is_empty() || !delivery.missed().is_empty();

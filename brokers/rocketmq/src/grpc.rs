@@ -49,7 +49,7 @@ macro_rules! messaging_service {
 messaging_service! {
     send_message(v2::SendMessageRequest) -> v2::SendMessageResponse => send;
     change_invisible_duration(v2::ChangeInvisibleDurationRequest)
-        -> v2::ChangeInvisibleDurationResponse => hide;
+        -> v2::ChangeInvisibleDurationResponse => set_invisible;
     receive_message(v2::ReceiveMessageRequest) -> Self::ReceiveMessageStream => receive;
     pull_message(v2::PullMessageRequest) -> Self::PullMessageStream => pull;
     end_transaction(v2::EndTransactionRequest) -> v2::EndTransactionResponse => decide;
@@ -98,8 +98,8 @@ impl Grpc {
         self.proxy.send_message(request).await
     }
 
-    /// The proxy refuses a duration of zero, to which the client for Python rounds short delays.
-    async fn hide(
+    /// The proxy refuses a duration of zero, to which the Python client rounds short delays.
+    async fn set_invisible(
         &self,
         mut request: Request<v2::ChangeInvisibleDurationRequest>,
     ) -> Answer<v2::ChangeInvisibleDurationResponse> {

@@ -69,7 +69,8 @@ async fn run(args: &Args) -> Outcome<()> {
     let _ = writeln!(io::stdout(), "listening on {address}");
     tokio::join!(
         server::serve(listener, tls, service, args.max_connections),
-        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::maintain_subscriptions),
+        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::maintain),
+        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::renew_leases),
         broker.repeat(args.transaction_check, Broker::check_transactions),
     );
     Ok(broker.store.close()?)

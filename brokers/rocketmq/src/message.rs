@@ -91,7 +91,7 @@ pub fn keep_times(message: &mut v2::Message) {
 }
 
 /// Adds what the proxy omits from a message for a client: its delivery time, and the digest that
-/// the client for Node.js requires. Also sets the topic, whose `%` the proxy takes for a namespace.
+/// the Node.js client requires. Also sets the topic, whose `%` the proxy mistakes for a separator.
 pub fn complete(message: &mut v2::Message, topic: Option<v2::Resource>) {
     message.topic = topic;
     let system = message.system_properties.get_or_insert_default();

@@ -32,9 +32,9 @@ impl Broker {
         let deadline = Instant::now() + request.long_polling_timeout.min(MAX_WAIT);
         loop {
             let (changed, connection) = (subscription.changed(), CONNECTION.get());
-            let (own, permission) = (request.clone(), connection.begin_read().await?);
+            let (own, permit) = (request.clone(), connection.begin_read().await?);
             let read = move |broker: &Self| {
-                let _permission = permission;
+                let _permit = permit;
                 broker.read(&own, &connection)
             };
             let (messages, next) = self.blocking(read).await?;

@@ -43,7 +43,9 @@ pub async fn respond(
     };
     admit(&grpc.broker, account.as_deref(), &mut head.headers)?;
     let mut charge = connection.begin_request()?;
-    let (max_bytes, body) = match head.uri.path().rsplit('/').next() {
+    let name = head.uri.path().rsplit('/').next();
+    let is_read = matches!(name, Some("ReceiveMessage" | "PullMessage"));
+    let (max_bytes, body) = match name {
         Some("SendMessage") => {
             let max_bytes = max_send_bytes(&grpc.broker);
             (max_bytes, Body::new(Full::new(read_send(body, &mut charge, max_bytes).await?)))
@@ -54,6 +56,10 @@ pub async fn respond(
     let mut service = MessagingServiceServer::from_arc(grpc).max_decoding_message_size(max_bytes);
     let call = ACCOUNT.scope(account, service.call(Request::from_parts(head, body)));
     let Ok(response) = CONNECTION.scope(Arc::clone(&connection), call).await;
+    // Many requests can begin before the first one ends. A read has checked this itself.
+    if !is_read {
+        connection.check_unsent()?;
+    }
     let count = move |frame: Frame<_>| frame.map_data(|data| connection.count_unsent(data));
     Ok(response.map(|body| Body::new(body.map_frame(count))))
 }

@@ -66,7 +66,7 @@ async fn serve_connection(
     socket.set_nodelay(true)?;
     let connection = Arc::new(Connection::new(socket.peer_addr()?));
     let _closed = connection.closed.drop_guard_ref();
-    let (shutdown, admitted) = (&grpc.broker.shutdown, connection.admitted.notified());
+    let (shutdown, authenticated) = (&grpc.broker.shutdown, connection.authenticated.notified());
     let handshake = timeout(CLIENT_TIMEOUT, tls.accept(socket));
     let Some(stream) = shutdown.run_until_cancelled(handshake).await else { return Ok(()) };
     let service = service_fn(|request| {
@@ -76,7 +76,7 @@ async fn serve_connection(
     let mut served = pin!(protocol().serve_connection(TokioIo::new(stream??), service));
     tokio::select! {
         outcome = &mut served => return Ok(outcome?),
-        Err(elapsed) = timeout(CLIENT_TIMEOUT, admitted) => return Err(elapsed.into()),
+        Err(elapsed) = timeout(CLIENT_TIMEOUT, authenticated) => return Err(elapsed.into()),
         () = shutdown.cancelled() => served.as_mut().graceful_shutdown(),
     }
     Ok(served.await?)

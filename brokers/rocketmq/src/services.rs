@@ -116,7 +116,7 @@ impl SettingsPolicyProvider for Services {
         Box::pin(async {
             let values = match &settings.pub_sub {
                 Some(PubSub::Subscription(v2::Subscription { group: Some(group), .. })) => {
-                    // Only an authorized request may create the group.
+                    // `ACCOUNT` is not set in a telemetry stream, so this creates no group.
                     let name = ResourceIdentity::new(&group.resource_namespace, &group.name);
                     let group = catalog::find(&self.0.store, &name.to_string());
                     consumer_settings(&group.map_err(Refusal::from)?.unwrap_or_default())
@@ -238,11 +238,11 @@ impl ConsumerService for Services {
 
     fn change_invisible_duration<'a>(
         &'a self,
-        _: &'a ProxyContext,
+        context: &'a ProxyContext,
         request: &'a proxy::ChangeInvisibleDurationRequest,
     ) -> ProxyServiceFuture<'a, proxy::ChangeInvisibleDurationPlan> {
         Box::pin(async {
-            let reply = self.0.hide(request).await;
+            let reply = self.0.set_invisible(context.require_client_id()?, request).await;
             let unchanged = |_| request.receipt_handle.clone();
             let receipt_handle = reply.as_ref().map_or_else(unchanged, ToString::to_string);
             Ok(proxy::ChangeInvisibleDurationPlan { status: status(&reply), receipt_handle })
@@ -251,11 +251,11 @@ impl ConsumerService for Services {
 
     fn forward_message_to_dead_letter_queue<'a>(
         &'a self,
-        _: &'a ProxyContext,
+        context: &'a ProxyContext,
         request: &'a proxy::ForwardMessageToDeadLetterQueueRequest,
     ) -> ProxyServiceFuture<'a, proxy::ForwardMessageToDeadLetterQueuePlan> {
         Box::pin(async {
-            let status = status(&self.0.dead_letter(request).await);
+            let status = status(&self.0.dead_letter(context.require_client_id()?, request).await);
             Ok(proxy::ForwardMessageToDeadLetterQueuePlan { status })
         })
     }

@@ -44,7 +44,7 @@ pub struct Subscription {
     /// Held by the one long poll that waits for messages, so that a message does not wake all.
     pub turn: tokio::sync::Mutex<()>,
     /// Locked exclusively by polls, which hold the cursor's own lock while they read the disk.
-    /// Acknowledgements wait here, so that they do not block the threads of the connections.
+    /// Acknowledgements wait here, so that they do not block the runtime's workers.
     pub polling: Arc<RwLock<()>>,
     /// Whether the group consumes each queue in order.
     pub is_fifo: bool,
@@ -155,19 +155,35 @@ impl Subscription {
         self.leases.lock().retain(|_, lease| lease.attempt.as_deref() != Some(attempt));
     }
 
-    /// Renews the leases of the push consumers that are still connected.
-    pub fn renew_leases(&self, sessions: &ClientSessionRegistry) {
-        let due = |(&address, lease): (_, &Lease)| lease.is_due().then_some(address);
-        let due: Vec<_> = self.leases.lock().iter().filter_map(due).collect();
-        for address @ (queue, offset) in due {
-            let _no_poll = self.polling.blocking_read();
-            // The lock keeps a renewal from replacing the delay of a message that was rejected.
-            let mut leases = self.leases.lock();
-            let Some(lease) = leases.get_mut(&address) else { continue };
-            lease.renewed = Instant::now();
-            if !lease.is_held(sessions) || self.cursor.extend(queue, offset, PUSH_LEASE).is_err() {
-                leases.remove(&address);
+    /// Returns true if another push consumer than `client` is processing the message.
+    pub fn is_held_by_other(&self, address: Address, client: &str) -> bool {
+        self.leases.lock().get(&address).is_some_and(|lease| *lease.client != *client)
+    }
+
+    /// Renews the leases of the push consumers that are still connected. Uses a thread of its own,
+    /// so that a slow poll of this group delays no other.
+    pub fn renew_leases(self: &Arc<Self>, sessions: &ClientSessionRegistry) {
+        let mut due = Vec::new();
+        self.leases.lock().retain(|&address, lease| {
+            if !lease.is_due() {
+                return true;
             }
+            lease.renewed = Instant::now();
+            due.push(address);
+            lease.is_held(sessions)
+        });
+        if !due.is_empty() {
+            let own = Arc::clone(self);
+            tokio::task::spawn_blocking(move || due.into_iter().for_each(|one| own.renew(one)));
+        }
+    }
+
+    fn renew(&self, address @ (queue, offset): Address) {
+        let _no_poll = self.polling.blocking_read();
+        // The lock keeps a renewal from replacing the delay of a message that was rejected.
+        let mut leases = self.leases.lock();
+        if leases.contains_key(&address) && self.cursor.extend(queue, offset, PUSH_LEASE).is_err() {
+            leases.remove(&address);
         }
     }
 }

@@ -10,7 +10,7 @@ from rocketmq.grpc_protocol import definition_pb2 as pb
 from rocketmq.grpc_protocol import service_pb2, service_pb2_grpc
 from server import HANG_TIMEOUT
 
-CLIENT_ID = ("x-mq-client-id", "protocol")
+CLIENT_ID = "x-mq-client-id"
 
 
 def seconds(value):
@@ -53,15 +53,12 @@ def bodies(messages):
 class Stub:
     """One gRPC connection."""
 
-    def __init__(self, server, credentials=None, metadata=()):
+    def __init__(self, server, client="protocol", metadata=()):
         options = [("grpc.use_local_subchannel_pool", 1), ("grpc.max_receive_message_length", -1)]
         options += [("grpc.enable_http_proxy", 0), ("grpc.enable_retries", 0)]
-        if credentials:
-            self.channel = grpc.secure_channel(server.address, credentials, options)
-        else:
-            self.channel = grpc.insecure_channel(server.address, options)
+        self.channel = grpc.insecure_channel(server.address, options)
         self._service = service_pb2_grpc.MessagingServiceStub(self.channel)
-        self._options = {"metadata": [CLIENT_ID, *metadata], "timeout": HANG_TIMEOUT}
+        self._options = {"metadata": [(CLIENT_ID, client), *metadata], "timeout": HANG_TIMEOUT}
 
     def call(self, name, **fields):
         request = getattr(service_pb2, name + "Request")(**fields)
@@ -94,7 +91,7 @@ class Stub:
         names = {"group": {"name": "g"}, "topic": {"name": "t"}}
         return self.call("AckMessage", entries=entries, **names).status.code
 
-    def hide(self, handle, time):
+    def set_invisible(self, handle, time):
         fields = {"receipt_handle": handle, "invisible_duration": seconds(time)}
         names = {"group": {"name": "g"}, "topic": {"name": "t"}}
         return self.call("ChangeInvisibleDuration", **fields, **names).status.code
@@ -119,7 +116,7 @@ class Http2:
         """Sends the headers of a request. Returns its stream and its body."""
         stream = self.state.get_next_available_stream_id()
         headers = [(":method", "POST"), (":scheme", "http"), (":authority", "localhost")]
-        headers += [(":path", f"/apache.rocketmq.v2.MessagingService/{name}"), CLIENT_ID]
+        headers += [(":path", f"/apache.rocketmq.v2.MessagingService/{name}"), (CLIENT_ID, "slow")]
         self.state.send_headers(stream, [*headers, ("content-type", "application/grpc")])
         body = getattr(service_pb2, name + "Request")(**fields).SerializeToString()
         return stream, len(body).to_bytes(5) + body

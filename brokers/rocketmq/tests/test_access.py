@@ -62,7 +62,7 @@ def refused():
     assert raised.value.types[-1] in ("UnauthorizedException", "ForbiddenException", "Exception")
 
 
-def test_access_keys_allow_only_what_the_acl_lists(server, clients, start_driver, tmp_path):
+def test_access_keys_allow_only_what_the_acl_lists(server, clients, tmp_path):
     (tmp_path / "plain_acl.yml").write_text(ACL)
     server.start("--acl", tmp_path / "plain_acl.yml")
     keys = ["shop-key", "shop-secret"]
@@ -78,9 +78,8 @@ def test_access_keys_allow_only_what_the_acl_lists(server, clients, start_driver
             producer.send("forbidden")
     with refused():
         clients.simple("salaries", credentials=keys).receive()
-    # If its group is refused, a Java consumer waits for its settings until it times out.
     with refused():
-        start_driver("python").simple(group="audit", credentials=keys).receive()
+        clients.simple(group="audit", credentials=keys).receive()
     clients.simple(credentials=keys).expect("committed")
     clients.producer(credentials=keys).send("allowed")
     clients.push(credentials=keys).expect("allowed")

@@ -6,6 +6,7 @@ import time
 
 from clients import HOUR, LANGUAGES, PUSH_LEASE, reconnecting
 from jvm import HERE
+from server import wait_until
 
 
 def test_messages_arrive_unchanged_in_every_language(server, start_driver):
@@ -96,9 +97,9 @@ def test_failed_messages_are_retried_and_then_become_dead_letters(server, client
         succeeds = (message.body, message.attempt) == ("transient", 3)
         (consumer.ack if succeeds else consumer.fail)(message)
     assert attempts == {"poison": [1, 2, 3], "transient": [1, 2, 3]}
-    consumer.expect_nothing(3)
     operator = clients.simple("%DLQ%billing", "operator")
-    dead = operator.one()
+    # A poll of the group moves the message.
+    [dead] = wait_until(lambda: consumer.expect_nothing() or operator.receive())
     assert (dead.id, dead.body, dead.tag, dead.keys) == (receipt.id, "poison", "paid", ["order-1"])
     operator.expect_nothing()
 
@@ -121,10 +122,11 @@ def test_leases_and_renewals_survive_a_kill(server, clients):
     for body in ("acked", "renewed", "expires"):
         producer.send(body)
     held = {message.body: message for message in consumer.each(3)}
-    for message in held.values():
-        consumer.renew(message, 10)
+    consumer.renew(held["acked"], 30)
     consumer.ack(held["acked"])
+    consumer.renew(held["renewed"], 30)
     consumer.renew(held["renewed"], HOUR)
+    consumer.renew(held["expires"], 30)
     server.restart()
     expired = reconnecting(consumer.one)
     assert (expired.body, expired.attempt) == ("expires", 2)

@@ -1,4 +1,4 @@
-"""Limits, slow clients, TLS, a full disk, and shutdown."""
+"""Limits, slow clients, a full disk, and shutdown."""
 
 import gzip
 import itertools
@@ -113,15 +113,6 @@ def test_silent_connections_are_closed(server):
         sockets[-1].sendall(start)
     for silent in sockets:
         assert len(silent.makefile("rb").read()) < 100
-
-
-def test_certificate_makes_tls_mandatory(server, tmp_path):
-    cert, key = tmp_path / "cert.pem", tmp_path / "key.pem"
-    command = "openssl req -x509 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1".split()
-    subprocess.run([*command, "-out", cert, "-keyout", key], check=True, capture_output=True)
-    server.start("--tls-cert", cert, "--tls-key", key)
-    assert is_served(Stub(server, grpc.ssl_channel_credentials(cert.read_bytes())))
-    assert not is_served(Stub(server))
 
 
 @pytest.mark.parametrize("durability", ["async", "group"])

@@ -66,6 +66,15 @@ def test_message_keeps_its_fields(stub):
     assert system.delivery_timestamp.seconds == times["delivery_timestamp"]["seconds"]
 
 
+def test_message_groups_are_in_the_same_queues_as_with_rocketmq(server):
+    # From Guava's Hashing.consistentHash(group.hashCode(), 100).
+    queues = {"a": 29, "order-123456789": 44, "Z\u00fcrich": 0, "polygenelubricants": 58}
+    stub = Stub(server.start("--topic", "t,queues=100"))
+    for group, number in queues.items():
+        stub.send(b"x", message_group=group)
+        assert stub.receive()[0].system_properties.queue_id == number
+
+
 def test_delivery_time_in_the_past_means_now(stub):
     stub.send(b"late", message_type=pb.DELAY, delivery_timestamp=seconds(1000))
     assert bodies(stub.receive()) == [b"late"]
@@ -119,10 +128,12 @@ def test_leases_survive_changing_invisible_times(stub):
 
 def test_lease_of_a_push_consumer_ends_with_its_connection(server, stub):
     stub.send(b"job")
-    stub.receive(auto_renew=True)
+    [first] = stub.receive(auto_renew=True)
     stub.channel.close()
-    [again] = Stub(server).receive()
+    other = Stub(server, "other")
+    [again] = other.receive(auto_renew=True)
     assert (again.body, again.system_properties.delivery_attempt) == (b"job", 2)
+    assert Stub(server).set_invisible(handle(first), 0) == pb.INVALID_RECEIPT_HANDLE
 
 
 def test_lease_of_a_push_consumer_ends_if_it_repeats_its_request(stub):
@@ -143,9 +154,9 @@ def test_decision_can_be_repeated_but_not_reversed(stub):
 def test_expired_handle_cannot_change_the_lease_of_the_next_consumer(stub):
     stub.send(b"job")
     [expired], [current] = stub.receive(invisible=0.001), stub.receive()
-    assert stub.hide(handle(expired), 0) == pb.INVALID_RECEIPT_HANDLE
+    assert stub.set_invisible(handle(expired), 0) == pb.INVALID_RECEIPT_HANDLE
     assert stub.try_receive() == (pb.MESSAGE_NOT_FOUND, [])
-    assert stub.hide(handle(current), 0) == pb.OK
+    assert stub.set_invisible(handle(current), 0) == pb.OK
     assert bodies(stub.receive()) == [b"job"]
 
 

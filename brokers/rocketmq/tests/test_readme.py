@@ -17,7 +17,8 @@ def test_example_and_commands_work(server, tmp_path):
     example = re.search(r"```python\n(.*?)```", README, re.S)[1]
     command = [sys.executable, "-c", example.replace("127.0.0.1:8081", server.address)]
     # The client writes its log to the home directory.
-    options = {"env": {**os.environ, "HOME": str(tmp_path)}, "timeout": HANG_TIMEOUT}
+    environment = os.environ | {"HOME": str(tmp_path), "no_grpc_proxy": "127.0.0.1"}
+    options = {"env": environment, "timeout": HANG_TIMEOUT}
     assert subprocess.check_output(command, **options) == b"two teapots\n"
 
     # Closes the group's cursor sooner than the idle timeout would.

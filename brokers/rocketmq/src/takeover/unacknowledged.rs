@@ -16,7 +16,7 @@ use crate::catalog::RETRY_PREFIX;
 use crate::subscription::Address;
 use crate::transactions::by_id;
 
-/// Precedes the name of the cluster in that of the revive topic.
+/// Prefix of the revive topic.
 const REVIVE_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
 
@@ -136,7 +136,7 @@ impl<'a> Unacknowledged<'a> {
         match originals.as_ref().and_then(|originals| originals.iter().last()) {
             Some(original) => drop(found.insert((original.queue(), original.queue_offset()))),
             None => log::warn!(
-                "the retry at position {} will not be delivered: cannot find its message in {topic}",
+                "skipping the retry at position {}: its original is not in {topic}",
                 copy.position()
             ),
         }

@@ -42,21 +42,21 @@ def write_tables(config, topics, groups):
 
 
 def reserve_broker_ports(stack):
-    """Returns four ports. The broker also listens on the first port minus 2."""
+    """Returns five ports. The broker also listens on the first port minus 2."""
     while True:
-        ports = [stack.enter_context(reserve_port()).getsockname()[1] for _ in range(4)]
+        ports = [stack.enter_context(reserve_port()).getsockname()[1] for _ in range(5)]
         with suppress(OSError), socket.socket() as probe:
             probe.bind(("", ports[0] - 2))
             return ports
 
 
 def configure_broker(home, ports, settings):
-    broker, names, grpc, remoting = ports
+    broker, names, grpc, remoting, ha = ports
     write_conf(home / "namesrv.conf", {"listenPort": names, "bindAddress": "127.0.0.1"})
     cluster = {"namesrvAddr": f"127.0.0.1:{names}"}
     own = {"brokerName": "broker-a", "storePathRootDir": home / "store", "listenPort": broker}
     hosts = dict.fromkeys(("brokerIP1", "brokerIP2", "bindAddress"), "127.0.0.1")
-    write_conf(home / "broker.conf", cluster | own | hosts | {"haListenPort": 0} | settings)
+    write_conf(home / "broker.conf", cluster | own | hosts | {"haListenPort": ha} | settings)
     proxy = {
         "grpcServerPort": grpc,
         "remotingListenPort": remoting,
@@ -78,7 +78,7 @@ def broker(home, settings, options):
         command = [*java(HERE / "java/target/broker", home), *options, "Broker"]
         process = subprocess.Popen(command, cwd=home, stdout=output, stderr=output)
         stack.callback(process.kill)
-        wait_until(lambda: process.poll() is not None or all(map(is_listening, ports)))
+        wait_until(lambda: process.poll() is not None or all(map(is_listening, ports[:4])))
         assert process.poll() is None, log.read_text()
         names, address = (f"127.0.0.1:{port}" for port in ports[1:3])
         yield SimpleNamespace(pid=process.pid, address=address, name_server=names)

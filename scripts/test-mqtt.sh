@@ -31,8 +31,10 @@ cp -r node_modules/aedes aedes
 shopt -s extglob
 status=0
 run_tests mqtt --expose-gc test/*.test.js || status=1
-# brokers/mqtt/README.md lists the tests of aedes that do not run, with the reasons.
 run_tests mqtt-aedes --require ./test/aedes.js test/replaced.mjs aedes/test/!(drain-*|helper).js || status=1
+skip "aedes' drain-timeout.js" "it depends on the kernel's socket buffers"
+skip "aedes' drain-toxiproxy.js" "it needs Docker"
+skip "aedes' require.cjs" "it needs Node.js 20.19"
 check "TypeScript types for MQTT" node node_modules/typescript/bin/tsc --noEmit --strict --module node16 \
     --target es2022 --lib es2022,esnext.disposable --types node test/types.mts
 have_passed && exit $status

@@ -5,6 +5,7 @@ const { Readable } = require('node:stream');
 const { QlobberTrue } = require('qlobber');
 const QlobberSub = require('qlobber/aedes/qlobber-sub');
 const { failure, warn } = require('./lib/errors');
+const { guardConnects } = require('./lib/handlers');
 const { Journal } = require('./lib/journal');
 const { Outgoing } = require('./lib/outgoing');
 const { Publications } = require('./lib/publications');
@@ -28,6 +29,13 @@ function createMatcher(filters) {
   return matcher;
 }
 
+function checkFilters(filters) {
+  const invalid = filters.find((filter) => /^$|[^/][+#]|\+[^/]|#./s.test(filter));
+  if (invalid !== undefined) throw failure('invalid', `invalid topic filter "${invalid}"`);
+  // Throws if a filter has too many levels.
+  createMatcher(filters);
+}
+
 function toSubscription({ key: topic, value: { qos, rh, rap, nl, subscriptionIdentifier } }) {
   return { topic, qos, rh, rap, nl, ...(subscriptionIdentifier && { subscriptionIdentifier }) };
 }
@@ -43,6 +51,10 @@ class SpanlogPersistence {
   #subscribers = new QlobberSub(SYNTAX);
   /** The QoS 2 packets that aedes is about to publish. */
   #unpublished = new WeakSet();
+  /** The lists of subscriptions that are being stored, with their client id and completion. */
+  #adding = new WeakMap();
+  /** The client of each row of a will. */
+  #willOwners = new WeakMap();
 
   constructor(root, { maxQueued, onFull, ...options } = {}) {
     this.#root = root;
@@ -60,6 +72,7 @@ class SpanlogPersistence {
     // A broker with a fixed id would reuse the counters of queued messages.
     broker.counter = Math.max(broker.counter ?? 0, this.#outgoing.maxCounter);
     if (!broker.authorizePublish) return;
+    guardConnects(broker);
     this.#publications = new Publications(broker, () => this.flush(), (client, packet) =>
       this.#unpublished.delete(packet) ? incomingRows(client, packet) : []);
   }
@@ -133,10 +146,19 @@ class SpanlogPersistence {
 
   // Subscriptions.
 
-  async addSubscriptions({ id }, subscriptions) {
+  /** aedes passes the whole list once for each of its entries. */
+  async addSubscriptions({ id }, list) {
+    if (this.#adding.get(list)?.id !== id) {
+      const done = this.#add(id, list).finally(() => this.#adding.delete(list));
+      this.#adding.set(list, { id, done });
+    }
+    await this.#adding.get(list).done;
+  }
+
+  async #add(id, subscriptions) {
     const topics = subscriptions.map(({ topic }) => topic);
-    // aedes has validated only one of them. An invalid filter in the log would fail each replay.
-    createMatcher(topics);
+    // aedes has validated only one of them. An invalid filter in the log would fail each connect.
+    checkFilters(topics);
     await this.#changeSubscriptions(id, topics, (topic, index) => {
       const { qos, rh, rap, nl, subscriptionIdentifier } = subscriptions[index];
       const value = { qos, rh, rap, nl, subscriptionIdentifier };
@@ -200,6 +222,10 @@ class SpanlogPersistence {
 
   async outgoingEnqueueCombi(subscriptions, packet) {
     const publication = this.#publications?.find(packet);
+    // aedes would discard this message as a duplicate if one of QoS 0 has overtaken it.
+    if (publication && packet.brokerCounter < this.broker.counter) {
+      packet.brokerCounter = ++this.broker.counter;
+    }
     this.#outgoing.enqueue(subscriptions, packet, publication?.rows.splice(0) ?? []);
     publication?.onStored();
   }
@@ -208,7 +234,7 @@ class SpanlogPersistence {
   async outgoingUpdate(client, packet) {
     const isRelease = packet.cmd === 'pubrel';
     if (isRelease) this.#outgoing.markReceived(client, packet);
-    else this.#outgoing.markSent(client, packet);
+    else await this.#outgoing.send(client, packet);
     if (!client.clean && (isRelease || packet.qos === 2)) await this.flush();
   }
 
@@ -259,7 +285,9 @@ class SpanlogPersistence {
     }
   }
 
-  async cleanIncoming({ id }) {
+  async cleanIncoming({ id, _authorized }) {
+    // aedes also calls this for a refused client, which can claim any id.
+    if (_authorized === false) return;
     for (const key of this.#tables.rows('incoming', id).keys()) {
       this.#tables.remove('incoming', id, key);
     }
@@ -267,10 +295,12 @@ class SpanlogPersistence {
 
   // Wills.
 
-  async putWill({ id }, packet) {
+  async putWill(client, packet) {
+    const { id } = client;
     Object.assign(packet, { brokerId: this.broker.id, clientId: id });
     // A client with a will must be able to connect and empty its queue while the disk is full.
     this.#tables.write({ packet, put: [['wills', id, '', { brokerId: packet.brokerId }]] }, false);
+    this.#willOwners.set(this.#tables.rows('wills', id).get(''), client);
   }
 
   async getWill({ id }) {
@@ -280,6 +310,9 @@ class SpanlogPersistence {
 
   /** Never fails: aedes would leave the rejection unhandled, which ends the process. */
   async delWill(client) {
+    const owner = this.#willOwners.get(this.#tables.rows('wills', client.id).get(''));
+    // After a takeover, the old connection must not delete the will of the new one.
+    if (owner?.closed === false && client.brokerId) return undefined;
     const will = this.getWill(client);
     try {
       this.#tables.remove('wills', client.id, '');

@@ -20,8 +20,8 @@ class Outgoing {
   #order = 0;
   /** For each queue, its rows by message id, and the last id that replaced one in use. */
   #inFlight = new WeakMap();
-  /** For each client, the rows that were sent while it was connecting. */
-  #sentEarly = new WeakMap();
+  /** For each connecting client, the keys of its `backlog` and of the `waiting` new messages. */
+  #connecting = new WeakMap();
 
   constructor(tables, limits) {
     this.#tables = tables;
@@ -46,10 +46,7 @@ class Outgoing {
 
   /** Queues a message once for each client, and puts `otherRows` in the same record. */
   enqueue(subscriptions, original, otherRows) {
-    const matches = new Map();
-    for (const { clientId } of subscriptions) {
-      matches.set(clientId, (matches.get(clientId) ?? 0) + 1);
-    }
+    const ids = new Set(subscriptions.map(({ clientId }) => clientId));
     const packet = new Packet(original);
     let key = keyOf(packet);
     // A program can publish a packet that it has received, with the same counter.
@@ -58,12 +55,12 @@ class Outgoing {
     }
     const order = ++this.#order;
     const put = [...otherRows];
-    for (const [id, count] of matches) {
+    for (const id of ids) {
       this.#checkLimit(id);
-      put.push([TABLE, id, key, { order, matches: count }]);
+      put.push([TABLE, id, key, { order }]);
     }
     if (put.length > 0) this.#tables.write({ packet, put });
-    for (const id of matches.keys()) this.#dropExcess(this.#queue(id));
+    for (const id of ids) this.#dropExcess(this.#queue(id));
   }
 
   #checkLimit(id) {
@@ -77,19 +74,48 @@ class Outgoing {
   }
 
   /** Saves the message id with which a packet is sent. Replaces an id that is in use. */
-  markSent(client, packet) {
+  #markSent(client, packet) {
     const row = this.#queue(client.id).get(keyOf(packet));
-    if (!row) throw failure('gone', 'no such packet');
-    if (row.value.messageId === undefined) {
-      const sent = this.#sent(client.id);
-      const messageId = unusedId(sent, packet.messageId);
-      this.#update(row, { messageId });
-      sent.rows.set(messageId, row);
+    const sent = this.#sent(client.id);
+    if (!row) {
+      if (this.#limits.onFull === 'refuse') throw failure('gone', 'no such packet');
+      // The message was dropped on its way to the client, which an error would disconnect.
+      packet.messageId = unusedId(sent, packet.messageId);
+    } else if (packet.qos === 0) {
+      // An overlapping subscription has lowered the QoS, so no acknowledgement will follow.
+      this.#remove(row);
+    } else {
+      if (row.value.messageId === undefined) {
+        this.#update(row, { messageId: unusedId(sent, packet.messageId) });
+        sent.rows.set(row.value.messageId, row);
+      }
+      packet.messageId = row.value.messageId;
     }
-    packet.messageId = row.value.messageId;
-    if (!client.connecting) return;
-    if (!this.#sentEarly.has(client)) this.#sentEarly.set(client, new WeakSet());
-    this.#sentEarly.get(client).add(row);
+  }
+
+  /** Prepares sending a packet. New messages wait until CONNACK and the backlog were sent. */
+  async send(client, packet) {
+    this.#markSent(client, packet);
+    const state = this.#connectState(client);
+    if (!state || state.backlog.has(keyOf(packet))) return;
+    state.waiting.add(keyOf(packet));
+    await state.finished;
+    // Each message is sent in a callback of its own, as in aedes.
+    await nextTurn();
+    state.waiting.delete(keyOf(packet));
+  }
+
+  /** Returns nothing once the client is connected and no message is waiting. */
+  #connectState(client) {
+    const state = this.#connecting.get(client);
+    if (!client.connecting) return state?.waiting.size > 0 ? state : undefined;
+    if (state) return state;
+    const backlog = new Set();
+    const finished = new Promise((resolve) => {
+      client.once('connected', resolve).conn.once('close', resolve);
+      if (client.conn.destroyed) resolve();
+    }).then(() => backlog.clear());
+    return this.#connecting.set(client, { backlog, waiting: new Set(), finished }).get(client);
   }
 
   /** Replaces a message with its PUBREL. aedes sends retained messages without a row. */
@@ -104,10 +130,11 @@ class Outgoing {
     return row && this.#take(row);
   }
 
-  /** Removes an unsent message once aedes has declined it for each matching subscription. */
-  decline(client, packet) {
+  /** Removes a message that aedes has declined, unless it sends it for another subscription. */
+  async decline(client, packet) {
+    await nextTurn();
     const row = this.#queue(client.id).get(keyOf(packet));
-    if (!row || row.value.messageId !== undefined || --row.value.matches > 0) return undefined;
+    if (!row || row.value.messageId !== undefined) return undefined;
     return this.#take(row);
   }
 
@@ -121,8 +148,10 @@ class Outgoing {
     const directSends = nextTurn();
     for (const row of rows) {
       if (row.value.messageId === undefined) await directSends;
-      const wasSent = client.connecting && this.#sentEarly.get(client)?.has(row);
-      if (row.record && !wasSent) yield this.#read(row);
+      const state = this.#connectState(client);
+      if (!row.record || state?.waiting.has(row.key)) continue;
+      state?.backlog.add(row.key);
+      yield this.#read(row);
     }
   }
 

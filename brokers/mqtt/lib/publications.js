@@ -5,6 +5,8 @@
 // discards a message as a duplicate if a later one overtakes it while the persistence is waiting.
 // So the persistence stores without waiting, and this file wraps two functions of the broker.
 
+const { wrapHandler } = require('./handlers');
+
 class Publications {
   #broker;
   #publish;
@@ -25,12 +27,7 @@ class Publications {
     broker.publish = (packet, client, done) => typeof client === 'function'
       ? this.#onPublish(packet, null, client)
       : this.#onPublish(packet, client, done);
-    // Programs assign this handler at any time.
-    let authorize = this.#wrap(broker.authorizePublish);
-    Object.defineProperty(broker, 'authorizePublish', {
-      get: () => authorize,
-      set: (handler) => { authorize = this.#wrap(handler); },
-    });
+    wrapHandler(broker, 'authorizePublish', (handler) => this.#wrap(handler));
   }
 
   /** Returns the `rows` and the callback `onStored` of a packet that aedes is about to queue. */

@@ -118,8 +118,10 @@ class Server {
     await nextTurn();
     // `destroy` reports a failed flush.
     if (this.broker) await this.#persistence.flush().catch(() => {});
+    // A slow subscriber can delay a message for as long as its backlog takes.
+    const deadline = performance.now() + this.#options.timeoutMs;
     do await sleep(10);
-    while (connections().some(({ pending }) => pending.size > 0));
+    while (performance.now() < deadline && connections().some(({ pending }) => pending.size > 0));
     await Promise.all(connections().map((connection) => connection.end(this.#options.timeoutMs)));
     if (this.broker) await new Promise((resolve) => this.broker.close(resolve));
     await this.#persistence.destroy();

@@ -7,18 +7,19 @@ const runner = require('node:test');
 const spanlog = require('spanlog');
 const { createPersistence } = require('./stores');
 
-/** README.md lists all tests that do not run. */
-const EXCLUDED = [
-  // They fail, because they expect PUBACK before the message can be durable.
-  'restore multiple QoS 1 subscriptions not clean w/ authorizeSubscribe',
-  'subscribe and publish QoS 1 in parallel',
-  // It fails, because it needs the duplicate that the memory persistence sends during a connect.
-  'offline message support for direct publish',
-  // They listen on fixed ports.
-  'multiple clients subscribe same topic, and all clients still receive message except the ' +
-    'closed one',
-  'websocket clients have access to the request object',
-];
+const FIXED_PORT = 'it listens on a fixed port, which can be in use';
+/** The reasons for skipping tests. README.md lists them too. */
+const SKIPPED = {
+  'restore multiple QoS 1 subscriptions not clean w/ authorizeSubscribe':
+    'it fails: it expects PUBACK before the delivery, but only PUBACK waits for the flush',
+  'subscribe and publish QoS 1 in parallel':
+    'it fails: it expects PUBACK before the message is stored',
+  'offline message support for direct publish':
+    'it fails: it needs a message to be sent twice during a connect',
+  ['multiple clients subscribe same topic, and all clients still receive message except the ' +
+    'closed one']: FIXED_PORT,
+  'websocket clients have access to the request object': FIXED_PORT,
+};
 
 function replacePersistence() {
   const { stopClockDuring } = require('./clock');
@@ -34,8 +35,17 @@ function selectTests() {
   const { test } = runner;
   runner.test = (name, ...args) => {
     const body = args.pop();
-    if (EXCLUDED.includes(name) || args[0]?.skip) return undefined;
-    return test(name, { ...args[0], timeout: Infinity }, body);
+    const skip = SKIPPED[name] ?? (args[0]?.skip && 'aedes has disabled it');
+    return test(name, { ...args[0], skip, timeout: Infinity }, body);
+  };
+}
+
+/** Some tests fail if a random message id equals their own. */
+function seedRandom() {
+  let state = 123_456_789;
+  Math.random = () => {
+    state = state * 48_271 % 0x7fffffff;
+    return state / 0x7fffffff;
   };
 }
 
@@ -43,5 +53,6 @@ function selectTests() {
 if (process.env.NODE_TEST_CONTEXT) {
   replacePersistence();
   selectTests();
+  seedRandom();
   syncBuiltinESMExports();
 }

@@ -8,7 +8,7 @@ const { promisify } = require('node:util');
 const { createScanner } = require('aedes-persistence-spanlog/lib/connection');
 const { Server } = require('aedes-persistence-spanlog/lib/server');
 const { generate } = require('mqtt-packet');
-const { connect, createReader, publish } = require('./client');
+const { Client, connect, createReader, publish } = require('./client');
 const { HANG_TIMEOUT_MS } = require('./limits');
 const { createPersistence, newRoot, range, setUsage, until } = require('./stores');
 
@@ -148,6 +148,94 @@ test('a broker with a fixed id does not reuse the counters of queued messages', 
     await persistence.destroy();
     assert.equal(new Set(packets.map(({ brokerCounter }) => brokerCounter)).size, count);
   }
+});
+
+test('a packet after CONNECT is not executed before the authentication', async (t) => {
+  const { server: { broker }, port, queued, other } = await start(t);
+  await createReader(port, 1);
+  const intruder = new Client(port);
+  broker.authenticate = (client, user, password, done) => done(null, false);
+  broker.preConnect = (client, packet, done) => {
+    client.conn.once('readable', () => done(null, true));
+    intruder.send(publish(1, 1));
+  };
+  intruder.send({ cmd: 'connect', clientId: 'intruder' });
+  await intruder.closed;
+  await other.expectNothing();
+  assert.deepEqual(await queued(), []);
+});
+
+test('a refused client cannot make a message of QoS 2 arrive twice', async (t) => {
+  const { server: { broker }, port, queued, other } = await start(t);
+  await createReader(port, 2);
+  await other.request(publish(1, 2), 'pubrec');
+  broker.authenticate = (client, user, password, done) => done(null, false);
+  const intruder = new Client(port);
+  intruder.send({ cmd: 'connect', clientId: 'other', clean: true });
+  await intruder.closed;
+  await other.request(publish(1, 2, { dup: true }), 'pubrec');
+  assert.deepEqual(await queued(), [1]);
+});
+
+test('a will with an invalid topic or QoS is refused', async (t) => {
+  const { port } = await start(t);
+  for (const will of [{ topic: 't/#', payload: 'x' }, { topic: 't', payload: 'x', qos: 3 }]) {
+    await new Client(port).request({ cmd: 'connect', clientId: 'writer', will }, 'close');
+  }
+});
+
+test('a takeover keeps the new will, and a message for overlapping subscriptions', async (t) => {
+  const { server: { broker }, port, persistence, queued } = await start(t);
+  const will = (payload) => ({ will: { topic: 'will', payload } });
+  const old = await connect(port, 'reader', will('old'));
+  for (const filter of ['t', 't/#']) await old.subscribe(filter, 1);
+  broker.authorizeSubscribe = (client, subscription, done) => {
+    done(null, subscription);
+    if (subscription.topic === 't/#') broker.publish(publish(1, 1));
+  };
+  const reader = await connect(port, 'reader', will('new'));
+  await reader.expect('publish');
+  await reader.expectNothing();
+  assert.deepEqual(await queued(), [1]);
+  assert.equal(String((await persistence.getWill({ id: 'reader' })).payload), 'new');
+});
+
+for (const qos of [1, 2]) {
+  test(`a new message of QoS ${qos} does not overtake the queue`, async (t) => {
+    const { server: { broker }, port } = await start(t);
+    await createReader(port, qos);
+    await Promise.all(range(10).map((id) => promisify(broker.publish)(publish(id, qos))));
+    broker.once('client', () => broker.publish(publish(10, qos)));
+    const reader = await connect(port, 'reader');
+    for (const id of range(11)) assert.equal(Number((await reader.expect('publish')).payload), id);
+  });
+}
+
+test('a message that QoS 0 overtakes is delivered', async (t) => {
+  const { server: { broker }, other } = await start(t);
+  await other.subscribe('t', 1);
+  await Promise.all([1, 0].map((qos) => promisify(broker.publish)(publish(1, qos))));
+  other.send({ cmd: 'pingreq' });
+  for (const cmd of ['publish', 'publish', 'pingresp']) await other.expect(cmd);
+});
+
+test('a message that is sent with QoS 0 leaves the queue', async (t) => {
+  const { port, queued, other } = await start(t);
+  const reader = await connect(port, 'reader');
+  await reader.subscribe('#', 1);
+  await reader.subscribe('t', 0);
+  await other.request(publish(1, 1), 'puback');
+  assert.equal((await reader.expect('publish')).qos, 0);
+  await reader.expectNothing();
+  assert.deepEqual(await queued(), []);
+});
+
+test('the filters of a SUBSCRIBE are stored in one pass', async (t) => {
+  const { persistence, other } = await start(t);
+  const { mock } = t.mock.method(persistence, 'flush');
+  const subscriptions = range(50).map((number) => ({ topic: String(number), qos: 1 }));
+  await other.request({ cmd: 'subscribe', messageId: 1, subscriptions }, 'suback');
+  assert.equal(mock.callCount(), 1);
 });
 
 /** Publishes 30 MB to a subscriber whose socket takes no data, whatever the kernel's buffers. */

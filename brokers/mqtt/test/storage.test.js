@@ -141,6 +141,7 @@ test('a full queue refuses messages or drops the oldest', async (t) => {
   const dropping = await openFor(t, newRoot(), { maxQueued: 2, onFull: 'drop-oldest' });
   for (const number of [1, 2]) await enqueue(refusing, number);
   for (const number of [1, 2, 3]) await enqueue(dropping, number);
+  await dropping.outgoingUpdate(READER, { ...message(1), messageId: 1 });
   await assert.rejects(enqueue(refusing, 3), FULL);
   await assert.rejects(enqueue(dropping, 4, SEGMENT_SIZE / 2), { code: 'SPANLOG_TOO_LARGE' });
   assert.deepEqual([await queued(refusing), await queued(dropping)], [[1, 2], [2, 3]]);
@@ -157,6 +158,8 @@ test('messages with the same counter or message id stay distinct', async (t) => 
 
 test('an invalid filter is not stored', async (t) => {
   const it = await openFor(t);
-  await assert.rejects(it.addSubscriptions(READER, [{ topic: 'a/'.repeat(200), qos: 1 }]));
+  for (const topic of ['a/'.repeat(200), '', '#/a', 'a#', 'a/+b']) {
+    await assert.rejects(it.addSubscriptions(READER, [{ topic, qos: 1 }]));
+  }
   assert.equal(it.store.watermarks().appended, 0n);
 });

@@ -265,6 +265,14 @@ test('a subscriber that does not read is disconnected', async (t) => {
   await writer.request(publish(1, 1), 'puback');
 });
 
+test('a shutdown does not wait indefinitely for a delivery', async (t) => {
+  const { server, other } = await start(t, { timeoutMs: 20 });
+  server.broker.subscribe('t', () => {});
+  other.send(publish(1, 0), { cmd: 'pingreq' });
+  await other.expect('pingresp');
+  await server.stop();
+});
+
 test('packet lengths are found at any chunk boundary', () => {
   const packets = [200, 0, 20_000, 5].map((bytes) =>
     generate(publish(1, 0, { payload: Buffer.alloc(bytes, 255) })));

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compares spanlog-rocketmq with RocketMQ's JVM broker and proxy, and prints a Markdown table.
-# Takes 5 minutes, after a build of about 15. `--help` lists the options.
+# Takes 6 minutes, after a build of about 10. `--help` lists the options.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/tmpdir.sh

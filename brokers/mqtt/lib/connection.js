@@ -2,6 +2,7 @@
 // Controls what aedes reads from a socket. aedes has no limit on the packet size, and continues to
 // read large packets while earlier ones wait for the disk or for a subscriber.
 
+const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises');
 const { failure } = require('./errors');
 
 /** Returns a function that takes the chunks of a stream and returns the longest declared length. */
@@ -26,6 +27,8 @@ class Connection {
   pending = new Set();
   #socket;
   #isStopped = false;
+  /** Resolved when all streams that were passed to `pace` have ended. */
+  #paced;
 
   constructor(socket, maxPacket) {
     this.#socket = socket;
@@ -38,6 +41,24 @@ class Connection {
       socket.destroy(failure('too_large', `a packet exceeds the limit of ${maxPacket} bytes`));
       return null;
     };
+  }
+
+  /** Yields packets after those of earlier calls, and no faster than the client reads. */
+  async *pace(packets) {
+    const earlier = this.#paced;
+    let finish;
+    this.#paced = new Promise((resolve) => { finish = resolve; });
+    try {
+      await earlier;
+      for await (const packet of packets) {
+        while (this.#socket.writableNeedDrain) await sleep(1);
+        if (this.#socket.destroyed) return;
+        yield packet;
+        await nextTurn();
+      }
+    } finally {
+      finish();
+    }
   }
 
   stopReading() {

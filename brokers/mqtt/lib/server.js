@@ -4,6 +4,7 @@
 const { createHash, randomBytes, timingSafeEqual } = require('node:crypto');
 const { once } = require('node:events');
 const net = require('node:net');
+const { Readable } = require('node:stream');
 const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises');
 const tls = require('node:tls');
 const { promisify } = require('node:util');
@@ -47,6 +48,7 @@ class Server {
     this.#listener.on('tlsClientError', (error, socket) => socket.destroy());
     await this.#createBroker();
     this.#trackPackets();
+    this.#paceRetained();
     await this.#publishWills();
     await once(this.#listener.listen(port, host), 'listening');
     this.#listener.on('error', (error) => log(error.message));
@@ -89,6 +91,15 @@ class Server {
         done?.(error);
       });
     };
+  }
+
+  /** aedes buffers 16 retained messages for each SUBSCRIBE, right after it emits `subscribe`. */
+  #paceRetained() {
+    const create = this.#persistence.createRetainedStreamCombi.bind(this.#persistence);
+    let connection;
+    this.broker.on('subscribe', (_, { conn }) => { connection = this.#connections.get(conn); });
+    this.#persistence.createRetainedStreamCombi = (filters) =>
+      Readable.from(connection?.pace(create(filters)) ?? []);
   }
 
   /** Publishes the wills of clients that were connected at a crash. aedes would wait 4 minutes. */

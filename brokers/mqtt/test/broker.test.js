@@ -282,3 +282,19 @@ test('packet lengths are found at any chunk boundary', () => {
     assert.equal(Math.max(...chunks.map(createScanner())), 20_003);
   }
 });
+
+test('retained messages stay on disk until their subscriber reads', async (t) => {
+  const { server, port, other } = await start(t);
+  await other.request(publish(1, 1, { retain: true, payload: Buffer.alloc(500_000) }), 'puback');
+  const slow = await connect(port, 'slow', { clean: true });
+  slow.socket.pause();
+  const subscriptions = [{ topic: 't', qos: 0 }];
+  slow.send(...range(200).map((at) => ({ cmd: 'subscribe', messageId: at + 1, subscriptions })));
+  const { conn } = server.broker.clients.slow;
+  await until(() => conn.writableNeedDrain);
+  await other.expectNothing();
+  const buffered = conn.writableLength;
+  slow.socket.resume();
+  await until(() => slow.received.length === 400);
+  assert.ok(buffered < 5_000_000, `${buffered} bytes`);
+});

@@ -91,7 +91,7 @@ def number(value):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--warm-up", type=int, default=11, help="rounds that are not counted")
+    parser.add_argument("--warm-up", type=int, default=16, help="rounds that are not counted")
     parser.add_argument("--rounds", type=int, default=5, help="rounds that are counted")
     parser.add_argument("--seconds", type=int, default=3, help="length of each of the 3 phases")
     parser.add_argument("--heap", default="1g", help="maximum heap of the JVM broker")

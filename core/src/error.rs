@@ -128,6 +128,12 @@ impl Error {
         error
     }
 
+    /// Sets the error of the operating system.
+    pub(crate) fn with_source(mut self, source: io::Error) -> Self {
+        self.0.source = Some(source);
+        self
+    }
+
     /// Sets the path of the file or directory.
     #[must_use]
     pub fn at(mut self, path: &Path) -> Self {

@@ -76,6 +76,8 @@ mod error;
 mod ipc;
 mod layout;
 mod log;
+#[allow(dead_code)]
+mod network;
 mod open_metrics;
 mod options;
 mod parking;
@@ -105,8 +107,8 @@ pub use disk::{Clock, Disk, MemDisk, OsDisk, Slice};
 pub use error::{Error, ErrorKind, Result};
 pub use log::Damaged;
 pub use options::{
-    DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, Options,
-    Placement, Quantifier, Role, Thresholds,
+    AddressSet, DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind,
+    Options, Placement, Quantifier, Role, Thresholds,
 };
 pub use parking::ParkedMessage;
 pub use queue::{

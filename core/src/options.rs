@@ -13,10 +13,12 @@ use crate::choices::choices;
 use crate::error::{Error, ErrorKind, Result};
 use crate::quantity::{parse_duration_ms, parse_size_bytes};
 
+mod addresses;
 mod disks;
 mod hours;
 pub(crate) mod table;
 
+pub use addresses::AddressSet;
 pub(crate) use disks::check_range;
 pub use disks::{Placement, Quantifier, Role, Thresholds};
 pub use hours::DeleteHours;
@@ -276,6 +278,23 @@ option_table! {
     /// Whether delayed messages are delivered when they are due; otherwise they stay pending, and
     /// retention keeps the log from the first pending message on.
     deliver: bool = "true";
+    /// Address on which the store serves its log to followers: an IP address and a port, or only a
+    /// port on 127.0.0.1. Port 0 selects a free port.
+    peer_listen: Option<SocketAddr> = "none";
+    /// Time after which connecting to another node, the TLS handshake, a read or a write fails.
+    peer_timeout: Duration = "5s" from "10ms" to "1d";
+    /// IP addresses and networks from which `peer_listen` accepts connections, separated by commas.
+    peer_allow: AddressSet = "127.0.0.0/8,::1";
+    /// PEM file with the certificate chain of this node, valid for the host name or IP address by
+    /// which others reach it. With `peer_key` and `peer_ca`, it enables mutual TLS between nodes.
+    peer_cert: Option<PathBuf> = "none";
+    /// PEM file with the private key of `peer_cert`.
+    peer_key: Option<PathBuf> = "none";
+    /// PEM file with the certificate authorities that sign the certificates of all nodes.
+    peer_ca: Option<PathBuf> = "none";
+    /// Those addresses of `peer_allow` from which a node with TLS also accepts plain connections,
+    /// for RocketMQ slaves.
+    peer_allow_plain: AddressSet = "none";
     /// Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
     /// index entry); an existing store keeps its length.
     queue_file_size: u64 = "6MB" from "20B" to "2147483647";
@@ -314,6 +333,7 @@ impl Options {
         self.directories.iter().try_for_each(DirectoryOptions::validate)?;
         self.check_ranges()?;
         check_shared(self.shared && !self.read_only, self.background)?;
+        self.check_tls()?;
         if let Durability::Async { interval_ms, bytes } = self.durability {
             check_range("durability.interval_ms", interval_ms, 1..=DAY_MS)?;
             check_range("durability.bytes", bytes, 1..=i64::MAX.unsigned_abs())?;
@@ -322,6 +342,13 @@ impl Options {
             true => Ok(()),
             false => Err(multiple("queue_file_size", self.queue_file_size, INDEX_ENTRY_BYTES)),
         }
+    }
+
+    /// Checks that all files for TLS are given, or none.
+    fn check_tls(&self) -> Result<()> {
+        let given = [&self.peer_cert, &self.peer_key, &self.peer_ca].map(Option::is_some);
+        let text = "options peer_cert, peer_key and peer_ca must be set together";
+        if given == [given[0]; 3] { Ok(()) } else { Err(Error::new(ErrorKind::Invalid, text)) }
     }
 
     /// Returns the thresholds of a directory: its own, or the store's.

@@ -30,6 +30,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("layout", &["disk"]),
     ("append", &["base", "error", "derived", "options", "record", "tasks"]),
     ("ipc", &["base", "error", "directory", "disk", "layout", "tasks"]),
+    ("network", &["base", "error", "disk", "options", "tasks::sleep"]),
     ("cleaner", &["*"]),
     ("cursor", &["*"]),
     ("parking", &["*"]),

@@ -53,6 +53,7 @@ fn python_types(list: &[OptionInfo], indent: &str) -> String {
             OptionKind::Number if option.default == "auto" => "int | Literal[\"auto\"]".into(),
             OptionKind::Number => "int".into(),
             OptionKind::Size => "int | str".into(),
+            OptionKind::Text(_) if option.name == "peer_listen" => "int | str".into(),
             OptionKind::Choice(names) if !names.iter().any(|name| name.contains('=')) => {
                 format!("Literal[\"{}\"]", names.join("\", \""))
             }
@@ -83,6 +84,7 @@ fn typescript(list: &[OptionInfo]) -> String {
             OptionKind::Duration => "Duration".into(),
             OptionKind::Choice(names) => names.iter().map(|name| typescript_name(name)).collect(),
             OptionKind::Thresholds => "Thresholds | string".into(),
+            OptionKind::Text(_) if option.name == "peer_listen" => "number | string".into(),
             OptionKind::Text(_) => "string".to_owned(),
         };
         let text = described(option, |value| format!("`{value}`"));

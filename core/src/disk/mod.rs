@@ -61,8 +61,8 @@ pub(crate) use map::{HEAD_BYTES, MapWriter, prefetch};
 #[cfg(test)]
 pub(crate) use os::polls_readable;
 pub(crate) use os::{
-    AsFd, AsRawFd, BorrowedFd, Deadline, EventFd, Listener, PRIVATE_DIR, RawFd, Socket,
-    UNNAMED_PREFIX, fork_count, ok_unless_exhausted, timed,
+    AsFd, AsRawFd, BorrowedFd, Deadline, EventFd, Listener, PRIVATE_DIR, RawFd, Socket, TcpPort,
+    TcpSocket, UNNAMED_PREFIX, fork_count, ok_unless_exhausted, timed,
 };
 pub(crate) use store_dir::store_dir_exists;
 

@@ -14,6 +14,7 @@ mod linux;
 mod opening;
 mod pages;
 mod socket;
+mod tcp;
 
 use std::fs::{self, File as SystemFile, OpenOptions};
 use std::io::{self, Write};
@@ -36,6 +37,7 @@ use self::opening::{MAX_WHOLE_FILE_BYTES, create_new, open_dir, open_file, read}
 pub(super) use self::pages::{release_pages, unmap};
 pub use self::socket::{Listener, Socket};
 pub(super) use self::system::{populate, prefer_huge_pages};
+pub use self::tcp::{TcpPort, TcpSocket};
 use super::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat, failed};
 use crate::error::{Error, ErrorKind, Result};
 pub use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};

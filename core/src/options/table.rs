@@ -2,10 +2,12 @@
 
 use std::ffi::OsStr;
 use std::fmt::{self, Debug, Display};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use super::addresses::{self, AddressSet};
 use super::{DeleteHours, Durability, OnDamage, Placement, Quantifier, Thresholds};
 use crate::choices::one_of;
 use crate::error::{Error, ErrorKind, Result};
@@ -120,6 +122,15 @@ fn number_or_auto(text: &str) -> Option<Option<u32>> {
     if text == "auto" { Some(None) } else { parsed(text).map(Some) }
 }
 
+fn address_or_none(text: &str) -> Option<Option<SocketAddr>> {
+    let local = || Some((Ipv4Addr::LOCALHOST, parsed(text)?).into());
+    if text == "none" { Some(None) } else { parsed(text).or_else(local).map(Some) }
+}
+
+fn path_or_none(text: &str) -> Option<Option<PathBuf>> {
+    (!text.is_empty()).then(|| (text != "none").then(|| text.into()))
+}
+
 fn size(text: &str) -> Option<u64> {
     parse_size_bytes(text).ok()
 }
@@ -141,6 +152,10 @@ values! {
     Durability: OptionKind::Choice(&["group", "async", "async=DURATION,SIZE"]), Self::from_text;
     DeleteHours: OptionKind::Text("hours from 0 to 23 separated by ';', or never"), parsed;
     SocketAddr: OptionKind::Text("an IP address and a port"), parsed;
+    Option<SocketAddr>: OptionKind::Text("a port, an IP address and a port, or none"),
+        address_or_none;
+    Option<PathBuf>: OptionKind::Text("a path, or none"), path_or_none;
+    AddressSet: OptionKind::Text(addresses::FORM), parsed;
 }
 
 impl Value for Thresholds {

@@ -171,7 +171,7 @@ fn message(data: &mut libc::iovec, rights: Option<&mut Rights>) -> libc::msghdr 
 }
 
 /// Waits until a descriptor has one of the `events` or has ended. Returns the events of each.
-fn poll<const N: usize>(fds: [RawFd; N], events: i16, timeout_ms: i32) -> io::Result<[i16; N]> {
+pub fn poll<const N: usize>(fds: [RawFd; N], events: i16, timeout_ms: i32) -> io::Result<[i16; N]> {
     let mut asked = fds.map(|fd| libc::pollfd { fd, events, revents: 0 });
     // SAFETY: `asked` has `N` structures and outlives the call.
     retry(|| unsafe { libc::poll(asked.as_mut_ptr(), N as _, timeout_ms) } as isize)?;

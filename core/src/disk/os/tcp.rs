@@ -1,0 +1,70 @@
+//! TCP sockets, which forked children do not keep open.
+#![allow(unsafe_code)]
+
+use std::io;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
+use std::time::Duration;
+
+use super::fork::CloseOnFork;
+use super::socket::poll;
+use super::{EventFd, system};
+
+/// A port that accepts connections.
+#[derive(Debug)]
+pub struct TcpPort {
+    socket: CloseOnFork<TcpListener>,
+    /// Ends the wait for a connection.
+    stopped: EventFd,
+}
+
+/// One end of a connection.
+pub type TcpSocket = CloseOnFork<TcpStream>;
+
+impl TcpPort {
+    /// Listens on `address`. Also returns the bound address, which differs for port 0.
+    pub fn bind(address: SocketAddr) -> io::Result<(Self, SocketAddr)> {
+        let stopped = system::event().and_then(EventFd::adopt)?;
+        let socket = CloseOnFork::new(|| TcpListener::bind(address))?;
+        socket.set_nonblocking(true)?;
+        let bound = socket.local_addr()?;
+        Ok((Self { socket, stopped }, bound))
+    }
+
+    /// Waits for a connection. Returns `None` after [`TcpPort::stop`].
+    pub fn next(&self) -> io::Result<Option<TcpSocket>> {
+        let both = [self.socket.as_raw_fd(), self.stopped.descriptor().as_raw_fd()];
+        let [_, 0] = poll(both, libc::POLLIN, -1)? else { return Ok(None) };
+        let socket = TcpSocket::new(|| Ok(self.socket.accept()?.0))?;
+        // On macOS, it inherits the mode of the listener.
+        socket.set_nonblocking(false)?;
+        Ok(Some(socket))
+    }
+
+    /// Ends the wait for a connection, now and in later calls.
+    pub fn stop(&self) {
+        self.stopped.raise();
+    }
+}
+
+impl Drop for TcpPort {
+    /// On Linux, frees the port even if a child that is being spawned still has its descriptor.
+    fn drop(&mut self) {
+        // SAFETY: the descriptor is open, and the call takes no pointers.
+        unsafe { libc::shutdown(self.socket.as_raw_fd(), libc::SHUT_RDWR) };
+    }
+}
+
+impl TcpSocket {
+    /// Connects to `address`.
+    pub fn open(address: SocketAddr, timeout: Duration) -> io::Result<Self> {
+        let socket = TcpStream::connect_timeout(&address, timeout)?;
+        Self::new(|| Ok(socket))
+    }
+
+    /// Ends waiting and later calls in both directions.
+    pub fn end(&self) {
+        // macOS refuses to end both directions if reading has already ended.
+        let _ = self.shutdown(Shutdown::Both).or_else(|_| self.shutdown(Shutdown::Write));
+    }
+}

@@ -1,0 +1,99 @@
+//! The IP addresses from which a store accepts connections.
+
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use crate::error::{Error, ErrorKind, Result};
+
+/// The text format, for error messages.
+pub(super) const FORM: &str =
+    "IP addresses or networks such as 10.0.0.0/8 separated by ',', or none";
+
+/// A set of IP addresses. The text format is a list of addresses and CIDR networks separated by
+/// commas, or `none`. An IPv4-mapped IPv6 address is the same as its IPv4 address.
+///
+/// ```
+/// use spanlog::AddressSet;
+/// let allowed: AddressSet = "10.0.0.0/8,::1".parse()?;
+/// assert!(allowed.contains([10, 1, 2, 3].into()) && !allowed.contains([127, 0, 0, 1].into()));
+/// # Ok::<(), spanlog::Error>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AddressSet {
+    /// An address of each network, and the number of bits after the prefix.
+    networks: Vec<(IpAddr, u32)>,
+}
+
+impl AddressSet {
+    /// Returns true if the set contains `address`.
+    #[must_use]
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.networks.iter().any(|&(network, host_bits)| {
+            let difference = match (network, address.to_canonical()) {
+                (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).into(),
+                (IpAddr::V6(one), IpAddr::V6(other)) => one.to_bits() ^ other.to_bits(),
+                _ => return false,
+            };
+            u128::BITS - difference.leading_zeros() <= host_bits
+        })
+    }
+}
+
+impl FromStr for AddressSet {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        if text == "none" {
+            return Ok(Self::default());
+        }
+        let networks = text.split(',').map(|part| network(part.trim())).collect::<Option<_>>();
+        let message = || format!("addresses are {text:?}: they must be {FORM}");
+        Ok(Self { networks: networks.ok_or_else(|| Error::new(ErrorKind::Invalid, message()))? })
+    }
+}
+
+/// Parses `ADDRESS` or `ADDRESS/PREFIX`.
+fn network(text: &str) -> Option<(IpAddr, u32)> {
+    let Some((address, prefix)) = text.split_once('/') else {
+        return Some((text.parse::<IpAddr>().ok()?.to_canonical(), 0));
+    };
+    let bits = |address: IpAddr| if address.is_ipv4() { u32::BITS } else { u128::BITS };
+    let address = address.parse().ok()?;
+    let host_bits = bits(address).checked_sub(prefix.parse().ok()?)?;
+    let address = address.to_canonical();
+    (host_bits <= bits(address)).then_some((address, host_bits))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn networks_contain_exactly_their_addresses() {
+        let rows = [
+            ("10.0.0.1", "10.0.0.1", "10.0.0.0"),
+            ("10.0.0.0/9", "10.127.255.255", "10.128.0.0"),
+            ("10.0.0.0/8", "::ffff:10.0.0.1", "::10.0.0.1"),
+            ("::ffff:10.0.0.0/104", "10.0.0.1", "11.0.0.1"),
+            ("0.0.0.0/0", "255.0.0.1", "::1"),
+            ("::/0", "ffff::1", "::ffff:10.0.0.1"),
+            ("::1, 2001:db8::/32", "2001:db8:ffff::", "2001:db9::"),
+        ];
+        for (text, inside, outside) in rows {
+            let set: AddressSet = text.parse().unwrap();
+            assert!(set.contains(inside.parse().unwrap()), "{text}");
+            assert!(!set.contains(outside.parse().unwrap()), "{text}");
+        }
+    }
+
+    #[test]
+    fn invalid_networks_are_rejected() {
+        for text in ["", "host", "::1,", "10.0.0.0/", "10.0.0.0/33", "::/129", "::ffff:1.0.0.0/8"] {
+            assert_eq!(
+                text.parse::<AddressSet>().unwrap_err().kind(),
+                ErrorKind::Invalid,
+                "{text}"
+            );
+        }
+    }
+}

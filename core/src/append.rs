@@ -1,6 +1,7 @@
 //! Appending messages: encode them first, then stamp and copy them under the append lock.
 
 mod park;
+mod raw;
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -17,6 +18,8 @@ use crate::record::{
     write_record,
 };
 use crate::tasks::{Engine, PREPARE_STEP_BYTES, PendingRecord, Task};
+
+pub use raw::Incoming;
 
 /// Where a message was stored. For a batch, position and offset are those of the first message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +77,7 @@ impl Engine {
     pub fn append_batch(&self, messages: &[Message<'_>]) -> Result<Receipt> {
         let receipt = self.put(messages, false).inspect_err(|error| self.count_refusal(error))?;
         match self.options.durability {
-            Durability::Group => self.log.flush_to(receipt.end)?,
+            Durability::Group => return self.make_durable(receipt),
             Durability::Async { bytes, .. } if receipt.crosses(bytes) => {
                 self.notifier(Task::Flush).notify_always();
             }
@@ -90,8 +93,17 @@ impl Engine {
     /// See [`Store::append_batch_durable`](crate::Store::append_batch_durable).
     pub fn append_batch_durable(&self, messages: &[Message<'_>]) -> Result<Receipt> {
         let receipt = self.put(messages, true).inspect_err(|error| self.count_refusal(error))?;
+        self.make_durable(receipt)
+    }
+
+    fn make_durable(&self, receipt: Receipt) -> Result<Receipt> {
         self.log.flush_to(receipt.end)?;
+        if receipt.crosses(PREPARE_STEP_BYTES) {
+            self.notifier(Task::Prepare).notify_always();
+        }
         self.notify_appended();
+        let range = receipt.position.get()..receipt.end.get();
+        self.wait_replicated(receipt.end).map_err(|error| error.with_range(range))?;
         Ok(receipt)
     }
 

@@ -44,6 +44,11 @@ pub enum ErrorKind {
     Poisoned,
     /// The handle is closed.
     Closed,
+    /// The store is not the leader of its group; nothing was written. Append at the leader.
+    NotLeader,
+    /// Too few followers acknowledged an append in time. Its records are in the local log, and may
+    /// or may not survive a change of the leader.
+    Unreplicated,
 }
 
 impl ErrorKind {
@@ -63,6 +68,8 @@ impl ErrorKind {
             Self::Io => "io",
             Self::Poisoned => "poisoned",
             Self::Closed => "closed",
+            Self::NotLeader => "not_leader",
+            Self::Unreplicated => "unreplicated",
         }
     }
 }

@@ -43,6 +43,9 @@ pub const STATE: &str = "state";
 /// The queue offsets at which topics were deleted, under `.spanlog/`.
 pub const DELETIONS: &str = "deleted";
 
+/// The role of a replicated store and the epochs of its log, under `.spanlog/`.
+pub const REPLICATION: &str = "replication";
+
 /// The directory of bytes that were saved before they were truncated or overwritten, under
 /// `.spanlog/`.
 pub const SAVED: &str = "saved";

@@ -76,7 +76,6 @@ mod error;
 mod ipc;
 mod layout;
 mod log;
-#[allow(dead_code)]
 mod network;
 mod open_metrics;
 mod options;
@@ -86,6 +85,7 @@ mod queue;
 mod read;
 pub mod record;
 mod recovery;
+mod replication;
 pub mod retention;
 mod segment;
 mod state;
@@ -118,6 +118,7 @@ pub use queue::{
 pub use read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored, Watch};
 pub use record::{Message, MessageView, PropertyFilter, escape_topic, unescape_topic};
 pub use recovery::Recovery;
+pub use replication::{FollowerReport, Replication, ReplicationState};
 pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
 pub use store::{
     DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Store, Watermarks,

@@ -278,6 +278,17 @@ option_table! {
     /// Whether delayed messages are delivered when they are due; otherwise they stay pending, and
     /// retention keeps the log from the first pending message on.
     deliver: bool = "true";
+    /// The `peer_listen` addresses of all nodes of a replication group, separated by commas. The
+    /// store follows the leader among them, until it is promoted itself.
+    peers: Vec<String> = "none";
+    /// Address of the HA port of a RocketMQ master, which the store follows until a node of its
+    /// group is promoted.
+    master: Option<String> = "none";
+    /// Number of followers that must have a message before its append returns; more than 0 implies
+    /// group durability.
+    min_followers: u32 = "0" from "0" to "64";
+    /// Time after which an append that waits for followers fails with the error `unreplicated`.
+    replication_timeout: Duration = "10s" from "0ms" to "1d";
     /// Address on which the store serves its log to followers: an IP address and a port, or only a
     /// port on 127.0.0.1. Port 0 selects a free port.
     peer_listen: Option<SocketAddr> = "none";
@@ -334,6 +345,10 @@ impl Options {
         self.check_ranges()?;
         check_shared(self.shared && !self.read_only, self.background)?;
         self.check_tls()?;
+        if self.min_followers > 0 && self.peer_listen.is_none() && !self.read_only {
+            let text = "option min_followers is set: it needs the option peer_listen";
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
         if let Durability::Async { interval_ms, bytes } = self.durability {
             check_range("durability.interval_ms", interval_ms, 1..=DAY_MS)?;
             check_range("durability.bytes", bytes, 1..=i64::MAX.unsigned_abs())?;
@@ -342,6 +357,16 @@ impl Options {
             true => Ok(()),
             false => Err(multiple("queue_file_size", self.queue_file_size, INDEX_ENTRY_BYTES)),
         }
+    }
+
+    /// Returns true if the store connects to other nodes or accepts their connections.
+    pub(crate) fn replicates(&self) -> bool {
+        !self.read_only && (self.peer_listen.is_some() || self.has_source())
+    }
+
+    /// Returns true if the options name a node that the store may follow.
+    pub(crate) fn has_source(&self) -> bool {
+        !self.peers.is_empty() || self.master.is_some()
     }
 
     /// Checks that all files for TLS are given, or none.

@@ -28,7 +28,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("checkpoint::offset_table", &["base", "error", "disk", "derived"]),
     ("checkpoint::catalogue", &["base", "error", "disk", "derived"]),
     ("layout", &["disk"]),
-    ("append", &["base", "error", "derived", "options", "record", "tasks"]),
+    ("append", &["base", "error", "derived", "log", "options", "record", "tasks"]),
     ("ipc", &["base", "error", "directory", "disk", "layout", "tasks"]),
     ("network", &["base", "error", "disk", "options", "tasks::sleep"]),
     ("cleaner", &["*"]),
@@ -38,6 +38,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("queue", &["*"]),
     ("read", &["*"]),
     ("recovery", &["*"]),
+    ("replication", &["*"]),
     ("state", &["error", "disk", "layout", "tasks"]),
     ("store", &["*"]),
     ("verify", &["*"]),
@@ -165,7 +166,8 @@ fn target(module: &str, path: &str, exports: &[(String, String)]) -> Option<Stri
 }
 
 /// Modules whose files are checked for loops one by one. Other modules count as a whole.
-const CHECKED_BY_FILE: [&str; 6] = ["base", "cleaner", "cursor", "read", "recovery", "store"];
+const CHECKED_BY_FILE: [&str; 7] =
+    ["base", "cleaner", "cursor", "read", "recovery", "replication", "store"];
 
 /// Returns the modules that import each other in a loop, directly or through others. An import of a
 /// name that a module only exports counts as an import of the file that defines it.

@@ -14,7 +14,7 @@ use crate::segment::name::segment_name;
 use crate::segment::{Segment, SegmentLocation, increment_end};
 
 /// RocketMQ's default segment length, and the longest one that is chosen automatically.
-const ROCKETMQ_SEGMENT_BYTES: u64 = 1 << 30;
+pub const ROCKETMQ_SEGMENT_BYTES: u64 = 1 << 30;
 
 /// The shortest segment length that is chosen automatically.
 const MIN_SEGMENT_BYTES: u64 = 8 << 20;

@@ -204,6 +204,11 @@ impl Directories {
         Ok(())
     }
 
+    /// Changes the length of segments, without saving it. Requires: the store has none.
+    pub fn set_segment_len(&self, len: u64) {
+        self.state.lock().registry.segment_len = len;
+    }
+
     /// Saves the registry and the directories' labels if they changed.
     pub fn persist(&self) -> Result<()> {
         let State { is_registered, registry, .. } = &mut *self.state.lock();

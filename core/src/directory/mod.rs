@@ -17,6 +17,7 @@ mod watermarks;
 
 pub(crate) use crate::disk::PRIVATE_DIR;
 
+pub use allocate::ROCKETMQ_SEGMENT_BYTES;
 pub use directories::Directories;
 pub use inventory::{
     Fault, Inventory, aside_dirs, files_aside, find_aside, remove_unnamed_files, set_aside,

@@ -67,7 +67,7 @@ impl Tail {
     }
 
     /// Writes `bytes` at the end of the log, without moving the end.
-    fn put(&mut self, bytes: &[u8]) -> Result<()> {
+    pub(super) fn put(&mut self, bytes: &[u8]) -> Result<()> {
         self.erase_torn_write()?;
         self.write(bytes).inspect_err(|_| {
             self.torn_len = bytes.len();
@@ -122,7 +122,7 @@ impl Tail {
 
     /// Returns true if the open segment has room for `size` bytes and a padding record.
     #[inline]
-    fn has_room(&self, size: u64) -> bool {
+    pub(super) fn has_room(&self, size: u64) -> bool {
         self.open.is_some() && size + PADDING_BYTES <= self.limit.since(self.end)
     }
 
@@ -159,9 +159,9 @@ impl Log {
     /// is called without the append lock, and only before the log takes more disk space.
     ///
     /// # Errors
-    /// `TooLarge` if the records do not fit in a segment, `Poisoned`, `Closed`, or an error of
-    /// [`Directories::next_segment`](crate::directory::Directories::next_segment). Nothing was
-    /// appended then.
+    /// `TooLarge` if the records do not fit in a segment, `NotLeader`, `Poisoned`, `Closed`, or an
+    /// error of [`Directories::next_segment`](crate::directory::Directories::next_segment). Nothing
+    /// was appended then.
     pub fn append(
         &self,
         records: &mut [u8],
@@ -171,6 +171,7 @@ impl Log {
         accepted: impl FnOnce(),
     ) -> Result<Position> {
         let (mut tail, size) = (self.lock_tail()?, records.len() as u64);
+        self.check_leading()?;
         if !tail.has_room(size) {
             tail = self.limit_unindexed(tail, index)?;
             if let Err(error) = self.make_room(&mut tail, size) {
@@ -219,7 +220,7 @@ impl Log {
     }
 
     /// Flushes the log if more than `MAX_UNFLUSHED_SEGMENTS` segments wait for it.
-    fn limit_unflushed(&self) {
+    pub(super) fn limit_unflushed(&self) {
         let (flushed, snapshot) = (self.flushed(), self.snapshot());
         let unflushed =
             snapshot.segments().iter().rev().take_while(|segment| flushed < segment.end());
@@ -234,7 +235,7 @@ impl Log {
     /// Waits until a new segment may follow the open one: see `MAX_UNINDEXED_SEGMENTS`. Releases
     /// the append lock meanwhile.
     #[cold]
-    fn limit_unindexed<'a>(
+    pub(super) fn limit_unindexed<'a>(
         &'a self,
         mut tail: MutexGuard<'a, Tail>,
         index: &dyn Fn(Position) -> Result<()>,
@@ -258,7 +259,7 @@ impl Log {
     }
 
     #[inline]
-    fn lock_tail(&self) -> Result<MutexGuard<'_, Tail>> {
+    pub(super) fn lock_tail(&self) -> Result<MutexGuard<'_, Tail>> {
         let tail = self.tail.lock();
         self.check()?;
         match self.sealed.load(Ordering::Relaxed) {
@@ -322,7 +323,7 @@ impl Log {
     }
 
     /// Reserves disk space for `size` bytes and a padding record, which fit in the open segment.
-    fn grow(&self, tail: &mut Tail, size: u64) -> Result<()> {
+    pub(super) fn grow(&self, tail: &mut Tail, size: u64) -> Result<()> {
         let (segment, writer) = tail.open.as_mut().expect("the caller opened the tail");
         let end = match segment.file()?.is_reserved() {
             true => segment.end(),
@@ -400,7 +401,7 @@ impl Log {
     }
 
     /// Opens the last segment where recovery left off, or creates the first one.
-    fn open_tail(&self, tail: &mut Tail) -> Result<()> {
+    pub(super) fn open_tail(&self, tail: &mut Tail) -> Result<()> {
         let snapshot = self.snapshot();
         let last = snapshot.last().filter(|last| tail.end < last.end());
         if let Some(last) = last {

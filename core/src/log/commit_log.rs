@@ -38,6 +38,8 @@ pub struct Log {
     pub(super) gaps_are_lost: bool,
     /// Appending has ended. Written with the append lock held.
     pub(super) sealed: AtomicBool,
+    /// Only records of another log are accepted. Written with the append lock held.
+    pub(super) is_replica: AtomicBool,
     pub(super) path: WritePath,
     /// Wakes the step that prepares the next segment.
     pub prepare_notifier: Arc<Notifier>,
@@ -77,6 +79,7 @@ impl Log {
             suspect_tail: AtomicBool::new(false),
             gaps_are_lost: false,
             sealed: AtomicBool::new(false),
+            is_replica: AtomicBool::new(false),
             path,
             prepare_notifier: Arc::default(),
             watermarks_file: Mutex::default(),

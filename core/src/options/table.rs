@@ -131,6 +131,22 @@ fn path_or_none(text: &str) -> Option<Option<PathBuf>> {
     (!text.is_empty()).then(|| (text != "none").then(|| text.into()))
 }
 
+/// Parses `HOST:PORT`, or a port on 127.0.0.1. Names are resolved for each connection.
+fn host_and_port(text: &str) -> Option<String> {
+    let (host, port) = text.trim().rsplit_once(':').unwrap_or(("127.0.0.1", text.trim()));
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]%".contains(&byte);
+    let port = parsed::<u16>(port).filter(|_| !host.is_empty() && host.bytes().all(is_valid))?;
+    Some(format!("{host}:{port}"))
+}
+
+fn host_or_none(text: &str) -> Option<Option<String>> {
+    if text == "none" { Some(None) } else { host_and_port(text).map(Some) }
+}
+
+fn hosts_or_none(text: &str) -> Option<Vec<String>> {
+    if text == "none" { Some(Vec::new()) } else { text.split(',').map(host_and_port).collect() }
+}
+
 fn size(text: &str) -> Option<u64> {
     parse_size_bytes(text).ok()
 }
@@ -154,6 +170,8 @@ values! {
     SocketAddr: OptionKind::Text("an IP address and a port"), parsed;
     Option<SocketAddr>: OptionKind::Text("a port, an IP address and a port, or none"),
         address_or_none;
+    Option<String>: OptionKind::Text("HOST:PORT, or none"), host_or_none;
+    Vec<String>: OptionKind::Text("HOST:PORT separated by ',', or none"), hosts_or_none;
     Option<PathBuf>: OptionKind::Text("a path, or none"), path_or_none;
     AddressSet: OptionKind::Text(addresses::FORM), parsed;
 }

@@ -33,12 +33,13 @@ pub struct Parking {
 impl Parking {
     /// Creates the state without reading anything.
     pub fn new(engine: &Arc<Engine>) -> Self {
-        let options = &engine.options;
+        let (options, log) = (&engine.options, &engine.log);
+        let may_append = log.no_appends.is_none() && log.check_leading().is_ok();
         Self {
             engine: Arc::clone(engine),
             pending: PendingSet::default(),
             is_loaded: false,
-            delivers: options.deliver && !options.read_only && engine.log.no_appends.is_none(),
+            delivers: options.deliver && !options.read_only && may_append,
             changed_to: Position::ZERO,
             moved: Range::default(),
         }

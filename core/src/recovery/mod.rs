@@ -4,9 +4,11 @@
 mod keys;
 mod log_end;
 mod open;
+mod rewind;
 mod scan;
 mod survey;
 
 pub use open::{Opened, open, unique_ids};
+pub use rewind::Rewind;
 pub use scan::Recovery;
 pub use survey::{Survey, find_root};

@@ -26,10 +26,11 @@ use crate::log::{Log, Scan, WritePath, salvage, truncate_log};
 use crate::options::{Durability, Options};
 use crate::read::retry_reading;
 use crate::record::{Encoding, PADDING_BYTES, UniqueIds};
+use crate::recovery::rewind::Rewind;
 use crate::recovery::scan::Recovery;
 use crate::recovery::survey::{Survey, find_root};
 use crate::segment::Segment;
-use crate::tasks::{Checkpoints, Engine, Indexer};
+use crate::tasks::{Acks, Checkpoints, Engine, Indexer};
 
 /// A store that was opened and recovered. No background step runs yet.
 pub struct Opened {
@@ -41,7 +42,7 @@ pub struct Opened {
     pub lock: Option<Lock>,
 }
 
-/// Opens the store at `root`, or creates it.
+/// Opens the store at `root`, or creates it. Applies `rewind` first.
 ///
 /// # Errors
 /// See [`Store::open`](crate::Store::open).
@@ -50,6 +51,7 @@ pub fn open(
     clock: &Arc<Clock>,
     root: &Path,
     options: &Options,
+    rewind: Option<Rewind>,
 ) -> Result<Opened> {
     options.validate()?;
     let root = find_root(disk.as_ref(), root, options)?;
@@ -61,6 +63,9 @@ pub fn open(
     // Lock first: a second process must not change anything.
     let lock = disk.lock(&root.join("lock"));
     let lock = lock.map_err(|error| add_opener(disk.as_ref(), &root, error))?;
+    if let Some(rewind) = rewind {
+        Survey::checked(disk, &root, &options.clone().allow_offline(false))?.rewind(rewind)?;
+    }
     let mut is_whole = false;
     let opened = open(&mut is_whole).inspect_err(|_| {
         // If the file cannot be removed, the next open only runs a recovery that it does not need.
@@ -158,6 +163,7 @@ impl Survey {
             checkpoints: Checkpoints::new(floors, built_with_gaps),
             unreadable: Mutex::default(),
             waiting: Waiters::default(),
+            acks: Acks::default(),
             notifiers: Default::default(),
             closed: AtomicBool::new(false),
             root: self.root,

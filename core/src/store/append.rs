@@ -24,10 +24,12 @@ impl Store {
     /// - `Offline`: the end of the log may be in an offline directory.
     /// - `Io`: the message cannot be written.
     /// - `Poisoned`: a flush has failed. Reopen the store.
+    /// - `NotLeader`: the store is a follower.
+    /// - `Unreplicated`: fewer than `min_followers` acknowledged the message in time.
     /// - `Closed`: the store was closed.
     ///
-    /// After an error the message is not in the log, with one exception: if the flush fails with
-    /// group durability, the message may or may not survive.
+    /// After an error the message is not in the log, with two exceptions: after `Unreplicated`, and
+    /// if the flush fails with group durability, the message may or may not survive.
     pub fn append(&self, message: &Message<'_>) -> Result<Receipt> {
         self.append_batch(std::slice::from_ref(message))
     }

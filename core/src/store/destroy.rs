@@ -12,7 +12,7 @@ use crate::disk::{Disk, Entry, EntryKind, OsDisk, store_dir_exists};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
     ABORT, CATALOGUE, CURSORS, DELETIONS, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, PARKED, QUEUES,
-    SAVED, SOCKET, STATE, WATERMARKS, private_dir,
+    REPLICATION, SAVED, SOCKET, STATE, WATERMARKS, private_dir,
 };
 use crate::options::Options;
 use crate::segment::name::parse_segment_name;
@@ -22,13 +22,14 @@ use crate::store::Store;
 const ROOT_FILES: [&str; 4] = [ABORT, "abort.bak", "checkpoint", "lock"];
 
 /// Files in the `.spanlog` directory. The marker of an unfinished deletion is removed last.
-const PRIVATE_FILES: [&str; 13] = [
+const PRIVATE_FILES: [&str; 14] = [
     CATALOGUE,
     CURSORS,
     DELETIONS,
     FLOORS,
     OFFSET_TABLE,
     PARKED,
+    REPLICATION,
     SOCKET,
     STATE,
     WATERMARKS,

@@ -7,13 +7,16 @@ use std::{fmt, mem};
 use crate::base::sync::Mutex;
 use crate::cleaner::{Cleaner, clean_step};
 use crate::cursor::CursorRegistry;
+use crate::directory::ROCKETMQ_SEGMENT_BYTES;
 use crate::disk::{Clock, Disk, Lock};
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::layout::ABORT;
-use crate::options::Options;
+use crate::network::Network;
+use crate::options::{Durability, Options};
 use crate::parking::{Parking, deliver_step, remove_stale_snapshot};
 use crate::read::Follower;
-use crate::recovery::{self, Opened, Recovery};
+use crate::recovery::{self, Opened, Recovery, Rewind};
+use crate::replication::{Node, Replicator};
 use crate::state::HostState;
 use crate::tasks::{Engine, Next, Step, Task, Workers, checkpoint_step, flush_step, prepare_step};
 
@@ -26,6 +29,10 @@ pub struct LocalStore {
     /// The state of the host. Its lock is also held while a topic is deleted.
     pub(super) state: Mutex<HostState>,
     pub(super) recovery: Recovery,
+    /// The role of the store in its replication group.
+    pub node: Arc<Node>,
+    /// Connects the node to others, if the options ask for it.
+    pub(super) replicator: Option<Replicator>,
     workers: Mutex<Workers>,
     /// The background steps by task, for `Store::run`. Empty if background threads run them.
     pub(super) steps: Mutex<Vec<Step>>,
@@ -43,15 +50,40 @@ impl LocalStore {
         root: &Path,
         options: &Options,
     ) -> Result<Self> {
-        let opened = recovery::open(disk, clock, root, options)?;
-        let store = Self::new(opened);
-        if !store.engine.options.read_only {
+        let options = &with_implied(options)?;
+        let start = |rewind| {
+            // First, so that an invalid certificate or an occupied port creates no store.
+            let network = options.replicates().then(|| Network::new(options)).transpose()?;
+            let mut store = Self::recover(disk, clock, root, options, rewind)?;
+            store.replicator = network.map(|own| Replicator::new(&store.node, own)).transpose()?;
+            Ok::<_, Error>(store)
+        };
+        let mut store = start(None)?;
+        if let Some(rewind) = store.replicator.as_ref().and_then(Replicator::contact_peers) {
+            store.close()?;
+            store = start(Some(rewind))?;
+        }
+        if !options.read_only && options.background {
+            store.start_threads()?;
+        }
+        Ok(store)
+    }
+
+    /// Opens the files after applying `rewind`. Starts no thread and opens no socket.
+    pub fn recover(
+        disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+        rewind: Option<Rewind>,
+    ) -> Result<Self> {
+        let store = Self::new(recovery::open(disk, clock, root, options, rewind)?);
+        // Before anything can append, which closing the store may do too.
+        store.node.load()?;
+        if !options.read_only {
             remove_stale_snapshot(&store.engine)?;
             store.engine.log.save_watermarks(false)?;
             store.engine.directories.refill_reserve();
-            if store.engine.options.background {
-                store.start_threads()?;
-            }
         }
         Ok(store)
     }
@@ -69,6 +101,8 @@ impl LocalStore {
             follower: engine.options.read_only.then(|| Arc::new(Follower::new(&engine))),
             lock: Mutex::new(lock),
             state: Mutex::default(),
+            node: Arc::new(Node::new(&engine, &parking)),
+            replicator: None,
             parking,
             cursors,
             cleaner,
@@ -78,6 +112,7 @@ impl LocalStore {
 
     /// Starts a thread for each background step.
     fn start_threads(&self) -> Result<()> {
+        self.replicator.iter().try_for_each(Replicator::start_following)?;
         let steps = mem::take(&mut *self.steps.lock());
         let mut workers = self.workers.lock();
         let mut rows = Task::ALL.into_iter().zip(steps);
@@ -92,6 +127,8 @@ impl LocalStore {
         if !self.engine.close() {
             return Ok(());
         }
+        self.replicator.iter().for_each(Replicator::stop);
+        self.node.wait_for_calls();
         self.workers.lock().stop();
         // Wait for a step that a caller is running.
         drop(self.steps.lock());
@@ -173,6 +210,22 @@ impl Drop for LocalStore {
             log::warn!("the store was not closed cleanly: {error}");
         }
     }
+}
+
+/// Returns the options with the values that replication implies.
+fn with_implied(options: &Options) -> Result<Options> {
+    if options.replicates() && !options.background {
+        let text = "option background is false: it must be true for replication";
+        return Err(Error::new(ErrorKind::Invalid, text));
+    }
+    let mut options = options.clone();
+    if options.min_followers > 0 {
+        options.durability = Durability::Group;
+    }
+    if options.master.is_some() && options.segment_size == 0 {
+        options.segment_size = ROCKETMQ_SEGMENT_BYTES;
+    }
+    Ok(options)
 }
 
 /// Creates the step that does the work of `task`.

@@ -111,8 +111,11 @@ impl Store {
 impl LocalStore {
     /// Calls `end`, which appends records, and publishes them.
     fn end_pending<T>(&self, end: impl FnOnce(&mut Parking) -> Result<T>) -> Result<T> {
+        self.engine.log.check_leading()?;
         let outcome = end(&mut self.parking.lock());
         let ended = outcome.inspect_err(|error| self.engine.count_refusal(error))?;
-        self.engine.publish_appended().map(|()| ended)
+        let end = self.engine.log.appended();
+        self.engine.publish_appended()?;
+        self.engine.wait_replicated(end).map(|()| ended)
     }
 }

@@ -97,6 +97,9 @@ pub enum Admin<'a> {
     Queues,
     DeletedSegments,
     Inspect,
+    ReadLog(Position, usize),
+    Promote(bool),
+    Replication,
 }
 
 impl<'a> From<Admin<'a>> for Request<'a> {

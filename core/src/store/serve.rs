@@ -6,7 +6,7 @@ use crate::append::Receipt;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::cursor::{Member, OpenRequest};
 use crate::error::{ErrorKind, Result};
-use crate::ipc::{Service, decode, encode, serve_space};
+use crate::ipc::{Bytes, Service, decode, encode, serve_space};
 use crate::record::PropertyFilter;
 use crate::store::remote::{SentMessage, unique_id};
 use crate::store::{Admin, LocalStore, Request, Store};
@@ -108,7 +108,18 @@ impl Store {
             Admin::Queues => encode(&self.queues()),
             Admin::DeletedSegments => encode(&self.deleted_segments()),
             Admin::Inspect => encode(&self.inspect()?),
+            Admin::ReadLog(position, max) => encode(&Bytes(&self.read_log(position, max)?)),
+            Admin::Promote(force) => encode(&self.promote(force)?),
+            Admin::Replication => encode(&self.replication()?),
         }
+    }
+
+    /// Waits until the records of an earlier owner are as safe as an append would have made them.
+    fn confirm(&self) -> Result<()> {
+        let engine = &self.local()?.engine;
+        let end = engine.log.appended();
+        self.flush()?;
+        engine.wait_replicated(end)
     }
 
     /// Appends messages, unless an earlier owner has stored them after the position `repeated`.
@@ -121,7 +132,7 @@ impl Store {
         if let Some(from) = repeated
             && let Some(receipt) = find_appended(&self.local()?.engine, sent, from)?
         {
-            return self.flush().map(|()| receipt);
+            return self.confirm().map(|()| receipt);
         }
         let messages: Vec<_> = sent.iter().map(SentMessage::message).collect();
         if durable { self.append_batch_durable(&messages) } else { self.append_batch(&messages) }
@@ -132,7 +143,7 @@ impl Store {
         if let Some((from, id)) = repeated.zip(unique_id(message.properties))
             && find_appended(&self.local()?.engine, std::slice::from_ref(sent), from)?.is_some()
         {
-            return self.flush().map(|()| id.to_owned());
+            return self.confirm().map(|()| id.to_owned());
         }
         self.prepare(&message)
     }
@@ -146,7 +157,7 @@ impl Store {
         log.walk(from..log.visible().end(), &mut |view| {
             is_committed |= view.is_commit() && view.unique_id() == Some(id);
         })?;
-        if is_committed == commits { self.flush() } else { outcome }
+        if is_committed == commits { self.confirm() } else { outcome }
     }
 }
 

@@ -17,7 +17,7 @@ use crate::log::Log;
 use crate::options::Options;
 use crate::record::{Encoding, UniqueIds};
 use crate::segment::Budget;
-use crate::tasks::{Checkpoints, Indexer, Task, WaitCondition};
+use crate::tasks::{Acks, Checkpoints, Indexer, Task, WaitCondition};
 
 /// The parts of one open store, shared by its handle and its steps.
 #[derive(Debug)]
@@ -52,6 +52,8 @@ pub struct Engine {
     pub unreadable: Mutex<Vec<Range<Position>>>,
     /// Callers that wait for new messages or records.
     pub waiting: Waiters<WaitCondition>,
+    /// How far followers have acknowledged the log.
+    pub acks: Acks,
     /// Wake the background steps. See [`Engine::notifier`].
     pub notifiers: [Arc<Notifier>; Task::ALL.len()],
     /// The store was closed.
@@ -75,6 +77,7 @@ impl Engine {
         let is_first = !self.closed.swap(true, Ordering::AcqRel);
         if is_first {
             self.close_waiters();
+            self.acks.wake();
             self.directories.space.close();
         }
         is_first

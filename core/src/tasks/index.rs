@@ -58,7 +58,7 @@ impl Indexer {
     }
 
     /// Returns the position up to which the log is indexed, and the last record below it.
-    pub(super) fn progress(&self) -> (Position, Option<(Position, i64)>) {
+    pub fn progress(&self) -> (Position, Option<(Position, i64)>) {
         let last = self.last.lock();
         (self.indexed.load(), *last)
     }

@@ -1,6 +1,7 @@
 //! Layer 5: background work as bounded steps. Background threads, callers that wait for a result,
 //! and the simulator all run the same steps.
 
+mod acks;
 mod backlog;
 mod checkpoint;
 mod deletions;
@@ -13,6 +14,7 @@ mod space;
 mod threads;
 mod watch;
 
+pub use acks::Acks;
 pub use checkpoint::{Checkpoints, checkpoint_step};
 pub use deletions::CORRUPT_DELETIONS;
 pub use engine::Engine;

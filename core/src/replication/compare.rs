@@ -1,0 +1,80 @@
+//! Compares the log with that of a leader or master, before anything is acknowledged or appended.
+//!
+//! Records contain their position, their store time and usually a unique id. Two logs with the same
+//! last record therefore have the same origin, and are taken to be equal up to it.
+
+use super::protocol::FETCH_BYTES;
+use super::report::{Replication, ReplicationState};
+use crate::base::offsets::Position;
+use crate::error::Result;
+use crate::record::{PADDING_BYTES, is_padding};
+use crate::tasks::Engine;
+
+/// Returns bytes of the other log at a position, or none if it does not contain the position.
+pub type Source<'a> = dyn FnMut(Position) -> Result<Vec<u8>> + 'a;
+
+/// Returns the position of the last record, or the end of a log without records.
+pub fn last_record(engine: &Engine) -> Result<Position> {
+    let end = engine.log.appended();
+    engine.flush_and_index_to(end)?;
+    let last = engine.indexer.progress().1.map(|(position, _)| position);
+    Ok(last.filter(|&last| last >= engine.log.start()).unwrap_or(end))
+}
+
+/// Returns why the log cannot continue with the other one, which begins at `start`. `known` is the
+/// result of an earlier comparison with it, which saves the search for the first difference.
+pub fn find_obstacle(
+    engine: &Engine,
+    start: Position,
+    known: Option<Position>,
+    source: &mut Source<'_>,
+) -> Result<Option<Replication>> {
+    let (last, end) = (last_record(engine)?, engine.log.appended());
+    if end < start && engine.log.snapshot().last().is_some() {
+        let text = format!("the log ends at {end}, but the leader's log begins at {start}");
+        return Ok(Some(obstacle(ReplicationState::Behind, None, text)));
+    }
+    let Some(mut at) = first_difference(engine, last.max(start), source)? else { return Ok(None) };
+    let snapshot = engine.log.snapshot();
+    let bases = snapshot.segments().iter().rev().map(|segment| segment.base());
+    for base in bases.filter(|base| known.is_none() && (start..=last).contains(base)) {
+        at = first_difference(engine, base, source)?.unwrap_or(at);
+        if at != base {
+            break;
+        }
+    }
+    let at = known.unwrap_or(at);
+    let text = format!("the leader's log does not have the records from position {at} on");
+    Ok(Some(obstacle(ReplicationState::Diverged, Some(at), text)))
+}
+
+pub fn obstacle(state: ReplicationState, at: Option<Position>, text: String) -> Replication {
+    Replication { state, diverged_at: at, problem: Some(text), ..Replication::default() }
+}
+
+/// Returns the position of the first record at or after `from` that the other log does not have.
+fn first_difference(
+    engine: &Engine,
+    mut from: Position,
+    source: &mut Source<'_>,
+) -> Result<Option<Position>> {
+    let (log, mut position) = (&engine.log, from);
+    while position < log.flushed() {
+        let other = source(position)?;
+        let own = log.read_raw(position..position + (other.len() as u64).min(FETCH_BYTES))?;
+        let equal = own.iter().zip(&other).take_while(|(own, other)| own == other).count();
+        position += equal as u64;
+        if own.is_empty() || equal < own.len() {
+            let record = log.record_around(from, position)?;
+            let head = log.read_raw(record.start..record.start + PADDING_BYTES)?;
+            // The bytes after the header of a padding are undefined.
+            let is_filler = is_padding(&head, record.end - record.start)
+                && position >= record.start + PADDING_BYTES;
+            if !is_filler {
+                return Ok(Some(record.start));
+            }
+            (from, position) = (record.end, record.end);
+        }
+    }
+    Ok(None)
+}

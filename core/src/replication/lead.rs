@@ -1,0 +1,99 @@
+//! Answers the requests of other nodes, and counts the acknowledgements of followers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::node::{Node, NodeState};
+use super::protocol::{FETCH_BYTES, Intent, Request, Status};
+use super::report::FollowerReport;
+use crate::base::offsets::Position;
+use crate::error::Result;
+use crate::read::LocalWatch;
+use crate::tasks::{WaitCondition, WaitTarget};
+
+/// The longest wait for new records.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+
+impl Node {
+    /// Answers a request that has arrived on the connection from `address`.
+    pub(super) fn answer(&self, address: &str, request: &Request) -> Result<(Status, Vec<u8>)> {
+        let is_current = self.accept(address, request)?;
+        let bytes = match request.intent {
+            Intent::Follow(position, wait_ms) if is_current && self.is_leading() => {
+                self.wait_for_records(position, Duration::from_millis(wait_ms).min(MAX_WAIT))?;
+                self.read_flushed(position, FETCH_BYTES)?
+            }
+            Intent::Read(position) if is_current => self.read_flushed(position, FETCH_BYTES)?,
+            _ => Vec::new(),
+        };
+        Ok((self.status(&self.state.lock())?, bytes))
+    }
+
+    /// Applies a request. Returns true if its sender has promised the same epoch.
+    fn accept(&self, address: &str, Request { sender, intent }: &Request) -> Result<bool> {
+        let state = &mut *self.state.lock();
+        self.observe(state, sender)?;
+        let is_current = sender.member.promised == state.member.promised;
+        match intent {
+            Intent::Found if is_current => self.save(state, |member| member.is_complete = true)?,
+            Intent::Follow(..) if is_current => {
+                let is_counted = sender.listens || self.counts_everyone();
+                let (address, position) = (address.to_owned(), sender.end);
+                let report = FollowerReport { address, position, is_rocketmq: false, is_counted };
+                self.acknowledge(state, sender.member.node.to_string(), report);
+            }
+            _ => {}
+        }
+        Ok(is_current)
+    }
+
+    /// Returns false if only followers count that a promotion can reach and fence.
+    pub(super) fn counts_everyone(&self) -> bool {
+        self.engine.options.peers.is_empty()
+    }
+
+    /// Records the position of the follower `name`, which may have several connections.
+    pub(super) fn acknowledge(&self, state: &mut NodeState, name: String, report: FollowerReport) {
+        if !self.is_leading() || report.position > self.engine.log.flushed() {
+            return;
+        }
+        state.followers.insert(report.address.clone(), (name, report));
+        let mut by_name = BTreeMap::new();
+        for (name, own) in state.followers.values().filter(|(_, own)| own.is_counted) {
+            let known = by_name.entry(name).or_insert(own.position);
+            *known = own.position.max(*known);
+        }
+        let mut positions: Vec<_> = by_name.into_values().collect();
+        positions.sort_unstable();
+        let needed = self.engine.options.min_followers as usize;
+        // Before a follower has reached this epoch, a promotion could still prefer another log.
+        let first = state.member.epochs.last().map_or(Position::ZERO, |(_, start)| *start);
+        let reached = positions.len().checked_sub(needed).and_then(|at| positions.get(at));
+        reached.filter(|&&end| end >= first).inspect(|&&end| self.engine.acks.raise(end));
+    }
+
+    /// Forgets the follower whose connection from `address` has ended.
+    pub(super) fn disconnect(&self, address: &str) {
+        self.state.lock().followers.remove(address);
+    }
+
+    /// Waits until the log extends past `position`, at most for `timeout`, and flushes it.
+    pub(super) fn wait_for_records(&self, position: Position, timeout: Duration) -> Result<()> {
+        let log = &self.engine.log;
+        if log.visible().end() <= position {
+            let condition = WaitCondition::new(WaitTarget::Tail, position.get());
+            LocalWatch::new(&self.engine, condition, None).wait(timeout)?;
+        }
+        if log.flushed() <= position { log.flush_to(log.visible().end()) } else { Ok(()) }
+    }
+
+    /// Returns bytes at `position`, or none if the durable log does not contain it. Only durable
+    /// bytes are sent, so that no follower is ahead of a leader that restarts.
+    pub(super) fn read_flushed(&self, position: Position, max_bytes: u64) -> Result<Vec<u8>> {
+        let (log, flushed) = (&self.engine.log, self.engine.log.flushed());
+        match (log.start()..flushed).contains(&position) {
+            true => log.read_raw(position..flushed.min(position + max_bytes)),
+            false => Ok(Vec::new()),
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! [`Node`]: the role of a store, and the changes of it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::protocol::{Epoch, Intent, Membership, Request, Status, epoch_after, random_id};
+use super::report::{FollowerReport, Replication, ReplicationState};
+use crate::append::Incoming;
+use crate::base::crc::checksum;
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::error::{Error, ErrorKind, Result};
+use crate::ipc::{decode, encode};
+use crate::layout::{REPLICATION, private_dir};
+use crate::parking::Parking;
+use crate::tasks::{Engine, Task};
+
+/// The first bytes of the file.
+const MAGIC: &[u8] = b"SPLR\0\0\0\x01";
+
+/// A store as a member of a replication group.
+#[derive(Debug)]
+pub struct Node {
+    pub(super) engine: Arc<Engine>,
+    parking: Arc<Mutex<Parking>>,
+    /// Held while bytes of another log are appended and flushed, so that a promise covers all that
+    /// the node acknowledges. Never held during a call of another node.
+    pub(super) state: Mutex<NodeState>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct NodeState {
+    pub member: Membership,
+    pub incoming: Incoming,
+    /// What a follower last found. It applies while the node is not the leader.
+    pub report: Replication,
+    /// The followers by the address of their connection, each with a name that it keeps when it
+    /// reconnects.
+    pub followers: BTreeMap<String, (String, FollowerReport)>,
+}
+
+impl Node {
+    /// Creates the node of a store that is not replicated. See [`Node::load`].
+    pub fn new(engine: &Arc<Engine>, parking: &Arc<Mutex<Parking>>) -> Self {
+        Self { engine: Arc::clone(engine), parking: Arc::clone(parking), state: Mutex::default() }
+    }
+
+    /// Reads the saved role. A store without one gets the role that its options imply.
+    pub fn load(&self) -> Result<()> {
+        let (options, state) = (&self.engine.options, &mut *self.state.lock());
+        state.report.state = ReplicationState::Waiting;
+        state.member = match self.read() {
+            // Reading messages does not need the role.
+            Err(_) if options.read_only => Membership::default(),
+            member => member.inspect_err(|_| self.set_leading(false))?,
+        };
+        if state.member.node == 0 && !options.replicates() {
+            return Ok(());
+        }
+        if state.member.node == 0 {
+            self.save(state, |member| member.node = random_id())?;
+            if !options.has_source() {
+                let epoch = self.promise_next(state)?;
+                self.lead(state, epoch)?;
+            }
+        }
+        if state.member.is_leader && options.peer_listen.is_some() && !options.read_only {
+            self.save(state, |member| member.min_followers = options.min_followers)?;
+        }
+        // Otherwise a maintenance command could acknowledge messages that no follower has.
+        let is_alone = state.member.min_followers > options.min_followers && !options.read_only;
+        let text = "the store is a leader with min_followers, but was opened without peer_listen";
+        state.report.problem = (state.member.is_leader && is_alone).then(|| text.to_owned());
+        self.set_leading(state.member.is_leader && !is_alone);
+        // Followers may have more than the watermark that a killed process has saved.
+        if options.replicates() { self.flush() } else { Ok(()) }
+    }
+
+    fn path(&self) -> PathBuf {
+        private_dir(&self.engine.root).join(REPLICATION)
+    }
+
+    fn read(&self) -> Result<Membership> {
+        let Some(bytes) = self.engine.disk.read(&self.path())? else {
+            return Ok(Membership::default());
+        };
+        let intact = bytes
+            .split_last_chunk()
+            .filter(|(content, stored)| checksum(content) == u32::from_be_bytes(**stored));
+        let text = "the replication state is corrupt: remove the file to rejoin as a new follower";
+        let corrupt = || Error::new(ErrorKind::Corrupt, text).at(&self.path()).with_offset(0);
+        let member = intact.and_then(|(content, _)| decode(content.strip_prefix(MAGIC)?).ok());
+        member.ok_or_else(corrupt)
+    }
+
+    /// Changes the membership, durably or not at all.
+    pub(super) fn save(
+        &self,
+        state: &mut NodeState,
+        change: impl FnOnce(&mut Membership),
+    ) -> Result<()> {
+        let (engine, mut member) = (&self.engine, state.member.clone());
+        change(&mut member);
+        if member != state.member {
+            engine.check_writable()?;
+            let mut bytes = [MAGIC, &encode(&member)?].concat();
+            bytes.extend(checksum(&bytes).to_be_bytes());
+            engine.directories.write_with_reserve(|| engine.disk.replace(&self.path(), &bytes))?;
+            state.member = member;
+        }
+        Ok(())
+    }
+
+    /// Starts or stops everything that appends.
+    fn set_leading(&self, is_leading: bool) {
+        if is_leading != self.is_leading() {
+            let mut parking = self.parking.lock();
+            self.engine.log.set_replica(!is_leading);
+            *parking = Parking::new(&self.engine);
+            self.engine.notifier(Task::Deliver).notify_always();
+            self.engine.acks.wake();
+        }
+    }
+
+    pub(super) fn is_leading(&self) -> bool {
+        self.engine.log.check_leading().is_ok()
+    }
+
+    /// Makes the whole log durable, and wakes its readers.
+    pub(super) fn flush(&self) -> Result<()> {
+        self.engine.log.flush_to(self.engine.log.appended())?;
+        self.engine.notify_appended();
+        Ok(())
+    }
+
+    /// Returns the status of this node. Fails if its log may lack records that it has acknowledged.
+    pub(super) fn status(&self, state: &NodeState) -> Result<Status> {
+        let (engine, log) = (&self.engine, &self.engine.log);
+        engine.check_open()?;
+        log.poison().check()?;
+        if let Some(why) = &log.no_appends {
+            return Err(Error::new(ErrorKind::Offline, why.as_str()));
+        }
+        let member = Membership { is_leader: self.is_leading(), ..state.member.clone() };
+        let start = log.start();
+        let (listens, segment_len) =
+            (engine.options.peer_listen.is_some(), engine.options.segment_size);
+        Ok(Status { member, listens, segment_len, start, end: log.flushed().max(start) })
+    }
+
+    pub(super) fn request(&self, intent: Intent) -> Result<Request> {
+        Ok(Request { sender: self.status(&self.state.lock())?, intent })
+    }
+
+    /// Promises the epoch of another node if it is later. A leader steps down.
+    ///
+    /// # Errors
+    /// `Foreign` if that node belongs to another group.
+    pub(super) fn observe(&self, state: &mut NodeState, other: &Status) -> Result<()> {
+        other.check()?;
+        let (own, other) = (&state.member, &other.member);
+        // Concurrent first promotions create several groups, so only a log binds a node to one.
+        let is_later = match (own.epochs.is_empty(), other.epochs.is_empty()) {
+            (false, false) if own.group != other.group => {
+                return Err(Error::new(ErrorKind::Foreign, "the node belongs to another group"));
+            }
+            (is_new, other_is_new) if own.group != other.group && is_new != other_is_new => is_new,
+            _ => other.promised > own.promised,
+        };
+        match is_later {
+            true => self.promise(state, other.group, other.promised),
+            false => Ok(()),
+        }
+    }
+
+    /// Promises a new epoch of this node, and returns it.
+    pub(super) fn promise_next(&self, state: &mut NodeState) -> Result<Epoch> {
+        let group = if state.member.group == 0 { random_id() } else { state.member.group };
+        let epoch = epoch_after(state.member.promised);
+        self.promise(state, group, epoch).map(|()| epoch)
+    }
+
+    fn promise(&self, state: &mut NodeState, group: u64, epoch: Epoch) -> Result<()> {
+        if state.member.is_leader {
+            log::warn!("no longer the leader: epoch {} has begun", epoch >> 32);
+        }
+        // Even if the promise cannot be saved.
+        self.set_leading(false);
+        state.followers.clear();
+        state.report = Replication { state: ReplicationState::Waiting, ..Replication::default() };
+        self.flush()?;
+        self.save(state, |own| (own.group, own.promised, own.is_leader) = (group, epoch, false))
+    }
+
+    /// Becomes the leader of `epoch`.
+    pub(super) fn lead(&self, state: &mut NodeState, epoch: Epoch) -> Result<()> {
+        check_promised(state, epoch)?;
+        self.flush()?;
+        let end = self.status(state)?.end;
+        // Appends take their offsets from the queues.
+        self.engine.index_to(end)?;
+        self.save(state, |member| {
+            member.epochs.retain(|(_, start)| *start <= end);
+            member.epochs.push((epoch, end));
+            (member.is_leader, member.is_complete) = (true, true);
+            member.min_followers = self.engine.options.min_followers;
+        })?;
+        self.set_leading(true);
+        log::info!("leading epoch {} from position {end}", epoch >> 32);
+        Ok(())
+    }
+
+    /// Appends bytes of the log of `epoch` without flushing them.
+    pub(super) fn receive(
+        &self,
+        state: &mut NodeState,
+        epoch: Epoch,
+        position: Position,
+        bytes: &[u8],
+    ) -> Result<()> {
+        check_promised(state, epoch)?;
+        if bytes.is_empty() { Ok(()) } else { state.incoming.append(&self.engine, position, bytes) }
+    }
+
+    /// See [`Store::append_log`](crate::Store::append_log).
+    pub fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
+        let (engine, mut state) = (&self.engine, self.state.lock());
+        if state.member.node != 0 {
+            let text = "cannot append raw bytes to a node of a replication group";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&engine.root));
+        }
+        let outcome = state.incoming.append(engine, position, bytes);
+        let end = engine.log.appended();
+        // Later appends take their offsets from the queues.
+        let indexed = engine.check_writable().and_then(|()| engine.flush_and_index_to(end));
+        engine.notify_appended();
+        outcome.and(indexed).map(|()| end)
+    }
+
+    /// Blocks until changes that began before the store was closed have ended.
+    pub fn wait_for_calls(&self) {
+        drop(self.state.lock());
+    }
+
+    /// See [`Store::replication`](crate::Store::replication).
+    pub fn report(&self, address: Option<SocketAddr>) -> Replication {
+        let (engine, state) = (&self.engine, self.state.lock());
+        let waits = engine.options.min_followers > 0;
+        let role = match self.is_leading() {
+            true => Replication {
+                acknowledged: waits.then(|| engine.acks.load()),
+                followers: state.followers.values().map(|(_, report)| report.clone()).collect(),
+                ..Replication::default()
+            },
+            false => state.report.clone(),
+        };
+        let (epoch, address) = (state.member.promised >> 32, address.map(|own| own.to_string()));
+        Replication { epoch, address, flushed: engine.log.flushed(), ..role }
+    }
+}
+
+/// Fails unless the node is a follower that has promised `epoch` and no later one.
+pub(super) fn check_promised(state: &NodeState, epoch: Epoch) -> Result<()> {
+    match state.member.promised == epoch && !state.member.is_leader {
+        true => Ok(()),
+        false => Err(superseded()),
+    }
+}
+
+pub(super) fn superseded() -> Error {
+    Error::new(ErrorKind::NotLeader, "another promotion has begun")
+}

@@ -1,0 +1,144 @@
+//! What nodes save and tell each other (`FORMAT.md`, replication).
+
+use std::hash::{BuildHasher, RandomState};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::Position;
+use crate::error::{Error, ErrorKind, Result};
+
+/// The term of one leader. The upper 32 bits count promotions. The others are random, so that
+/// concurrent promotions differ. Records from before the first promotion have epoch 0.
+pub type Epoch = u64;
+
+/// Bytes of the log in one response.
+pub const FETCH_BYTES: u64 = 1 << 20;
+
+/// Sends a request to the node at an address, and returns its status and bytes of its log.
+pub type Call<'a> = dyn FnMut(&str, &Request) -> Result<(Status, Vec<u8>)> + 'a;
+
+/// What a node keeps across restarts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    /// Random id of the node; 0 in a store that was never replicated.
+    pub node: u64,
+    /// Random id of its group; 0 until it has promised an epoch.
+    pub group: u64,
+    /// The node ignores leaders of earlier epochs.
+    pub promised: Epoch,
+    /// The node is the leader of that epoch.
+    pub is_leader: bool,
+    /// False until a new node has caught up once. It may replace a node that had acknowledged more.
+    pub is_complete: bool,
+    /// The option of the last leader.
+    pub min_followers: u32,
+    /// The epochs of the last leader's log, each with its first position.
+    pub epochs: Vec<(Epoch, Position)>,
+}
+
+/// A node and its log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Status {
+    pub member: Membership,
+    /// A promotion can reach the node.
+    pub listens: bool,
+    pub segment_len: u64,
+    pub start: Position,
+    /// End of the durable part of the log.
+    pub end: Position,
+}
+
+/// The only kind of request. Its receiver promises the sender's epoch if that is later.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Request {
+    pub sender: Status,
+    pub intent: Intent,
+}
+
+/// What the sender of a request wants besides the receiver's status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Intent {
+    /// Nothing.
+    Ask,
+    /// To become the first leader of the group. No node can lack acknowledged records yet.
+    Found,
+    /// The bytes at this position.
+    Read(Position),
+    /// The same, after waiting at most this many milliseconds for them. The sender's log is a prefix
+    /// of the receiver's, and it acknowledges its end.
+    Follow(Position, u64),
+}
+
+impl Status {
+    /// Returns a value that is highest for the log that has all acknowledged records: the last epoch
+    /// that the log has reached, and its end.
+    pub fn progress(&self) -> (Epoch, Position) {
+        let reached = self.member.epochs.iter().rfind(|(_, start)| *start <= self.end);
+        (reached.map_or(0, |(epoch, _)| *epoch), self.end)
+    }
+
+    /// Returns the position at which `other` has left this log for an epoch that this log does not
+    /// have, if it has. Records after it were never acknowledged.
+    pub fn superseded_at(&self, other: &Self) -> Option<Position> {
+        let (own, others) = (&self.member.epochs, &other.member.epochs);
+        let shared = own.iter().zip(others).take_while(|(own, other)| own == other).count();
+        let (_, left) = others.get(shared).filter(|_| !own.is_empty())?;
+        let at = own.get(shared).map_or(*left, |(_, start)| *start.min(left));
+        (at < self.end).then_some(at)
+    }
+
+    /// Checks the numbers of another node, so that calculations with them cannot overflow.
+    pub fn check(&self) -> Result<()> {
+        let is_valid = self.start <= self.end
+            && self.end <= Position::MAX_STORED
+            && (4096..=i32::MAX as u64).contains(&self.segment_len)
+            && self.member.promised <= i64::MAX as u64;
+        let text = "another node has sent an invalid status";
+        if is_valid { Ok(()) } else { Err(Error::new(ErrorKind::Corrupt, text)) }
+    }
+}
+
+/// Returns a random number other than 0.
+pub fn random_id() -> u64 {
+    RandomState::new().hash_one(()).max(1)
+}
+
+/// Returns an epoch after `epoch`.
+pub fn epoch_after(epoch: Epoch) -> Epoch {
+    ((epoch >> 32) + 1) << 32 | random_id() >> 32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(epochs: &[(Epoch, u64)], end: u64) -> Status {
+        let epochs = epochs.iter().map(|&(epoch, start)| (epoch, Position::new(start))).collect();
+        let member = Membership { epochs, ..Membership::default() };
+        let (start, end) = (Position::ZERO, Position::new(end));
+        Status { member, listens: true, segment_len: 4096, start, end }
+    }
+
+    #[test]
+    fn only_a_later_epoch_supersedes_records() {
+        let leader = status(&[(1, 0), (3, 150)], 300);
+        let rows: [(&[(Epoch, u64)], u64, Option<u64>); 6] = [
+            (&[(1, 0)], 150, None),
+            (&[(1, 0)], 200, Some(150)),
+            (&[(1, 0), (2, 100)], 120, Some(100)),
+            (&[(1, 0), (2, 100)], 80, None),
+            (&[(1, 0), (3, 150)], 400, None),
+            (&[], 400, None),
+        ];
+        for (epochs, end, expected) in rows {
+            let found = status(epochs, end).superseded_at(&leader);
+            assert_eq!(found, expected.map(Position::new), "{epochs:?} to {end}");
+        }
+    }
+
+    #[test]
+    fn a_log_has_only_the_epochs_that_it_has_reached() {
+        let progress = |end| status(&[(1, 0), (2, 100)], end).progress().0;
+        assert_eq!((progress(99), progress(100)), (1, 2));
+    }
+}

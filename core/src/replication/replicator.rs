@@ -1,0 +1,219 @@
+//! [`Replicator`]: the threads and connections of a node.
+//!
+//! A connection between two nodes begins with [`GREETING`] in both directions. Requests and responses
+//! then alternate, each as a length of 4 bytes and a value encoded by postcard.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use super::compare::obstacle;
+use super::follow::Contact;
+use super::master::{HA_TIMEOUT, follow_master};
+use super::node::Node;
+use super::promote::promote;
+use super::protocol::{FETCH_BYTES, Intent, Request, Status};
+use super::report::ReplicationState;
+use super::slave::serve_slave;
+use crate::base::notifier::Notifier;
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::error::{Error, ErrorKind, Result};
+use crate::ipc::{Bytes, decode, encode};
+use crate::network::{Network, Stream};
+use crate::recovery::Rewind;
+use crate::tasks::spawn;
+
+/// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ master
+/// does not take it for an acknowledgement.
+const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x01";
+
+/// The longest request or response.
+const MAX_FRAME_BYTES: u64 = 2 * FETCH_BYTES;
+
+/// Pause before a node without a leader asks its peers again.
+const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+
+/// Pause between other rounds of questions, and after an obstacle.
+const LONG_PAUSE: Duration = Duration::from_secs(1);
+
+/// Connects a node to others.
+#[derive(Debug)]
+pub struct Replicator {
+    node: Arc<Node>,
+    network: Arc<Network>,
+    /// Ends a pause when the store is closed.
+    closing: Arc<Notifier>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Replicator {
+    /// Starts to answer other nodes, if the store listens.
+    pub fn new(node: &Arc<Node>, network: Network) -> Result<Self> {
+        let (node, network, (closing, threads)) =
+            (Arc::clone(node), Arc::new(network), Default::default());
+        let replicator = Self { node, network, closing, threads };
+        if replicator.address().is_some() {
+            replicator.spawn("listen", accept_all)?;
+        }
+        Ok(replicator)
+    }
+
+    fn spawn(&self, name: &str, run: fn(&Arc<Node>, &Network, &Notifier)) -> Result<()> {
+        let (node, network) = (Arc::clone(&self.node), Arc::clone(&self.network));
+        let closing = Arc::clone(&self.closing);
+        let thread = spawn(name, &self.node.engine.root, move || run(&node, &network, &closing))?;
+        self.threads.lock().push(thread);
+        Ok(())
+    }
+
+    /// Returns the address on which the store listens.
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.network.local_address()
+    }
+
+    /// Asks the peers once, so that an old leader steps down before it accepts an append. Returns
+    /// what has to be done before the store can follow.
+    pub fn contact_peers(&self) -> Option<Rewind> {
+        let mut contact = Contact::default();
+        if !self.node.engine.options.peers.is_empty() {
+            contact.step(&self.node, &mut caller(&self.network));
+        }
+        contact.rewind
+    }
+
+    /// Starts the thread that follows, if the options name peers or a master.
+    pub fn start_following(&self) -> Result<()> {
+        if self.node.engine.options.has_source() { self.spawn("follow", follow) } else { Ok(()) }
+    }
+
+    /// See [`Store::promote`](crate::Store::promote).
+    pub fn promote(&self, force: bool) -> Result<()> {
+        let mut reader = caller(&self.network);
+        // A connection can time out while an unreachable peer is asked, so questions use new ones.
+        let call = &mut |address: &str, request: &Request| match request.intent {
+            Intent::Read(_) => reader(address, request),
+            _ => caller(&self.network)(address, request),
+        };
+        promote(&self.node, call, force)
+    }
+
+    /// Ends all connections and threads. Requires: the store is closed.
+    pub fn stop(&self) {
+        self.network.close();
+        self.closing.notify_always();
+        self.threads.lock().drain(..).for_each(|thread| drop(thread.join()));
+    }
+}
+
+/// Follows the master until a node is promoted, and then the leaders among the peers.
+fn follow(node: &Arc<Node>, network: &Network, closing: &Notifier) {
+    let (options, mut contact) = (&node.engine.options, Contact::default());
+    let call = &mut caller(network);
+    while !node.engine.is_closed() {
+        let is_founded = node.state.lock().member.promised != 0;
+        let is_busy = match options.master.as_deref().filter(|_| !is_founded) {
+            Some(address) => {
+                follow_master(node, network, address).unwrap_or_else(|error| {
+                    node.set_report(obstacle(ReplicationState::Waiting, None, error.to_string()));
+                });
+                // A node that was unreachable during the promotion learns of it here.
+                options.peers.iter().any(|own| node.is_promoted_at(own, call))
+            }
+            None => contact.step(node, call),
+        };
+        if !is_busy {
+            let searches = is_founded || options.master.is_none();
+            let searches = searches && node.report(None).state == ReplicationState::Waiting;
+            closing.wait(if searches { SEARCH_PAUSE } else { LONG_PAUSE });
+        }
+    }
+}
+
+/// Returns a function that calls other nodes. It keeps their connections until they fail.
+fn caller(network: &Network) -> impl FnMut(&str, &Request) -> Result<(Status, Vec<u8>)> {
+    let mut streams = HashMap::new();
+    move |address, request| {
+        let mut stream = streams.remove(address).map_or_else(|| greet(network, address), Ok)?;
+        send(&mut stream, &encode(request)?)?;
+        let frame = receive(&mut stream)?;
+        let (status, Bytes(bytes)) = decode::<Result<_>>(&frame)??;
+        streams.insert(address.to_owned(), stream);
+        Ok((status, bytes.to_vec()))
+    }
+}
+
+fn greet(network: &Network, address: &str) -> Result<Stream> {
+    let (mut stream, mut greeting) = (network.connect(address)?, [0; 8]);
+    stream.write_all(&GREETING)?;
+    stream.read_exact(&mut greeting)?;
+    let text = "the peer is not a spanlog node of this version";
+    if greeting == GREETING { Ok(stream) } else { Err(Error::new(ErrorKind::Version, text)) }
+}
+
+fn send(stream: &mut Stream, frame: &[u8]) -> Result<()> {
+    stream.write_all(&[&(frame.len() as u32).to_be_bytes(), frame].concat())
+}
+
+fn receive(stream: &mut Stream) -> Result<Vec<u8>> {
+    let mut len = [0; 4];
+    stream.read_exact(&mut len)?;
+    let len = u64::from(u32::from_be_bytes(len));
+    if len > MAX_FRAME_BYTES {
+        let error = Error::new(ErrorKind::TooLarge, "the frame of another node is too long");
+        return Err(error.with_offset(len).with_limit(MAX_FRAME_BYTES));
+    }
+    let mut frame = vec![0; len as usize];
+    stream.read_exact(&mut frame).map(|()| frame)
+}
+
+/// Serves each connection in a thread of its own, until the store is closed.
+fn accept_all(node: &Arc<Node>, network: &Network, _: &Notifier) {
+    let mut threads: Vec<JoinHandle<()>> = Vec::new();
+    let last_warning = Arc::new(Mutex::new(String::new()));
+    while let Some(stream) = network.accept() {
+        threads.retain(|thread| !thread.is_finished());
+        let (own, last_warning) = (Arc::clone(node), Arc::clone(&last_warning));
+        let thread = spawn("serve", &node.engine.root, move || {
+            let address = stream.address();
+            let outcome = serve(&own, stream);
+            own.disconnect(&address.to_string());
+            let Err(error) = outcome else { return };
+            // A refused peer tries again every few seconds.
+            let text = format!("refused {}: {error}", address.ip());
+            let is_new = std::mem::replace(&mut *last_warning.lock(), text.clone()) != text;
+            let is_usual = matches!(error.kind(), ErrorKind::Io | ErrorKind::Closed);
+            log::log!(
+                if is_new && !is_usual { log::Level::Warn } else { log::Level::Debug },
+                "{text}"
+            );
+        });
+        threads.extend(thread.inspect_err(|error| log::warn!("cannot serve a peer: {error}")));
+    }
+    threads.into_iter().for_each(|thread| drop(thread.join()));
+}
+
+fn serve(node: &Arc<Node>, mut stream: Stream) -> Result<()> {
+    let (address, mut first) = (stream.address().to_string(), [0; 8]);
+    // A slave of RocketMQ 4.9 is silent for 5 seconds at first.
+    stream.set_timeout(HA_TIMEOUT.max(node.engine.options.peer_timeout))?;
+    stream.handshake()?;
+    stream.read_exact(&mut first)?;
+    if let Ok(end) = u64::try_from(i64::from_be_bytes(first)) {
+        return serve_slave(node, stream, Position::new(end));
+    }
+    if !stream.is_trusted() {
+        return Err(Error::new(ErrorKind::Invalid, "the node has connected without TLS"));
+    }
+    stream.write_all(&GREETING)?;
+    if first != GREETING {
+        return Err(Error::new(ErrorKind::Version, "the node has another version of the protocol"));
+    }
+    loop {
+        let answer = node.answer(&address, &decode(&receive(&mut stream)?)?);
+        let response = answer.as_ref().map(|(status, bytes)| (status, Bytes(bytes)));
+        send(&mut stream, &encode(&response)?)?;
+    }
+}

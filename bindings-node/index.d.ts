@@ -1339,6 +1339,41 @@ export interface Options {
    */
   deliver?: boolean;
   /**
+   * Address on which the store serves its log to followers: an IP address and a port, or only a
+   * port on 127.0.0.1. Port 0 selects a free port. Default: `none`.
+   */
+  peerListen?: number | string;
+  /**
+   * Time after which connecting to another node, the TLS handshake, a read or a write fails.
+   * Default: `5s`; range: `10ms` to `1d`.
+   */
+  peerTimeout?: Duration;
+  /**
+   * IP addresses and networks from which `peerListen` accepts connections, separated by commas.
+   * Default: `127.0.0.0/8,::1`.
+   */
+  peerAllow?: string;
+  /**
+   * PEM file with the certificate chain of this node, valid for the host name or IP address by
+   * which others reach it. With `peerKey` and `peerCa`, it enables mutual TLS between nodes.
+   * Default: `none`.
+   */
+  peerCert?: string;
+  /**
+   * PEM file with the private key of `peerCert`. Default: `none`.
+   */
+  peerKey?: string;
+  /**
+   * PEM file with the certificate authorities that sign the certificates of all nodes. Default:
+   * `none`.
+   */
+  peerCa?: string;
+  /**
+   * Those addresses of `peerAllow` from which a node with TLS also accepts plain connections, for
+   * RocketMQ slaves. Default: `none`.
+   */
+  peerAllowPlain?: string;
+  /**
    * Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
    * index entry); an existing store keeps its length. Default: `6MB`; range: `20B` to `2147483647`.
    */

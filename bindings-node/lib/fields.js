@@ -26,6 +26,7 @@ const STORE = [
   'placement', 'segmentSize', 'keyIndex', 'durability', 'thresholds', 'cleanOn', 'forceOn',
   'refuseOn', 'retention', 'deleteHours', 'forcedClean', 'recordChecksum', 'maxBody', 'storeHost',
   'onDamage', 'allowOffline', 'adopt', 'readOnly', 'shared', 'create', 'background', 'deliver',
+  'peerListen', 'peerTimeout', 'peerAllow', 'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain',
   'queueFileSize', 'indexSlots', 'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval',
   'probeInterval', 'cleanInterval', 'maxForcedPerRound',
   // End of the generated lines.

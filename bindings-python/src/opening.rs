@@ -72,6 +72,20 @@ use crate::store::Store;
 ///         caller runs them by calling `run`. Default: True.
 ///     deliver: Whether delayed messages are delivered when they are due; otherwise they stay
 ///         pending, and retention keeps the log from the first pending message on. Default: True.
+///     peer_listen: Address on which the store serves its log to followers: an IP address and a
+///         port, or only a port on 127.0.0.1. Port 0 selects a free port. Default: "none".
+///     peer_timeout: Time after which connecting to another node, the TLS handshake, a read or a
+///         write fails. Default: "5s"; range: "10ms" to "1d".
+///     peer_allow: IP addresses and networks from which `peer_listen` accepts connections,
+///         separated by commas. Default: "127.0.0.0/8,::1".
+///     peer_cert: PEM file with the certificate chain of this node, valid for the host name or IP
+///         address by which others reach it. With `peer_key` and `peer_ca`, it enables mutual TLS
+///         between nodes. Default: "none".
+///     peer_key: PEM file with the private key of `peer_cert`. Default: "none".
+///     peer_ca: PEM file with the certificate authorities that sign the certificates of all nodes.
+///         Default: "none".
+///     peer_allow_plain: Those addresses of `peer_allow` from which a node with TLS also accepts
+///         plain connections, for RocketMQ slaves. Default: "none".
 ///     queue_file_size: Length of the consume queue files of a new store, a multiple of 20 bytes
 ///         (the length of an index entry); an existing store keeps its length. Default: "6MB";
 ///         range: "20B" to "2147483647".
@@ -116,9 +130,10 @@ use crate::store::Store;
         refuse_on=None, retention=None, delete_hours=None, forced_clean=None, \
         record_checksum=None, max_body=None, store_host=None, on_damage=None, allow_offline=None, \
         adopt=None, read_only=None, shared=None, create=None, background=None, deliver=None, \
-        queue_file_size=None, index_slots=None, index_entries=None, max_maps=None, prefault=None, \
-        checkpoint_interval=None, probe_interval=None, clean_interval=None, \
-        max_forced_per_round=None)"
+        peer_listen=None, peer_timeout=None, peer_allow=None, peer_cert=None, peer_key=None, \
+        peer_ca=None, peer_allow_plain=None, queue_file_size=None, index_slots=None, \
+        index_entries=None, max_maps=None, prefault=None, checkpoint_interval=None, \
+        probe_interval=None, clean_interval=None, max_forced_per_round=None)"
     // End of the generated lines.
 )]
 pub fn open(

@@ -28,7 +28,8 @@ archive() {
 }
 
 for RUST_PLATFORM; do
-    export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$RUST_PLATFORM")_LINKER=$(cross_compiler "$RUST_PLATFORM")"
+    compiler=$(cross_compiler "$RUST_PLATFORM")
+    export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$RUST_PLATFORM")_LINKER=$compiler" "CC_${RUST_PLATFORM//-/_}=$compiler"
 done
 # One at a time, so that the libraries do not get the features that the command needs.
 for crate in cli ffi node; do

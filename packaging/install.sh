@@ -8,7 +8,7 @@
 #
 # DESTDIR    directory to install to instead of /, for packages; installed files do not contain it
 # LIBDIR     directory for libraries under PREFIX, default: lib
-# SLIM       if 1, builds the library for size and without SQL filter conditions
+# SLIM       if 1, builds the library for size and without SQL filter conditions and TLS
 # BUILD      directory that contains the libraries that cargo built; by default they are built
 # RUST_PLATFORM   Rust target of the libraries in BUILD, default: this machine
 set -euo pipefail

@@ -24,6 +24,9 @@ for crate in json.loads(cargo("metadata", "--format-version=1"))["packages"]:
     print(f"== {crate['name']}: {crate['license']}, {crate['repository']}")
     folder = Path(crate["manifest_path"]).parent
     files = sorted(folder.glob("NOTICE*" if "Apache" in crate["license"] else "LICENSE*"))
+    if crate["name"] == "ring":
+        # Its license is Apache-2.0 for some files and ISC for the others.
+        files = [folder / "LICENSE-other-bits"]
     if not files and "Apache" not in crate["license"]:
         # The crate omits its license file, so this directory must have a copy.
         files = [Path(__file__).with_name(f"{crate['name'].removesuffix('-sys')}-license.txt")]

@@ -36,7 +36,9 @@ cross_compiler() {
     *-musl) system=linux-musl ;;
     *-darwin) system=macos.$oldest_macos-none ;;
     esac
-    printf '#!/bin/sh\nexec cargo-zigbuild zig cc -- -target %s "$@"\n' "${1%%-*}-$system" >"$script.$BASHPID"
+    # By default, code that zig does not optimize needs its sanitizer library.
+    printf '#!/bin/sh\nexec cargo-zigbuild zig cc -- -target %s -fno-sanitize=all "$@"\n' "${1%%-*}-$system" \
+        >"$script.$BASHPID"
     chmod +x "$script.$BASHPID"
     mv "$script.$BASHPID" "$script"
     echo "$script"

@@ -13,6 +13,7 @@ from collections import Counter
 
 CODE = {
     "SQL parser": r"sqlparser::",
+    "TLS": r"rustls|webpki::|\bring(::|_core_)",
     "decompression": r"ruzstd::|miniz_oxide::|lz4_flex::",
     "verification and repair": r"spanlog::verify::",
     "serialization and sharing": r"serde|postcard::|spanlog::ipc::|::(remote|serve)::",

@@ -120,7 +120,7 @@ static_program() {
         -o "$work/static" && "$work/static" "$(fresh folder)/s"
 }
 
-# `make install SLIM=1` has the same functions, and refuses only conditions.
+# `make install SLIM=1` has the same functions, and refuses only conditions and TLS.
 slim() (
     unset BUILD
     prefix=$work/slim

@@ -5,6 +5,7 @@ set -uo pipefail
 cd "$(dirname "$0")/.."
 source scripts/checks.sh
 source scripts/python.sh
+source packaging/platforms.sh
 
 shipped=(-p spanlog -p spanlog-cli -p spanlog-ffi -p spanlog-python -p spanlog-node)
 oldest=$(sed -nE 's/^rust-version = "(.*)"/\1.0/p' Cargo.toml)
@@ -52,7 +53,8 @@ fallbacks() {
         "${tests[@]/#/--test=}" -E 'not test(/^crashes::/)'
 }
 
-check_for aarch64-apple-darwin "lints for macOS" \
+# The build script of ring compiles C even for lints.
+CC_aarch64_apple_darwin=$(cross_compiler aarch64-apple-darwin) check_for aarch64-apple-darwin "lints for macOS" \
     sh -c 'cargo clippy --locked "$@" -- -D warnings' - "${shipped[@]}"
 for package in spanlog spanlog-cli spanlog-python; do
     check_for x86_64-pc-windows-gnu "$package refuses Windows" is_refused check -p $package

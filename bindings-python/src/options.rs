@@ -1,7 +1,7 @@
 //! Conversion of keyword arguments into options of the core.
 
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use pyo3::exceptions::PyTypeError;
@@ -90,6 +90,9 @@ fn value_text(name: &str, value: &Bound<'_, PyAny>) -> PyResult<String> {
     }
     if let Ok(thresholds) = value.extract::<PyThresholds>() {
         return Ok(Thresholds::from(thresholds).to_string());
+    }
+    if let Some(path) = value.extract::<PathBuf>().ok().as_deref().and_then(Path::to_str) {
+        return Ok(path.to_owned());
     }
     let expected = match name {
         "thresholds" => "a spanlog.Thresholds",

@@ -333,7 +333,7 @@ impl Options {
         self.directories.iter().try_for_each(DirectoryOptions::validate)?;
         self.check_ranges()?;
         check_shared(self.shared && !self.read_only, self.background)?;
-        self.check_tls()?;
+        self.tls_files()?;
         if let Durability::Async { interval_ms, bytes } = self.durability {
             check_range("durability.interval_ms", interval_ms, 1..=DAY_MS)?;
             check_range("durability.bytes", bytes, 1..=i64::MAX.unsigned_abs())?;
@@ -344,11 +344,14 @@ impl Options {
         }
     }
 
-    /// Checks that all files for TLS are given, or none.
-    fn check_tls(&self) -> Result<()> {
-        let given = [&self.peer_cert, &self.peer_key, &self.peer_ca].map(Option::is_some);
+    /// Returns the certificate, the key and the authorities for TLS. Fails if only some are set.
+    pub(crate) fn tls_files(&self) -> Result<Option<[&Path; 3]>> {
         let text = "options peer_cert, peer_key and peer_ca must be set together";
-        if given == [given[0]; 3] { Ok(()) } else { Err(Error::new(ErrorKind::Invalid, text)) }
+        match [&self.peer_cert, &self.peer_key, &self.peer_ca].map(Option::as_deref) {
+            [Some(cert), Some(key), Some(ca)] => Ok(Some([cert, key, ca])),
+            [None, None, None] => Ok(None),
+            _ => Err(Error::new(ErrorKind::Invalid, text)),
+        }
     }
 
     /// Returns the thresholds of a directory: its own, or the store's.

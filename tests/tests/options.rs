@@ -54,6 +54,7 @@ fn python_types(list: &[OptionInfo], indent: &str) -> String {
             OptionKind::Number => "int".into(),
             OptionKind::Size => "int | str".into(),
             OptionKind::Text(_) if option.name == "peer_listen" => "int | str".into(),
+            OptionKind::Text(form) if form.starts_with("a path") => "_Path".into(),
             OptionKind::Choice(names) if !names.iter().any(|name| name.contains('=')) => {
                 format!("Literal[\"{}\"]", names.join("\", \""))
             }

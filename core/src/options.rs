@@ -344,7 +344,7 @@ impl Options {
         self.directories.iter().try_for_each(DirectoryOptions::validate)?;
         self.check_ranges()?;
         check_shared(self.shared && !self.read_only, self.background)?;
-        self.check_tls()?;
+        self.tls_files()?;
         if self.min_followers > 0 && self.peer_listen.is_none() && !self.read_only {
             let text = "option min_followers is set: it needs the option peer_listen";
             return Err(Error::new(ErrorKind::Invalid, text));
@@ -369,11 +369,14 @@ impl Options {
         !self.peers.is_empty() || self.master.is_some()
     }
 
-    /// Checks that all files for TLS are given, or none.
-    fn check_tls(&self) -> Result<()> {
-        let given = [&self.peer_cert, &self.peer_key, &self.peer_ca].map(Option::is_some);
+    /// Returns the certificate, the key and the authorities for TLS. Fails if only some are set.
+    pub(crate) fn tls_files(&self) -> Result<Option<[&Path; 3]>> {
         let text = "options peer_cert, peer_key and peer_ca must be set together";
-        if given == [given[0]; 3] { Ok(()) } else { Err(Error::new(ErrorKind::Invalid, text)) }
+        match [&self.peer_cert, &self.peer_key, &self.peer_ca].map(Option::as_deref) {
+            [Some(cert), Some(key), Some(ca)] => Ok(Some([cert, key, ca])),
+            [None, None, None] => Ok(None),
+            _ => Err(Error::new(ErrorKind::Invalid, text)),
+        }
     }
 
     /// Returns the thresholds of a directory: its own, or the store's.

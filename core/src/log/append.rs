@@ -174,6 +174,8 @@ impl Log {
         self.check_leading()?;
         if !tail.has_room(size) {
             tail = self.limit_unindexed(tail, index)?;
+            // Again, because the lock may have been released.
+            self.check_leading()?;
             if let Err(error) = self.make_room(&mut tail, size) {
                 tail = self.make_room_after_failover(tail, size, error)?;
             }
@@ -286,6 +288,7 @@ impl Log {
         drop(tail);
         self.ensure_last_writable()?;
         let mut tail = self.lock_tail()?;
+        self.check_leading()?;
         self.make_room(&mut tail, size)?;
         Ok(tail)
     }

@@ -128,9 +128,11 @@ impl Node {
         self.engine.log.check_leading().is_ok()
     }
 
-    /// Makes the whole log durable, and wakes its readers.
+    /// Makes the whole log durable and readable.
     pub(super) fn flush(&self) -> Result<()> {
         self.engine.log.flush_to(self.engine.log.appended())?;
+        // Readers index only the messages whose offsets were assigned here.
+        self.engine.index_appended();
         self.engine.notify_appended();
         Ok(())
     }

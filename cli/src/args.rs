@@ -8,7 +8,8 @@ use clap::{ArgAction, ColorChoice, CommandFactory, FromArgMatches, Parser, Subco
 use crate::failure::Failure;
 use crate::{
     append, bench, clean, copy, cursors, delete, destroy, disks, dump, export, generate, import,
-    inspect, map, metrics, pending, query, queue, read, recover, repair, tail, verify,
+    inspect, map, metrics, pending, query, queue, read, recover, repair, replication, serve, tail,
+    truncate, verify,
 };
 
 const AFTER_HELP: &str = "\
@@ -26,18 +27,20 @@ Exit codes:
    0  success, also if the reader of the output closed the pipe
    1  any other failure; verify, copy: the store is damaged; repair: repairs are still needed
    2  invalid command line
-   3  invalid    an argument, option or configuration is invalid, or the store does not exist
-   4  too_large  a message exceeds a size limit
-   5  full       no writable directory has enough free space
-   6  gone       the range was deleted by retention
-   7  offline    a directory or a range of the log is missing
-   8  foreign    a directory belongs to another store
-   9  locked     another process has the store open
-  10  version    the store was written by a newer release
-  11  corrupt    data on disk is corrupt
-  12  io         an I/O operation failed
-  13  poisoned   a flush failed: the latest appends may be lost
-  14  closed     the store was closed
+   3  invalid       an argument, option or configuration is invalid, or the store does not exist
+   4  too_large     a message exceeds a size limit
+   5  full          no writable directory has enough free space
+   6  gone          the range was deleted by retention
+   7  offline       a directory or a range of the log is missing
+   8  foreign       a directory belongs to another store
+   9  locked        another process has the store open
+  10  version       the store was written by a newer release
+  11  corrupt       data on disk is corrupt
+  12  io            an I/O operation failed
+  13  poisoned      a flush failed: the latest appends may be lost
+  14  closed        the store was closed
+  15  not_leader    the store is a follower, or another node is being promoted
+  16  unreplicated  too few followers have acknowledged the message in time
  130  interrupted by SIGINT or SIGTERM; the store was closed cleanly
 
 Errors are written to standard error, as text or with --json as one object:
@@ -100,6 +103,14 @@ pub enum Command {
     Verify(verify::VerifyArgs),
     /// Repair a damaged store: print the plan, or carry it out with --apply
     Repair(repair::RepairArgs),
+    /// Remove the end of the log: print what would be removed, or do it with --apply
+    Truncate(truncate::TruncateArgs),
+    /// Keep the store open as a leader or follower until interrupted
+    Serve(serve::ServeArgs),
+    /// Make the store the leader of its replication group
+    Promote(replication::PromoteArgs),
+    /// Show the role of the store, its leader or followers, and their lag
+    Replication(replication::ReplicationArgs),
     /// Print the contents of a store file field by field
     Dump(dump::DumpArgs),
     /// Draw a map of the store as an HTML page
@@ -157,7 +168,7 @@ mod tests {
     #[test]
     fn help_lists_all_exit_codes() {
         for (kind, code) in crate::failure::STORE_CODES {
-            assert!(AFTER_HELP.contains(&format!("{code:>4}  {:<9} ", kind.name())), "{kind}");
+            assert!(AFTER_HELP.contains(&format!("{code:>4}  {:<12} ", kind.name())), "{kind}");
         }
     }
 }

@@ -36,7 +36,7 @@ pub enum Cause {
 }
 
 /// Exit codes by error kind, as listed in `spanlog --help`. Scripts rely on them: never renumber.
-pub const STORE_CODES: [(ErrorKind, u8); 12] = [
+pub const STORE_CODES: [(ErrorKind, u8); 14] = [
     (ErrorKind::Invalid, 3),
     (ErrorKind::TooLarge, 4),
     (ErrorKind::Full, 5),
@@ -49,6 +49,8 @@ pub const STORE_CODES: [(ErrorKind, u8); 12] = [
     (ErrorKind::Io, 12),
     (ErrorKind::Poisoned, 13),
     (ErrorKind::Closed, 14),
+    (ErrorKind::NotLeader, 15),
+    (ErrorKind::Unreplicated, 16),
 ];
 
 impl Cause {
@@ -95,6 +97,14 @@ impl Cause {
             (ErrorKind::Offline, false) => Some(
                 "--allow-offline reads the remaining messages; if the directory is permanently \
                  lost, `spanlog disks --remove DIR --allow-offline` lets appends continue",
+            ),
+            (ErrorKind::NotLeader, false) => Some(
+                "`spanlog replication` shows the leader; append there, with --shared while \
+                 `spanlog serve` runs",
+            ),
+            (ErrorKind::Unreplicated, false) => Some(
+                "the message is in this log, but may be lost in a failover; `spanlog replication` \
+                 shows the followers",
             ),
             (ErrorKind::Corrupt, true) => {
                 Some("`spanlog queue pop --skip-damaged` continues past corrupt records")

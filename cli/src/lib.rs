@@ -39,9 +39,12 @@ mod queue;
 mod read;
 mod recover;
 mod repair;
+mod replication;
 mod saved;
+mod serve;
 mod table;
 mod tail;
+mod truncate;
 mod verify;
 
 use std::process::ExitCode;
@@ -93,6 +96,10 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Recover(args) => recover::run(args, output),
         Command::Verify(args) => verify::run(args, output),
         Command::Repair(args) => repair::run(args, output),
+        Command::Truncate(args) => truncate::run(args, output),
+        Command::Serve(args) => serve::run(args, output),
+        Command::Promote(args) => replication::promote(args, output),
+        Command::Replication(args) => replication::run(args, output),
         Command::Dump(args) => dump::run(args, output),
         Command::Map(args) => map::run(args, output),
         Command::Export(args) => export::run(args, output),

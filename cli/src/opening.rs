@@ -38,7 +38,7 @@ pub struct StoreArgs {
 }
 
 /// The root and options of a store that is not open yet.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Target {
     /// Root directory.
     pub root: PathBuf,

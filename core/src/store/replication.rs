@@ -1,9 +1,9 @@
 //! The role of a store in its replication group. The options turn replication on.
 
-use crate::error::Result;
-use crate::ipc::local;
+use crate::error::{Error, ErrorKind, Result};
+use crate::ipc::{ask_owner, local};
 use crate::replication::{Replication, Replicator, promote};
-use crate::store::{Admin, Store};
+use crate::store::{Admin, Request, Store};
 
 impl Store {
     /// Makes this store the leader of its group, and returns when it accepts appends. Does nothing
@@ -16,17 +16,26 @@ impl Store {
     /// With `force`, this succeeds although too many peers are unreachable. Acknowledged messages
     /// can then be lost, and an old leader can continue on the other side of a partition.
     ///
+    /// A store opened with `read_only` and `shared` asks the owner, and never becomes it.
+    ///
     /// # Errors
     /// - `Offline`: more than `min_followers` nodes are unreachable or have an incomplete log.
     /// - `NotLeader`: another node is being promoted.
     /// - `Invalid`: this log has diverged from the most advanced one, whose node the message names;
-    ///   or the store was opened read-only.
+    ///   or the store was opened read-only and has no owner.
     /// - `Gone`: this log ends before the most advanced one begins.
     /// - `Io`, `Full`, `Poisoned`, `Closed`: as [`Store::append`], or a connection failed.
     ///
     /// After an error the group may have no leader until a promotion succeeds.
     pub fn promote(&self, force: bool) -> Result<()> {
         let store = local!(self.backend(), Admin::Promote(force));
+        store.engine.check_open()?;
+        if self.options().read_only && self.options().shared {
+            let text = "cannot promote: no process has the store open with the option shared";
+            let no_owner = || Error::new(ErrorKind::Invalid, text).at(self.root());
+            let request = Request::Admin(Admin::Promote(force));
+            return ask_owner(self.root(), &request)?.ok_or_else(no_owner);
+        }
         store.engine.check_writable()?;
         match &store.replicator {
             Some(replicator) => replicator.promote(force),
@@ -35,13 +44,20 @@ impl Store {
     }
 
     /// Returns the role of the store and the progress of replication. A store without replication
-    /// is a leader without followers. A store opened read-only only knows the saved role.
+    /// is a leader without followers. A store opened read-only only knows the saved role,
+    /// unless it has the option `shared` and an owner to ask.
     ///
     /// # Errors
     /// `Closed` if the store was closed.
     pub fn replication(&self) -> Result<Replication> {
         let store = local!(self.backend(), Admin::Replication);
         store.engine.check_open()?;
+        if self.options().read_only
+            && self.options().shared
+            && let Some(report) = ask_owner(self.root(), &Request::Admin(Admin::Replication))?
+        {
+            return Ok(report);
+        }
         Ok(store.node.report(store.replicator.as_ref().and_then(Replicator::address)))
     }
 }

@@ -1,0 +1,77 @@
+//! `spanlog truncate`: removes the end of the log, or prints what would be removed.
+
+use clap::Args;
+use serde_json::json;
+use spanlog::record::{PADDING_BYTES, is_padding};
+use spanlog::{Position, Store};
+
+use crate::failure::Outcome;
+use crate::opening::StoreArgs;
+use crate::output::{Output, counted};
+
+const AFTER_HELP: &str = "\
+Examples:
+  spanlog truncate --root /data/log --at 52480            # change nothing
+  spanlog truncate --root /data/log --at 52480 --apply
+
+This repairs a follower in the state `diverged`: stop it, and truncate at the position that
+`spanlog replication` has shown. No other process may have the store open, not even for reading.
+
+The removed records are saved in .spanlog/saved first; `spanlog import` appends them again. Their
+positions and queue offsets are reused, and cursors move back. The indexes are rebuilt, which reads
+the whole log.
+
+In JSON the output is one object: applied, range, records.";
+
+/// The arguments of `spanlog truncate`.
+#[derive(Args, Debug)]
+#[command(after_help = AFTER_HELP)]
+pub struct TruncateArgs {
+    /// Position of the first record to remove
+    #[arg(long, value_name = "POSITION")]
+    pub at: u64,
+    /// Remove the records instead of only counting them
+    #[arg(long)]
+    pub apply: bool,
+    #[command(flatten)]
+    pub store: StoreArgs,
+}
+
+/// Runs `spanlog truncate`.
+pub fn run(args: &TruncateArgs, output: &mut Output) -> Outcome<()> {
+    let (target, at) = (args.store.target()?, Position::new(args.at));
+    let store = target.clone().open_read_only(output)?;
+    let end = store.watermarks().appended;
+    let records = count_records(&store, at, end)?;
+    store.close()?;
+    if args.apply {
+        let spinner = output.spinner("truncating");
+        let truncated = Store::truncate_to(&target.root, &target.options, at);
+        spinner.finish_and_clear();
+        truncated?;
+    }
+    if output.is_json() {
+        return output
+            .object(&json!({"applied": args.apply, "range": at..end, "records": records}));
+    }
+    let removed = format!("{} from position {at} to {end}", counted(records, "record"));
+    match args.apply {
+        true => output.line(format_args!("removed {removed}")),
+        false => output.line(format_args!("would remove {removed}: run the command with --apply")),
+    }
+}
+
+/// Counts the records from `position` to `end`. Fails unless a record or padding begins there.
+fn count_records(store: &Store, mut position: Position, end: Position) -> Outcome<u64> {
+    let (len, mut records) = (store.options().segment_size, 0);
+    while position != end {
+        let rest = len - position.get() % len;
+        if is_padding(&store.read_log(position, PADDING_BYTES as usize)?, rest) {
+            position += rest;
+        } else {
+            position += store.get(position)?.len() as u64;
+            records += 1;
+        }
+    }
+    Ok(records)
+}

@@ -55,3 +55,4 @@ install:
 clean:
 	@cargo clean
 	@rm -rf tests/interop/target benches/peers/target brokers/rocketmq/target brokers/rocketmq/tests/java/target
+	@rm -rf tests/cluster/java/target

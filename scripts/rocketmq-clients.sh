@@ -12,11 +12,13 @@ install_python_client() {
     cp "$clients/requirements.txt" "$environment"
 }
 
-# build_java client|broker: builds the programs that use the Java client or the JVM broker.
+# build_java PROFILE [DIRECTORY]: builds a profile of a Maven project. The default project has the
+# profiles client and broker, for the programs that use the Java client and the JVM broker.
 build_java() (
-    cd "$clients/java"
+    cd "${2:-$clients/java}"
     stamp=target/$1/built
-    [ -e "$stamp" ] && [ -z "$(find pom.xml "$1" -newer "$stamp")" ] && return
+    [ -e "$stamp" ] && [ -z "$(find . -path ./target -prune -o -type f -newer "$stamp" -print)" ] &&
+        return
     mvn -q -B -Dstyle.color=never -P"$1" compiler:compile dependency:build-classpath </dev/null
     touch "$stamp"
 )

@@ -32,6 +32,9 @@ lint() (
     check "format of the RocketMQ broker" cargo fmt --check --manifest-path brokers/rocketmq/Cargo.toml
     check "dependencies" cargo deny --locked check bans licenses sources
     check "lints" cargo clippy --workspace --all-targets --locked -- -D warnings
+    ruff=(--no-cache --config bindings-python/pyproject.toml tests/cluster)
+    check "format of the cluster tests" ruff format --check "${ruff[@]}"
+    check "lints of the cluster tests" ruff check "${ruff[@]}"
 )
 
 java() {
@@ -71,6 +74,14 @@ brokers() {
     fi
 }
 
+cluster() {
+    if hash javac mvn 2>/dev/null && have_python; then
+        suite cluster.xml scripts/test-cluster.sh
+    else
+        skip "RocketMQ cluster" "needs a JDK, Maven and Python 3.11"
+    fi
+}
+
 everything() {
     java &
     lint
@@ -80,6 +91,7 @@ everything() {
     packages
     suite test-cross-language.txt scripts/test-cross-language.sh
     brokers
+    cluster
     suite test-portability.txt scripts/test-portability.sh
     # Each processor and each C library once. `make release` checks all platforms.
     suite release.txt scripts/release.sh --draft aarch64-unknown-linux-gnu x86_64-unknown-linux-musl

@@ -41,22 +41,24 @@ def write_tables(config, topics, groups):
     (config / "subscriptionGroup.json").write_text(json.dumps({"subscriptionGroupTable": groups}))
 
 
-def reserve_broker_ports(stack):
-    """Returns five ports. The broker also listens on the first port minus 2."""
+def reserve_broker_port(stack):
+    """Returns a port. Also reserves the port minus 2 and the HA port, which is the next one."""
     while True:
-        ports = [stack.enter_context(reserve_port()).getsockname()[1] for _ in range(5)]
-        with suppress(OSError), socket.socket() as probe:
-            probe.bind(("", ports[0] - 2))
-            return ports
+        port = stack.enter_context(reserve_port()).getsockname()[1]
+        with suppress(OSError):
+            for neighbor in (port - 2, port + 1):
+                stack.enter_context(reserve_port(neighbor))
+            return port
 
 
 def configure_broker(home, ports, settings):
-    broker, names, grpc, remoting, ha = ports
+    broker, names, grpc, remoting = ports
     write_conf(home / "namesrv.conf", {"listenPort": names, "bindAddress": "127.0.0.1"})
     cluster = {"namesrvAddr": f"127.0.0.1:{names}"}
     own = {"brokerName": "broker-a", "storePathRootDir": home / "store", "listenPort": broker}
     hosts = dict.fromkeys(("brokerIP1", "brokerIP2", "bindAddress"), "127.0.0.1")
-    write_conf(home / "broker.conf", cluster | own | hosts | {"haListenPort": ha} | settings)
+    ha = {"haListenPort": broker + 1}
+    write_conf(home / "broker.conf", cluster | own | hosts | ha | settings)
     proxy = {
         "grpcServerPort": grpc,
         "remotingListenPort": remoting,
@@ -71,14 +73,15 @@ def broker(home, settings, options):
     """Runs a name server, a broker and its gRPC proxy in one JVM, on the store in `home`/store.
     The proxy listens on all interfaces; it has no setting for the address."""
     with ExitStack() as stack:
-        ports = reserve_broker_ports(stack)
+        ports = [reserve_broker_port(stack)]
+        ports += [stack.enter_context(reserve_port()).getsockname()[1] for _ in range(3)]
         configure_broker(home, ports, settings)
         log = home / "broker.log"
         output = stack.enter_context(log.open("w"))
         command = [*java(HERE / "java/target/broker", home), *options, "Broker"]
         process = subprocess.Popen(command, cwd=home, stdout=output, stderr=output)
         stack.callback(process.kill)
-        wait_until(lambda: process.poll() is not None or all(map(is_listening, ports[:4])))
+        wait_until(lambda: process.poll() is not None or all(map(is_listening, ports)))
         assert process.poll() is None, log.read_text()
         names, address = (f"127.0.0.1:{port}" for port in ports[1:3])
         yield SimpleNamespace(pid=process.pid, address=address, name_server=names)

@@ -18,12 +18,13 @@ def wait_until(condition, describe=lambda: "timed out"):
     return result
 
 
-def reserve_port():
+def reserve_port(port=0):
     """Returns a bound socket. While it is open, the kernel assigns its port to no other socket,
     but a server that sets SO_REUSEADDR can listen on it."""
     reservation = socket.socket()
+    # Set only after binding, so that a port cannot be reserved twice.
+    reservation.bind(("127.0.0.1", port))
     reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reservation.bind(("127.0.0.1", 0))
     return reservation
 
 

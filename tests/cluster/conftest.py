@@ -1,0 +1,44 @@
+import pytest
+
+pytest.register_assert_rewrite("rocketmq", "server")
+
+from rocketmq import VERSIONS, Broker, Client, NameServer  # noqa: E402
+
+
+@pytest.fixture(params=VERSIONS)
+def version(request):
+    """The version of RocketMQ. The test runs once per version."""
+    return request.param
+
+
+@pytest.fixture
+def create_jvm(version, tmp_path):
+    """Creates processes that are killed after the test. Their output is shown if it fails."""
+    created = []
+
+    def create(kind, *arguments):
+        home = tmp_path / f"{kind.__name__.lower()}-{len(created)}"
+        created.append(kind(version, home, *arguments))
+        return created[-1]
+
+    yield create
+    for jvm in created:
+        jvm.close()
+        print(f"== {jvm.home.name}\n{jvm.output}")
+
+
+@pytest.fixture
+def create_broker(create_jvm):
+    """A function that configures a Broker, which the test has to start."""
+    return lambda settings=None, name_server=None: create_jvm(Broker, settings, name_server)
+
+
+@pytest.fixture
+def name_server(create_jvm):
+    """The address of a name server that runs in its own JVM."""
+    return create_jvm(NameServer).start().address
+
+
+@pytest.fixture
+def client(create_jvm):
+    return create_jvm(Client)

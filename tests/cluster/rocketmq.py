@@ -13,6 +13,18 @@ VERSIONS = ("4.9.7", "5.5.0")
 BUILDS = Path(__file__).resolve().parent / "java/target"
 LOGGING = INTEROP / "src/main/resources"
 
+OPTIONS = (
+    *SHORT_RUN,
+    "-Xms64m",
+    # Verifying classes and generating a certificate would take most of the time to start.
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+    "-XX:-PrintWarnings",
+    "-Dtls.server.mode=disabled",
+    "-Djava.net.preferIPv4Stack=true",
+    f"-Dlogback.configurationFile={LOGGING}/logback.xml",
+    f"-Drmq.logback.configurationFile={LOGGING}/rmq.logback.xml",
+)
 SMALL_FILES = {
     "mappedFileSizeCommitLog": 1 << 20,
     "mappedFileSizeConsumeQueue": 6000,
@@ -50,12 +62,7 @@ class Jvm:
         return (self.home / "output.log").read_text(errors="replace")
 
     def _spawn(self, main, stdout=None):
-        options = [*SHORT_RUN, "-Xms64m", "-Djava.net.preferIPv4Stack=true"]
-        options += ["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]
-        options += ["-XX:-PrintWarnings"]
-        for logger in ("logback", "rmq.logback"):
-            options.append(f"-D{logger}.configurationFile={LOGGING}/{logger}.xml")
-        command = [*java(BUILDS / self.version, self.home), *options, main]
+        command = [*java(BUILDS / self.version, self.home), *OPTIONS, main]
         with (self.home / "output.log").open("a") as log:
             streams = {"stdin": subprocess.PIPE, "stdout": stdout or log, "stderr": log}
             self.process = subprocess.Popen(command, cwd=self.home, text=True, **streams)

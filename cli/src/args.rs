@@ -7,8 +7,9 @@ use clap::{ArgAction, ColorChoice, CommandFactory, FromArgMatches, Parser, Subco
 
 use crate::failure::Failure;
 use crate::{
-    append, bench, clean, copy, cursors, delete, destroy, disks, dump, export, generate, import,
-    inspect, map, metrics, pending, query, queue, read, recover, repair, tail, verify,
+    append, bench, clean, copy, cursors, delete, destroy, disks, dump, export, generate, groups,
+    hand_over, import, inspect, map, metrics, pending, query, queue, read, recover, repair, tail,
+    verify,
 };
 
 const AFTER_HELP: &str = "\
@@ -110,6 +111,10 @@ pub enum Command {
     Import(import::ImportArgs),
     /// Copy the store, or update an earlier copy
     Copy(copy::CopyArgs),
+    /// Prepare the store for a RocketMQ broker, and print the lines for its configuration file
+    HandOver(hand_over::HandOverArgs),
+    /// Show the topics and consumer groups of a RocketMQ broker, with their lag
+    Groups(groups::GroupsArgs),
     /// Delete the store and its files in all directories
     Destroy(destroy::DestroyArgs),
     /// Benchmark appending and reading

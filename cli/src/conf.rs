@@ -23,6 +23,8 @@ pub struct Conf {
     pub root: PathBuf,
     /// Options for opening it.
     pub options: Options,
+    /// The directories in which a broker looks for segments.
+    pub searched: Vec<PathBuf>,
 }
 
 /// The values read so far.
@@ -30,6 +32,8 @@ pub struct Conf {
 struct Values {
     root: Option<PathBuf>,
     writable: Vec<PathBuf>,
+    /// Whether `storePathCommitLog` has a comma.
+    is_list: bool,
     draining: Vec<PathBuf>,
     host: Option<String>,
     port: Option<u16>,
@@ -48,12 +52,21 @@ const MAX_SIZE: u64 = i32::MAX.unsigned_abs() as u64;
 /// The default of `mappedFileSizeCommitLog`.
 const SEGMENT_BYTES: u64 = 1 << 30;
 
+/// The default of `maxHashSlotNum`.
+pub const INDEX_SLOTS: u32 = 5_000_000;
+
+/// The default of `maxIndexNum`.
+pub const INDEX_ENTRIES: u32 = 20_000_000;
+
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// The supported keys and their setters.
 const KEYS: [(Key, Setter); 24] = [
     ("storePathRootDir", |values, text| set(&mut values.root, path(text).map(Some))),
-    ("storePathCommitLog", |values, text| set(&mut values.writable, paths(text))),
+    ("storePathCommitLog", |values, text| {
+        values.is_list = text.contains(',');
+        set(&mut values.writable, paths(text))
+    }),
     ("readOnlyCommitLogStorePaths", |values, text| {
         set(&mut values.draining, if text.is_empty() { Ok(Vec::new()) } else { paths(text) })
     }),
@@ -191,6 +204,7 @@ impl Values {
             Some(root) => root,
             None => default_root(path)?,
         };
+        let searched = self.searched(&root);
         self.set_directories(&root);
         self.set_durability();
         self.set_index();
@@ -200,7 +214,15 @@ impl Values {
             let line = row.map_or(0, |row| row.1);
             invalid(path, format!("line {line}: brokerIP1 {what}"))
         })?;
-        Ok(Conf { root, options: self.options })
+        Ok(Conf { root, options: self.options, searched })
+    }
+
+    fn searched(&self, root: &Path) -> Vec<PathBuf> {
+        match (self.writable.is_empty(), self.is_list) {
+            (true, _) => vec![root.join("commitlog")],
+            (false, false) => self.writable.clone(),
+            (false, true) => [&self.writable[..], &self.draining].concat(),
+        }
     }
 
     /// Lowers thresholds that exceed a higher one. In a broker, exceeding a higher threshold also
@@ -250,8 +272,8 @@ impl Values {
             && options.index_slots.is_none()
             && options.index_entries.is_none();
         if !is_usual {
-            options.index_slots.get_or_insert(5_000_000);
-            options.index_entries.get_or_insert(20_000_000);
+            options.index_slots.get_or_insert(INDEX_SLOTS);
+            options.index_entries.get_or_insert(INDEX_ENTRIES);
         }
     }
 

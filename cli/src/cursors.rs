@@ -28,7 +28,8 @@ Examples:
 
 A cursor is a named consumer of a topic with its saved progress. `list`, `lag` and `export` open
 the store read-only, so another process may write it at the same time. The other subcommands fail
-if another process has the store open, unless both set --shared.
+if another process has the store open, unless both set --shared. `spanlog groups` shows the
+consumer groups of a RocketMQ broker.
 
 In JSON, `list` and `lag` print one object for each cursor: topic, name, is_open, hold_age_ms and
 hold_bytes (null if not set), lag (messages, bytes, age_ms), queues (each with queue, acknowledged,
@@ -253,6 +254,10 @@ fn lag(reports: &[CursorReport], output: &mut Output) -> Outcome<()> {
 }
 
 fn lag_cells(lag: Lag) -> [Cell; 3] {
-    let age = lag.age_ms.map_or(String::new(), |age_ms| format!("{:.1} s", age_ms as f64 / 1000.0));
-    [HumanCount(lag.messages).into(), HumanBytes(lag.bytes).into(), age.into()]
+    [HumanCount(lag.messages).into(), HumanBytes(lag.bytes).into(), age_text(lag.age_ms).into()]
+}
+
+/// Returns the age of the oldest message in seconds, or nothing if there is no message.
+pub fn age_text(age_ms: Option<u64>) -> String {
+    age_ms.map_or(String::new(), |age_ms| format!("{:.1} s", age_ms as f64 / 1000.0))
 }

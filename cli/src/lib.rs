@@ -6,6 +6,7 @@
 mod append;
 mod args;
 mod bench;
+mod broker;
 mod clean;
 mod conf;
 mod copy;
@@ -20,6 +21,8 @@ mod explain;
 mod export;
 mod failure;
 mod generate;
+mod groups;
+mod hand_over;
 mod import;
 mod inspect;
 mod interrupt;
@@ -98,6 +101,8 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Export(args) => export::run(args, output),
         Command::Import(args) => import::run(args, output),
         Command::Copy(args) => copy::run(args, output),
+        Command::HandOver(args) => hand_over::run(args, output),
+        Command::Groups(args) => groups::run(args, output),
         Command::Destroy(args) => destroy::run(args, output),
         Command::Bench(args) => bench::run(args, output),
         Command::Queue(args) => queue::run(args, output),

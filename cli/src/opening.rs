@@ -44,6 +44,8 @@ pub struct Target {
     pub root: PathBuf,
     /// Options for opening it.
     pub options: Options,
+    /// The configuration file, if it selected the store.
+    pub conf: Option<Conf>,
     /// Whether the command line sets the segment size.
     has_segment_size: bool,
 }
@@ -75,7 +77,8 @@ impl StoreArgs {
 
     fn target_from_conf(&self, path: &Path) -> Outcome<Target> {
         let conf = Conf::read(path)?;
-        self.configured(conf.root, conf.options)
+        let target = self.configured(conf.root.clone(), conf.options.clone())?;
+        Ok(Target { conf: Some(conf), ..target })
     }
 
     /// Applies the options of the command line.
@@ -84,7 +87,7 @@ impl StoreArgs {
         // A command that maintains a store must not append to its topics, but the owner of a shared
         // store delivers for all processes.
         options.deliver = options.shared;
-        Ok(Target { root, options, has_segment_size: self.options.has("segment_size") })
+        Ok(Target { root, options, conf: None, has_segment_size: self.options.has("segment_size") })
     }
 }
 

@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use spanlog::{CursorOffsets, CursorReport, Error, ErrorKind, Result};
 
+use crate::broker::Object;
 use crate::escape::json_text;
 
 /// Separates the topic from the consumer group.
-const SEPARATOR: char = '@';
+pub const SEPARATOR: char = '@';
 
 /// The content of the file. Other members are ignored.
 #[derive(Deserialize)]
@@ -24,24 +26,7 @@ struct OffsetFile {
 /// # Errors
 /// `Invalid`, with the byte offset of the first syntax error.
 pub fn parse(text: &[u8]) -> Result<Vec<CursorOffsets>> {
-    let invalid = |what: String| {
-        Error::new(ErrorKind::Invalid, format!("cannot parse consumerOffset.json: {what}"))
-    };
-    let text = std::str::from_utf8(text)
-        .map_err(|error| invalid(error.to_string()).with_offset(error.valid_up_to() as u64))?;
-    // The derived parser would also accept an array.
-    let start = text.len() - text.trim_start().len();
-    if !text[start..].starts_with('{') {
-        return Err(invalid("expected an object".into()).with_offset(start as u64));
-    }
-    let (json, quotes) = quote_keys(text);
-    let file: OffsetFile = serde_json::from_str(&json).map_err(|error| {
-        let at = byte_offset(&json, error.line(), error.column());
-        let added = quotes.iter().filter(|&&quote| quote < at).count();
-        let what = error.to_string();
-        let what = what.split(" at line ").next().unwrap_or_default();
-        invalid(what.to_owned()).with_offset((at - added) as u64)
-    })?;
+    let file: OffsetFile = deserialize(text)?;
     let cursor = |(name, offsets): (String, BTreeMap<u32, u64>)| {
         let is_valid = |queue: &u32| i32::try_from(*queue).is_ok();
         match name.split_once(SEPARATOR) {
@@ -53,6 +38,33 @@ pub fn parse(text: &[u8]) -> Result<Vec<CursorOffsets>> {
         }
     };
     file.offset_table.into_iter().map(cursor).collect()
+}
+
+/// Like [`parse`], but returns all members of the file.
+pub fn parse_object(text: &[u8]) -> Result<Object> {
+    parse(text).and_then(|_| deserialize(text))
+}
+
+fn invalid(what: String) -> Error {
+    Error::new(ErrorKind::Invalid, format!("cannot parse consumerOffset.json: {what}"))
+}
+
+fn deserialize<T: DeserializeOwned>(text: &[u8]) -> Result<T> {
+    let text = std::str::from_utf8(text)
+        .map_err(|error| invalid(error.to_string()).with_offset(error.valid_up_to() as u64))?;
+    // The derived parser would also accept an array.
+    let start = text.len() - text.trim_start().len();
+    if !text[start..].starts_with('{') {
+        return Err(invalid("expected an object".into()).with_offset(start as u64));
+    }
+    let (json, quotes) = quote_keys(text);
+    serde_json::from_str(&json).map_err(|error| {
+        let at = byte_offset(&json, error.line(), error.column());
+        let added = quotes.iter().filter(|&&quote| quote < at).count();
+        let what = error.to_string();
+        let what = what.split(" at line ").next().unwrap_or_default();
+        invalid(what.to_owned()).with_offset((at - added) as u64)
+    })
 }
 
 /// Quotes all keys that are not quoted. Also returns the positions of the added quotes.

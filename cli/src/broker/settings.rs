@@ -1,0 +1,100 @@
+//! The lines of `broker.conf` that a broker needs for a store, and the checks that it can load it.
+
+use std::path::{self, Path, PathBuf};
+
+use spanlog::{DirectoryReport, Options, Role, Store};
+
+use crate::broker::topics::queue_counts;
+use crate::conf::Conf;
+use crate::failure::{Failure, Outcome};
+
+/// Maximum length of a topic for RocketMQ's clients, and in the records that RocketMQ 4.9 can read.
+const MAX_TOPIC_BYTES: usize = 127;
+
+/// A client creates an object for each queue up to the highest number.
+const MAX_QUEUES: u64 = 1 << 16;
+
+/// The key and the value of a line.
+pub type Setting = (&'static str, String);
+
+/// Returns the settings with which a broker loads the store.
+pub fn required(store: &Store, directories: &[DirectoryReport]) -> Outcome<Vec<Setting>> {
+    let (mut all, mut closed) = (Vec::new(), Vec::new());
+    for directory in directories {
+        all.push(absolute(&directory.path)?);
+        if directory.role != Role::ReadWrite {
+            closed.push(absolute(&directory.path)?);
+        }
+    }
+    let mut settings =
+        vec![("storePathRootDir", absolute(store.root())?), ("storePathCommitLog", all.join(","))];
+    if !closed.is_empty() {
+        settings.push(("readOnlyCommitLogStorePaths", closed.join(",")));
+    }
+    settings.extend(file_settings(store.options()));
+    Ok(settings)
+}
+
+fn absolute(path: &Path) -> Outcome<String> {
+    let found = path::absolute(path).map_err(|error| Failure::file("resolve", path, &error))?;
+    Ok(found.to_string_lossy().into_owned())
+}
+
+fn file_settings(options: &Options) -> [Setting; 5] {
+    let count = |count: Option<u32>| count.unwrap_or_default().to_string();
+    [
+        ("mappedFileSizeCommitLog", options.segment_size.to_string()),
+        ("mappedFileSizeConsumeQueue", options.queue_file_size.to_string()),
+        ("messageIndexEnable", options.key_index.to_string()),
+        ("maxHashSlotNum", count(options.index_slots)),
+        ("maxIndexNum", count(options.index_entries)),
+    ]
+}
+
+/// Returns the settings as a Java properties file, which a broker reads as Latin-1.
+pub fn to_text(settings: &[Setting]) -> String {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    let line = |(key, value): &Setting| {
+        format!("{key}={}\n", value.encode_utf16().map(escape).collect::<String>())
+    };
+    settings.iter().map(line).collect()
+}
+
+/// Returns the reasons why a broker with `conf` would not load the store or not find its keys.
+pub fn mismatches(store: &Store, directories: &[DirectoryReport], conf: &Conf) -> Vec<String> {
+    let pairs = file_settings(&conf.options).into_iter().zip(file_settings(store.options()));
+    let mut reasons: Vec<_> = pairs
+        .filter(|(found, expected)| found != expected)
+        .map(|((key, found), (_, expected))| format!("{key} is {found}, expected {expected}"))
+        .collect();
+    let resolved = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
+    let searched: Vec<_> = conf.searched.iter().map(resolved).collect();
+    for DirectoryReport { path, segments, .. } in directories {
+        if *segments > 0 && !searched.contains(&resolved(path)) {
+            reasons.push(format!("storePathCommitLog does not list {}", path.display()));
+        }
+    }
+    reasons
+}
+
+/// Returns the reasons why a broker or its clients would refuse topics of the store.
+pub fn refused_topics(store: &Store) -> Outcome<Vec<String>> {
+    let mut reasons = Vec::new();
+    for (topic, queues) in queue_counts(store)? {
+        let len = topic.len();
+        let too_long = format!("topic {topic} has {len} bytes, expected at most {MAX_TOPIC_BYTES}");
+        if len > MAX_TOPIC_BYTES && (topic.starts_with("%RETRY%") || topic.starts_with("%DLQ%")) {
+            log::warn!("only RocketMQ 5 can load the store: {too_long}");
+        } else if len > MAX_TOPIC_BYTES {
+            reasons.push(too_long);
+        }
+        if queues > MAX_QUEUES {
+            reasons
+                .push(format!("topic {topic} has {queues} queues, expected at most {MAX_QUEUES}"));
+        }
+    }
+    Ok(reasons)
+}

@@ -1,0 +1,125 @@
+//! `spanlog hand-over`: prepares a store for a RocketMQ broker.
+
+use std::path::Path;
+
+use clap::Args;
+use serde_json::json;
+use spanlog::{Error, ErrorKind, Store, Verification};
+
+use crate::broker::offsets::{self, Offsets};
+use crate::broker::settings::{self, Setting};
+use crate::broker::topics::{self, Topics};
+use crate::broker::{self, Object};
+use crate::conf::{Conf, INDEX_ENTRIES, INDEX_SLOTS};
+use crate::failure::Outcome;
+use crate::opening::StoreArgs;
+use crate::output::{Output, counted};
+use crate::verify::run_steps;
+
+const AFTER_HELP: &str = "\
+Examples:
+  spanlog hand-over --root /data/log >> broker.conf
+  spanlog hand-over --conf broker.conf
+
+The command adds the missing topics and queues to config/topics.json, advances the offsets in
+config/consumerOffset.json to those of the cursors, and does the work of `spanlog pending
+hand-over`. It never removes a topic or moves an offset back, so it can be repeated. Then it
+completes the key index, verifies the store, and prints the lines that broker.conf needs.
+
+With --conf, it checks that a broker with this file would load the store, and rebuilds the key
+index if the broker expects another size. No other process may have the store open.
+
+Exit code: 0 if a broker can start, 3 if it would not load the store or refuse a topic, 9 if the
+store is open, 11 if it is damaged; see `spanlog --help` for others.
+
+In JSON the output is one object: settings (the keys and values for broker.conf), changed_topics,
+changed_offsets (the number of cursors).";
+
+/// The arguments of `spanlog hand-over`.
+#[derive(Args, Debug)]
+#[command(after_help = AFTER_HELP)]
+pub struct HandOverArgs {
+    #[command(flatten)]
+    pub store: StoreArgs,
+}
+
+/// Runs `spanlog hand-over`.
+pub fn run(args: &HandOverArgs, output: &mut Output) -> Outcome<()> {
+    let mut target = args.store.target()?;
+    // Without background threads, nothing is delivered or deleted.
+    (target.options.background, target.options.deliver) = (false, true);
+    let conf = target.conf.take().map(with_index_size);
+    if let Some(Conf { options, .. }) = &conf {
+        target.options.index_slots = target.options.index_slots.or(options.index_slots);
+        target.options.index_entries = target.options.index_entries.or(options.index_entries);
+    }
+    let store = target.open_existing(output)?;
+    let settings = check(&store, conf)?;
+    let (topics, offsets) = write_files(&store)?;
+    store.close()?;
+    verify(&store, output)?;
+    if output.is_json() {
+        let settings: Object =
+            settings.into_iter().map(|row| (row.0.into(), row.1.into())).collect();
+        let report =
+            json!({"settings": settings, "changed_topics": topics, "changed_offsets": offsets});
+        return output.object(&report);
+    }
+    let (topics, offsets) = (counted(topics as u64, "topic"), counted(offsets as u64, "cursor"));
+    output
+        .line(format_args!("# spanlog hand-over updated {topics} and the offsets of {offsets}"))?;
+    output.bytes(settings::to_text(&settings).as_bytes())
+}
+
+/// A broker uses its default size even if the existing index has another.
+fn with_index_size(mut conf: Conf) -> Conf {
+    conf.options.index_slots.get_or_insert(INDEX_SLOTS);
+    conf.options.index_entries.get_or_insert(INDEX_ENTRIES);
+    conf
+}
+
+/// Returns the settings that a broker needs. Without `conf`, checks these, because the format
+/// cannot express every path.
+fn check(store: &Store, conf: Option<Conf>) -> Outcome<Vec<Setting>> {
+    let directories = store.inspect()?.directories;
+    let settings = settings::required(store, &directories)?;
+    let printed = || Conf::parse(settings::to_text(&settings).as_bytes(), Path::new("broker.conf"));
+    let conf = conf.map_or_else(printed, Ok)?;
+    let mut reasons = settings::mismatches(store, &directories, &conf);
+    reasons.extend(settings::refused_topics(store)?);
+    if reasons.is_empty() {
+        return Ok(settings);
+    }
+    let text = format!("a broker cannot use the store: {}", reasons.join("; "));
+    Err(Error::new(ErrorKind::Invalid, text).at(store.root()).into())
+}
+
+/// Returns the numbers of changed topics and cursors. The lock of the store keeps a broker from
+/// starting in the meantime.
+fn write_files(store: &Store) -> Outcome<(usize, usize)> {
+    let (topics, offsets) = (Topics::of(store)?, Offsets::of(store)?);
+    store.hand_over()?;
+    store.wait_indexed()?;
+    store.wait_keys_indexed()?;
+    if topics.changed > 0 {
+        broker::write(store, topics::FILE, &topics.content)?;
+    }
+    if offsets.changed > 0 {
+        broker::write(store, offsets::FILE, &offsets.content)?;
+    }
+    Ok((topics.changed, offsets.changed))
+}
+
+/// Verifies the closed store. A broker would delete everything after a corrupt record.
+fn verify(store: &Store, output: &Output) -> Outcome<()> {
+    let mut verification = Verification::new(store.root(), store.options())?;
+    run_steps(&mut verification, output)?;
+    let report = verification.report();
+    let (kind, reason) = match report.findings.iter().find(|finding| finding.is_damage) {
+        Some(finding) => (ErrorKind::Corrupt, finding.to_string()),
+        None if !report.is_sound => (ErrorKind::Corrupt, "it is damaged".to_owned()),
+        None if !report.was_closed => (ErrorKind::Io, "it was not closed cleanly".to_owned()),
+        None => return Ok(()),
+    };
+    Err(Error::new(kind, format!("do not start a broker on the store: {reason}")).into())
+}

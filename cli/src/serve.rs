@@ -1,5 +1,8 @@
 //! `spanlog serve`: keeps a store open, so that it leads or follows.
 
+mod cluster;
+mod remoting;
+
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -19,6 +22,7 @@ Examples:
   spanlog promote --root /data/a
   spanlog append --root /data/a --shared --topic orders 'two teapots'
   spanlog serve --root /data/copy --master broker:10912
+  spanlog serve --root /data/log --peer-listen 10912 --name-server localhost:9876 --broker-name a
 
 The command opens the store with --shared, delivers delayed messages, and reopens the store when
 replication requires it. SIGINT and SIGTERM close the store; the exit code is then 0.
@@ -41,6 +45,8 @@ const RETRY: Duration = Duration::from_secs(1);
 #[command(after_help = AFTER_HELP)]
 pub struct ServeArgs {
     #[command(flatten)]
+    cluster: cluster::ClusterArgs,
+    #[command(flatten)]
     pub store: StoreArgs,
 }
 
@@ -60,7 +66,7 @@ pub fn run(args: &ServeArgs, output: &mut Output) -> Outcome<()> {
     let mut server = Server { target, interrupt, output, printed: String::new() };
     let mut next = Some(server.open()?);
     while let Some(store) = next {
-        let outcome = server.watch(&store);
+        let outcome = args.cluster.while_registered(&store, || server.watch(&store));
         outcome.and(store.close().map_err(Into::into))?;
         next = server.reopen()?;
     }

@@ -6,6 +6,7 @@
 mod append;
 mod args;
 mod bench;
+mod broker;
 mod clean;
 mod conf;
 mod copy;
@@ -20,6 +21,8 @@ mod explain;
 mod export;
 mod failure;
 mod generate;
+mod groups;
+mod hand_over;
 mod import;
 mod inspect;
 mod interrupt;
@@ -39,9 +42,12 @@ mod queue;
 mod read;
 mod recover;
 mod repair;
+mod replication;
 mod saved;
+mod serve;
 mod table;
 mod tail;
+mod truncate;
 mod verify;
 
 use std::process::ExitCode;
@@ -93,11 +99,17 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Recover(args) => recover::run(args, output),
         Command::Verify(args) => verify::run(args, output),
         Command::Repair(args) => repair::run(args, output),
+        Command::Truncate(args) => truncate::run(args, output),
+        Command::Serve(args) => serve::run(args, output),
+        Command::Promote(args) => replication::promote(args, output),
+        Command::Replication(args) => replication::run(args, output),
         Command::Dump(args) => dump::run(args, output),
         Command::Map(args) => map::run(args, output),
         Command::Export(args) => export::run(args, output),
         Command::Import(args) => import::run(args, output),
         Command::Copy(args) => copy::run(args, output),
+        Command::HandOver(args) => hand_over::run(args, output),
+        Command::Groups(args) => groups::run(args, output),
         Command::Destroy(args) => destroy::run(args, output),
         Command::Bench(args) => bench::run(args, output),
         Command::Queue(args) => queue::run(args, output),

@@ -114,10 +114,12 @@ two_static_libraries() {
     "$work/two" "$(fresh folder)"
 }
 
+# The only warning allowed is that of glibc about host names (docs/embedding.md).
 static_program() {
     # shellcheck disable=SC2046
-    gcc examples/c/quickstart.c -static $(pkg-config --static --cflags --libs spanlog) -Wl,--fatal-warnings \
-        -o "$work/static" && "$work/static" "$(fresh folder)/s"
+    gcc examples/c/quickstart.c -static $(pkg-config --static --cflags --libs spanlog) -o "$work/static" 2>&1 |
+        tee "$work/output" || return 1
+    ! grep warning: "$work/output" | grep -v getaddrinfo && "$work/static" "$(fresh folder)/s"
 }
 
 # `make install SLIM=1` has the same functions, and refuses only conditions and TLS.

@@ -76,6 +76,7 @@ mod error;
 mod ipc;
 mod layout;
 mod log;
+mod network;
 mod open_metrics;
 mod options;
 mod parking;
@@ -84,6 +85,7 @@ mod queue;
 mod read;
 pub mod record;
 mod recovery;
+mod replication;
 pub mod retention;
 mod segment;
 mod state;
@@ -105,8 +107,8 @@ pub use disk::{Clock, Disk, MemDisk, OsDisk, Slice};
 pub use error::{Error, ErrorKind, Result};
 pub use log::Damaged;
 pub use options::{
-    DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, Options,
-    Placement, Quantifier, Role, Thresholds,
+    AddressSet, DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind,
+    Options, Placement, Quantifier, Role, Thresholds,
 };
 pub use parking::ParkedMessage;
 pub use queue::{
@@ -116,6 +118,7 @@ pub use queue::{
 pub use read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored, Watch};
 pub use record::{Message, MessageView, PropertyFilter, escape_topic, unescape_topic};
 pub use recovery::Recovery;
+pub use replication::{FollowerReport, Replication, ReplicationState};
 pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
 pub use store::{
     DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Store, Watermarks,

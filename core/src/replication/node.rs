@@ -91,8 +91,11 @@ impl Node {
             .filter(|(content, stored)| checksum(content) == u32::from_be_bytes(**stored));
         let text = "the replication state is corrupt: remove the file to rejoin as a new follower";
         let corrupt = || Error::new(ErrorKind::Corrupt, text).at(&self.path()).with_offset(0);
-        let member = intact.and_then(|(content, _)| decode(content.strip_prefix(MAGIC)?).ok());
-        member.ok_or_else(corrupt)
+        let Some(fields) = intact.ok_or_else(corrupt)?.0.strip_prefix(MAGIC) else {
+            let text = "a later release of spanlog has written the replication state";
+            return Err(Error::new(ErrorKind::Version, text).at(&self.path()));
+        };
+        decode(fields).ok().filter(Membership::is_valid).ok_or_else(corrupt)
     }
 
     /// Changes the membership, durably or not at all.

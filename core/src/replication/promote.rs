@@ -70,19 +70,17 @@ fn with_own(node: &Node, answers: &Answers<'_>) -> Result<Vec<Status>> {
 
 /// Checks that one of `nodes` has every acknowledged record.
 fn check_quorum(node: &Node, nodes: &[Status], failures: &[String], is_first: bool) -> Result<()> {
-    let options = &node.engine.options;
     let members = nodes.iter().map(|own| &own.member);
-    let known = members.clone().filter(|own| !own.epochs.is_empty()).map(|own| own.min_followers);
-    let limit = known
-        .clone()
-        .filter(|&count| count > 0)
-        .min()
-        .or(known.min())
-        .unwrap_or(options.min_followers) as usize;
+    let counts = members.clone().filter(|own| !own.epochs.is_empty()).map(|own| own.min_followers);
     let new = members.filter(|own| !own.is_complete && !is_first).count();
+    let limit = match counts.filter(|&count| count > 0).min() {
+        Some(count) => count as usize,
+        // Otherwise both sides of a partition could found a group, and the two would never merge.
+        None if is_first => 0,
+        None => return Ok(()),
+    };
     let text = match failures.len() + new {
-        _ if limit == 0 => return Ok(()),
-        _ if options.peers.is_empty() && !is_first => "the option peers is not set".to_owned(),
+        _ if node.engine.options.peers.is_empty() && !is_first => "peers is not set".to_owned(),
         missing if missing <= limit => return Ok(()),
         _ => format!("{} are unreachable and {new} have not caught up yet", failures.len()),
     };

@@ -1,4 +1,4 @@
-//! What nodes save and tell each other (`FORMAT.md`, replication).
+//! What nodes save and tell each other (`FORMAT.md`, section 8).
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -69,6 +69,13 @@ pub enum Intent {
     Follow(Position, u64),
 }
 
+impl Membership {
+    /// Returns false if the next epoch would overflow.
+    pub fn is_valid(&self) -> bool {
+        self.promised <= i64::MAX as u64
+    }
+}
+
 impl Status {
     /// Returns a value that is highest for the log that has all acknowledged records: the last epoch
     /// that the log has reached, and its end.
@@ -92,7 +99,7 @@ impl Status {
         let is_valid = self.start <= self.end
             && self.end <= Position::MAX_STORED
             && (4096..=i32::MAX as u64).contains(&self.segment_len)
-            && self.member.promised <= i64::MAX as u64;
+            && self.member.is_valid();
         let text = "another node has sent an invalid status";
         if is_valid { Ok(()) } else { Err(Error::new(ErrorKind::Corrupt, text)) }
     }

@@ -218,7 +218,10 @@ impl World {
             73..83 => self.start(at),
             83 => self.stop(at, MemDisk::kill),
             84 => self.stop(at, |disk| disk.crash(&mut || self.below(2) == 0)),
-            85 if self.may_lose_disk() => self.stop(at, |_| MemDisk::new()),
+            85 if self.may_lose_disk() => {
+                self.delayed.borrow_mut().clear();
+                self.stop(at, |_| MemDisk::new());
+            }
             86 => self.machines[at].borrow().disk.set_capacity(Path::new("/"), 1),
             87..90 => self.cut.borrow_mut()[at][other] = true,
             90 => self.cut.borrow_mut()[at].fill(true),
@@ -245,10 +248,6 @@ impl World {
             && stores.len() == self.machines.len()
             && members.iter().all(|own| own.promised == members[0].promised)
             && new < self.options.min_followers as usize
-            && {
-                self.delayed.borrow_mut().clear();
-                true
-            }
     }
 
     fn heal(&self) {

@@ -19,7 +19,8 @@ impl Store {
     /// A store opened with `read_only` and `shared` asks the owner, and never becomes it.
     ///
     /// # Errors
-    /// - `Offline`: more than `min_followers` nodes are unreachable or have an incomplete log.
+    /// - `Offline`: more than `min_followers` nodes are unreachable or have an incomplete log. The
+    ///   first promotion of a group needs all nodes.
     /// - `NotLeader`: another node is being promoted.
     /// - `Invalid`: this log has diverged from the most advanced one, whose node the message names;
     ///   or the store was opened read-only and has no owner.

@@ -24,10 +24,13 @@ pub fn promote(node: &Node, call: &mut Call<'_>, force: bool) -> Result<()> {
     if node.is_leading() {
         return Ok(());
     }
-    let is_first = with_own(node, &asked)?.iter().all(|own| own.member.epochs.is_empty());
-    let check = |answers: &Answers<'_>, failures: &[String]| match force {
-        true => Ok(()),
-        false => check_quorum(node, &with_own(node, answers)?, failures, is_first),
+    let known = with_own(node, &asked)?;
+    let is_first = known.iter().all(|own| own.member.epochs.is_empty());
+    // Without all nodes, both sides of a partition could found a group, and the two would never merge.
+    let limit = if is_first { Some(0) } else { smallest_quorum(&known) }.filter(|_| !force);
+    let check = |answers: &Answers<'_>, failures: &[String]| match limit {
+        Some(limit) => check_quorum(node, &with_own(node, answers)?, failures, is_first, limit),
+        None => Ok(()),
     };
     check(&asked, &failures)?;
     let epoch = node.promise_next(&mut node.state.lock())?;
@@ -68,17 +71,20 @@ fn with_own(node: &Node, answers: &Answers<'_>) -> Result<Vec<Status>> {
     Ok(answers.iter().map(|(_, status)| status.clone()).chain([own]).collect())
 }
 
-/// Checks that one of `nodes` has every acknowledged record.
-fn check_quorum(node: &Node, nodes: &[Status], failures: &[String], is_first: bool) -> Result<()> {
-    let members = nodes.iter().map(|own| &own.member);
-    let counts = members.clone().filter(|own| !own.epochs.is_empty()).map(|own| own.min_followers);
-    let new = members.filter(|own| !own.is_complete && !is_first).count();
-    let limit = match counts.filter(|&count| count > 0).min() {
-        Some(count) => count as usize,
-        // Otherwise both sides of a partition could found a group, and the two would never merge.
-        None if is_first => 0,
-        None => return Ok(()),
-    };
+/// Returns the lowest `min_followers` with which a leader may have acknowledged records, if any has.
+fn smallest_quorum(nodes: &[Status]) -> Option<usize> {
+    nodes.iter().map(|own| own.member.min_followers as usize).filter(|&count| count > 0).min()
+}
+
+/// Checks that at most `limit` nodes are missing, so that one of `nodes` has every acknowledged record.
+fn check_quorum(
+    node: &Node,
+    nodes: &[Status],
+    failures: &[String],
+    is_first: bool,
+    limit: usize,
+) -> Result<()> {
+    let new = nodes.iter().filter(|own| !own.member.is_complete && !is_first).count();
     let text = match failures.len() + new {
         _ if node.engine.options.peers.is_empty() && !is_first => "peers is not set".to_owned(),
         missing if missing <= limit => return Ok(()),

@@ -1,7 +1,5 @@
 //! What nodes save and tell each other (`FORMAT.md`, section 8).
 
-use std::hash::{BuildHasher, RandomState};
-
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
@@ -106,9 +104,13 @@ impl Status {
 }
 
 /// Returns a random number other than 0.
+#[cfg(not(test))]
 pub fn random_id() -> u64 {
-    RandomState::new().hash_one(()).max(1)
+    std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()).max(1)
 }
+
+#[cfg(test)]
+pub use super::simulation_tests::random_id;
 
 /// Returns an epoch after `epoch`.
 pub fn epoch_after(epoch: Epoch) -> Epoch {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use super::follow::Contact;
 use super::promote::promote;
 use super::protocol::{Epoch, Intent, Request, Status};
+use super::report::ReplicationState;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::disk::{Clock, Disk, MemDisk};
 use crate::error::{Error, ErrorKind, Result};
@@ -23,6 +24,24 @@ use crate::store::LocalStore;
 
 const ROOT: &str = "/store";
 const EVENTS: usize = 300;
+
+thread_local! {
+    static RANDOM: Cell<u64> = const { Cell::new(1) };
+}
+
+/// Returns the next number that the seed determines. Nodes take their ids and epochs from here too.
+pub fn random_id() -> u64 {
+    let mut bits = RANDOM.get();
+    bits ^= bits << 13;
+    bits ^= bits >> 7;
+    bits ^= bits << 17;
+    RANDOM.set(bits);
+    bits
+}
+
+fn below(limit: usize) -> usize {
+    (random_id() >> 8) as usize % limit
+}
 
 struct Machine {
     disk: Arc<MemDisk>,
@@ -40,7 +59,6 @@ struct Written {
 }
 
 struct World {
-    random: Cell<u64>,
     options: Options,
     clock: Arc<Clock>,
     machines: Vec<RefCell<Machine>>,
@@ -60,6 +78,7 @@ struct World {
 
 impl World {
     fn new(seed: u64, forces: bool) -> Self {
+        RANDOM.set(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         let (nodes, min_followers) = [(2, 1), (3, 1), (3, 2), (5, 2)][seed as usize % 4];
         let options = (Options::new().segment_size(4096).queue_file_size(400).key_index(false))
             .peers((0..nodes).map(|at| at.to_string()).collect())
@@ -73,7 +92,6 @@ impl World {
         let (cut, depth, delayed, waiting, acknowledged, has_lost, truncations) =
             Default::default();
         let world = Self {
-            random: Cell::new(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1),
             options,
             clock: Arc::new(Clock::manual(1_700_000_000_000)),
             machines: (0..nodes).map(machine).collect(),
@@ -91,17 +109,8 @@ impl World {
         world
     }
 
-    fn below(&self, limit: usize) -> usize {
-        let mut bits = self.random.get();
-        bits ^= bits << 13;
-        bits ^= bits >> 7;
-        bits ^= bits << 17;
-        self.random.set(bits);
-        (bits >> 8) as usize % limit
-    }
-
     fn fails(&self, one_in: usize) -> bool {
-        self.has_faults.get() && self.below(one_in) == 0
+        self.has_faults.get() && below(one_in) == 0
     }
 
     fn store(&self, at: usize) -> Option<Rc<LocalStore>> {
@@ -115,7 +124,9 @@ impl World {
     /// Opens the store of a machine, or reopens it if it asks for that.
     fn start(&self, at: usize) {
         let machine = &mut *self.machines[at].borrow_mut();
-        let rewind = machine.contact.as_ref().and_then(|contact| contact.rewind);
+        let asks = |own: &Rc<LocalStore>| own.node.report(None).state == ReplicationState::Reopen;
+        let contact = machine.contact.as_ref().filter(|_| machine.store.as_ref().is_some_and(asks));
+        let rewind = contact.and_then(|contact| contact.rewind);
         if machine.store.is_some() && rewind.is_none() {
             return;
         }
@@ -157,10 +168,10 @@ impl World {
             *wait_ms = 0;
         }
         // The same follower may have several connections.
-        let answer = store.node.answer(&format!("{from}:{}", self.below(2)), &request);
+        let answer = store.node.answer(&format!("{from}:{}", below(2)), &request);
         self.check();
         let (status, mut bytes) = answer?;
-        bytes.truncate(1 + self.below(3000));
+        bytes.truncate(1 + below(3000));
         Ok((status, bytes))
     }
 
@@ -196,8 +207,8 @@ impl World {
     }
 
     fn append(&self, store: &Rc<LocalStore>) {
-        let body = vec![self.below(256) as u8; self.below(900)];
-        let outcome = store.engine.append_batch(&[Message::new("t", self.below(2) as u32, &body)]);
+        let body = vec![below(256) as u8; below(900)];
+        let outcome = store.engine.append_batch(&[Message::new("t", below(2) as u32, &body)]);
         let error = outcome.expect_err("no follower can have a message that was just appended");
         let Some(range) = error.range().filter(|_| error.kind() == ErrorKind::Unreplicated) else {
             let kinds = [ErrorKind::NotLeader, ErrorKind::Full, ErrorKind::Poisoned];
@@ -209,15 +220,15 @@ impl World {
     }
 
     fn event(&self) {
-        let (at, other) = (self.below(self.machines.len()), self.below(self.machines.len()));
+        let (at, other) = (below(self.machines.len()), below(self.machines.len()));
         self.clock.advance(1);
-        match self.below(100) {
+        match below(100) {
             0..50 => self.step(at),
             50..68 => self.stores().iter().for_each(|store| self.append(store)),
             68..73 => drop(self.promote(at)),
             73..83 => self.start(at),
             83 => self.stop(at, MemDisk::kill),
-            84 => self.stop(at, |disk| disk.crash(&mut || self.below(2) == 0)),
+            84 => self.stop(at, |disk| disk.crash(&mut || below(2) == 0)),
             85 if self.may_lose_disk() => {
                 self.delayed.borrow_mut().clear();
                 self.stop(at, |_| MemDisk::new());
@@ -288,19 +299,24 @@ impl World {
         self.append(&leader);
         let is_done = || {
             let end = leader.engine.log.appended();
-            self.stores().iter().all(|own| own.engine.log.appended() == end)
-                && self.waiting.borrow().is_empty()
+            let has_all = |own: &Rc<LocalStore>| {
+                let report = own.node.report(None);
+                report.flushed == end && report.problem.is_none() && report.leader_end >= Some(end)
+            };
+            self.waiting.borrow().is_empty()
+                && self.stores().iter().filter(|own| !Rc::ptr_eq(own, &leader)).all(has_all)
         };
         for round in 0.. {
             all.clone().for_each(|at| (self.step(at), self.start(at)).1);
-            if round > 2 && is_done() && self.stores().iter().all(|own| log(own) == log(&leader)) {
+            if is_done() {
                 break;
             }
             let reports: Vec<_> = self.stores().iter().map(|own| own.node.report(None)).collect();
-            assert!(round < 500, "{reports:#?}");
+            assert!(round < 500, "{reports:?}");
         }
         for store in self.stores() {
             assert!(self.acknowledged.borrow().iter().all(|own| has(&store, own)));
+            assert_eq!(first_difference(&log(&store), &log(&leader)), None);
             assert_eq!(queues(&store), queues(&leader));
         }
     }
@@ -319,6 +335,10 @@ fn log(store: &LocalStore) -> Vec<u8> {
     let log = &store.engine.log;
     let read = |base: u64| log.read_raw(Position::new(base)..log.appended()).unwrap();
     (0..log.appended().get()).step_by(4096).flat_map(read).collect()
+}
+
+fn first_difference(one: &[u8], other: &[u8]) -> Option<usize> {
+    (0..one.len().max(other.len())).find(|&at| one.get(at) != other.get(at))
 }
 
 /// Returns the positions of all messages by queue, and checks that their offsets have no gaps.

@@ -1,7 +1,8 @@
 import pytest
 
-pytest.register_assert_rewrite("rocketmq", "server")
+pytest.register_assert_rewrite("node", "rocketmq", "server")
 
+from node import Node  # noqa: E402
 from rocketmq import VERSIONS, Broker, Client, NameServer  # noqa: E402
 
 
@@ -42,3 +43,18 @@ def name_server(create_jvm):
 @pytest.fixture
 def client(create_jvm):
     return create_jvm(Client)
+
+
+@pytest.fixture
+def create_node(tmp_path):
+    """A function that returns a Node with a name. Its output is shown if the test fails."""
+    created = []
+
+    def create(name):
+        created.append(Node(tmp_path / name))
+        return created[-1]
+
+    yield create
+    for node in created:
+        node.close()
+        print(f"== {node.root.name}\n{node.output}")

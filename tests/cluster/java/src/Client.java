@@ -81,6 +81,7 @@ public final class Client {
     private static List<Sent> send(Request request) throws Exception {
         var producer = configured(new DefaultMQProducer("producer"), request);
         producer.setSendMsgTimeout(HANG_TIMEOUT_MS);
+        producer.setCompressMsgBodyOverHowmuch(Integer.MAX_VALUE);
         producer.start();
         MessageQueueSelector selector = (queues, message, n) -> queues.get((int) n % queues.size());
         var sent = new ArrayList<Sent>();

@@ -1,0 +1,85 @@
+"""Runs `spanlog serve`, and compares its log with that of a broker."""
+
+import json
+import os
+import subprocess
+from contextlib import ExitStack
+
+from jvm import reserve_broker_port
+from server import HANG_TIMEOUT, spanlog, wait_until
+
+PATIENT = ("--peer-timeout=60s", "--replication-timeout=10m")
+
+
+class Node:
+    """A store and its server. `address` is reserved for --peer-listen."""
+
+    def __init__(self, root):
+        self.root, self.process, self._ports = root, None, ExitStack()
+        self.port = reserve_broker_port(self._ports) + 1
+        self.address = f"127.0.0.1:{self.port}"
+        self._log = root.with_suffix(".log")
+        self._log.touch()
+
+    @property
+    def output(self):
+        """The reports and warnings of all runs."""
+        return self._log.read_text()
+
+    def serve(self, *options):
+        """Starts the server, and waits until it has opened the store."""
+        before = self.output.count('"state"')
+        command = [os.environ["SPANLOG"], "serve", "--json", "--root", self.root, *PATIENT]
+        with self._log.open("a") as log:
+            self.process = subprocess.Popen([*command, *options], stdout=log, stderr=log)
+        wait_until(lambda: self.output.count('"state"') > before or self.process.poll())
+        assert self.process.poll() is None, self.output
+        return self
+
+    def run(self, command, *options):
+        """Runs a command on the store, and returns the objects that it prints."""
+        lines = spanlog(command, "--json", "--root", self.root, *options).splitlines()
+        return [json.loads(line) for line in lines]
+
+    def append(self, bodies, *options):
+        """Appends to 4 queues of the topic orders. Returns the acknowledgements."""
+        lines = self.root.with_suffix(".lines")
+        lines.write_text("".join(f"{body}\n" for body in bodies))
+        return self.run("append", "--topic=orders", "--queues=4", "--lines", lines, *options)
+
+    def bodies(self):
+        return [message["body"] for message in self.run("read")]
+
+    def report(self):
+        return self.run("replication")[0]
+
+    def wait_for(self, state):
+        """Waits for a state, and returns the report."""
+        return wait_until(lambda: (report := self.report())["state"] == state and report)
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(HANG_TIMEOUT) == 0
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def close(self):
+        self.kill()
+        self._ports.close()
+
+
+def read_log(root, end):
+    """Returns the bytes of each segment before the position `end`, by its position."""
+    paths = {int(path.name): path for path in (root / "commitlog").glob("0*")}
+    return {base: path.read_bytes()[: end - base] for base, path in paths.items() if base < end}
+
+
+def assert_equal_logs(node, broker, segments):
+    """Checks that a broker has every byte of a node's log, which has at least `segments`."""
+    end = node.report()["flushed"]
+    own, other = read_log(node.root, end), read_log(broker.root, end)
+    assert len(own) >= segments and own.keys() == other.keys()
+    assert [base for base in own if own[base] != other[base]] == []

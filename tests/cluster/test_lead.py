@@ -1,0 +1,105 @@
+"""A real slave follows spanlog, and the official client consumes from the slave."""
+
+import json
+import socket
+import struct
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+from node import assert_equal_logs
+from rocketmq import SLAVE
+from server import HANG_TIMEOUT, wait_until
+
+
+def numbered(numbers, size):
+    return [f"{number:03}".ljust(size, ".") for number in numbers]
+
+
+def assert_consumed(client, slave, group, written):
+    received = client.consume(slave.name_server, "orders", group, len(written))
+    assert sorted({message["body"] for message in received}) == written
+
+
+def test_slave_follows_one_leader_after_another(create_broker, create_node, client):
+    slave, first, second = create_broker(SLAVE), create_node("first"), create_node("second")
+    options = ["--segment-size=1MiB", "--min-followers=1"]
+    options += ["--name-server", slave.name_server, "--broker-name=broker-a"]
+    first.serve(*options, "--peer-listen", first.address)
+    # The longer records exceed a frame.
+    written = numbered(range(8), 300_000) + numbered(range(8, 40), 100)
+    with ThreadPoolExecutor() as pool:
+        try:
+            appending = pool.submit(first.append, written, "--shared")
+            wait_until(lambda: first.report()["flushed"] > 0)
+            assert first.report()["acknowledged"] == 0 and not appending.done()
+            slave.start()
+            appending.result(HANG_TIMEOUT)
+        finally:
+            first.kill()
+    assert_equal_logs(first, slave, segments=3)
+
+    options += ["--peers", f"{first.address},{second.address}"]
+    for node in (first, second):
+        node.serve(*options, "--peer-listen", node.address)
+    written += numbered(range(40, 50), 60_000)
+    first.append(written[40:], "--shared")
+    assert_consumed(client, slave, "before", written)
+
+    first.kill()
+    second.run("promote")
+    first.serve(*options, "--peer-listen", first.address)
+    written += numbered(range(50, 60), 60_000)
+    second.append(written[50:], "--shared")
+    assert_consumed(client, slave, "after", written)
+    assert_equal_logs(second, slave, segments=4)
+    followers = second.report()["followers"]
+    assert {(own["is_rocketmq"], own["is_counted"]) for own in followers} == {
+        (True, False),
+        (False, True),
+    }
+
+
+def frame(header, body=b""):
+    header = json.dumps(header).encode()
+    return struct.pack(">ii", 4 + len(header) + len(body), len(header)) + header + body
+
+
+def receive(connection):
+    """Returns the header and the body of a frame, or None if the connection has ended."""
+    connection.settimeout(HANG_TIMEOUT)
+    with suppress(ConnectionResetError), connection.makefile("rb") as stream:
+        if lengths := stream.read(8):
+            frame_len, header_len = struct.unpack(">ii", lengths)
+            return json.loads(stream.read(header_len)), stream.read(frame_len - 4 - header_len)
+
+
+def ask_topics_port(node, request, source="127.0.0.1"):
+    with suppress(ConnectionError):
+        address = ("127.0.0.1", node.port - 3)
+        with socket.create_connection(address, source_address=(source, 0)) as connection:
+            connection.sendall(request)
+            return receive(connection)
+
+
+def test_leader_is_registered_until_it_steps_down(create_node):
+    leader, follower = create_node("leader"), create_node("follower")
+    leader.append(["tea"], "--segment-size=64KiB")
+    with socket.create_server(("127.0.0.1", 0)) as name_server:
+        name_server.settimeout(HANG_TIMEOUT)
+        options = ["--name-server", f"127.0.0.1:{name_server.getsockname()[1]}", "--broker-name=a"]
+        leader.serve(*options, "--peer-listen", leader.address, "--peer-allow=127.0.0.1")
+        registration = name_server.accept()[0]
+        assert receive(registration)[0]["extFields"]["haServerAddr"] == leader.address
+        registration.sendall(frame({"code": 0}))
+
+    request = frame({"code": 21, "opaque": 7})
+    header, body = wait_until(lambda: ask_topics_port(leader, request))
+    assert header["opaque"] == 7 and list(json.loads(body)["topicConfigTable"]) == ["orders"]
+    assert ask_topics_port(leader, request, source="127.0.0.2") is None
+    assert ask_topics_port(leader, struct.pack(">ii", 1 << 30, 2)) is None
+
+    follower.serve("--peers", leader.address, "--segment-size=64KiB").wait_for("following")
+    follower.run("promote")
+    with registration:
+        assert receive(registration) is None
+    wait_until(lambda: ask_topics_port(leader, request) is None)

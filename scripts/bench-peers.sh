@@ -6,7 +6,6 @@
 # BENCH_QUICK  set to 1 for a short test run, which writes its results to benches/peers/target
 set -euo pipefail
 cd "$(dirname "$0")/.."
-export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
-mvn -q -B -f benches/peers/pom.xml -Dmdep.outputFile=target/classpath.txt \
-    org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath </dev/null >&2
+source scripts/rocketmq-clients.sh
+resolve_peers
 cargo run --quiet --release --locked --manifest-path benches/peers/Cargo.toml

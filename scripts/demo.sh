@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Demonstrates spanlog on a temporary store with three directories of unequal size: imports a log
 # file, reads it back, queries and follows it, fills a disk, deletes old segments, kills the appending
-# process and recovers. Then it reads one store from four languages and drains a large queue.
+# process and recovers. Then it reads one store from four languages, drains a large queue, and replaces
+# the killed leader of a replicated log.
 #
 #   INPUT=FILE scripts/demo.sh    imports FILE instead of the package log
 #
@@ -235,5 +236,8 @@ came_back=$(sed -n '1s/.*pushed \([0-9]*\),.*/\1/p' drained)
 [ "$came_back" -ge "$pushed" ] || fail "only $came_back of $pushed records survived"
 tail -n 1 drained | grep ', 0 MiB ' >/dev/null || fail 'the queue was not drained'
 well "all $pushed records survived the kill and were popped in order, with correct bytes"
+
+cd "$tree"
+SPANLOG=$spanlog FIRST_STEP=$((step + 1)) scripts/demo/replication.sh
 
 printf '\n%sEnd of the demo.%s README.md has the next steps.\n' "$bold" "$off"

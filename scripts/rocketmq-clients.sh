@@ -12,6 +12,15 @@ install_python_client() {
     cp "$clients/requirements.txt" "$environment"
 }
 
+# have_java: succeeds if Maven and a JDK of Java 17 or later are installed.
+have_java() { hash mvn 2>/dev/null && javac --release 17 -version >/dev/null 2>&1; }
+
+# resolve_peers: downloads the libraries of benches/peers/Peers.java, and writes their class path.
+resolve_peers() {
+    mvn -q -B -f benches/peers/pom.xml -Dmdep.outputFile=target/classpath.txt \
+        org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath </dev/null >&2
+}
+
 # build_java PROFILE [DIRECTORY]: builds a profile of a Maven project. The default project has the
 # profiles client and broker, for the programs that use the Java client and the JVM broker.
 build_java() (

@@ -2,8 +2,8 @@
 # Installs the missing build and test dependencies on a Debian-like machine.
 #
 #   scripts/setup.sh build    a C toolchain and Rust
-#   scripts/setup.sh demo     also Python and Node.js
-#   scripts/setup.sh test     also Java and Maven (for RocketMQ's store), mkfs, tools for C, qemu
+#   scripts/setup.sh demo     also Python, Node.js, and Java and Maven (for RocketMQ)
+#   scripts/setup.sh test     also mkfs, ip, tools for C, qemu
 #
 # Fails only if the project cannot be built. Prints other dependencies that it could not install; tests
 # that need them are skipped.
@@ -26,11 +26,14 @@ have cargo || have rustup || have curl || needed+=(curl ca-certificates)
 if [ "$purpose" != build ]; then
     have python3 && python3 -c 'import ensurepip, venv' || needed+=(python3 python3-venv)
     have node && have npm || needed+=(nodejs npm)
+    have_jdk || needed+=(default-jdk-headless)
+    have mvn || needed+=(maven)
 fi
 if [ "$purpose" = test ]; then
     have mkfs.ext4 || needed+=(e2fsprogs)
     have mkfs.btrfs || needed+=(btrfs-progs)
     have losetup && have mount || needed+=(util-linux mount)
+    have ip || needed+=(iproute2)
     have mosquitto_pub || needed+=(mosquitto-clients)
     # For the tests of the C interface.
     have clang++ || needed+=(clang libclang-rt-14-dev)
@@ -40,8 +43,6 @@ if [ "$purpose" = test ]; then
     [ -e /usr/include/cjson/cJSON.h ] || needed+=(libcjson-dev)
     [ -e /usr/include/librdkafka/rdkafka_mock.h ] || needed+=(librdkafka-dev)
     have curl || needed+=(curl)
-    have_jdk || needed+=(default-jdk-headless)
-    have mvn || needed+=(maven)
     # For brokers/rocketmq.
     have protoc || needed+=(protobuf-compiler)
     [ -e /usr/include/google/protobuf/duration.proto ] || needed+=(libprotobuf-dev)

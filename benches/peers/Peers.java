@@ -2,13 +2,14 @@ import java.io.*;
 import java.net.InetSocketAddress;
 import java.nio.ByteBuffer;
 import java.util.*;
-import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.*;
+import java.util.function.Consumer;
 import net.openhft.chronicle.bytes.Bytes;
 import net.openhft.chronicle.queue.*;
 import org.apache.rocketmq.common.BrokerConfig;
 import org.apache.rocketmq.common.message.*;
 import org.apache.rocketmq.store.*;
-import org.apache.rocketmq.store.config.MessageStoreConfig;
+import org.apache.rocketmq.store.config.*;
 import org.apache.rocketmq.store.stats.BrokerStatsManager;
 
 /** The stores written in Java. src/main.rs describes the commands. */
@@ -24,6 +25,9 @@ public final class Peers {
         PrintStream answers = System.out;
         System.setOut(System.err);
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));
+        if (args[0].equals("replicated")) {
+            Replicated.serve(args, commands, answers);
+        }
         byte[] body = {};
         Peer peer = null;
         for (String line; (line = commands.readLine()) != null; ) {
@@ -34,7 +38,7 @@ public final class Peers {
                     body = new byte[Integer.parseInt(words[1])];
                     new Random(1).nextBytes(body);
                     boolean isRocketMq = args[0].equals("rocketmq");
-                    peer = isRocketMq ? new RocketMq(words[2]) : new Chronicle(words[2]);
+                    peer = isRocketMq ? new RocketMq(words[2], c -> {}) : new Chronicle(words[2]);
                 }
                 case "append" -> peer.append(body, Long.parseLong(words[1]));
                 case "wait" -> peer.awaitIndexed();
@@ -52,11 +56,12 @@ public final class Peers {
         private static final InetSocketAddress HOST = new InetSocketAddress("127.0.0.1", 10911);
         private final DefaultMessageStore store;
 
-        RocketMq(String directory) throws Exception {
+        RocketMq(String directory, Consumer<MessageStoreConfig> change) throws Exception {
             MessageStoreConfig config = new MessageStoreConfig();
             config.setStorePathRootDir(directory);
             config.setHaListenPort(0);
             config.setTimerWheelEnable(false);
+            change.accept(config);
             store = new DefaultMessageStore(config, new BrokerStatsManager("peers", false),
                 (topic, queue, offset, tags, time, filter, properties) -> {}, new BrokerConfig(),
                 new ConcurrentHashMap<>());
@@ -67,7 +72,11 @@ public final class Peers {
         }
 
         public void append(byte[] body, long count) {
-            for (long i = 0; i < count; i++) {
+            append(body, 0, count);
+        }
+
+        void append(byte[] body, long first, long end) {
+            for (long i = first; i < end; i++) {
                 MessageExtBrokerInner message = new MessageExtBrokerInner();
                 message.setTopic(TOPIC);
                 message.setQueueId((int) (i % QUEUES));
@@ -111,6 +120,76 @@ public final class Peers {
 
         public void close() {
             store.shutdown();
+        }
+    }
+
+    /** A master and its slave. ../src/replication.rs describes the measurement. */
+    record Replicated(RocketMq master, RocketMq slave, ExecutorService threads) {
+        /** The arguments are the master's role, the flush mode of both, and a directory. */
+        static void serve(String[] args, BufferedReader commands, PrintStream answers) {
+            try {
+                var master = open(args[1], args[2], args[3]);
+                var slave = open("SLAVE", args[2], args[3]);
+                int port = master.store.getMessageStoreConfig().getHaListenPort();
+                slave.store.updateHaMasterAddress("127.0.0.1:" + port);
+                slave.store.wakeupHAClient();
+                while (master.store.getHaService().getConnectionCount().get() == 0) {
+                    Thread.sleep(10);
+                }
+                var pair = new Replicated(master, slave, Executors.newCachedThreadPool());
+                for (String line; (line = commands.readLine()) != null; ) {
+                    long[] n = Arrays.stream(line.split(" ")).mapToLong(Long::parseLong).toArray();
+                    answers.println(pair.sample((int) n[0], (int) n[1], n[2]));
+                }
+            } catch (Exception error) {
+                error.printStackTrace();
+            }
+            Runtime.getRuntime().halt(0);
+        }
+
+        static RocketMq open(String role, String flush, String directory) throws Exception {
+            return new RocketMq(directory + "/" + role, config -> {
+                config.setBrokerRole(role);
+                config.setFlushDiskType(flush);
+                // By default, a SYNC_MASTER of RocketMQ 5 does not wait for its slave.
+                config.setTotalReplicas(2);
+                config.setInSyncReplicas(2);
+                config.setSyncFlushTimeout(60_000);
+                config.setSlaveTimeout(60_000);
+            });
+        }
+
+        String sample(int writers, int count, long limitNs) throws Exception {
+            long start = System.nanoTime();
+            Callable<long[]> writer = () -> write(count, start + limitNs);
+            var written = threads.invokeAll(Collections.nCopies(writers, writer));
+            while (slave.store.getMaxPhyOffset() < master.store.getMaxPhyOffset()) {
+                Thread.sleep(1);
+            }
+            double seconds = (System.nanoTime() - start) / 1e9;
+            var all = java.util.stream.LongStream.builder();
+            for (var own : written) {
+                Arrays.stream(own.get()).forEach(all);
+            }
+            long[] delays = all.build().sorted().toArray();
+            int n = delays.length;
+            return n / seconds + " " + delays[n / 2] / 1e3 + " " + delays[n * 99 / 100] / 1e3;
+        }
+
+        long[] write(int count, long deadline) {
+            byte[] body = new byte[1024];
+            new Random(1).nextBytes(body);
+            long[] delays = new long[count];
+            for (int i = 0; i < count; i++) {
+                long before = System.nanoTime();
+                master.append(body, i, i + 1);
+                long after = System.nanoTime();
+                delays[i] = after - before;
+                if (after - deadline > 0) {
+                    return Arrays.copyOf(delays, i + 1);
+                }
+            }
+            return delays;
         }
     }
 

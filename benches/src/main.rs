@@ -21,6 +21,7 @@ mod queue;
 mod read;
 mod rebuild;
 mod reopen;
+mod replication;
 mod shared;
 mod state;
 mod verify;
@@ -128,6 +129,7 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let outcome = match args.as_slice() {
         [flag, task, dir] if flag == "--child" => reopen::child(task, Path::new(dir)),
+        [name] if name == "replication" => run_replication(),
         names => run(names),
     };
     match outcome {
@@ -151,9 +153,22 @@ fn run(names: &[String]) -> Outcome<()> {
             setup.clear()?;
         }
     }
-    report(&ROWS, &figures);
+    publish(&ROWS, &figures)
+}
+
+/// Runs the benchmarks of replication, which have a table of their own.
+fn run_replication() -> Outcome<()> {
+    let setup = Setup::from_environment()?;
+    eprintln!("measuring replication");
+    let figures = replication::measure(&setup)?;
+    setup.clear()?;
+    publish(&replication::ROWS, &figures)
+}
+
+fn publish(rows: &[Row], figures: &[Figure]) -> Outcome<()> {
+    report(rows, figures);
     let path = std::env::var_os("BENCH_JSON").map_or("target/bench.json".into(), PathBuf::from);
-    write_json(&path, &ROWS, &figures)?;
+    write_json(&path, rows, figures)?;
     println!("written to {}", path.display());
     Ok(())
 }

@@ -104,11 +104,23 @@ fn queue_benchmarks_run() {
     check_figures(&QUEUES);
 }
 
-/// Runs the benchmarks and checks the names and the format of their results.
+#[test]
+fn replication_benchmarks_run() {
+    let rates = ["1", "1_async_flush", "32", "32_async_flush"];
+    let names = rates.map(|rate| ["", "_p50", "_p99"].map(|end| format!("replicated_{rate}{end}")));
+    let names = names.iter().flatten().map(String::as_str).chain(["replicated_asynchronously"]);
+    check_run(&["replication"], &names.collect::<Vec<_>>());
+}
+
 fn check_figures(names: &[&str]) {
+    check_run(names, names);
+}
+
+/// Runs benchmarks and checks the names and the format of their results.
+fn check_run(arguments: &[&str], names: &[&str]) {
     let scratch = tempfile::tempdir().unwrap();
     let dir = scratch.path();
-    let output = run(dir, names);
+    let output = run(dir, arguments);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = fs::read_to_string(dir.join("bench.json")).expect("cannot read the results");
     let figures: Vec<Value> = serde_json::from_str(&text).expect("expected an array");

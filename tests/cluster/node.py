@@ -8,11 +8,13 @@ from contextlib import ExitStack
 from jvm import reserve_broker_port
 from server import HANG_TIMEOUT, spanlog, wait_until
 
-PATIENT = ("--peer-timeout=60s", "--replication-timeout=10m")
-
 
 class Node:
     """A store and its server. `address` is reserved for --peer-listen."""
+
+    timeouts = ("--peer-timeout=60s", "--replication-timeout=10m")
+    # The start of the command line of the server.
+    launcher = ()
 
     def __init__(self, root):
         self.root, self.process, self._ports = root, None, ExitStack()
@@ -29,7 +31,8 @@ class Node:
     def serve(self, *options):
         """Starts the server, and waits until it has opened the store."""
         before = self.output.count('"state"')
-        command = [os.environ["SPANLOG"], "serve", "--json", "--root", self.root, *PATIENT]
+        command = [*self.launcher, os.environ["SPANLOG"], "serve", "--json", *self.timeouts]
+        command += ["--root", self.root]
         with self._log.open("a") as log:
             self.process = subprocess.Popen([*command, *options], stdout=log, stderr=log)
         wait_until(lambda: self.output.count('"state"') > before or self.process.poll())

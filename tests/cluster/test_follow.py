@@ -1,7 +1,6 @@
 """spanlog follows a real master."""
 
 import pytest
-
 from jvm import write_conf
 from node import assert_equal_logs
 from server import spanlog, wait_until

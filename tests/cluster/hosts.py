@@ -1,0 +1,77 @@
+"""Network namespaces that are connected by a bridge, and certificates for their addresses.
+
+The namespaces have no names. Each is held by a process that ends with its standard input, so they
+cannot collide with those of another test, and disappear even if the test is killed.
+"""
+
+import shutil
+import subprocess
+
+
+def run(*command, **options):
+    done = subprocess.run(command, check=False, capture_output=True, text=True, **options)
+    assert done.returncode == 0, f"{command}: {done.stderr}"
+
+
+def find_obstacle():
+    """Returns the reason why this machine cannot run hosts, or None."""
+    if missing := [
+        tool for tool in ("ip", "nsenter", "unshare", "openssl") if not shutil.which(tool)
+    ]:
+        return f"needs {', '.join(missing)}"
+    links = "link add bridge0 type bridge\nlink add one type veth peer name other\n"
+    command = ["unshare", "--net", "--mount", "ip", "-batch", "-"]
+    done = subprocess.run(command, check=False, input=links, capture_output=True, text=True)
+    return f"needs root and network namespaces: {done.stderr}" if done.returncode else None
+
+
+class Namespace:
+    """A network namespace. A command runs in it if it begins with `launcher`."""
+
+    def __init__(self, stack):
+        command = ["unshare", "--net", "sh", "-c", "echo && exec cat"]
+        holder = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert stack.enter_context(holder).stdout.readline()
+        self.pid, self.launcher = holder.pid, ("nsenter", f"--net=/proc/{holder.pid}/ns/net")
+
+    def ip(self, *commands):
+        run(*self.launcher, "ip", "-batch", "-", input="\n".join(commands))
+
+
+class Network:
+    """A bridge with a host at 10.0.0.N for each of `numbers`. It exists until `stack` is closed."""
+
+    def __init__(self, stack, numbers):
+        self._switch, self.hosts = Namespace(stack), {n: Namespace(stack) for n in numbers}
+        self._switch.ip("link add bridge0 up type bridge")
+        hardware = "02:00:00:00:00:{:02x}".format
+        for number, host in self.hosts.items():
+            peer = f"peer name eth0 address {hardware(number)} netns {host.pid}"
+            self._switch.ip(f"link add port{number} up master bridge0 type veth {peer}")
+            # Otherwise ARP would fail during a partition, and senders would get an error.
+            neighbors = [f"neighbor add 10.0.0.{n} lladdr {hardware(n)} dev eth0" for n in numbers]
+            address = f"address add 10.0.0.{number}/24 dev eth0"
+            host.ip("link set lo up", "link set eth0 up", address, *neighbors)
+
+    def isolate(self, number):
+        """Silently drops all packets from and to a host. Its link stays up."""
+        self._switch.ip(f"link set port{number} nomaster")
+
+    def heal(self, number):
+        self._switch.ip(f"link set port{number} master bridge0")
+
+
+def create_certificate(directory, name, extension, *signer):
+    request = "openssl req -x509 -config /dev/null -nodes -newkey ec"
+    files = f"-subj /CN={name} -keyout {name}.key -out {name}.pem -addext {extension}"
+    key = ("-pkeyopt", "ec_paramgen_curve:P-256")
+    run(*request.split(), *key, *files.split(), *signer, cwd=directory)
+
+
+def certify(directory, ip):
+    """Returns the TLS options of a node. All nodes of a directory have the same authority."""
+    if not (directory / "ca.pem").exists():
+        create_certificate(directory, "ca", "basicConstraints=critical,CA:true")
+    create_certificate(directory, ip, f"subjectAltName=IP:{ip}", "-CA=ca.pem", "-CAkey=ca.key")
+    files = {"cert": f"{ip}.pem", "key": f"{ip}.key", "ca": "ca.pem"}
+    return [f"--peer-{option}={directory / name}" for option, name in files.items()]

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Demonstrates spanlog on a temporary store with three directories of unequal size: imports a log
 # file, reads it back, queries and follows it, fills a disk, deletes old segments, kills the appending
-# process and recovers. Then it reads one store from four languages, drains a large queue, and replaces
-# the killed leader of a replicated log.
+# process and recovers. Then it reads one store from four languages, drains a large queue, and
+# replaces the killed leader of a replicated log.
 #
 #   INPUT=FILE scripts/demo.sh    imports FILE instead of the package log
 #

@@ -392,6 +392,7 @@ export interface QueueOptions {
  * Without `directories`, the store uses the directories it already has; a new store gets `commitlog` in
  * its root. A store that was not closed cleanly is recovered first, which can take seconds: see
  * {@link openAsync} and {@link Store.recovery}. A failed open changes no message.
+ * With `peers`, opening also waits up to `peerTimeout` for each unreachable one.
  *
  * @throws `SPANLOG_INVALID` if an option is out of range, a directory cannot be used, or no store
  * exists and `create` is false.
@@ -430,9 +431,10 @@ export class Store {
    * Appends a message.
    *
    * When this returns, the message survives a crash of the process. With `durability: 'group'` it
-   * also survives a power failure, but the call blocks the event loop during the flush: use
-   * {@link Store.appendDurable} instead. After an error the message is not in the log, with one
-   * exception: if the flush fails, the message may or may not survive.
+   * also survives a power failure, but the call blocks the event loop during the flush, and
+   * with `minFollowers` until they acknowledge: use {@link Store.appendDurable} instead. After an
+   * error the message is not in the log, with two exceptions: if the flush fails or the message is
+   * unreplicated, it may or may not survive.
    *
    * @throws `SPANLOG_INVALID` if the message is invalid, its topic has RocketMQ batch queues, or
    * the store was opened read-only.
@@ -441,6 +443,8 @@ export class Store {
    * @throws `SPANLOG_OFFLINE` if the end of the log may be in an offline directory.
    * @throws `SPANLOG_IO` if the message cannot be written.
    * @throws `SPANLOG_POISONED` if a flush has failed: close and reopen the store.
+   * @throws `SPANLOG_NOT_LEADER` if the store is a follower.
+   * @throws `SPANLOG_UNREPLICATED` if fewer than `minFollowers` acknowledged the message in time.
    */
   append(message: NewMessage): Receipt;
   /**
@@ -678,6 +682,51 @@ export class Store {
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved. Call again to finish.
    */
   deleteTopic(topic: string): Promise<void>;
+  /**
+   * Makes the store the leader of its group, and resolves when it accepts appends. It first copies
+   * what its `peers` have more. Each unreachable peer takes `peerTimeout`. After an error the group
+   * may have no leader until a promotion succeeds.
+   *
+   * With `force`, this succeeds although too many peers are unreachable. Acknowledged messages can
+   * then be lost, and an old leader can continue on the other side of a partition.
+   *
+   * @throws `SPANLOG_OFFLINE` if more than `minFollowers` nodes are unreachable or have an
+   * incomplete log.
+   * @throws `SPANLOG_NOT_LEADER` if another node is being promoted.
+   * @throws `SPANLOG_INVALID` if the log has diverged from the most advanced one, or is read-only.
+   * @throws `SPANLOG_GONE` if the log ends before the most advanced one begins.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if a connection or a write failed.
+   */
+  promote(options?: { force?: boolean }): Promise<void>;
+  /**
+   * Returns the role of the store and the progress of replication. A store without replication is a
+   * leader without followers.
+   */
+  replication(): Replication;
+  /**
+   * Returns up to `maxBytes` (default: 1 MiB) of the log as they are in its files. The result is
+   * cut anywhere, ends with its segment at the latest, and is empty at the end of the log.
+   * Checksums are not verified.
+   *
+   * @throws `SPANLOG_GONE` below the start of the log, and `SPANLOG_INVALID` past its end.
+   * @throws `SPANLOG_OFFLINE` or `SPANLOG_IO` if the segment cannot be read.
+   */
+  readLog(position: Offset, maxBytes?: number): Buffer;
+  /**
+   * Appends bytes that {@link Store.readLog} returned for `position` in another store with the same
+   * segment length. Returns the new end of the log.
+   *
+   * `position` must be the end of the log, or in a new store the start of any segment. A record
+   * that is cut waits in memory, and the next call may then continue after it. Nothing else may
+   * append at the same time, so open the store with `deliver: false`. After an error, the whole
+   * records before the failure are in the log.
+   *
+   * @throws `SPANLOG_INVALID` if the bytes do not continue the log, whose end is `limit`; if the
+   * segment lengths differ; or if the store is read-only, shared, or in a replication group.
+   * @throws `SPANLOG_CORRUPT` if a record is invalid, or was written for another position.
+   * @throws The errors of {@link Store.append}.
+   */
+  appendLog(position: Offset, bytes: Uint8Array): bigint;
   /** Measures the disks and returns the state of all directories. */
   disks(): DirectoryReport[];
   /** Returns the queues, ordered by topic and number. */
@@ -1339,6 +1388,26 @@ export interface Options {
    */
   deliver?: boolean;
   /**
+   * The `peerListen` addresses of all nodes of a replication group, separated by commas. The store
+   * follows the leader among them, until it is promoted itself. Default: `none`.
+   */
+  peers?: readonly string[] | string;
+  /**
+   * Address of the HA port of a RocketMQ master, which the store follows until a node of its group
+   * is promoted. Default: `none`.
+   */
+  master?: string;
+  /**
+   * Number of followers that must have a message before its append returns; more than 0 implies
+   * group durability. Default: `0`; range: `0` to `64`.
+   */
+  minFollowers?: number;
+  /**
+   * Time after which an append that waits for followers fails with the error `unreplicated`.
+   * Default: `10s`; range: `0ms` to `1d`.
+   */
+  replicationTimeout?: Duration;
+  /**
    * Address on which the store serves its log to followers: an IP address and a port, or only a
    * port on 127.0.0.1. Port 0 selects a free port. Default: `none`.
    */
@@ -1615,6 +1684,13 @@ export type ErrorCode =
   | 'SPANLOG_POISONED'
   /** The handle is closed. */
   | 'SPANLOG_CLOSED'
+  /** The store is not the leader of its group; nothing was written. Append at the leader. */
+  | 'SPANLOG_NOT_LEADER'
+  /**
+   * Too few followers acknowledged an append in time. Its records are in the local log, and may or
+   * may not survive a change of the leader.
+   */
+  | 'SPANLOG_UNREPLICATED'
   /** A bug in spanlog. */
   | 'SPANLOG_INTERNAL';
 
@@ -1793,6 +1869,18 @@ export type FindingKind =
   | 'state'
   /** The list of deleted topics. */
   | 'deletions';
+
+/** A follower, as its leader sees it. */
+export interface FollowerReport {
+  /** The address from which it has connected. */
+  address: string;
+  /** The position that it has acknowledged. */
+  position: bigint;
+  /** True if it is a RocketMQ slave, which acknowledges before it flushes. */
+  isRocketmq: boolean;
+  /** True if it counts toward `minFollowers`. */
+  isCounted: boolean;
+}
 
 /** Complete state of a store. */
 export interface Inspection {
@@ -2085,6 +2173,51 @@ export interface Recovery {
   /** Files in the segment directories that do not belong to the store. They were not changed. */
   ignored: string[];
 }
+
+/** The role of a store in its replication group, and its progress. */
+export interface Replication {
+  /** What the store does. */
+  state: ReplicationState;
+  /** Why the store neither leads nor follows, for people. */
+  problem?: string;
+  /** Number of the latest epoch that the store knows. Each promotion starts a new one. */
+  epoch: number;
+  /** The address on which the store accepts connections. */
+  address?: string;
+  /** The address of the leader or master that the store follows. */
+  leader?: string;
+  /** End of the leader's log when it last answered. A RocketMQ master does not report it. */
+  leaderEnd?: bigint;
+  /** End of the durable part of this store's log. */
+  flushed: bigint;
+  /** At a leader, the position below which `minFollowers` followers have the log. */
+  acknowledged?: bigint;
+  /** With the states `diverged` and `reopen`, the position at which the log must be truncated. */
+  divergedAt?: bigint;
+  /** At a leader, the connected followers. */
+  followers: FollowerReport[];
+}
+
+/** What a store does in its replication group. */
+export type ReplicationState =
+  /** It accepts appends. */
+  | 'leading'
+  /** It copies the log of a leader or of a RocketMQ master. */
+  | 'following'
+  /** It finds no leader, or cannot store its records, and keeps trying. */
+  | 'waiting'
+  /**
+   * It must be closed and reopened, which truncates records of an old leader or adopts the leader's
+   * segment length.
+   */
+  | 'reopen'
+  /** Its log differs from the leader's or is longer, and an operator must truncate it. */
+  | 'diverged'
+  /**
+   * The leader has deleted the records that it needs next, and an operator must replace it with a
+   * new store.
+   */
+  | 'behind';
 
 /** How a directory is used. */
 export type Role =

@@ -32,7 +32,8 @@
  * 7. Lookups by key, id, position and time
  * 8. Operation: reports, directories, background work
  * 9. State, deleting, names of topics, log messages
- * 10. Verification
+ * 10. Replication
+ * 11. Verification
  *
  * The following applies to all functions.
  *
@@ -79,6 +80,17 @@
  *   create=true
  *   background=true
  *   deliver=true
+ *   peers=none
+ *   master=none
+ *   min_followers=0 (0 to 64)
+ *   replication_timeout=10s (0ms to 1d)
+ *   peer_listen=none
+ *   peer_timeout=5s (10ms to 1d)
+ *   peer_allow=127.0.0.0/8,::1
+ *   peer_cert=none
+ *   peer_key=none
+ *   peer_ca=none
+ *   peer_allow_plain=none
  *   queue_file_size=6MB (20B to 2147483647)
  *   index_slots=auto (1 to 536870811)
  *   index_entries=auto (2 to 107374082)
@@ -246,6 +258,13 @@ SPANLOG_ENUM(spanlog_status) {
     SPANLOG_STATUS_POISONED = -11,
     /** The handle is closed. */
     SPANLOG_STATUS_CLOSED = -12,
+    /** The store is not the leader of its group; nothing was written. Append at the leader. */
+    SPANLOG_STATUS_NOT_LEADER = -13,
+    /**
+     * Too few followers acknowledged an append in time. Its records are in the local log, and may
+     * or may not survive a change of the leader.
+     */
+    SPANLOG_STATUS_UNREPLICATED = -14,
     /**
      * A bug in spanlog interrupted the call. If the call was changing a store, further changes
      * fail with SPANLOG_STATUS_POISONED.
@@ -302,6 +321,9 @@ SPANLOG_API bool spanlog_error_range(const spanlog_error *error, uint64_t *from,
  * Returns true if the same call can succeed later without a change by the caller: the store is
  * full or locked, a directory is offline, or the process lacks a resource such as a file
  * descriptor.
+ *
+ * Returns false for SPANLOG_STATUS_NOT_LEADER, which lasts until the store is promoted, and for
+ * SPANLOG_STATUS_UNREPLICATED, after which another append can store the message twice.
  */
 SPANLOG_API bool spanlog_error_is_retriable(const spanlog_error *error);
 
@@ -525,9 +547,11 @@ typedef struct spanlog_receipt {
  * - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
  * - SPANLOG_STATUS_IO: the message cannot be written.
  * - SPANLOG_STATUS_POISONED: a flush has failed. Reopen the store.
+ * - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
+ * - SPANLOG_STATUS_UNREPLICATED: fewer than `min_followers` acknowledged the message in time.
  *
- * After an error the message is not in the log, with one exception: if the flush fails with group
- * durability, the message may or may not survive.
+ * After an error the message is not in the log, with two exceptions: if it is unreplicated, and if
+ * the flush fails with group durability, the message may or may not survive.
  */
 SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_append(
     spanlog_store *store, const spanlog_message *message, spanlog_receipt *receipt,
@@ -1739,6 +1763,7 @@ struct spanlog_report;
  * - "recovery": what opening the store found and repaired.
  * - "clean_plan": what a round of cleaning would do with each segment now, and why.
  * - "deleted_segments": the last 1000 segments that cleaning deleted.
+ * - "replication": the role of the store in its group, and the progress of its followers.
  * - "cursors": the state of all cursors, with their progress and lag in each queue.
  *
  * Errors: with "cursors", SPANLOG_STATUS_IO if the cursors or the consume queues cannot be read,
@@ -1993,7 +2018,59 @@ SPANLOG_ENUM(spanlog_log_level) {
  */
 SPANLOG_API void spanlog_set_logger(int32_t level, spanlog_logger logger, void *context);
 
-/* 10. Verification ============================================================================ */
+/* 10. Replication ============================================================================= */
+
+/**
+ * Makes the store the leader of its group, and returns when it accepts appends. It first copies
+ * what its `peers` have more. Each unreachable peer takes `peer_timeout`.
+ *
+ * If `force` is not 0, this succeeds although too many peers are unreachable. Acknowledged
+ * messages can then be lost, and an old leader can continue on the other side of a partition.
+ *
+ * Errors, after which the group may have no leader until a promotion succeeds:
+ * - SPANLOG_STATUS_OFFLINE: more than `min_followers` nodes are unreachable or have an incomplete
+ *   log.
+ * - SPANLOG_STATUS_NOT_LEADER: another node is being promoted.
+ * - SPANLOG_STATUS_INVALID: the log has diverged from the most advanced one, or the store was
+ *   opened read-only.
+ * - SPANLOG_STATUS_GONE: the log ends before the most advanced one begins.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: as spanlog_store_append(), or
+ *   a connection failed.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_promote(
+    spanlog_store *store, int32_t force, spanlog_error **error);
+
+/**
+ * Copies up to `capacity` bytes of the log from `position` on to `buffer`, and writes their number
+ * to `len`. They are cut anywhere, and end with their segment at the latest. `len` is 0 at the end
+ * of the log. Checksums are not verified.
+ *
+ * Errors: SPANLOG_STATUS_GONE below the start of the log, SPANLOG_STATUS_INVALID past its end;
+ * SPANLOG_STATUS_OFFLINE or SPANLOG_STATUS_IO if the segment cannot be read.
+ */
+SPANLOG_API spanlog_status spanlog_store_read_log(
+    spanlog_store *store, uint64_t position, void *buffer, size_t capacity, size_t *len,
+    spanlog_error **error);
+
+/**
+ * Appends bytes that spanlog_store_read_log() returned for `position` in another store with the
+ * same segment length. Writes the new end of the log to `end`, which can be NULL.
+ *
+ * `position` must be the end of the log, or in a new store the start of any segment. A record that
+ * is cut waits in memory, and the next call may then continue after it. Nothing else may append at
+ * the same time, so open the store with "deliver=false".
+ *
+ * Errors, after which the whole records before the failure are in the log:
+ * - SPANLOG_STATUS_INVALID: the bytes do not continue the log, whose end is spanlog_error_limit();
+ *   the segment lengths differ; or the store is read-only, shared, or in a replication group.
+ * - SPANLOG_STATUS_CORRUPT: a record is invalid, or was written for another position.
+ * - Otherwise as spanlog_store_append().
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_append_log(
+    spanlog_store *store, uint64_t position, const void *bytes, size_t bytes_len, uint64_t *end,
+    spanlog_error **error);
+
+/* 11. Verification ============================================================================ */
 
 /**
  * Reads and compares all files of a store: record checksums and positions, the sequence of

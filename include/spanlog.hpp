@@ -964,6 +964,33 @@ public:
             return spanlog_store_delete_topic(store_.get(), detail::without_nul(topic), error);
         });
     }
+    /// Makes the store the leader of its group. See spanlog_store_promote().
+    void promote(bool force = false) {
+        call([&](auto error) { return spanlog_store_promote(store_.get(), force, error); });
+    }
+    /// Returns the role of the store and the progress of replication as JSON text.
+    std::string replication() { return report("replication"); }
+    /// Returns up to `max_bytes` of the log as raw bytes. See spanlog_store_read_log().
+    std::string read_log(std::uint64_t position, std::size_t max_bytes = 1 << 20) {
+        std::string bytes(max_bytes, '\0');
+        std::size_t len = 0;
+        call([&](auto error) {
+            return spanlog_store_read_log(store_.get(), position, bytes.data(), max_bytes, &len,
+                                          error);
+        });
+        bytes.resize(len);
+        return bytes;
+    }
+    /// Appends bytes from read_log() of another store, and returns the new end of the log. See
+    /// spanlog_store_append_log().
+    std::uint64_t append_log(std::uint64_t position, std::string_view bytes) {
+        std::uint64_t end = 0;
+        call([&](auto error) {
+            return spanlog_store_append_log(store_.get(), position, bytes.data(), bytes.size(),
+                                            &end, error);
+        });
+        return end;
+    }
     /// Returns a report as JSON text: "inspection", "recovery", "clean_plan", "deleted_segments" or
     /// "cursors". See spanlog_store_report().
     std::string report(const std::string &name) {

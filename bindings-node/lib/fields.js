@@ -26,9 +26,10 @@ const STORE = [
   'placement', 'segmentSize', 'keyIndex', 'durability', 'thresholds', 'cleanOn', 'forceOn',
   'refuseOn', 'retention', 'deleteHours', 'forcedClean', 'recordChecksum', 'maxBody', 'storeHost',
   'onDamage', 'allowOffline', 'adopt', 'readOnly', 'shared', 'create', 'background', 'deliver',
-  'peerListen', 'peerTimeout', 'peerAllow', 'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain',
-  'queueFileSize', 'indexSlots', 'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval',
-  'probeInterval', 'cleanInterval', 'maxForcedPerRound',
+  'peers', 'master', 'minFollowers', 'replicationTimeout', 'peerListen', 'peerTimeout', 'peerAllow',
+  'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries',
+  'maxMaps', 'prefault', 'checkpointInterval', 'probeInterval', 'cleanInterval',
+  'maxForcedPerRound',
   // End of the generated lines.
 ].join(' ');
 const QUEUE = [
@@ -61,6 +62,7 @@ const FIELDS = {
   // The types of these options have no name in index.d.ts.
   FindByIdOptions: fields('verify'),
   PlanCleanOptions: fields('manual'),
+  PromoteOptions: fields('force'),
   Usage: fields('usedBytes availableBytes'),
   DelayedOptions: fields('topic maxMessages'),
   TransactionsOptions: fields('minAgeMs maxMessages'),

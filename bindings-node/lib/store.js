@@ -233,6 +233,30 @@ class Store {
     return this.#callAsync('deleteTopic', () => ({ topic }));
   }
 
+  promote(options) {
+    return this.#callAsync('promote', () => {
+      const { force = false } = checkOptions('promote', options, FIELDS.PromoteOptions);
+      return { force };
+    });
+  }
+
+  replication() {
+    return this.#call('replication');
+  }
+
+  readLog(position, maxBytes) {
+    const json = toJson({
+      position: toOffset('position', position), maxBytes: toInteger('maxBytes', maxBytes, 1 << 20),
+    });
+    return native(() => this.#native.readLog(json));
+  }
+
+  appendLog(position, bytes) {
+    if (!isUint8Array(bytes)) throw wrongType('bytes must be a Uint8Array');
+    const json = toJson({ position: toOffset('position', position) });
+    return parseReport(native(() => this.#native.appendLog(json, bytes))).end;
+  }
+
   metrics() {
     return this.#call('metrics');
   }

@@ -230,6 +230,11 @@ fn set_options(arguments: &Arguments, mut set: impl FnMut(&str, &str) -> Result<
             Value::Object(_) if name == "thresholds" => {
                 thresholds(Field { name, value }, Thresholds::default())?.to_string()
             }
+            Value::Array(values) if name == "peers" => {
+                let addresses = values.iter().map(|value| Field { name, value }.text());
+                let text = addresses.collect::<Result<Vec<_>>>()?.join(",");
+                if text.is_empty() { continue } else { text }
+            }
             value => value.to_string(),
         };
         set(&snake(name), &text)?;

@@ -62,6 +62,7 @@ pub fn call(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
         "inspect" => json!(store.inspect()?),
         "metrics" => json!(store.metrics()?),
         "metricsText" => json!(store.metrics()?.metrics_text()),
+        "replication" => json!(store.replication()?),
         "hasSpace" => json!(store.wait_space(Duration::ZERO)?),
         "stateKeys" => json!(store.state_keys(args.text("prefix")?)?),
         "disks" => json!(store.disks()?),
@@ -82,7 +83,7 @@ pub fn call(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
     })
 }
 
-/// Calls a method that may wait for a disk.
+/// Calls a method that may wait for a disk or for other nodes.
 pub fn call_blocking(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
     let text = |field| args.text(field);
     match method {
@@ -96,6 +97,7 @@ pub fn call_blocking(store: &Store, method: &str, args: &Arguments) -> Result<Va
         }
         "trim" => return Ok(json!({ "start": store.trim(args.position("before")?)? })),
         "deleteTopic" => store.delete_topic(text("topic")?)?,
+        "promote" => store.promote(args.required("force")?.boolean()?)?,
         "setRole" => store.set_role(text("path")?, text("role")?.parse()?)?,
         "setUsage" => store.set_usage(text("path")?, args.usage()?)?,
         "removeDirectory" => store.remove_directory(text("path")?)?,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 use serde_json::{Value, json};
-use spanlog::{Cursor, Message, MessageView, Store, Verification};
+use spanlog::{Cursor, MessageView, Receipt, Store, Verification};
 
 use crate::arguments::{self, Arguments};
 use crate::calls::{Calls, FillArgs, FindArgs, ReadArgs};
@@ -164,9 +164,7 @@ impl NativeStore {
                 if atomic {
                     return store.append_batch_durable(all).map(|receipt| json!(receipt));
                 }
-                let results = all.iter().map(|message| append_one(store, message)).collect();
-                store.flush()?;
-                Ok(results)
+                Ok(store.append_each_durable(all)?.into_iter().map(result_to_json).collect())
             })
         })
     }
@@ -201,6 +199,26 @@ impl NativeStore {
     pub fn set_state(&self, key: String, value: Option<Uint8Array>) -> AsyncTask<Work> {
         let value = value.map(|bytes| bytes.to_vec());
         self.work(move |store| store.set_state(&key, value.as_deref()).map(|()| Value::Null))
+    }
+
+    /// Returns a part of the log as raw bytes.
+    #[napi(catch_unwind)]
+    pub fn read_log(&self, args: String) -> Result<Buffer> {
+        guarded(|| {
+            let args = Arguments::parse(&args)?;
+            let (position, max) = (args.position("position")?, args.required("maxBytes")?);
+            self.handle.with(|store| Ok(store.read_log(position, max.integer()? as usize)?.into()))
+        })
+    }
+
+    /// Appends raw bytes to the log, and returns its end as JSON.
+    #[napi(catch_unwind)]
+    pub fn append_log(&self, args: String, bytes: &[u8]) -> Result<String> {
+        guarded(|| {
+            let position = Arguments::parse(&args)?.position("position")?;
+            let end = self.handle.with(|store| store.append_log(position, bytes))?;
+            Ok(json!({ "end": end }).to_string())
+        })
     }
 
     /// Returns the token for `attach`.
@@ -258,9 +276,9 @@ impl NativeStore {
     }
 }
 
-/// Appends a message. Returns the receipt or the error.
-fn append_one(store: &Store, message: &Message<'_>) -> Value {
-    match store.append(message) {
+/// Converts the receipt or the error of an append.
+fn result_to_json(result: spanlog::Result<Receipt>) -> Value {
+    match result {
         Ok(receipt) => json!(receipt),
         Err(error) => json!({ "error": error_to_json(&error) }),
     }

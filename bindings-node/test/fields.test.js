@@ -76,6 +76,7 @@ test('all options reject unknown fields', async () => {
     ['cursor', (it) => store.cursor('other', 'orders', it)],
     ['verify', (it) => store.verify(it)],
     ['planClean', (it) => store.planClean(it)],
+    ['promote', (it) => store.promote(it)],
     ['setUsage', (it) => store.setUsage(none, it)],
     ['addDirectory', (it) => store.addDirectory({ path: none, ...it })],
     ['seek', (it) => cursor.seek(it)],

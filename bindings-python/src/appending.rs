@@ -23,9 +23,10 @@ impl Store {
         durable: bool,
     ) -> PyResult<Receipt> {
         let store = self.inner()?;
+        let is_group_durable = store.options().durability == spanlog::Durability::Group;
         let receipt = match durable {
             true => py.detach(|| store.append_durable(message)),
-            false if self.is_group_durable || message.body.len() > LARGE_BODY_BYTES => {
+            false if is_group_durable || message.body.len() > LARGE_BODY_BYTES => {
                 py.detach(|| store.append(message))
             }
             false => store.append(message),
@@ -64,6 +65,8 @@ impl Store {
     ///     OfflineError: The end of the log may be in an offline directory.
     ///     StorageError: The message cannot be written.
     ///     PoisonedError: A flush has failed. Reopen the store.
+    ///     NotLeaderError: The store is a follower.
+    ///     UnreplicatedError: Too few followers acknowledged the message. It may still survive.
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
         topic, body, *, queue=0, tags=None, keys=None, properties=None, delay=None,

@@ -103,7 +103,7 @@ arguments! {
     from_end from_ms hold_age_ms hold_bytes id index key keys kind manual max_attempts max_bytes
     max_messages max_pending max_records name offset path position prepared_position queues
     reconsume_times role root sys_flag tags task time time_ms timeout to to_ms topic used_bytes
-    verify visibility_ms before prefix ordered keep_leases
+    verify visibility_ms before prefix ordered keep_leases force
 }
 
 /// Converts the argument `where`, which is a keyword in Rust.

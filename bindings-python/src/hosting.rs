@@ -179,7 +179,7 @@ impl Store {
 
 impl Store {
     /// Calls the core without the interpreter lock.
-    fn detached<T: Send>(
+    pub fn detached<T: Send>(
         &self,
         py: Python<'_>,
         call: impl FnOnce(&spanlog::Store) -> spanlog::Result<T> + Send,

@@ -28,6 +28,7 @@ mod queue;
 mod queue_reader;
 mod reading;
 mod receipt;
+mod replication;
 mod reports;
 mod store;
 mod verification;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use spanlog::{Durability, Options};
+use spanlog::Options;
 
 use crate::arguments;
 use crate::errors::into_exception;
@@ -72,6 +72,14 @@ use crate::store::Store;
 ///         caller runs them by calling `run`. Default: True.
 ///     deliver: Whether delayed messages are delivered when they are due; otherwise they stay
 ///         pending, and retention keeps the log from the first pending message on. Default: True.
+///     peers: The `peer_listen` addresses of all nodes of a replication group, separated by commas.
+///         The store follows the leader among them, until it is promoted itself. Default: "none".
+///     master: Address of the HA port of a RocketMQ master, which the store follows until a node of
+///         its group is promoted. Default: "none".
+///     min_followers: Number of followers that must have a message before its append returns; more
+///         than 0 implies group durability. Default: 0; range: 0 to 64.
+///     replication_timeout: Time after which an append that waits for followers fails with the
+///         error `unreplicated`. Default: "10s"; range: "0ms" to "1d".
 ///     peer_listen: Address on which the store serves its log to followers: an IP address and a
 ///         port, or only a port on 127.0.0.1. Port 0 selects a free port. Default: "none".
 ///     peer_timeout: Time after which connecting to another node, the TLS handshake, a read or a
@@ -130,10 +138,11 @@ use crate::store::Store;
         refuse_on=None, retention=None, delete_hours=None, forced_clean=None, \
         record_checksum=None, max_body=None, store_host=None, on_damage=None, allow_offline=None, \
         adopt=None, read_only=None, shared=None, create=None, background=None, deliver=None, \
-        peer_listen=None, peer_timeout=None, peer_allow=None, peer_cert=None, peer_key=None, \
-        peer_ca=None, peer_allow_plain=None, queue_file_size=None, index_slots=None, \
-        index_entries=None, max_maps=None, prefault=None, checkpoint_interval=None, \
-        probe_interval=None, clean_interval=None, max_forced_per_round=None)"
+        peers=None, master=None, min_followers=None, replication_timeout=None, peer_listen=None, \
+        peer_timeout=None, peer_allow=None, peer_cert=None, peer_key=None, peer_ca=None, \
+        peer_allow_plain=None, queue_file_size=None, index_slots=None, index_entries=None, \
+        max_maps=None, prefault=None, checkpoint_interval=None, probe_interval=None, \
+        clean_interval=None, max_forced_per_round=None)"
     // End of the generated lines.
 )]
 pub fn open(
@@ -146,9 +155,8 @@ pub fn open(
     let mut given = Options::new();
     set_options("open", Options::LIST, options, |name, value| given.set(name, value))?;
     given.directories = parse_directories(directories)?;
-    let is_group_durable = given.durability == Durability::Group;
     let store = py.detach(|| spanlog::Store::open(root, given)).map_err(into_exception)?;
-    Ok(Store::new(store, is_group_durable))
+    Ok(Store::new(store))
 }
 
 /// Deletes the store at `root`: its segments, queues, indexes and metadata, in all its directories.

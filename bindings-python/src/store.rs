@@ -16,14 +16,12 @@ use crate::watch::{Watch, wait_interruptibly};
 #[pyclass(frozen, module = "spanlog")]
 pub struct Store {
     handle: Handle<spanlog::Store>,
-    /// True if every append waits for a flush.
-    pub is_group_durable: bool,
 }
 
 impl Store {
     /// Creates the Python object for an open store.
-    pub fn new(store: spanlog::Store, is_group_durable: bool) -> Self {
-        Self { handle: Handle::new("store", store), is_group_durable }
+    pub fn new(store: spanlog::Store) -> Self {
+        Self { handle: Handle::new("store", store) }
     }
 
     /// Returns the store of the core. Fails if it was closed or belongs to the parent process.

@@ -94,6 +94,10 @@ EXAMPLES = {
     ),
     "jobs": "squares: [1, 4, 16]\nfailed three times: three\n",
     "processes": "100 jobs done, 1 worker crashed\n",
+    "replication": (
+        "the follower has [b'two teapots']\nonly the leader accepts appends\n"
+        "leading with [b'two teapots', b'a saucer']\n"
+    ),
     "tail": "".join(f"{number} event {number}\n" for number in range(20)),
     "backpressure": "".join(f"{number}\n" for number in range(100)),
     "many_disks": (

@@ -32,6 +32,8 @@ def test_every_error_kind_has_a_class() -> None:
         "io",
         "poisoned",
         "closed",
+        "not_leader",
+        "unreplicated",
     }
     for cls in spanlog.errors.CLASSES.values():
         assert issubclass(cls, spanlog.SpanlogError) and getattr(spanlog, cls.__name__) is cls

@@ -457,6 +457,12 @@ class World:
     def op_delete_topic(self, step: Step) -> None:
         self.store(step).delete_topic(step["topic"])
 
+    def op_promote(self, step: Step) -> None:
+        self.store(step).promote(force=step.get("force", False))
+
+    def op_replication(self, step: Step) -> Any:
+        return self.report(self.store(step).replication())
+
     def op_escape_topic(self, step: Step) -> Step:
         return {"topic": spanlog.escape_topic(step["name"])}
 

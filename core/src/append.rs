@@ -96,6 +96,28 @@ impl Engine {
         self.make_durable(receipt)
     }
 
+    /// See [`Store::append_each_durable`](crate::Store::append_each_durable).
+    pub fn append_each_durable(&self, messages: &[Message<'_>]) -> Result<Vec<Result<Receipt>>> {
+        self.check_open()?;
+        let put = |one| self.put(one, false).inspect_err(|error| self.count_refusal(error));
+        let results: Vec<_> = messages.chunks(1).map(put).collect();
+        let Some(last) = results.iter().flatten().next_back() else { return Ok(results) };
+        self.log.flush_to(last.end)?;
+        if results.iter().flatten().any(|receipt| receipt.crosses(PREPARE_STEP_BYTES)) {
+            self.notifier(Task::Prepare).notify_always();
+        }
+        self.notify_appended();
+        if self.options.min_followers == 0 {
+            return Ok(results);
+        }
+        let acknowledged = self.wait_acknowledged(last.end, self.options.replication_timeout);
+        let check = |receipt: Receipt| match receipt.end <= acknowledged {
+            true => Ok(receipt),
+            false => Err(self.unreplicated().with_range(receipt.position.get()..receipt.end.get())),
+        };
+        Ok(results.into_iter().map(|result| result.and_then(check)).collect())
+    }
+
     fn make_durable(&self, receipt: Receipt) -> Result<Receipt> {
         self.log.flush_to(receipt.end)?;
         if receipt.crosses(PREPARE_STEP_BYTES) {

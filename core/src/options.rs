@@ -131,7 +131,7 @@ impl<P: AsRef<Path>> From<P> for DirectoryOptions {
 /// let group = Durability::Group;
 /// assert_ne!(group, Durability::default());
 /// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Durability {
     /// Appends return immediately, and a flush starts when either limit is reached. A power failure
     /// can lose records that were not flushed yet; a crash of the process loses none.

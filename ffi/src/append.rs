@@ -91,9 +91,11 @@ fn append_many(
 /// - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
 /// - SPANLOG_STATUS_IO: the message cannot be written.
 /// - SPANLOG_STATUS_POISONED: a flush has failed. Reopen the store.
+/// - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
+/// - SPANLOG_STATUS_UNREPLICATED: fewer than `min_followers` acknowledged the message in time.
 ///
-/// After an error the message is not in the log, with one exception: if the flush fails with group
-/// durability, the message may or may not survive.
+/// After an error the message is not in the log, with two exceptions: if it is unreplicated, and if
+/// the flush fails with group durability, the message may or may not survive.
 #[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_append(

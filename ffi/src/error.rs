@@ -139,6 +139,9 @@ pub extern "C" fn spanlog_error_range(
 /// Returns true if the same call can succeed later without a change by the caller: the store is
 /// full or locked, a directory is offline, or the process lacks a resource such as a file
 /// descriptor.
+///
+/// Returns false for SPANLOG_STATUS_NOT_LEADER, which lasts until the store is promoted, and for
+/// SPANLOG_STATUS_UNREPLICATED, after which another append can store the message twice.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_error_is_retriable(error: *const spanlog_error) -> bool {
     spanlog_error_code(error).is_retriable()

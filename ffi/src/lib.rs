@@ -29,6 +29,7 @@ mod parked;
 mod queue;
 mod read;
 mod reader;
+mod replication;
 mod report;
 mod space;
 mod state;

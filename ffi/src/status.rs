@@ -45,6 +45,11 @@ pub enum spanlog_status {
     Poisoned = -11,
     /// The handle is closed.
     Closed = -12,
+    /// The store is not the leader of its group; nothing was written. Append at the leader.
+    NotLeader = -13,
+    /// Too few followers acknowledged an append in time. Its records are in the local log, and may
+    /// or may not survive a change of the leader.
+    Unreplicated = -14,
     /// A bug in spanlog interrupted the call. If the call was changing a store, further changes
     /// fail with SPANLOG_STATUS_POISONED.
     Internal = -99,
@@ -60,7 +65,7 @@ impl From<()> for Status {
 }
 
 impl Status {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 18] = [
         Self::Ok,
         Self::End,
         Self::Timeout,
@@ -76,6 +81,8 @@ impl Status {
         Self::Io,
         Self::Poisoned,
         Self::Closed,
+        Self::NotLeader,
+        Self::Unreplicated,
         Self::Internal,
     ];
 
@@ -93,6 +100,8 @@ impl Status {
             ErrorKind::Io => Self::Io,
             ErrorKind::Poisoned => Self::Poisoned,
             ErrorKind::Closed => Self::Closed,
+            ErrorKind::NotLeader => Self::NotLeader,
+            ErrorKind::Unreplicated => Self::Unreplicated,
             // A kind that is missing here. The test below finds it.
             _ => Self::Internal,
         }
@@ -125,6 +134,8 @@ impl Status {
             Self::Io => c"io",
             Self::Poisoned => c"poisoned",
             Self::Closed => c"closed",
+            Self::NotLeader => c"not_leader",
+            Self::Unreplicated => c"unreplicated",
             Self::Internal => c"internal",
         }
     }
@@ -141,7 +152,7 @@ pub extern "C" fn spanlog_status_name(status: i32) -> *const c_char {
 mod tests {
     use super::*;
 
-    const KINDS: [ErrorKind; 12] = [
+    const KINDS: [ErrorKind; 14] = [
         ErrorKind::Invalid,
         ErrorKind::TooLarge,
         ErrorKind::Full,
@@ -154,6 +165,8 @@ mod tests {
         ErrorKind::Io,
         ErrorKind::Poisoned,
         ErrorKind::Closed,
+        ErrorKind::NotLeader,
+        ErrorKind::Unreplicated,
     ];
 
     #[test]
@@ -170,7 +183,7 @@ mod tests {
         // SAFETY: the string is static and ends with NUL.
         let name = |status| unsafe { CStr::from_ptr(spanlog_status_name(status)) };
         assert_eq!(name(-3), c"full");
-        for unknown in [4, -13, i32::MIN, i32::MAX] {
+        for unknown in [4, -15, i32::MIN, i32::MAX] {
             assert_eq!(name(unknown), c"unknown");
         }
     }

@@ -12,7 +12,7 @@ use declarations::declarations;
 
 /// The parts of the header in order, with the source files that declare them. Within a part, the
 /// declarations have the order of the source.
-const PARTS: [(&str, &[&str]); 10] = [
+const PARTS: [(&str, &[&str]); 11] = [
     ("Status codes, errors and versions", &["status", "error", "version", "output", "options"]),
     ("Stores: open, append, read, close", &["store", "message", "append", "read", "batch", "view"]),
     ("Record queues: open, push, pop, commit", &["queue", "reader"]),
@@ -22,6 +22,7 @@ const PARTS: [(&str, &[&str]); 10] = [
     ("Lookups by key, id, position and time", &["lookup"]),
     ("Operation: reports, directories, background work", &["report", "directory", "background"]),
     ("State, deleting, names of topics, log messages", &["state", "topics", "logging"]),
+    ("Replication", &["replication"]),
     ("Verification", &["verify"]),
 ];
 

@@ -366,6 +366,34 @@ static void host_keeps_state_and_deletes_topics(const std::string &folder) {
     CHECK(poll(ready, 2, 0) == 2 && store.wait_space({}) && queue.wait_space({}));
 }
 
+static void follower_takes_over(const std::string &folder) {
+    const auto timeout = std::to_string(HANG_TIMEOUT_S) + "s";
+    spanlog::Store leader(folder + "/leader", {SMALL[0], "peer_listen=0", "min_followers=1",
+                                               "replication_timeout=" + timeout});
+    const auto report = leader.replication();
+    const auto at = report.find("127.0.0.1:");
+    const auto address = report.substr(at, report.find('"', at) - at);
+    spanlog::Store follower(folder + "/follower", {SMALL[0], "peers=" + address});
+    leader.append({"orders", 0, "tea"});
+    CHECK(follower.read("orders", 0, 0).size() == 1);
+    const auto refused = follower.try_append({"orders", 0, "milk"});
+    CHECK(!refused && refused.error().status() == SPANLOG_STATUS_NOT_LEADER);
+    CHECK(!refused.error().is_retriable() && !refused.error().is_fatal());
+    leader.close();
+    follower.promote(true);
+    CHECK(contains(follower.replication(), "\"state\":\"leading\""));
+    CHECK(follower.append({"orders", 0, "milk"}).queue_offset == 1);
+}
+
+static void raw_bytes_copy_the_log(const std::string &folder) {
+    spanlog::Store store(folder + "/original", SMALL);
+    spanlog::Store copy(folder + "/copy", {SMALL[0], "deliver=false"});
+    const auto end = store.append({"orders", 0, "tea"}).end;
+    CHECK(copy.append_log(0, store.read_log(0, 10)) == 0);
+    CHECK(copy.append_log(10, store.read_log(10)) == end);
+    CHECK(copy.read("orders", 0, 0).size() == 1 && copy.read_log(end).empty());
+}
+
 int main(int argc, char **argv) {
     if (argc != 2) FAIL("usage: %s FOLDER", argv[0]);
     batch_outlives_its_store(argv[1]);
@@ -383,6 +411,8 @@ int main(int argc, char **argv) {
     reports_describe_the_store(argv[1]);
     logger_receives_messages_up_to_its_level(argv[1]);
     host_keeps_state_and_deletes_topics(argv[1]);
+    follower_takes_over(argv[1]);
+    raw_bytes_copy_the_log(argv[1]);
     verification_finds_damage(argv[1]);
     return done();
 }

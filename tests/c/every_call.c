@@ -167,6 +167,9 @@ static void call_with_null(void) {
     check("spanlog_escape_topic", spanlog_escape_topic(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_unescape_topic", spanlog_unescape_topic(NULL, NULL, &error), ANY_ERROR);
     spanlog_set_logger(0, 0, NULL);
+    check("spanlog_store_promote", spanlog_store_promote(NULL, 0, &error), ANY_ERROR);
+    check("spanlog_store_read_log", spanlog_store_read_log(NULL, 0, NULL, 0, NULL, &error), ANY_ERROR);
+    check("spanlog_store_append_log", spanlog_store_append_log(NULL, 0, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_verification_open", spanlog_verification_open(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_verify", spanlog_store_verify(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_verification_step", spanlog_verification_step(NULL, NULL, &error), ANY_ERROR);
@@ -272,6 +275,9 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_state_keys", spanlog_store_state_keys(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_trim", spanlog_store_trim(freed.store, 1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_delete_topic", spanlog_store_delete_topic(freed.store, "t", &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_promote", spanlog_store_promote(freed.store, 1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_read_log", spanlog_store_read_log(freed.store, 1, buffer, 1, &size_t_1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_append_log", spanlog_store_append_log(freed.store, 1, buffer, 1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_verify", spanlog_store_verify(freed.store, &spanlog_verification_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_verification_step", spanlog_verification_step(freed.verification, &spanlog_progress_1, &error), SPANLOG_STATUS_CLOSED);
     spanlog_verification_free(freed.verification);
@@ -376,6 +382,9 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_state_keys", spanlog_store_state_keys((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_trim", spanlog_store_trim((void *)handles.batch, 1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_delete_topic", spanlog_store_delete_topic((void *)handles.batch, "t", &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_promote", spanlog_store_promote((void *)handles.batch, 1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_read_log", spanlog_store_read_log((void *)handles.batch, 1, buffer, 1, &size_t_1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_append_log", spanlog_store_append_log((void *)handles.batch, 1, buffer, 1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_verify", spanlog_store_verify((void *)handles.batch, &spanlog_verification_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_verification_step", spanlog_verification_step((void *)handles.store, &spanlog_progress_1, &error), SPANLOG_STATUS_INVALID);
     spanlog_verification_free((void *)handles.store);
@@ -470,6 +479,9 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_state_keys", spanlog_store_state_keys(handles.store, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_trim", spanlog_store_trim(handles.store, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_delete_topic", spanlog_store_delete_topic(handles.store, NULL, &error), ANY_STATUS);
+    check("spanlog_store_promote", spanlog_store_promote(handles.store, 0, &error), ANY_STATUS);
+    check("spanlog_store_read_log", spanlog_store_read_log(handles.store, 0, NULL, 0, NULL, &error), ANY_STATUS);
+    check("spanlog_store_append_log", spanlog_store_append_log(handles.store, 0, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_verify", spanlog_store_verify(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_verification_step", spanlog_verification_step(handles.verification, NULL, &error), ANY_STATUS);
 }

@@ -19,6 +19,9 @@ spanlog_status on_hosting(spanlog_store *store, const char *op, const cJSON *ste
     spanlog_name name = {""};
     if (IS("set_state")) return set_state(store, step, error);
     if (IS("delete_topic")) return spanlog_store_delete_topic(store, text(step, "topic"), error);
+    if (IS("promote")) {
+        return spanlog_store_promote(store, cJSON_IsTrue(field(step, "force")), error);
+    }
     if (IS("state")) {
         char body[64] = "";
         size_t len = 0;

@@ -171,7 +171,7 @@ static spanlog_status watermarks(spanlog_store *store, cJSON *result, spanlog_er
 
 spanlog_status report(spanlog_store *store, const char *op, cJSON *result, spanlog_error **error) {
     static const char *const names[][2] = {
-        {"metrics", "metrics"},
+        {"metrics", "metrics"},     {"replication", "replication"},
         {"queues", "inspection"},   {"segments", "inspection"},   {"disks", "inspection"},
         {"recovery", "recovery"},   {"plan_clean", "clean_plan"}, {"cursors", "cursors"}};
     if (strcmp(op, "watermarks") == 0) return watermarks(store, result, error);

@@ -81,7 +81,7 @@ fn undocumented(document: &str, header: &str) -> Vec<String> {
     functions.into_iter().filter(|name| !documented.contains(name)).map(str::to_owned).collect()
 }
 
-const KINDS: [ErrorKind; 12] = [
+const KINDS: [ErrorKind; 14] = [
     ErrorKind::Invalid,
     ErrorKind::TooLarge,
     ErrorKind::Full,
@@ -94,6 +94,8 @@ const KINDS: [ErrorKind; 12] = [
     ErrorKind::Io,
     ErrorKind::Poisoned,
     ErrorKind::Closed,
+    ErrorKind::NotLeader,
+    ErrorKind::Unreplicated,
 ];
 
 fn check_errors(document: &str, languages: &Languages) -> Vec<String> {

@@ -341,6 +341,8 @@ fn generate(comment: &str, all: &Definitions) -> Option<String> {
 fn types_of_reports_are_up_to_date() {
     let mut sources = source::all();
     sources.retain(|source| source.path.starts_with("core/src/"));
+    // These structures are only exchanged between nodes.
+    sources.retain(|source| !source.path.ends_with("replication/protocol.rs"));
     let all = definitions(&sources);
     generated::check(&FILES, |comment| generate(comment, &all));
 }

@@ -145,6 +145,21 @@ class ForkedError(ClosedError):
     """
 
 
+class NotLeaderError(SpanlogError):
+    """The store is not the leader of its group; nothing was written. Append at the leader."""
+
+    kind = "not_leader"
+
+
+class UnreplicatedError(SpanlogError):
+    """Too few followers acknowledged an append in time.
+
+    Its records are in the local log, and may or may not survive a change of the leader.
+    """
+
+    kind = "unreplicated"
+
+
 CLASSES: dict[str, type[SpanlogError]] = {
     cls.kind: cls
     for cls in (
@@ -160,6 +175,8 @@ CLASSES: dict[str, type[SpanlogError]] = {
         StorageError,
         PoisonedError,
         ClosedError,
+        NotLeaderError,
+        UnreplicatedError,
     )
 }
 

@@ -281,6 +281,23 @@ FindingKind = Literal[
 
 
 @dataclass(frozen=True, slots=True)
+class FollowerReport:
+    """A follower, as its leader sees it.
+
+    Attributes:
+        address: The address from which it has connected.
+        position: The position that it has acknowledged.
+        is_rocketmq: True if it is a RocketMQ slave, which acknowledges before it flushes.
+        is_counted: True if it counts toward `min_followers`.
+    """
+
+    address: str
+    position: int
+    is_rocketmq: bool
+    is_counted: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Inspection:
     """Complete state of a store.
 
@@ -569,6 +586,48 @@ class Recovery:
     skipped: list[Damaged]
     offline: list[range]
     ignored: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Replication:
+    """The role of a store in its replication group, and its progress.
+
+    Attributes:
+        state: What the store does.
+        problem: Why the store neither leads nor follows, for people.
+        epoch: Number of the latest epoch that the store knows. Each promotion starts a new one.
+        address: The address on which the store accepts connections.
+        leader: The address of the leader or master that the store follows.
+        leader_end: End of the leader's log when it last answered. A RocketMQ master does not report
+            it.
+        flushed: End of the durable part of this store's log.
+        acknowledged: At a leader, the position below which `min_followers` followers have the log.
+        diverged_at: With the states `diverged` and `reopen`, the position at which the log must be
+            truncated.
+        followers: At a leader, the connected followers.
+    """
+
+    state: ReplicationState
+    problem: str | None
+    epoch: int
+    address: str | None
+    leader: str | None
+    leader_end: int | None
+    flushed: int
+    acknowledged: int | None
+    diverged_at: int | None
+    followers: list[FollowerReport]
+
+
+# What a store does in its replication group.
+ReplicationState = Literal[
+    "leading",
+    "following",
+    "waiting",
+    "reopen",
+    "diverged",
+    "behind",
+]
 
 
 # How a directory is used.

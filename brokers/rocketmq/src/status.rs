@@ -28,6 +28,8 @@ impl Refusal {
                 ErrorKind::TooLarge => Code::PayloadTooLarge,
                 // Clients retry after a delay.
                 ErrorKind::Full => Code::TooManyRequests,
+                ErrorKind::NotLeader => Code::HaNotAvailable,
+                ErrorKind::Unreplicated => Code::SlavePersistenceTimeout,
                 _ => {
                     log::error!("{error}");
                     Code::InternalServerError
@@ -53,7 +55,9 @@ impl From<Refusal> for ProxyError {
             Code::ConsumerGroupNotFound => canonical::subscription_group_not_found(text).into(),
             Code::Forbidden => canonical::authorization_denied("request").into(),
             Code::TooManyRequests => Self::too_many_requests("store"),
-            Code::InternalServerError => canonical::internal("store", text).into(),
+            Code::InternalServerError | Code::HaNotAvailable | Code::SlavePersistenceTimeout => {
+                canonical::internal("store", text).into()
+            }
             _ => canonical::argument(text).into(),
         }
     }

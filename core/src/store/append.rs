@@ -64,6 +64,20 @@ impl Store {
         let store = local!(self.backend(), |remote| remote.append(messages, true));
         store.engine.append_batch_durable(messages)
     }
+
+    /// Like [`Store::append_durable`] for each message, but with one flush and one wait for
+    /// followers. Returns a result for each message; they may have different topics and queues.
+    /// In a client of a shared store with group durability, each message waits separately.
+    ///
+    /// # Errors
+    /// As [`Store::flush`]. The messages may or may not survive.
+    pub fn append_each_durable(&self, messages: &[Message<'_>]) -> Result<Vec<Result<Receipt>>> {
+        let store = local!(self.backend(), |_| {
+            let results = messages.iter().map(|message| self.append(message)).collect();
+            self.flush().map(|()| results)
+        });
+        store.engine.append_each_durable(messages)
+    }
 }
 
 impl LocalStore {

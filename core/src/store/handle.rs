@@ -198,7 +198,7 @@ impl Store {
     }
 
     /// Returns the options in effect. File lengths are those of the existing files, which may
-    /// differ from the ones requested.
+    /// differ from the ones requested. A client of a shared store gets the owner's durability.
     #[must_use]
     pub fn options(&self) -> &Options {
         &local!(self.backend(), |remote| &remote.options).engine.options

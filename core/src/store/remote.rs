@@ -214,8 +214,9 @@ impl RemoteStore {
             (unique_ids(&options, &clock), (Position::ZERO, Deadline::after(Duration::ZERO)));
         let (recovery, end) = (Recovery::default(), Mutex::new(end));
         let mut store = Self { client, space: OnceLock::new(), options, recovery, clock, ids, end };
-        (store.recovery, store.options.segment_size, store.options.queue_file_size) =
-            store.call(Request::Describe)?;
+        let described = store.call(Request::Describe)?;
+        let Options { segment_size, queue_file_size, durability, .. } = &mut store.options;
+        (store.recovery, *segment_size, *queue_file_size, *durability) = described;
         Ok(store)
     }
 

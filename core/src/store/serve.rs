@@ -17,7 +17,9 @@ impl Service for Store {
         let options = self.options();
         match decode(request)? {
             Request::Describe => {
-                encode(&(self.recovery(), options.segment_size, options.queue_file_size))
+                let crate::options::Options { segment_size, queue_file_size, durability, .. } =
+                    options;
+                encode(&(self.recovery(), segment_size, queue_file_size, durability))
             }
             Request::End => encode(&self.local()?.engine.log.visible().end()),
             Request::Append { messages, durable, repeated } => {

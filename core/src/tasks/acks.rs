@@ -55,10 +55,16 @@ impl Engine {
         if count == 0 || self.wait_acknowledged(end, timeout) >= end {
             return Ok(());
         }
+        Err(self.unreplicated())
+    }
+
+    /// Returns the error for an append that followers have not acknowledged.
+    pub fn unreplicated(&self) -> Error {
+        let (count, timeout) = (self.options.min_followers, self.options.replication_timeout);
         let text = match self.check_open().and_then(|()| self.log.check_leading()) {
             Ok(()) => format!("too few followers acknowledged the append within {timeout:?}"),
             Err(error) => format!("the append was not acknowledged yet, and {}", error.message()),
         };
-        Err(Error::new(ErrorKind::Unreplicated, text).with_limit(count.into()))
+        Error::new(ErrorKind::Unreplicated, text).with_limit(count.into())
     }
 }

@@ -22,6 +22,8 @@ pub fn step(store: &Store, operation: &str, step: &Value) -> Option<Result<Value
             store.trim(before).map(|start| json!({ "start": start }))
         }
         "delete_topic" => store.delete_topic(text("topic")).map(null),
+        "promote" => store.promote(step["force"] == true).map(null),
+        "replication" => store.replication().map(|report| json!(report)),
         "escape_topic" => escape_topic(text("name")).map(|topic| json!({ "topic": topic })),
         "unescape_topic" => unescape_topic(text("topic")).map(|name| json!({ "name": name })),
         "metrics" => store.metrics().map(|metrics| json!(metrics)),

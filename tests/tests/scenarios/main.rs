@@ -97,6 +97,7 @@ scenarios! {
     queue_readers,
     read_only,
     reopen,
+    replication,
     retention,
     shared,
     space,

@@ -1,0 +1,32 @@
+"""Replicates a store, and promotes the follower when the leader has ended.
+
+Both stores are in one process here. Usually each one is on a machine of its own.
+
+python replication.py DIR
+"""
+
+import sys
+
+import spanlog
+
+
+def main(root: str) -> None:
+    # Port 0 selects a free port. Each append returns when one follower has flushed its message.
+    leader = spanlog.open(f"{root}/a", peer_listen=0, min_followers=1, replication_timeout="5m")
+    with leader, spanlog.open(f"{root}/b", peers=leader.replication().address) as follower:
+        leader.append("orders", b"two teapots")
+        print("the follower has", follower.read("orders").bodies())
+        try:
+            follower.append("orders", b"a saucer")
+        except spanlog.NotLeaderError:
+            print("only the leader accepts appends")
+
+        leader.close()
+        # Use force only if the old leader has certainly ended.
+        follower.promote(force=True)
+        follower.append("orders", b"a saucer")
+        print(follower.replication().state, "with", follower.read("orders").bodies())
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

@@ -139,6 +139,7 @@ VALID = {
     "messages": [b"tea"],
     "key": "order-7",
     "value": b"tea",
+    "data": b"tea",
     "id": "A1",
     "time": 0,
     "time_ms": 0,

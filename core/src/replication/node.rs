@@ -91,8 +91,11 @@ impl Node {
             .filter(|(content, stored)| checksum(content) == u32::from_be_bytes(**stored));
         let text = "the replication state is corrupt: remove the file to rejoin as a new follower";
         let corrupt = || Error::new(ErrorKind::Corrupt, text).at(&self.path()).with_offset(0);
-        let member = intact.and_then(|(content, _)| decode(content.strip_prefix(MAGIC)?).ok());
-        member.ok_or_else(corrupt)
+        let Some(fields) = intact.ok_or_else(corrupt)?.0.strip_prefix(MAGIC) else {
+            let text = "a later release of spanlog has written the replication state";
+            return Err(Error::new(ErrorKind::Version, text).at(&self.path()));
+        };
+        decode(fields).ok().filter(Membership::is_valid).ok_or_else(corrupt)
     }
 
     /// Changes the membership, durably or not at all.
@@ -128,9 +131,11 @@ impl Node {
         self.engine.log.check_leading().is_ok()
     }
 
-    /// Makes the whole log durable, and wakes its readers.
+    /// Makes the whole log durable and readable.
     pub(super) fn flush(&self) -> Result<()> {
         self.engine.log.flush_to(self.engine.log.appended())?;
+        // Readers index only the messages whose offsets were assigned here.
+        self.engine.index_appended();
         self.engine.notify_appended();
         Ok(())
     }

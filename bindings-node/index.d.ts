@@ -691,7 +691,7 @@ export class Store {
    * then be lost, and an old leader can continue on the other side of a partition.
    *
    * @throws `SPANLOG_OFFLINE` if more than `minFollowers` nodes are unreachable or have an
-   * incomplete log.
+   * incomplete log. The first promotion of a group needs all nodes.
    * @throws `SPANLOG_NOT_LEADER` if another node is being promoted.
    * @throws `SPANLOG_INVALID` if the log has diverged from the most advanced one, or is read-only.
    * @throws `SPANLOG_GONE` if the log ends before the most advanced one begins.

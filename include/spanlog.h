@@ -2029,7 +2029,7 @@ SPANLOG_API void spanlog_set_logger(int32_t level, spanlog_logger logger, void *
  *
  * Errors, after which the group may have no leader until a promotion succeeds:
  * - SPANLOG_STATUS_OFFLINE: more than `min_followers` nodes are unreachable or have an incomplete
- *   log.
+ *   log. The first promotion of a group needs all nodes.
  * - SPANLOG_STATUS_NOT_LEADER: another node is being promoted.
  * - SPANLOG_STATUS_INVALID: the log has diverged from the most advanced one, or the store was
  *   opened read-only.

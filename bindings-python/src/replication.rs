@@ -20,6 +20,7 @@ impl Store {
     ///
     /// Raises:
     ///     OfflineError: More than `min_followers` nodes are unreachable or have an incomplete log.
+    ///         The first promotion of a group needs all nodes.
     ///     NotLeaderError: Another node is being promoted.
     ///     InvalidError: The log has diverged from the most advanced one, or is read-only.
     ///     GoneError: The log ends before the most advanced one begins.

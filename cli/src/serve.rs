@@ -29,7 +29,8 @@ replication requires it. SIGINT and SIGTERM close the store; the exit code is th
 
 Only the options of the owner apply. If another process has opened the store first, or takes it over
 while this one reopens it or has ended, the store is replicated only if that process has the same
-options. This command takes over when that process ends.
+options. This command takes over when that process ends. With --read-only it never does, and only
+reports and registers the owner.
 
 The command prints a line when the store is open, and whenever its state or its followers change.
 In JSON each line is the object of `spanlog replication`.";

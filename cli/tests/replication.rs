@@ -97,8 +97,8 @@ fn a_follower_copies_the_log_and_is_promoted() {
     assert_eq!(one.run("append --shared --topic t no").code, 15);
     two.run("append --shared --topic t --delay 1ms second").text();
     wait_until(|| bodies(&two) == ["first", "second"]);
-    leader.stop("TERM");
     follower.stop("INT");
+    leader.stop("TERM");
     assert_eq!(two.run("recover --json").object()["was_clean"], true);
 }
 

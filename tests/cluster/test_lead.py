@@ -16,8 +16,14 @@ def numbered(numbers, size):
 
 
 def assert_consumed(client, slave, group, written):
-    received = client.consume(slave.name_server, "orders", group, len(written))
-    assert sorted({message["body"] for message in received}) == written
+    received = set()
+
+    def has_all():
+        received.update(own["body"] for own in client.consume(slave.name_server, "orders", group))
+        return len(received) >= len(written)
+
+    wait_until(has_all, lambda: f"received {len(received)} of {len(written)} messages")
+    assert sorted(received) == written
 
 
 def test_slave_follows_one_leader_after_another(create_broker, create_node, client):
@@ -82,19 +88,23 @@ def ask_topics_port(node, request, source="127.0.0.1"):
 
 
 def test_leader_is_registered_until_it_steps_down(create_node):
-    leader, follower = create_node("leader"), create_node("follower")
-    leader.append(["tea"], "--segment-size=64KiB")
-    with socket.create_server(("127.0.0.1", 0)) as name_server:
+    leader, follower, unused = (create_node(name) for name in ("leader", "follower", "unused"))
+    leader.serve("--segment-size=64KiB", "--peer-listen", leader.address)
+    # A second process, as beside a leader that is written in another language.
+    observer = create_node("observer")
+    observer.root = leader.root
+    with socket.create_server(("127.0.0.1", unused.port)) as name_server:
         name_server.settimeout(HANG_TIMEOUT)
-        options = ["--name-server", f"127.0.0.1:{name_server.getsockname()[1]}", "--broker-name=a"]
-        leader.serve(*options, "--peer-listen", leader.address, "--peer-allow=127.0.0.1")
+        options = ["--name-server", unused.address, "--broker-name=a", "--peer-allow=127.0.0.1"]
+        observer.serve("--read-only", *options)
         registration = name_server.accept()[0]
         assert receive(registration)[0]["extFields"]["haServerAddr"] == leader.address
         registration.sendall(frame({"code": 0}))
 
+    leader.append(["tea"], "--shared", "--durable")
     request = frame({"code": 21, "opaque": 7})
-    header, body = wait_until(lambda: ask_topics_port(leader, request))
-    assert header["opaque"] == 7 and list(json.loads(body)["topicConfigTable"]) == ["orders"]
+    wait_until(lambda: (response := ask_topics_port(leader, request)) and b"orders" in response[1])
+    assert ask_topics_port(leader, frame({"code": 43, "opaque": 8}))[0]["code"] == 3
     assert ask_topics_port(leader, request, source="127.0.0.2") is None
     assert ask_topics_port(leader, struct.pack(">ii", 1 << 30, 2)) is None
 

@@ -184,6 +184,7 @@ impl Registrar<'_> {
 }
 
 fn topics(store: &Store) -> io::Result<Value> {
+    store.refresh().map_err(io::Error::other)?;
     Ok(Value::from(Topics::of(store).map_err(io::Error::other)?.content)[TABLE].take())
 }
 

@@ -147,7 +147,10 @@ impl Registrar<'_> {
         let info = Value::from(info);
         let brokers = info["brokerAddrTable"][self.name]["brokerAddrs"].as_object();
         let slaves = brokers.into_iter().flatten().filter_map(|(id, address)| {
-            Some((id.parse::<u64>().ok().filter(|&id| id > 0)?, address.as_str()?.rsplit_once(':')?))
+            Some((
+                id.parse::<u64>().ok().filter(|&id| id > 0)?,
+                address.as_str()?.rsplit_once(':')?,
+            ))
         });
         let Some((_, (host, port))) = slaves.min() else { return Ok(None) };
         // A name server identifies a broker by the text of its address. The zero changes only that.

@@ -129,9 +129,8 @@ pub fn follow_master(node: &Node, network: &Network, address: &str) -> Result<()
         Ok(next) => next,
         Err(obstacle) => return Ok(report(obstacle)),
     };
-    report(Replication { state: ReplicationState::Following, ..Replication::default() });
     master.acknowledge(log.flushed())?;
-    let mut heartbeats = 0;
+    let (end, mut heartbeats) = (log.appended(), 0);
     loop {
         let bytes = master.read(next)?;
         let received = node.receive(&mut node.state.lock(), 0, next, &bytes);
@@ -140,6 +139,10 @@ pub fn follow_master(node: &Node, network: &Network, address: &str) -> Result<()
         if !has_input || log.appended().since(log.flushed()) >= FLUSH_BYTES {
             received.and(node.flush())?;
             master.acknowledge(log.flushed())?;
+            // Not earlier, because storing the next record may fail on every connection.
+            if bytes.is_empty() || log.appended() > end {
+                report(Replication { state: ReplicationState::Following, ..Default::default() });
+            }
         }
         heartbeats = if bytes.is_empty() { (heartbeats + 1) % IDLE_HEARTBEATS } else { 0 };
         // With another connection, because a master with `SYNC_MASTER` needs this one.

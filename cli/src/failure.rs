@@ -124,12 +124,13 @@ pub struct Failure {
     offset: Option<u64>,
     limit: Option<u64>,
     range: Option<Range<u64>>,
+    has_hint: bool,
 }
 
 impl Failure {
     fn new(cause: Cause, message: impl Into<String>) -> Self {
         let message = message.into();
-        Self { cause, message, path: None, offset: None, limit: None, range: None }
+        Self { cause, message, path: None, offset: None, limit: None, range: None, has_hint: true }
     }
 
     /// Creates an error for an invalid command line.
@@ -175,6 +176,11 @@ impl Failure {
         self
     }
 
+    /// Omits the hint, for a command in which the kinds of errors have other causes.
+    pub fn without_hint(self) -> Self {
+        Self { has_hint: false, ..self }
+    }
+
     /// Prefixes the message with the context `what`.
     pub fn during(mut self, what: impl fmt::Display) -> Self {
         self.message = format!("{what}: {}", self.message);
@@ -208,7 +214,7 @@ impl Failure {
     fn to_text(&self, is_queue: bool) -> String {
         let red = Style::new().bold().fg_color(Some(AnsiColor::Red.into()));
         let mut text = format!("{red}error:{red:#} {}", visible(&self.to_string()));
-        if let Some(hint) = self.cause.hint(is_queue) {
+        if let Some(hint) = self.cause.hint(is_queue).filter(|_| self.has_hint) {
             text += &format!("\n  hint: {hint}");
         }
         text
@@ -250,6 +256,7 @@ impl From<Error> for Failure {
             offset: error.offset(),
             limit: error.limit(),
             range: error.range(),
+            has_hint: true,
         }
     }
 }

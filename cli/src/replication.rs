@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use spanlog::{FollowerReport, Replication, ReplicationState};
 
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
 use crate::table::Table;
@@ -71,7 +71,7 @@ pub fn promote(args: &PromoteArgs, output: &mut Output) -> Outcome<()> {
     target.options.read_only |= !args.force && target.options.peers.is_empty();
     target.options.shared = true;
     let store = target.open_existing(output)?;
-    store.promote(args.force)?;
+    store.promote(args.force).map_err(|error| Failure::from(error).without_hint())?;
     let report = store.replication()?;
     store.close()?;
     print(&report, output)

@@ -108,7 +108,9 @@ fn serve_reopens_the_store_to_adopt_the_segment_length() {
     // Nothing listens on port 1, so the first node has no leader until it is promoted.
     let first = Server::start(&one, "--segment-size 4096 --peers 127.0.0.1:1");
     let second = Server::start(&two, &format!("--segment-size 64KiB --peers {}", first.address));
-    one.run("promote").text();
+    let refused = one.run("promote");
+    assert!(refused.code == 7 && !refused.stderr.contains("--allow-offline"), "{refused:?}");
+    one.run("promote --force").text();
     one.run("append --shared --topic t tea").text();
     wait_until(|| report(&two)["flushed"] == report(&one)["flushed"]);
     assert_eq!(bodies(&two), ["tea"]);

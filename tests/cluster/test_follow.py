@@ -1,7 +1,6 @@
 """spanlog follows a real master."""
 
 import pytest
-
 from jvm import write_conf
 from node import assert_equal_logs
 from server import spanlog, wait_until
@@ -76,7 +75,7 @@ def test_follower_compares_its_log_with_the_masters(create_broker, create_node):
         node.stop()
         assert node.run("truncate", f"--at={position}", "--apply")[0]["records"] == 2
         node.serve(*options).wait_for("following")
-        wait_until(lambda: node.bodies()[-len(kept) :] == kept)
+        wait_until(lambda node=node: node.bodies()[-len(kept) :] == kept)
     assert "begins at 131072" in behind.wait_for("behind")["problem"]
     wait_until(lambda: empty.bodies() == kept)
     assert_equal_logs(empty, master, segments=4)

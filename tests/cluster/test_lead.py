@@ -77,6 +77,7 @@ def receive(connection):
         if lengths := stream.read(8):
             frame_len, header_len = struct.unpack(">ii", lengths)
             return json.loads(stream.read(header_len)), stream.read(frame_len - 4 - header_len)
+    return None
 
 
 def ask_topics_port(node, request, source="127.0.0.1"):

@@ -127,7 +127,10 @@ pub fn follow_master(node: &Node, network: &Network, address: &str) -> Result<()
     let report = |report| node.set_report(Replication { leader: Some(address.into()), ..report });
     let mut next = match master.compare(node)? {
         Ok(next) => next,
-        Err(obstacle) => return Ok(report(obstacle)),
+        Err(obstacle) => {
+            report(obstacle);
+            return Ok(());
+        }
     };
     master.acknowledge(log.flushed())?;
     let (end, mut heartbeats) = (log.appended(), 0);

@@ -429,3 +429,15 @@ fn the_device_of_the_active_segment_may_fail() {
         check(&store, 0..count + 60);
     }
 }
+
+#[test]
+fn a_store_without_a_checkpoint_can_be_read_on_a_full_tmpfs() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mount) = mounted("full tmpfs", Mount::tmpfs(dir.path(), 16 * MIB)) else { return };
+    let writer = Store::open(mount.dir(), options(&[])).unwrap();
+    append(&writer, 0..3);
+    writer.wait_indexed().unwrap();
+    let ballast = mount.fill();
+    check(&Store::open(mount.dir(), options(&[]).read_only(true)).unwrap(), 0..3);
+    fs::remove_file(ballast).unwrap();
+}

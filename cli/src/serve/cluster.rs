@@ -156,7 +156,8 @@ impl Registrar<'_> {
         // A name server identifies a broker by the text of its address. The zero changes only that.
         let addresses = [format!("{host}:0{port}"), String::new()];
         let mut table = topics(self.store)?;
-        // RocketMQ 5 ignores a first registration with exactly one topic. All brokers have this one.
+        // RocketMQ 5 ignores a first registration with exactly one topic. All brokers have this
+        // one.
         table["SELF_TEST_TOPIC"] = json!({"topicName": "SELF_TEST_TOPIC", "readQueueNums": 1});
         for topic in table.as_object_mut().into_iter().flat_map(|table| table.values_mut()) {
             topic.as_object_mut().map(|topic| topic.insert("perm".into(), READ_ONLY.into()));

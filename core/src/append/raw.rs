@@ -91,8 +91,8 @@ fn left_in_segment(engine: &Engine, position: Position) -> u64 {
     engine.options.segment_size - position.get() % engine.options.segment_size
 }
 
-/// Returns the length of the whole, valid records at the start of `bytes`, which begin at `position`
-/// with `left` bytes of their segment. Fails if the first one is invalid.
+/// Returns the length of the whole, valid records at the start of `bytes`, which begin at
+/// `position` with `left` bytes of their segment. Fails if the first one is invalid.
 fn whole_records(bytes: &[u8], position: Position, left: u64) -> Result<usize> {
     let mut len = 0;
     loop {

@@ -9,7 +9,9 @@ use crate::base::offsets::Position;
 use crate::base::sync::RwLock;
 use crate::base::watermark::Published;
 use crate::derived::entry::{INDEX_ENTRY_BYTES, IndexEntry};
-use crate::disk::{Access, Disk, Entry, EntryKind, File, Map, store_dir_exists};
+use crate::disk::{
+    Access, Disk, Entry, EntryKind, File, Map, is_out_of_resources, store_dir_exists,
+};
 use crate::error::{Error, ErrorKind, Result};
 use crate::segment::name::{parse_segment_name, segment_name};
 use crate::segment::{Budget, Segment, SegmentList, SegmentLocation};
@@ -219,9 +221,19 @@ impl EntryFiles {
             let base = segment.base().get();
             let range = offset * INDEX_ENTRY_BYTES - base..stop * INDEX_ENTRY_BYTES - base;
             let map = segment.map()?;
-            map.make_resident(range.clone()).map_err(|error| error.at(segment.path()))?;
-            // Callers only request offsets below the queue's published maximum.
-            visit(offset, map.bytes(range, Published::all()).expect("the whole file is mapped"));
+            match map.make_resident(range.clone()) {
+                // Callers only request offsets below the queue's published maximum.
+                Ok(()) => {
+                    visit(offset, map.bytes(range, Published::all()).expect("all of it is mapped"));
+                }
+                Err(error) if is_out_of_resources(&error) => return Err(error.at(segment.path())),
+                // A full tmpfs cannot map the hole after the last entry, but it can read it.
+                Err(_) => {
+                    let mut bytes = Vec::new();
+                    self.read(offset, stop - offset, &mut bytes)?;
+                    visit(offset, &bytes);
+                }
+            }
             offset = stop;
         }
         Ok(())

@@ -93,6 +93,7 @@ impl Log {
         if !tail.has_room(size) {
             self.grow(&mut tail, size)?;
         }
+        assert!(tail.has_room(size), "the caller has checked that the records fit their segment");
         tail.put(records)?;
         tail.end += size;
         self.appended.publish(tail.end);
@@ -113,6 +114,7 @@ impl Log {
         let segment = self.directories.first_segment(base)?;
         // The saved watermarks must not refer to a file that a power failure removes.
         segment.sync_name().inspect_err(|_| drop(segment.remove()))?;
+        assert_eq!(segment.base(), base, "the first segment begins where the log does");
         self.segments.write().push(segment);
         *tail = Tail::at(base);
         [&self.start, &self.appended, &self.flushed].iter().for_each(|own| own.publish(base));

@@ -31,7 +31,8 @@ pub(super) struct Upstream {
 
 impl Contact {
     /// Fetches from the leader, or else asks the peers for one. A leader asks too: this fences
-    /// earlier leaders, and shows it later ones. Returns true if the next step should follow at once.
+    /// earlier leaders, and shows it later ones. Returns true if the next step should follow at
+    /// once.
     pub fn step(&mut self, node: &Node, call: &mut Call<'_>) -> bool {
         let outcome = match self.leader.take() {
             // After an error the leader may have restarted, so the logs are compared again.

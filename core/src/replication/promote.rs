@@ -2,8 +2,8 @@
 //! caller and with the quorums of Flexible Paxos (Howard et al., 2016).
 //!
 //! An acknowledged record is on the leader and on `min_followers` other nodes. If no more than
-//! `min_followers` nodes are missing, one of those that promise the new epoch has it. That node also
-//! belongs to every quorum that an old leader needs for further acknowledgements.
+//! `min_followers` nodes are missing, one of those that promise the new epoch has it. That node
+//! also belongs to every quorum that an old leader needs for further acknowledgements.
 
 use super::node::{Node, check_promised};
 use super::protocol::{Call, Epoch, Intent, Status};
@@ -26,7 +26,8 @@ pub fn promote(node: &Node, call: &mut Call<'_>, force: bool) -> Result<()> {
     }
     let known = with_own(node, &asked)?;
     let is_first = known.iter().all(|own| own.member.epochs.is_empty());
-    // Without all nodes, both sides of a partition could found a group, and the two would never merge.
+    // Without all nodes, both sides of a partition could found a group, and the two would never
+    // merge.
     let limit = if is_first { Some(0) } else { smallest_quorum(&known) }.filter(|_| !force);
     let check = |answers: &Answers<'_>, failures: &[String]| match limit {
         Some(limit) => check_quorum(node, &with_own(node, answers)?, failures, is_first, limit),
@@ -71,12 +72,14 @@ fn with_own(node: &Node, answers: &Answers<'_>) -> Result<Vec<Status>> {
     Ok(answers.iter().map(|(_, status)| status.clone()).chain([own]).collect())
 }
 
-/// Returns the lowest `min_followers` with which a leader may have acknowledged records, if any has.
+/// Returns the lowest `min_followers` with which a leader may have acknowledged records, if any
+/// has.
 fn smallest_quorum(nodes: &[Status]) -> Option<usize> {
     nodes.iter().map(|own| own.member.min_followers as usize).filter(|&count| count > 0).min()
 }
 
-/// Checks that at most `limit` nodes are missing, so that one of `nodes` has every acknowledged record.
+/// Checks that at most `limit` nodes are missing, so that one of `nodes` has every acknowledged
+/// record.
 fn check_quorum(
     node: &Node,
     nodes: &[Status],

@@ -62,8 +62,8 @@ pub enum Intent {
     Found,
     /// The bytes at this position.
     Read(Position),
-    /// The same, after waiting at most this many milliseconds for them. The sender's log is a prefix
-    /// of the receiver's, and it acknowledges its end.
+    /// The same, after waiting at most this many milliseconds for them. The sender's log is a
+    /// prefix of the receiver's, and it acknowledges its end.
     Follow(Position, u64),
 }
 
@@ -75,8 +75,8 @@ impl Membership {
 }
 
 impl Status {
-    /// Returns a value that is highest for the log that has all acknowledged records: the last epoch
-    /// that the log has reached, and its end.
+    /// Returns a value that is highest for the log that has all acknowledged records: the last
+    /// epoch that the log has reached, and its end.
     pub fn progress(&self) -> (Epoch, Position) {
         let reached = self.member.epochs.iter().rfind(|(_, start)| *start <= self.end);
         (reached.map_or(0, |(epoch, _)| *epoch), self.end)

@@ -1,7 +1,7 @@
 //! [`Replicator`]: the threads and connections of a node.
 //!
-//! A connection between two nodes begins with [`GREETING`] in both directions. Requests and responses
-//! then alternate, each as a length of 4 bytes and a value encoded by postcard.
+//! A connection between two nodes begins with [`GREETING`] in both directions. Requests and
+//! responses then alternate, each as a length of 4 bytes and a value encoded by postcard.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -26,8 +26,8 @@ use crate::network::{Network, Stream};
 use crate::recovery::Rewind;
 use crate::tasks::spawn;
 
-/// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ master
-/// does not take it for an acknowledgement.
+/// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ
+/// master does not take it for an acknowledgement.
 const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x01";
 
 /// The longest request or response.
@@ -199,7 +199,7 @@ fn serve(node: &Arc<Node>, mut stream: Stream) -> Result<()> {
     let (address, mut first) = (stream.address().to_string(), [0; 8]);
     // A slave of RocketMQ 4.9 is silent for 5 seconds at first.
     stream.set_timeout(HA_TIMEOUT.max(node.engine.options.peer_timeout))?;
-    stream.handshake()?;
+    stream.handshake().map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
     stream.read_exact(&mut first)?;
     if let Ok(end) = u64::try_from(i64::from_be_bytes(first)) {
         return serve_slave(node, stream, Position::new(end));

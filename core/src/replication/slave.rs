@@ -1,8 +1,8 @@
 //! Serves the log to a RocketMQ slave. `master.rs` describes the protocol.
 //!
 //! A slave cannot truncate its log, and tells nothing about it but its end. So it only gets bytes
-//! that every later leader has too, and in frames that end with a record: a slave whose end is within
-//! a record has another log.
+//! that every later leader has too, and in frames that end with a record: a slave whose end is
+//! within a record has another log.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -61,12 +61,12 @@ impl Store {
         self.local()?.node.append_log(position, bytes)
     }
 
-    /// Truncates the log of the closed store at `root`, so that it ends at `position`. A record must
-    /// begin there. The removed records are saved in `.spanlog/saved` first.
+    /// Truncates the log of the closed store at `root`, so that it ends at `position`. A record
+    /// must begin there. The removed records are saved in `.spanlog/saved` first.
     ///
-    /// Their positions and queue offsets will be assigned again, and cursors move back. Requires: no
-    /// batch holds one of these records, and no process reads the store. The indexes are rebuilt,
-    /// which reads the whole log. After an interruption, call this again.
+    /// Their positions and queue offsets will be assigned again, and cursors move back. Requires:
+    /// no batch holds one of these records, and no process reads the store. The indexes are
+    /// rebuilt, which reads the whole log. After an interruption, call this again.
     ///
     /// # Errors
     /// `Invalid` if no record begins at `position`; otherwise as [`Store::open`].

@@ -121,6 +121,8 @@ impl Store {
         let engine = &self.local()?.engine;
         let end = engine.log.appended();
         self.flush()?;
+        // This process may lack the options with which the earlier owner waited for followers.
+        engine.log.check_leading().map_err(|_| engine.unreplicated())?;
         engine.wait_replicated(end)
     }
 

@@ -9,8 +9,8 @@ use spanlog_tests::small_store::{ROOT, TOPIC, append, check, files, try_append};
 
 use crate::{HANG_TIMEOUT, Machine, group, pair, wait_for, wait_for_copy};
 
-/// Returns an old leader and the new one, both closed, and the position of a message that only the old
-/// one has.
+/// Returns an old leader and the new one, both closed, and the position of a message that only the
+/// old one has.
 fn failed_over() -> ([Machine; 2], Position) {
     let machines = group::<2>();
     let [old, new] = machines.each_ref().map(Machine::open);

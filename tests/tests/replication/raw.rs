@@ -101,8 +101,8 @@ fn another_segment_length_is_refused() {
     assert_eq!((error.kind(), error.limit()), (ErrorKind::Invalid, Some(8192)));
 }
 
-/// Runs `change` with a failure from each disk operation on, and calls `check` with the disks that a
-/// kill and two power failures leave.
+/// Runs `change` with a failure from each disk operation on, and calls `check` with the disks that
+/// a kill and two power failures leave.
 fn interrupt(
     prepare: impl Fn() -> Arc<MemDisk>,
     change: impl Fn(Arc<FaultDisk>) -> spanlog::Result<()>,

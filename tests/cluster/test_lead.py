@@ -58,6 +58,10 @@ def test_slave_follows_one_leader_after_another(create_broker, create_node, clie
     second.append(written[50:], "--shared")
     assert_consumed(client, slave, "after", written)
     assert_equal_logs(second, slave, segments=4)
+    # RocketMQ 5 copies the topics only once a minute.
+    if slave.version == "4.9.7":
+        second.run("append", "--shared", "--topic=invoices", "tea")
+        assert client.consume(slave.name_server, "invoices", "after", 1)[0]["body"] == "tea"
     followers = second.report()["followers"]
     assert {(own["is_rocketmq"], own["is_counted"]) for own in followers} == {
         (True, False),

@@ -387,7 +387,7 @@ impl ConsumeQueue {
 
     /// Returns the first offset whose record is at or after `start`. Uses a binary search that
     /// skips fillers.
-    fn first_at(&self, start: Position) -> Result<u64> {
+    pub fn first_at(&self, start: Position) -> Result<u64> {
         let bounds = self.entry_bounds();
         let (mut low, mut high) = (bounds.min.get(), bounds.max.get());
         let mut first = high;

@@ -31,7 +31,7 @@ pub fn find_obstacle(
 ) -> Result<Option<Replication>> {
     let (last, end) = (last_record(engine)?, engine.log.appended());
     if end < start && engine.log.snapshot().last().is_some() {
-        let text = format!("the log ends at {end}, but the leader's log begins at {start}");
+        let text = format!("the log ends at {end}, but the other log begins at {start}");
         return Ok(Some(obstacle(ReplicationState::Behind, None, text)));
     }
     let Some(mut at) = first_difference(engine, last.max(start), source)? else { return Ok(None) };
@@ -44,7 +44,7 @@ pub fn find_obstacle(
         }
     }
     let at = known.unwrap_or(at);
-    let text = format!("the leader's log does not have the records from position {at} on");
+    let text = format!("the other log does not have the records from position {at} on");
     Ok(Some(obstacle(ReplicationState::Diverged, Some(at), text)))
 }
 

@@ -5,8 +5,10 @@ use super::node::{Node, check_promised, superseded};
 use super::protocol::{Call, Epoch, Intent, Request, Status};
 use super::report::{Replication, ReplicationState};
 use crate::base::offsets::Position;
+use crate::checkpoint::OffsetTable;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::millis;
+use crate::record::parked::END_TOPIC;
 use crate::recovery::Rewind;
 
 /// The progress of the thread that keeps a node in contact with its peers.
@@ -73,17 +75,12 @@ impl Contact {
         call: &mut Call<'_>,
     ) -> Result<Option<Upstream>> {
         let leader_end = Some(status.end);
-        match node.attach(address, status, call)? {
-            Ok(leader) => Ok(Some(leader)),
-            Err((mut report, rewind)) => {
-                if let Some((problem, _)) = report.problem.as_mut().zip(rewind) {
-                    problem.push_str(": reopen the store");
-                }
-                self.rewind = rewind;
-                node.set_report(Replication { leader: Some(address.into()), leader_end, ..report });
-                Ok(None)
-            }
-        }
+        let Some((report, rewind)) = node.compare(address, &status, call)? else {
+            return node.attach(address, status, call).map(Some);
+        };
+        self.rewind = rewind;
+        node.set_report(Replication { leader: Some(address.into()), leader_end, ..report });
+        Ok(None)
     }
 }
 
@@ -99,7 +96,9 @@ impl Node {
         call: &mut Call<'_>,
     ) -> Result<(Status, Vec<u8>)> {
         let (status, bytes) = call(address, &self.request(intent)?)?;
-        self.observe(&mut self.state.lock(), &status)?;
+        let state = &mut *self.state.lock();
+        self.observe(state, &status)?;
+        state.peers.insert(address.to_owned(), (status.member.node, status.listens));
         Ok((status, bytes))
     }
 
@@ -133,55 +132,107 @@ impl Node {
         other.member.is_leader && check_promised(&self.state.lock(), other.member.promised).is_ok()
     }
 
-    /// Checks that the log is a prefix of the other node's, and then adopts its epochs.
+    /// Returns `None` if the log is a prefix of the other node's.
+    pub(super) fn compare(
+        &self,
+        address: &str,
+        other: &Status,
+        call: &mut Call<'_>,
+    ) -> Result<Option<Obstacle>> {
+        self.flush()?;
+        if let Some(obstacle) = self.find_rewind(other)? {
+            return Ok(Some(obstacle));
+        }
+        let epoch = other.member.promised;
+        let source = &mut |at| Ok(self.ask_in(epoch, address, Intent::Read(at), call)?.1);
+        let report = find_obstacle(&self.engine, other.start, self.diverged_at(), source)?;
+        Ok(report.map(|report| (report, None)))
+    }
+
+    /// Adopts the epochs of the other node. Requires: the log is a prefix of its log.
     pub(super) fn attach(
         &self,
         address: &str,
         other: Status,
         call: &mut Call<'_>,
-    ) -> Result<Result<Upstream, Obstacle>> {
-        let (engine, epoch) = (&self.engine, other.member.promised);
-        self.flush()?;
-        if let Some(obstacle) = self.find_rewind(&other)? {
-            return Ok(Err(obstacle));
-        }
-        let source = &mut |at| Ok(self.ask_in(epoch, address, Intent::Read(at), call)?.1);
-        if let Some(report) = find_obstacle(engine, other.start, self.diverged_at(), source)? {
-            return Ok(Err((report, None)));
+    ) -> Result<Upstream> {
+        let next = self.engine.log.appended().max(other.start);
+        if next > self.engine.log.appended() {
+            self.copy_offsets(address, &other, call)?;
         }
         let state = &mut *self.state.lock();
-        check_promised(state, epoch)?;
+        check_promised(state, other.member.promised)?;
         self.save(state, |member| {
             member.epochs.clone_from(&other.member.epochs);
             member.min_followers = other.member.min_followers;
         })?;
-        let next = engine.log.appended().max(other.start);
-        Ok(Ok(Upstream { address: address.to_owned(), status: other, next }))
+        Ok(Upstream { address: address.to_owned(), status: other, next })
+    }
+
+    /// Reserves the queue offsets that were assigned before the start of the other log. No record
+    /// shows those of a queue whose messages have all expired.
+    fn copy_offsets(&self, address: &str, other: &Status, call: &mut Call<'_>) -> Result<()> {
+        let mut known = 0;
+        loop {
+            let intent = Intent::Offsets(other.start, known);
+            let (_, bytes) = self.ask_in(other.member.promised, address, intent, call)?;
+            let invalid =
+                || Error::new(ErrorKind::Corrupt, "a peer has sent invalid queue offsets");
+            let queues = OffsetTable::decode(&bytes).ok_or_else(invalid)?.queues;
+            let state = self.state.lock();
+            check_promised(&state, other.member.promised)?;
+            self.engine.check_writable()?;
+            if queues.is_empty() {
+                return self.engine.write_checkpoint(false);
+            }
+            known += queues.len();
+            for ((topic, id), bounds) in queues {
+                self.engine.queues.raise_next(&topic, id, bounds.max);
+            }
+        }
     }
 
     /// Returns an obstacle that follows from the status of the other node alone.
     fn find_rewind(&self, other: &Status) -> Result<Option<Obstacle>> {
-        let (own, len) = (self.status(&self.state.lock())?, other.segment_len);
-        let (text, rewind) = match own.superseded_at(other) {
-            _ if own.segment_len != len => {
-                let text = format!("segments have {} bytes, the leader's {len}", own.segment_len);
-                if self.engine.log.snapshot().last().is_some() {
-                    return Err(Error::new(ErrorKind::Invalid, text));
-                }
-                (text, Rewind::SegmentLen(len))
-            }
-            Some(at) if at < own.start => {
-                let text = format!("the log begins after position {at}, where it has diverged");
-                return Ok(Some((obstacle(ReplicationState::Behind, None, text), None)));
-            }
-            Some(at) => {
-                (format!("an old leader wrote the records from {at} on"), Rewind::Truncate(at))
-            }
-            None => return Ok(None),
+        let (own, log) = (self.status(&self.state.lock())?, &self.engine.log);
+        let reopen = |at, text, rewind| {
+            let text = format!("the store must be reopened: {text}");
+            Ok(Some((obstacle(ReplicationState::Reopen, at, text), Some(rewind))))
         };
-        let at = own.superseded_at(other);
-        let report = obstacle(ReplicationState::Reopen, at, text);
-        Ok(Some((report, Some(rewind))))
+        let (len, other_len) = (own.segment_len, other.segment_len);
+        if len != other_len {
+            let text = format!("its segments have {len} bytes, the leader's {other_len}");
+            return match log.snapshot().last() {
+                None => reopen(None, text, Rewind::SegmentLen(other_len)),
+                Some(_) => {
+                    Err(Error::new(ErrorKind::Invalid, format!("replace the store: {text}")))
+                }
+            };
+        }
+        let Some(at) = own.superseded_at(other) else { return Ok(None) };
+        if at < own.start || other.start < own.start && self.ends_pending(at)? {
+            let text = format!("the log has diverged at {at}, and retention has deleted too much");
+            return Ok(Some((obstacle(ReplicationState::Behind, None, text), None)));
+        }
+        // After a forced promotion, the logs can differ earlier.
+        if log.record_around(Position::new(at.get() / len * len), at)?.start != at {
+            return Ok(None);
+        }
+        reopen(
+            Some(at),
+            format!("an old leader wrote the records from {at} on"),
+            Rewind::Truncate(at),
+        )
+    }
+
+    /// Returns true if a record from `position` on may have delivered, moved or ended a parked one.
+    /// Retention may have deleted that one, which truncation would make pending again.
+    fn ends_pending(&self, position: Position) -> Result<bool> {
+        let (log, mut is_found) = (&self.engine.log, false);
+        log.walk(position..log.flushed(), &mut |view| {
+            is_found |= view.may_end() || view.topic() == END_TOPIC;
+        })?;
+        Ok(is_found)
     }
 
     /// Returns the result of the last comparison, if the log had diverged.

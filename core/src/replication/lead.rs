@@ -6,10 +6,15 @@ use std::time::Duration;
 use super::node::{Node, NodeState};
 use super::protocol::{FETCH_BYTES, Intent, Request, Status};
 use super::report::FollowerReport;
-use crate::base::offsets::Position;
+use crate::base::offsets::{Position, QueueOffset};
+use crate::checkpoint::OffsetTable;
+use crate::derived::{Bounds, Times};
 use crate::error::Result;
 use crate::read::LocalWatch;
 use crate::tasks::{WaitCondition, WaitTarget};
+
+/// Queues in one response.
+const MAX_QUEUES: usize = 4096;
 
 /// The longest wait for new records.
 const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -24,9 +29,23 @@ impl Node {
                 self.read_flushed(position, FETCH_BYTES)?
             }
             Intent::Read(position) if is_current => self.read_flushed(position, FETCH_BYTES)?,
+            Intent::Offsets(position, known) => self.first_offsets(position, known)?,
             _ => Vec::new(),
         };
         Ok((self.status(&self.state.lock())?, bytes))
+    }
+
+    /// See [`Intent::Offsets`]. Queues that begin at 0 are omitted.
+    fn first_offsets(&self, position: Position, known: usize) -> Result<Vec<u8>> {
+        self.engine.index_to(position)?;
+        let mut queues = Vec::new();
+        for queue in self.engine.queues.all() {
+            let first = QueueOffset::new(queue.first_at(position)?);
+            let row = ((queue.topic().to_owned(), queue.id()), Bounds { min: first, max: first });
+            queues.extend((first > QueueOffset::ZERO).then_some(row));
+        }
+        let queues = queues.into_iter().skip(known).take(MAX_QUEUES).collect();
+        Ok(OffsetTable { position, last: None, queues, times: Times::default() }.encode())
     }
 
     /// Applies a request. Returns true if its sender has promised the same epoch.
@@ -37,7 +56,8 @@ impl Node {
         match intent {
             Intent::Found if is_current => self.save(state, |member| member.is_complete = true)?,
             Intent::Follow(..) if is_current => {
-                let is_counted = sender.listens || self.counts_everyone();
+                let is_peer = |own: &_| *own == (sender.member.node, sender.listens);
+                let is_counted = self.counts_everyone() || state.peers.values().any(is_peer);
                 let (address, position) = (address.to_owned(), sender.end);
                 let report = FollowerReport { address, position, is_rocketmq: false, is_counted };
                 self.acknowledge(state, sender.member.node.to_string(), report);

@@ -14,6 +14,7 @@ use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::{decode, encode};
 use crate::layout::{REPLICATION, private_dir};
+use crate::options::Options;
 use crate::parking::Parking;
 use crate::tasks::{Engine, Task};
 
@@ -39,6 +40,8 @@ pub(super) struct NodeState {
     /// The followers by the address of their connection, each with a name that it keeps when it
     /// reconnects.
     pub followers: BTreeMap<String, (String, FollowerReport)>,
+    /// The id and the option `peer_listen` of the node that last answered at each peer's address.
+    pub peers: BTreeMap<String, (u64, Option<SocketAddr>)>,
 }
 
 impl Node {
@@ -51,6 +54,8 @@ impl Node {
     pub fn load(&self) -> Result<()> {
         let (options, state) = (&self.engine.options, &mut *self.state.lock());
         state.report.state = ReplicationState::Waiting;
+        let text = "the store is a follower, and was not opened for writing with peers or master";
+        state.report.problem = (options.read_only || !options.has_source()).then(|| text.into());
         state.member = match self.read() {
             // Reading messages does not need the role.
             Err(_) if options.read_only => Membership::default(),
@@ -66,13 +71,13 @@ impl Node {
                 self.lead(state, epoch)?;
             }
         }
-        if state.member.is_leader && options.peer_listen.is_some() && !options.read_only {
-            self.save(state, |member| member.min_followers = options.min_followers)?;
+        if state.member.is_leader && !options.read_only {
+            self.save(state, |own| {
+                own.min_followers = options.min_followers.max(own.min_followers)
+            })?;
         }
-        // Otherwise a maintenance command could acknowledge messages that no follower has.
+        // Otherwise a forgotten option would acknowledge messages that no follower has.
         let is_alone = state.member.min_followers > options.min_followers && !options.read_only;
-        let text = "the store is a leader with min_followers, but was opened without peer_listen";
-        state.report.problem = (state.member.is_leader && is_alone).then(|| text.to_owned());
         self.set_leading(state.member.is_leader && !is_alone);
         // Followers may have more than the watermark that a killed process has saved.
         if options.replicates() { self.flush() } else { Ok(()) }
@@ -149,9 +154,9 @@ impl Node {
             return Err(Error::new(ErrorKind::Offline, why.as_str()));
         }
         let member = Membership { is_leader: self.is_leading(), ..state.member.clone() };
-        let start = log.start();
-        let (listens, segment_len) =
-            (engine.options.peer_listen.is_some(), engine.options.segment_size);
+        let gaps = log.snapshot().gaps_in(log.start()..log.appended());
+        let start = gaps.last().map_or(log.start(), |gap| gap.end);
+        let (listens, segment_len) = (engine.options.peer_listen, engine.options.segment_size);
         Ok(Status { member, listens, segment_len, start, end: log.flushed().max(start) })
     }
 
@@ -259,6 +264,10 @@ impl Node {
                 followers: state.followers.values().map(|(_, report)| report.clone()).collect(),
                 ..Replication::default()
             },
+            false if state.member.is_leader => {
+                let problem = Some(lower_minimum(&engine.options, state.member.min_followers));
+                Replication { state: ReplicationState::Waiting, problem, ..Default::default() }
+            }
             false => state.report.clone(),
         };
         let (epoch, address) = (state.member.promised >> 32, address.map(|own| own.to_string()));
@@ -272,6 +281,15 @@ pub(super) fn check_promised(state: &NodeState, epoch: Epoch) -> Result<()> {
         true => Ok(()),
         false => Err(superseded()),
     }
+}
+
+/// Describes that the options would lower the `min_followers` of the group, which is `count`.
+pub(super) fn lower_minimum(options: &Options, count: u32) -> String {
+    format!(
+        "the group has min_followers {count}, but this node {}: open it with the options of the \
+         group, or promote it with force",
+        options.min_followers
+    )
 }
 
 pub(super) fn superseded() -> Error {

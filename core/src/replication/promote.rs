@@ -5,7 +5,8 @@
 //! `min_followers` nodes are missing, one of those that promise the new epoch has it. That node
 //! also belongs to every quorum that an old leader needs for further acknowledgements.
 
-use super::node::{Node, check_promised};
+use super::follow::Upstream;
+use super::node::{Node, check_promised, lower_minimum};
 use super::protocol::{Call, Epoch, Intent, Status};
 use super::report::ReplicationState;
 use crate::error::{Error, ErrorKind, Result};
@@ -20,29 +21,31 @@ pub fn promote(node: &Node, call: &mut Call<'_>, force: bool) -> Result<()> {
     }
     // A promotion that cannot succeed must not depose a working leader.
     let mut failures = Vec::new();
-    let asked = ask_all(node, &node.engine.options.peers, Intent::Ask, call, &mut failures);
+    let mut asked = ask_all(node, &node.engine.options.peers, Intent::Ask, call, &mut failures);
     if node.is_leading() {
         return Ok(());
     }
     let known = with_own(node, &asked)?;
     let is_first = known.iter().all(|own| own.member.epochs.is_empty());
-    // Without all nodes, both sides of a partition could found a group, and the two would never
-    // merge.
-    let limit = if is_first { Some(0) } else { smallest_quorum(&known) }.filter(|_| !force);
+    let limit = if force { None } else { missing_limit(node, &known, is_first)? };
     let check = |answers: &Answers<'_>, failures: &[String]| match limit {
         Some(limit) => check_quorum(node, &with_own(node, answers)?, failures, is_first, limit),
         None => Ok(()),
     };
     check(&asked, &failures)?;
+    let addresses: Vec<_> = asked.iter().map(|own| own.0).collect();
+    // A peer that was asked before this node learned of a later epoch cannot be read yet.
+    let promised = node.state.lock().member.promised;
+    asked.retain(|(_, status)| status.member.promised == promised);
+    find_source(node, asked, call, force)?;
+
     let epoch = node.promise_next(&mut node.state.lock())?;
     let intent = if is_first { Intent::Found } else { Intent::Ask };
-    let promised = ask_all(node, asked.iter().map(|own| own.0), intent, call, &mut failures);
+    let promised = ask_all(node, addresses, intent, call, &mut failures);
     check_promised(&node.state.lock(), epoch)?;
     check(&promised, &failures)?;
-    let own = node.status(&node.state.lock())?.progress();
-    let best = promised.into_iter().max_by_key(|(_, status)| status.progress());
-    if let Some((address, status)) = best.filter(|(_, status)| status.progress() > own) {
-        catch_up(node, epoch, address, status, call)?;
+    if let Some((address, status)) = find_source(node, promised, call, force)? {
+        catch_up(node, epoch, node.attach(address, status, call)?, call)?;
     }
     node.lead(&mut node.state.lock(), epoch)
 }
@@ -72,10 +75,20 @@ fn with_own(node: &Node, answers: &Answers<'_>) -> Result<Vec<Status>> {
     Ok(answers.iter().map(|(_, status)| status.clone()).chain([own]).collect())
 }
 
-/// Returns the lowest `min_followers` with which a leader may have acknowledged records, if any
-/// has.
-fn smallest_quorum(nodes: &[Status]) -> Option<usize> {
-    nodes.iter().map(|own| own.member.min_followers as usize).filter(|&count| count > 0).min()
+/// Returns how many nodes may be missing, or `None` if no append has waited for followers.
+fn missing_limit(node: &Node, nodes: &[Status], is_first: bool) -> Result<Option<usize>> {
+    let options = &node.engine.options;
+    let counts = nodes.iter().map(|own| own.member.min_followers).filter(|&count| count > 0);
+    match counts.min() {
+        // Otherwise both sides of a partition could found a group, and the two would never merge.
+        _ if is_first => Ok(Some(0)),
+        Some(count) if count > options.min_followers => {
+            Err(Error::new(ErrorKind::Invalid, lower_minimum(options, count)))
+        }
+        Some(count) => Ok(Some(count as usize)),
+        // The option may have been raised while these nodes were offline.
+        None => Ok((options.min_followers > 0).then_some(1)),
+    }
 }
 
 /// Checks that at most `limit` nodes are missing, so that one of `nodes` has every acknowledged
@@ -89,32 +102,56 @@ fn check_quorum(
 ) -> Result<()> {
     let new = nodes.iter().filter(|own| !own.member.is_complete && !is_first).count();
     let text = match failures.len() + new {
-        _ if node.engine.options.peers.is_empty() && !is_first => "peers is not set".to_owned(),
+        _ if node.engine.options.peers.is_empty() && !is_first => {
+            "cannot promote without force: the option peers is not set".to_owned()
+        }
         missing if missing <= limit => return Ok(()),
-        _ => format!("{} are unreachable and {new} have not caught up yet", failures.len()),
+        _ if is_first => "the first promotion needs all nodes".to_owned(),
+        _ => format!(
+            "cannot promote without force, which can lose messages (unreachable nodes: {}, new \
+             nodes: {new})",
+            failures.len()
+        ),
     };
-    let text = format!("cannot promote without force, other nodes may have more messages: {text}");
     let text = [&[text], failures].concat().join("; ");
     Err(Error::new(ErrorKind::Offline, text).with_limit(limit as u64))
 }
 
-/// Copies what the node at `address` has more.
-fn catch_up(
+/// Returns the most advanced peer if it is ahead of this node. Fails if its log does not continue
+/// this one; `force` ignores such peers.
+fn find_source<'a>(
     node: &Node,
-    epoch: Epoch,
-    address: &str,
-    status: Status,
+    mut answers: Answers<'a>,
     call: &mut Call<'_>,
-) -> Result<()> {
-    let mut source = node.attach(address, status, call)?.map_err(|(report, _)| {
-        let is_behind = report.state == ReplicationState::Behind;
-        let text = format!("promote {address} instead: {}", report.problem.unwrap_or_default());
-        Error::new(if is_behind { ErrorKind::Gone } else { ErrorKind::Invalid }, text)
-    })?;
+    force: bool,
+) -> Result<Option<(&'a String, Status)>> {
+    let own = node.status(&node.state.lock())?.progress();
+    answers.sort_by_key(|(_, status)| status.progress());
+    while let Some((address, status)) = answers.pop_if(|(_, status)| status.progress() > own) {
+        match node.compare(address, &status, call)? {
+            None => return Ok(Some((address, status))),
+            Some(_) if force => {}
+            Some((report, _)) => {
+                let text = format!(
+                    "{address} has a more advanced log that does not continue this one ({}): \
+                     promote that node to keep its log, or this one with force",
+                    report.problem.unwrap_or_default()
+                );
+                let is_behind = report.state == ReplicationState::Behind;
+                let kind = if is_behind { ErrorKind::Gone } else { ErrorKind::Invalid };
+                return Err(Error::new(kind, text));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Copies what `source` has more.
+fn catch_up(node: &Node, epoch: Epoch, mut source: Upstream, call: &mut Call<'_>) -> Result<()> {
     while source.next < source.status.end {
-        let (_, bytes) = node.ask_in(epoch, address, Intent::Read(source.next), call)?;
+        let (_, bytes) = node.ask_in(epoch, &source.address, Intent::Read(source.next), call)?;
         if bytes.is_empty() {
-            let text = format!("{address} has deleted records that this node lacks");
+            let text = format!("{} has deleted records that this node lacks", source.address);
             return Err(Error::new(ErrorKind::Gone, text).with_offset(source.next.get()));
         }
         node.store(&mut source, &bytes)?;

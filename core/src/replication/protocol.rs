@@ -1,5 +1,7 @@
 //! What nodes save and tell each other (`FORMAT.md`, section 8).
 
+use std::net::SocketAddr;
+
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::Position;
@@ -38,9 +40,10 @@ pub struct Membership {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Status {
     pub member: Membership,
-    /// A promotion can reach the node.
-    pub listens: bool,
+    /// The option `peer_listen`.
+    pub listens: Option<SocketAddr>,
     pub segment_len: u64,
+    /// Start of the part of the log that has no gap.
     pub start: Position,
     /// End of the durable part of the log.
     pub end: Position,
@@ -60,6 +63,9 @@ pub enum Intent {
     Ask,
     /// To become the first leader of the group. No node can lack acknowledged records yet.
     Found,
+    /// The first offset of each queue at this position, as an offset table, without this many
+    /// queues that the sender already has.
+    Offsets(Position, usize),
     /// The bytes at this position.
     Read(Position),
     /// The same, after waiting at most this many milliseconds for them. The sender's log is a
@@ -68,7 +74,7 @@ pub enum Intent {
 }
 
 impl Membership {
-    /// Returns false if the next epoch would overflow.
+    /// Returns false for an epoch that no group reaches, so that counting on cannot overflow.
     pub fn is_valid(&self) -> bool {
         self.promised <= i64::MAX as u64
     }
@@ -125,14 +131,14 @@ mod tests {
         let epochs = epochs.iter().map(|&(epoch, start)| (epoch, Position::new(start))).collect();
         let member = Membership { epochs, ..Membership::default() };
         let (start, end) = (Position::ZERO, Position::new(end));
-        Status { member, listens: true, segment_len: 4096, start, end }
+        Status { member, listens: None, segment_len: 4096, start, end }
     }
 
     #[test]
     fn only_a_later_epoch_supersedes_records() {
         let leader = status(&[(1, 0), (3, 150)], 300);
-        let rows: [(&[(Epoch, u64)], u64, Option<u64>); 6] = [
-            (&[(1, 0)], 150, None),
+        let rows = [
+            ([(1, 0)].as_slice(), 150, None),
             (&[(1, 0)], 200, Some(150)),
             (&[(1, 0), (2, 100)], 120, Some(100)),
             (&[(1, 0), (2, 100)], 80, None),

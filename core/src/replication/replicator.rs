@@ -94,8 +94,11 @@ impl Replicator {
         let mut reader = caller(&self.network);
         // A connection can time out while an unreachable peer is asked, so questions use new ones.
         let call = &mut |address: &str, request: &Request| match request.intent {
-            Intent::Read(_) => reader(address, request),
-            _ => caller(&self.network)(address, request),
+            Intent::Ask | Intent::Found => {
+                reader = caller(&self.network);
+                caller(&self.network)(address, request)
+            }
+            _ => reader(address, request),
         };
         promote(&self.node, call, force)
     }
@@ -126,7 +129,11 @@ fn follow(node: &Arc<Node>, network: &Network, closing: &Notifier) {
         };
         if !is_busy {
             let searches = is_founded || options.master.is_none();
-            let searches = searches && node.report(None).state == ReplicationState::Waiting;
+            // A leader counts a follower only after it has answered at the address of a peer.
+            let searches = match node.report(None).state {
+                ReplicationState::Leading => node.state.lock().peers.len() < options.peers.len(),
+                state => searches && state == ReplicationState::Waiting,
+            };
             closing.wait(if searches { SEARCH_PAUSE } else { LONG_PAUSE });
         }
     }

@@ -38,7 +38,8 @@ impl Store {
     /// appended or none. Returns where the first one was stored.
     ///
     /// If the process crashes, either all messages survive or none. After a power failure, the
-    /// first part of a batch may survive if this call had not returned.
+    /// first part of a batch may survive if this call had not returned. So it may after a change
+    /// of the leader.
     ///
     /// # Errors
     /// As [`Store::append`]. Also `Invalid` if there are no messages, or if their topics, queues or

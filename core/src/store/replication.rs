@@ -13,8 +13,9 @@ impl Store {
     /// this store copies what they have more. It then has every message whose append has returned
     /// with `min_followers`. Each unreachable peer takes `peer_timeout`.
     ///
-    /// With `force`, this succeeds although too many peers are unreachable. Acknowledged messages
-    /// can then be lost, and an old leader can continue on the other side of a partition.
+    /// With `force`, this succeeds although too many peers are unreachable, `min_followers` is
+    /// lower than before, or a peer has another log. Acknowledged messages can then be lost, and an
+    /// old leader can continue on the other side of a partition.
     ///
     /// A store opened with `read_only` and `shared` asks the owner, and never becomes it.
     ///
@@ -23,7 +24,7 @@ impl Store {
     ///   first promotion of a group needs all nodes.
     /// - `NotLeader`: another node is being promoted.
     /// - `Invalid`: this log has diverged from the most advanced one, whose node the message names;
-    ///   or the store was opened read-only and has no owner.
+    ///   `min_followers` is lower than in the group; or the store is read-only and has no owner.
     /// - `Gone`: this log ends before the most advanced one begins.
     /// - `Io`, `Full`, `Poisoned`, `Closed`: as [`Store::append`], or a connection failed.
     ///

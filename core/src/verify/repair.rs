@@ -16,7 +16,7 @@ use crate::directory::{check_ownership, find_aside, set_aside};
 use crate::disk::journal::Journal;
 use crate::disk::{Access, Clock, Disk, File};
 use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{STATE, private_dir};
+use crate::layout::{REPLICATION, STATE, private_dir};
 use crate::log::{fill, save_bytes, save_file};
 use crate::options::{OnDamage, Options};
 use crate::recovery::Survey;
@@ -273,9 +273,12 @@ impl RepairPlan {
     /// checks the records of the new file.
     ///
     /// # Errors
+    /// `Invalid` if records would be removed from the middle of a replicated log.
+    ///
     /// `Locked` while the store is open elsewhere, or any error of opening, closing and writing the
     /// store. Run another verification before you try again; saved files are kept.
     pub fn apply(self) -> Result<Vec<PathBuf>> {
+        self.check_not_replicated()?;
         let mut saved = Vec::new();
         {
             let _locks = self.lock()?;
@@ -309,6 +312,20 @@ impl RepairPlan {
         saved.extend(store.recovery().salvaged_path.clone());
         store.close()?;
         Ok(saved)
+    }
+
+    /// Refuses to remove records from the middle of a replicated log: the node would still count as
+    /// having them, and could be promoted.
+    fn check_not_replicated(&self) -> Result<()> {
+        let path = private_dir(&self.survey.root).join(REPLICATION);
+        let removes =
+            |own: &_| matches!(own, RepairAction::Pad { .. } | RepairAction::Abandon { .. });
+        if self.actions.iter().any(removes) && self.survey.disk.stat(&path)?.is_some() {
+            let text = "cannot repair the log of a replicated store: replace it with a new follower, \
+                        or remove this file if no other node has the log";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&path));
+        }
+        Ok(())
     }
 
     /// Locks the store and its directories, so that neither this store nor another root that uses

@@ -4,8 +4,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
-use spanlog::{ErrorKind, Message, Position, ReplicationState, Store};
-use spanlog_tests::small_store::{ROOT, TOPIC, append, check, files, try_append};
+use spanlog::{
+    Disk, ErrorKind, Message, Position, RepairPlan, ReplicationState, Store, Verification,
+};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, check, files, try_append};
 
 use crate::{HANG_TIMEOUT, Machine, group, pair, wait_for, wait_for_copy};
 
@@ -77,6 +79,63 @@ fn a_follower_of_a_restored_leader_waits_for_the_operator() {
         Store::truncate_on(second.disk.clone(), ROOT, &second.options, end).unwrap();
         wait_for_copy(&second.open(), &leader);
     }
+}
+
+#[test]
+fn a_diverged_node_is_promoted_only_with_force() {
+    let machines = group::<2>();
+    let [first, second] = machines.each_ref().map(Machine::open);
+    first.promote(false).unwrap();
+    append(&first, 0..5);
+    let backup = machines[0].disk.kill().into();
+    append(&first, 5..7);
+    drop((second, first));
+    let restored = Machine { disk: backup, ..machines[0].with(&[("replication_timeout", "0ms")]) };
+    let first = restored.open();
+    (100..110).for_each(|number| drop(try_append(&first, number).unwrap_err()));
+
+    let second = machines[1].open();
+    assert_eq!(second.promote(false).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(first.replication().unwrap().state, ReplicationState::Leading);
+    second.promote(true).unwrap();
+    check(&second, 0..7);
+    drop(first);
+    wait_for(&restored.open(), |own| own.state == ReplicationState::Diverged);
+}
+
+#[test]
+fn an_old_leader_that_has_moved_a_pending_message_must_be_replaced() {
+    let machines = group::<2>();
+    let [old, new] = machines.each_ref().map(Machine::open);
+    old.promote(false).unwrap();
+    old.prepare(&Message::new("pending", 0, b"")).unwrap();
+    append(&old, 0..40);
+    drop(new);
+    assert_eq!(old.trim(Position::new(4096)).unwrap().get(), 4096);
+    drop(old);
+    let new = machines[1].open();
+    new.promote(false).unwrap();
+    wait_for(&machines[0].open(), |own| own.state == ReplicationState::Behind);
+}
+
+#[test]
+fn a_replicated_log_is_repaired_only_after_it_has_left_its_group() {
+    let [machine, follower] = pair();
+    append(&machine.open(), 0..100);
+    let root = Path::new(ROOT);
+    machine.disk.lose(&root.join("commitlog/00000000000000004096"));
+    let repair = || {
+        let options = bare_options().allow_offline(true);
+        let mut verification = Verification::on(machine.disk.clone(), ROOT, &options).unwrap();
+        verification.run().unwrap();
+        RepairPlan::of(&verification).unwrap().apply()
+    };
+    assert_eq!(repair().unwrap_err().kind(), ErrorKind::Invalid);
+    machine.disk.remove(&root.join(".spanlog/replication")).unwrap();
+    repair().unwrap();
+    let (leader, follower) = (machine.open(), follower.open());
+    wait_for_copy(&follower, &leader);
+    assert_eq!(follower.watermarks().start.get(), 8192);
 }
 
 #[test]

@@ -34,12 +34,55 @@ fn a_follower_copies_the_log_and_refuses_appends() {
 fn a_new_follower_takes_the_segment_length_and_the_start_of_the_leader() {
     let machines = pair();
     let leader = machines[0].open();
+    leader.append(&Message::new("expired", 0, b"")).unwrap();
     append(&leader, 0..100);
     let start = leader.trim(Position::new(8192)).unwrap();
     let follower = machines[1].with(&[("segment_size", "1MiB")]).open();
     wait_for_copy(&follower, &leader);
     assert_eq!((follower.options().segment_size, follower.watermarks().start), (4096, start));
     assert_eq!(survivors(&follower).numbers, survivors(&leader).numbers);
+
+    let disk = machines[1].disk.crash(&mut || false).into();
+    let promoted = Machine { disk, ..Machine::new(&[]) }.open();
+    promoted.promote(true).unwrap();
+    let receipt = promoted.append(&Message::new("expired", 0, b"")).unwrap();
+    assert_eq!(receipt.queue_offset.get(), 1);
+}
+
+#[test]
+fn a_follower_that_is_not_a_peer_does_not_count() {
+    let machines = group::<2>().map(|own| own.with(&[("replication_timeout", "0ms")]));
+    let [leader, peer] = machines.each_ref().map(Machine::open);
+    leader.promote(false).unwrap();
+    drop(peer);
+    let copy = machines[1].with(&[("peer_listen", &new_address())]).open();
+    try_append(&leader, 0).unwrap_err();
+    wait_for_copy(&copy, &leader);
+    let end = leader.watermarks().appended;
+    let report = wait_for(&leader, |own| own.followers.iter().any(|own| own.position == end));
+    assert_eq!(report.acknowledged, Some(Position::ZERO));
+}
+
+#[test]
+fn only_a_forced_promotion_lowers_min_followers() {
+    let machines = group::<2>();
+    let [first, second] = machines.each_ref().map(Machine::open);
+    first.promote(false).unwrap();
+    drop(second);
+    let second = machines[1].with(&[("min_followers", "0")]).open();
+    assert_eq!(second.promote(false).unwrap_err().kind(), ErrorKind::Invalid);
+    append(&first, 0..1);
+    drop((first, second));
+    let first = machines[0].with(&[("min_followers", "0")]).open();
+    assert_eq!(try_append(&first, 1).unwrap_err().kind(), ErrorKind::NotLeader);
+    first.promote(true).unwrap();
+    append(&first, 1..2);
+}
+
+#[test]
+fn the_first_promotion_needs_all_nodes() {
+    let store = group::<2>()[0].open();
+    assert_eq!(store.promote(false).unwrap_err().kind(), ErrorKind::Offline);
 }
 
 #[test]
@@ -95,7 +138,7 @@ fn a_leader_that_needs_followers_refuses_appends_without_its_options() {
     drop(machine.open());
     let alone = machine.with(&[("min_followers", "0"), ("peer_listen", "none")]).open();
     assert_eq!(try_append(&alone, 0).unwrap_err().kind(), ErrorKind::NotLeader);
-    assert_eq!(alone.promote(false).unwrap_err().kind(), ErrorKind::Offline);
+    assert_eq!(alone.promote(false).unwrap_err().kind(), ErrorKind::Invalid);
     alone.promote(true).unwrap();
     append(&alone, 0..1);
 }

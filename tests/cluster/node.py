@@ -8,11 +8,13 @@ from contextlib import ExitStack
 from jvm import reserve_broker_port
 from server import HANG_TIMEOUT, spanlog, wait_until
 
-PATIENT = ("--peer-timeout=60s", "--replication-timeout=10m")
-
 
 class Node:
     """A store and its server. `address` is reserved for --peer-listen."""
+
+    timeouts = ("--peer-timeout=60s", "--replication-timeout=10m")
+    # The start of the command line of the server.
+    launcher = ()
 
     def __init__(self, root):
         self.root, self.process, self._ports = root, None, ExitStack()
@@ -29,7 +31,8 @@ class Node:
     def serve(self, *options):
         """Starts the server, and waits until it has opened the store."""
         before = self.output.count('"state"')
-        command = [os.environ["SPANLOG"], "serve", "--json", "--root", self.root, *PATIENT]
+        command = [*self.launcher, os.environ["SPANLOG"], "serve", "--json", *self.timeouts]
+        command += ["--root", self.root]
         with self._log.open("a") as log:
             self.process = subprocess.Popen([*command, *options], stdout=log, stderr=log)
         wait_until(lambda: self.output.count('"state"') > before or self.process.poll())
@@ -79,7 +82,7 @@ def read_log(root, end):
 
 def assert_equal_logs(node, broker, segments):
     """Checks that a broker has every byte of a node's log, which has at least `segments`."""
-    end = node.report()["flushed"]
+    end = node.run("inspect")[0]["watermarks"]["appended"]
     own, other = read_log(node.root, end), read_log(broker.root, end)
     assert len(own) >= segments and own.keys() == other.keys()
     assert [base for base in own if own[base] != other[base]] == []

@@ -17,8 +17,8 @@ use crate::replication::{summary, to_json};
 
 const AFTER_HELP: &str = "\
 Examples:
-  spanlog serve --root /data/a --peer-listen 7001 --peers localhost:7001,localhost:7002
-  spanlog serve --root /data/b --peer-listen 7002 --peers localhost:7001,localhost:7002
+  spanlog serve --root /data/a --peer-listen 7001 --peers 7001,7002 --min-followers 1
+  spanlog serve --root /data/b --peer-listen 7002 --peers 7001,7002 --min-followers 1
   spanlog promote --root /data/a
   spanlog append --root /data/a --shared --topic orders 'two teapots'
   spanlog serve --root /data/copy --master broker:10912

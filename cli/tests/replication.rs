@@ -93,7 +93,8 @@ fn a_follower_copies_the_log_and_is_promoted() {
     assert!(text.starts_with("leading 1 follower, epoch 1") && text.contains("spanlog"), "{text}");
     assert_eq!(two.run("append --shared --topic t no --json").error(15)["kind"], "not_leader");
 
-    assert_eq!(two.run("promote --json").object()["state"], "leading");
+    assert_eq!(two.run("promote --json").error(3)["kind"], "invalid");
+    assert_eq!(two.run("promote --force --json").object()["state"], "leading");
     assert_eq!(one.run("append --shared --topic t no").code, 15);
     two.run("append --shared --topic t --delay 1ms second").text();
     wait_until(|| bodies(&two) == ["first", "second"]);

@@ -271,7 +271,8 @@ impl Node {
     /// Sets what a follower reports, and logs changes.
     pub(super) fn set_report(&self, new: Replication) {
         let old = &mut self.state.lock().report;
-        let is_new = (old.state, &old.leader) != (new.state, &new.leader);
+        let kind = |own: &Replication| (own.state, own.leader.clone(), own.problem.is_some());
+        let is_new = kind(old) != kind(&new);
         if is_new && !self.is_leading() && !self.engine.is_closed() {
             match (&new.problem, &new.leader) {
                 (Some(problem), _) => log::warn!("cannot follow: {problem}"),

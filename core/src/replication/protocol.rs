@@ -116,7 +116,9 @@ pub fn random_id() -> u64 {
 }
 
 #[cfg(test)]
-pub use super::simulation_tests::random_id;
+pub fn random_id() -> u64 {
+    super::simulation_tests::random_id()
+}
 
 /// Returns an epoch after `epoch`.
 pub fn epoch_after(epoch: Epoch) -> Epoch {

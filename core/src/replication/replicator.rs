@@ -155,7 +155,10 @@ fn caller(network: &Network) -> impl FnMut(&str, &Request) -> Result<(Status, Ve
 fn greet(network: &Network, address: &str) -> Result<Stream> {
     let (mut stream, mut greeting) = (network.connect(address)?, [0; 8]);
     stream.write_all(&GREETING)?;
-    stream.read_exact(&mut greeting)?;
+    stream.read_exact(&mut greeting).map_err(|error| {
+        let hint = "check its options peer_allow and peer_ca, and this node's certificate";
+        Error::new(error.kind(), format!("the peer has not answered ({error}): {hint}"))
+    })?;
     let text = "the peer is not a spanlog node of this version";
     if greeting == GREETING { Ok(stream) } else { Err(Error::new(ErrorKind::Version, text)) }
 }

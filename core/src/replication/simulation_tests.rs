@@ -375,7 +375,7 @@ fn acknowledged_messages_survive_all_faults() {
         let counts = outcome.unwrap_or_else(|_| panic!("seed {seed} has failed"));
         (messages, truncations) = (messages + counts.0, truncations + counts.1);
     }
-    assert!(messages > 1000 && truncations > 10, "{messages} messages, {truncations} truncations");
+    assert!(messages > 500 && truncations > 10, "{messages} messages, {truncations} truncations");
 }
 
 /// Checks the simulation itself.

@@ -321,8 +321,8 @@ impl RepairPlan {
         let removes =
             |own: &_| matches!(own, RepairAction::Pad { .. } | RepairAction::Abandon { .. });
         if self.actions.iter().any(removes) && self.survey.disk.stat(&path)?.is_some() {
-            let text = "cannot repair the log of a replicated store: replace it with a new follower, \
-                        or remove this file if no other node has the log";
+            let text = "cannot repair the log of a replicated store: replace it with a new \
+                        follower, or remove this file if no other node has the log";
             return Err(Error::new(ErrorKind::Invalid, text).at(&path));
         }
         Ok(())

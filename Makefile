@@ -1,52 +1,48 @@
-# The targets demo, test, stress, bench, lint and release install missing dependencies on a Debian-like machine.
-.PHONY: help demo test stress bench bench-peers bench-brokers lint fmt release install clean
+# The targets that use xtask install missing dependencies on a Debian-like machine.
+.PHONY: help demo demo-replication test test-system stress lint fmt bench bench-peers bench-brokers
+.PHONY: release install clean
+
+export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
+XTASK = scripts/setup.sh && cargo xtask
 
 help:
-	@echo "make demo    build spanlog and demonstrate it"
-	@echo "make test    run every test once"
-	@echo "make stress  repeat randomized and concurrent tests while the machine is busy"
-	@echo "make bench   run the benchmarks"
-	@echo "make bench-peers   compare spanlog with other stores"
-	@echo "make bench-brokers compare the brokers with RocketMQ and mosquitto"
-	@echo "make lint    check format, dependencies and lints"
-	@echo "make fmt     format the source"
-	@echo "make release build, check and list the packages of all platforms"
+	@echo "make demo               build spanlog and demonstrate it"
+	@echo "make demo-replication   demonstrate a failover, with a slave of RocketMQ"
+	@echo "make test               test the engine, the command and the packages"
+	@echo "make test-system        lints, RocketMQ, clusters, brokers, sanitizers and bundlers"
+	@echo "make stress             repeat randomized and concurrent tests while the machine is busy"
+	@echo "make lint               check dependencies, lints and documentation"
+	@echo "make fmt                format the source"
+	@echo "make bench              run the benchmarks"
+	@echo "make bench-peers        compare spanlog with other stores"
+	@echo "make bench-brokers      compare the brokers with RocketMQ and mosquitto"
+	@echo "make release            build, check and list the packages of all platforms"
 	@echo "make install PREFIX=/usr/local [SLIM=1]   install the C and C++ library"
-	@echo "make clean   remove all build output"
+	@echo "make clean              remove all build output"
+	@echo "cargo xtask help        lists the suites and other commands"
 
-demo:
-	@scripts/setup.sh demo
-	@scripts/demo.sh
+demo test test-system bench release:
+	@$(XTASK) $@
 
-test:
-	@scripts/test.sh
+demo-replication:
+	@$(XTASK) demo replication
 
+stress: export SPANLOG_ROUNDS ?= 10
 stress:
-	@scripts/test.sh stress
-
-bench:
-	@scripts/setup.sh demo
-	@scripts/bench.sh
-
-bench-peers:
-	@scripts/setup.sh test
-	@scripts/bench-peers.sh
-
-bench-brokers:
-	@scripts/setup.sh test
-	@scripts/bench-rocketmq.sh
-	@scripts/bench-mqtt.sh
+	@$(XTASK) stress
 
 lint:
-	@scripts/test.sh lint
+	@$(XTASK) test lints
 
 fmt:
 	@cargo fmt --all
 	@cargo fmt --manifest-path brokers/rocketmq/Cargo.toml
 
-release:
-	@scripts/setup.sh test
-	@scripts/release.sh
+bench-peers:
+	@$(XTASK) bench peers
+
+bench-brokers:
+	@$(XTASK) bench rocketmq mqtt
 
 PREFIX ?= /usr/local
 install:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the binary packages of platforms: a wheel, an npm package, an archive with the C library and
-# the command, and for glibc the Debian packages. Runs on Linux.
+# the command, and for glibc the Debian packages. `cargo xtask release` runs it.
 #
 #   packaging/build.sh FOLDER PLATFORM...     a PLATFORM is a Rust target from packaging/platforms.sh
 #
@@ -11,7 +11,6 @@ set -euo pipefail
 out=$(realpath -m "$1")
 shift
 cd "$(dirname "$0")/.."
-source scripts/python.sh
 source packaging/platforms.sh
 profile=${PROFILE:-dist}
 export MACOSX_DEPLOYMENT_TARGET=$oldest_macos

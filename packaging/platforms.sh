@@ -3,6 +3,8 @@ version=$(sed -nE '/^\[workspace.package\]/,/^\[/s/^version = "(.*)"/\1/p' Cargo
 platforms=({x86_64,aarch64}-{unknown-linux-{gnu,musl},apple-darwin})
 oldest_glibc=2.28
 oldest_macos=11.0
+# The tools from PyPI, which `cargo xtask release` installs and puts on the PATH.
+tools=${CARGO_TARGET_DIR:-}/python-tools
 
 # debian_arch PLATFORM: prints Debian's name of the processor.
 debian_arch() {
@@ -28,7 +30,7 @@ binutils() {
 }
 
 # cross_compiler PLATFORM: prints the path of a C compiler and linker for the platform. It is zig,
-# which contains the headers and symbols of all these systems. Requires scripts/python.sh.
+# which contains the headers and symbols of all these systems.
 cross_compiler() {
     local script=$tools/bin/$1-cc system
     case $1 in

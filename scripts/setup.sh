@@ -1,58 +1,15 @@
 #!/usr/bin/env bash
-# Installs the missing build and test dependencies on a Debian-like machine.
-#
-#   scripts/setup.sh build    a C toolchain and Rust
-#   scripts/setup.sh demo     also Python, Node.js, and Java and Maven (for RocketMQ)
-#   scripts/setup.sh test     also mkfs, ip, tools for C, qemu
-#
-# Fails only if the project cannot be built. Prints other dependencies that it could not install; tests
-# that need them are skipped.
+# Installs a C toolchain and Rust on a Debian-like machine, unless they exist. `cargo xtask` installs
+# everything else when a step needs it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-purpose=${1:-test}
 export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH:/usr/sbin:/sbin"
 
 have() { command -v "$1" >/dev/null 2>&1; }
 
-# have_jdk: succeeds if a JDK of Java 17 or later is installed. A runtime cannot compile the tests.
-have_jdk() {
-    have javac && [ "$(javac -version 2>&1 | sed -E 's/^javac ([0-9]+).*/\1/')" -ge 17 ]
-}
-
 needed=()
 have cc && have make || needed+=(build-essential)
-have git || needed+=(git)
 have cargo || have rustup || have curl || needed+=(curl ca-certificates)
-if [ "$purpose" != build ]; then
-    have python3 && python3 -c 'import ensurepip, venv' || needed+=(python3 python3-venv)
-    have node && have npm || needed+=(nodejs npm)
-    have_jdk || needed+=(default-jdk-headless)
-    have mvn || needed+=(maven)
-fi
-if [ "$purpose" = test ]; then
-    have mkfs.ext4 || needed+=(e2fsprogs)
-    have mkfs.btrfs || needed+=(btrfs-progs)
-    have losetup && have mount || needed+=(util-linux mount)
-    have ip || needed+=(iproute2)
-    have mosquitto_pub || needed+=(mosquitto-clients)
-    # For the tests of the C interface.
-    have clang++ || needed+=(clang libclang-rt-14-dev)
-    have valgrind || needed+=(valgrind)
-    have cmake || needed+=(cmake)
-    have pkg-config || needed+=(pkg-config)
-    [ -e /usr/include/cjson/cJSON.h ] || needed+=(libcjson-dev)
-    [ -e /usr/include/librdkafka/rdkafka_mock.h ] || needed+=(librdkafka-dev)
-    have curl || needed+=(curl)
-    # For brokers/rocketmq.
-    have protoc || needed+=(protobuf-compiler)
-    [ -e /usr/include/google/protobuf/duration.proto ] || needed+=(libprotobuf-dev)
-    have openssl || needed+=(openssl)
-    # For the packages of other platforms.
-    have aarch64-linux-gnu-gcc || needed+=(gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
-    have x86_64-linux-gnu-gcc || needed+=(gcc-x86-64-linux-gnu libc6-dev-amd64-cross)
-    have qemu-aarch64-static || needed+=(qemu-user-static)
-    have bwrap || needed+=(bubblewrap)
-fi
 
 install_packages() {
     local as_root=()

@@ -1,4 +1,4 @@
-//! The benchmarks: `make bench`, or `scripts/bench.sh NAME...` for some of them.
+//! The benchmarks: `make bench`, or `cargo xtask bench NAME...` for some of them.
 //!
 //! Most results have a baseline that is measured alternately in the same run; see `harness`.
 //! Messages have a topic of 16 characters, tags, a key, a property, a unique ID and both checksums,

@@ -1,7 +1,7 @@
 //! Replicated appends of 1 KiB, with a leader and a follower in one process.
 //!
 //! The baselines are RocketMQ's store and its slave in one JVM. They are measured if
-//! `BENCH_CLASSPATH` has their libraries, which `scripts/bench-replication.sh` ensures.
+//! `BENCH_CLASSPATH` has their libraries, which `cargo xtask bench` ensures.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};

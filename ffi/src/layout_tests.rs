@@ -1,9 +1,9 @@
-//! Checks the layout of all structures: they have no padding, and `tests/c/layout.c` asserts that
-//! the C compiler uses the same sizes and offsets. `BLESS=1` updates that file.
-#![allow(clippy::disallowed_methods, reason = "a test reads and writes files")]
+//! Checks the layout of all structures: they have no padding, and the C compiler finds the same
+//! sizes and offsets in the header.
 
-use std::fmt::Write as _;
+use std::io::Write;
 use std::mem::{offset_of, size_of};
+use std::process::{Command, Stdio};
 
 use crate::append::spanlog_receipt;
 use crate::batch::spanlog_batch_info;
@@ -91,30 +91,31 @@ fn structures_have_no_padding() {
     }
 }
 
-#[test]
-fn c_layout_assertions_are_up_to_date() {
-    let mut expected = "/* Asserts the sizes and offsets that the library uses. Generated \
-                    by ffi/src/layout_tests.rs; do not edit. */\n#include <spanlog.h>\n\n\
-                    #define AT(structure, field, offset) \\\n    _Static_assert(\
-                    offsetof(structure, field) == (offset), #structure \".\" #field)\n\
-                    #define SIZE(structure, size) \
-                    _Static_assert(sizeof(structure) == (size), #structure)\n"
-        .to_owned();
-    for Layout { name, size, fields } in layouts() {
-        writeln!(expected, "\nSIZE({name}, {size});").expect("writing to a string succeeds");
+/// Returns true if the C compiler confirms the layouts. Otherwise it prints the differences.
+fn header_has(layouts: &[Layout]) -> bool {
+    let mut program = String::from("#include <spanlog.h>\n");
+    for Layout { name, size, fields } in layouts {
+        program += &format!("_Static_assert(sizeof({name}) == {size}, \"size\");\n");
         for (field, offset, _) in fields {
             let field = field.trim_start_matches("r#");
-            writeln!(expected, "AT({name}, {field}, {offset});")
-                .expect("writing to a string succeeds");
+            let condition = format!("offsetof({name}, {field}) == {offset}");
+            program += &format!("_Static_assert({condition}, \"{name}.{field}\");\n");
         }
     }
-    expected += "\nint main(void) { return 0; }\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/c/layout.c");
-    if std::env::var_os("BLESS").is_some() {
-        std::fs::write(path, &expected).expect("layout.c can be written");
-    }
-    assert!(
-        std::fs::read_to_string(path).unwrap_or_default() == expected,
-        "layout.c is out of date: run with BLESS=1"
-    );
+    let include = concat!(env!("CARGO_MANIFEST_DIR"), "/../include");
+    let mut compiler = Command::new("cc")
+        .args(["-std=c11", "-fsyntax-only", "-I", include, "-x", "c", "-"])
+        .stdin(Stdio::piped())
+        .spawn()
+        .expect("cannot start the C compiler");
+    compiler.stdin.take().unwrap().write_all(program.as_bytes()).unwrap();
+    compiler.wait().unwrap().success()
+}
+
+#[test]
+fn the_header_has_the_same_layouts() {
+    let mut layouts = layouts();
+    assert!(header_has(&layouts));
+    layouts[0].size += 8;
+    assert!(!header_has(&layouts), "the compiler accepted a wrong size");
 }

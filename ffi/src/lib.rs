@@ -1,5 +1,5 @@
 //! The C interface of spanlog. `include/spanlog.h` is generated from the declarations and comments
-//! in this crate; `tests/header.rs` checks that it is up to date.
+//! in this crate; `cargo xtask gen` updates it.
 //!
 //! Every exported function works in the same way: [`guard::call`] converts the result, or a panic,
 //! into a status and an error object; [`handle`] looks up what a handle refers to; [`input`] and

@@ -1,4 +1,4 @@
-"""Demonstrates replication. scripts/demo/replication.sh builds what it needs and runs it."""
+"""Demonstrates replication. `make demo-replication` builds what it needs and runs it."""
 
 import json
 import os
@@ -15,7 +15,7 @@ from server import HANG_TIMEOUT, spanlog, wait_until
 
 HAS_COLOR = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
 BOLD, GOOD, BAD, OFF = ("\033[1m", "\033[32m", "\033[31m", "\033[0m") if HAS_COLOR else ("",) * 4
-STEPS = count(int(os.environ.get("FIRST_STEP", "1")))
+STEPS = count(1)
 APPEND = ("--shared", "--topic", "orders", "--queues", "4", "--lines")
 
 

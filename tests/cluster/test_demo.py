@@ -1,12 +1,16 @@
-"""Runs the last part of `make demo`."""
+"""Runs `make demo-replication`."""
 
+import os
 import subprocess
+import sys
+from pathlib import Path
 
-from jvm import REPOSITORY
+import jvm
 
 
 def test_demo_of_replication():
-    script = REPOSITORY / "scripts/demo/replication.sh"
-    done = subprocess.run([script], check=False, capture_output=True, text=True)
+    environment = os.environ | {"PYTHONPATH": str(jvm.HERE)}
+    command = [sys.executable, Path(__file__).with_name("demo.py")]
+    done = subprocess.run(command, check=False, capture_output=True, text=True, env=environment)
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stdout.endswith("acknowledged is lost\n"), done.stdout

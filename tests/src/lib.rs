@@ -1,7 +1,6 @@
 //! Shared code of the tests:
 //!
-//! * [`source`] parses the project's own source code, and [`generated`] updates lines that are
-//!   generated from it; [`oracle`] runs RocketMQ's own store.
+//! * [`golden`] unpacks stores that RocketMQ wrote; [`oracle`] runs RocketMQ's own store.
 //! * [`fault_disk`] is a disk with planned faults. [`world`], [`workload`], [`model`] and [`check`]
 //!   are the simulator: a machine that is determined by a seed, the operations on it, the expected
 //!   contents of its store, and the comparison of both. [`consumer`] is a named consumer in that
@@ -15,7 +14,7 @@
 //!
 //! This crate is never published. Unlike the engine it may use the file system, threads, the clock
 //! and standard output, so its `Cargo.toml` lifts those lints. A test that cannot run on a machine
-//! prints a line beginning with `skipped: ` and returns; `scripts/results.py` counts these lines.
+//! prints a line beginning with `skipped: ` and returns; `cargo xtask` counts these lines.
 
 pub mod appender;
 pub mod check;
@@ -23,7 +22,7 @@ pub mod consumer;
 pub mod draft;
 pub mod fault_disk;
 pub mod fork;
-pub mod generated;
+pub mod golden;
 pub mod model;
 pub mod mounts;
 pub mod multiprocess;
@@ -34,9 +33,17 @@ pub mod rounds;
 pub mod shortage;
 pub mod sleeping;
 pub mod small_store;
-pub mod source;
 pub mod workload;
 pub mod world;
+
+use std::path::Path;
+
+/// Returns the root directory of the repository.
+#[must_use]
+pub fn workspace() -> &'static Path {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    tests.parent().expect("the tests are in a directory of the repository")
+}
 
 /// `cargo test --doc` compiles the Rust example in `README.md`.
 #[cfg(doctest)]

@@ -1,13 +1,11 @@
 //! Runs RocketMQ's own store in a child process on the directories of a test. It is built by
-//! `tests/interop/build.sh`. If it was not built or Java is missing, the test is skipped.
+//! `cargo xtask test interop`. If it was not built or Java is missing, the test is skipped.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use serde_json::Value;
-
-use crate::source;
 
 /// A RocketMQ version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +85,7 @@ impl Oracle {
     /// Returns the command. If it cannot run, prints that the test is skipped and returns nothing.
     #[must_use]
     pub fn find() -> Option<Self> {
-        let oracle = Self { folder: source::workspace().join("tests/interop") };
+        let oracle = Self { folder: crate::workspace().join("tests/interop") };
         match oracle.missing() {
             None => Some(oracle),
             Some(reason) => {
@@ -100,7 +98,9 @@ impl Oracle {
     fn missing(&self) -> Option<String> {
         let is_built = |version| fs::exists(self.classpath_file(version)).unwrap_or(false);
         if !Version::ALL.into_iter().all(is_built) {
-            return Some("RocketMQ's store is not built; run tests/interop/build.sh".to_owned());
+            return Some(
+                "RocketMQ's store is not built; run `cargo xtask test interop`".to_owned(),
+            );
         }
         let java = Command::new("java").arg("-version").output();
         match java {

@@ -11,7 +11,8 @@
 //! | `read` | copies all messages in order; the answer is their number |
 //! | `close` | closes the store |
 //!
-//! `scripts/bench-peers.sh` describes the options.
+//! `BENCH_DIR` is the directory for the data, `benches/peers/target` by default. `BENCH_QUICK=1`
+//! selects a short test run, which writes its pages to that default directory.
 
 mod report;
 mod stores;
@@ -131,7 +132,7 @@ fn main() -> Outcome<()> {
         return stores::serve(&name);
     }
     let quick = std::env::var_os("BENCH_QUICK").is_some_and(|value| value == "1");
-    let (sizes, output) = if quick { (QUICK, TARGET) } else { (FULL, "docs") };
+    let (sizes, output) = if quick { (QUICK, TARGET) } else { (FULL, ".") };
     let dir = std::env::var_os("BENCH_DIR").map_or(TARGET.into(), PathBuf::from);
     let rates = measure(&dir.join("spanlog-peers"), &sizes)?;
     report::write(Path::new(output), &rates)

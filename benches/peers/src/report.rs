@@ -1,4 +1,4 @@
-//! The table and the chart.
+//! The tables in README.md and docs/performance.md, and the chart. All show the same run.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::thread::available_parallelism;
 
 use crate::{CASES, Outcome, STORES};
 
-/// Enclose the section of `performance.md` that this program writes.
+/// Enclose the section of a page that this program writes.
 const MARKERS: [&str; 2] = ["<!-- peers -->", "<!-- /peers -->"];
 
 const NOTES: &str = "\
@@ -30,31 +30,52 @@ text { font: 13px sans-serif; fill: #1f2328 }
   .page { fill: #0d1117 } .peer { fill: #6e7681 } .spanlog { fill: #3fb98c }
 }";
 
-/// Prints the table, and writes it and the chart to `dir`. `rates` has a row for each case.
-pub fn write(dir: &Path, rates: &[Vec<f64>]) -> Outcome<()> {
+/// Prints the table, and writes both pages and the chart below `root`. `rates` has a row for each
+/// case.
+pub fn write(root: &Path, rates: &[Vec<f64>]) -> Outcome<()> {
     let date = String::from_utf8(Command::new("date").arg("+%F").output()?.stdout)?;
-    let section = format!(
-        "![Messages per second](peers.svg)\n\n{}\n{NOTES}\n\
-         Medians of five rounds, one thread. Measured by `make bench-peers` on {}, {} CPUs.\n",
-        table(rates),
+    let origin = format!(
+        "Medians of five rounds, one thread. Measured by `make bench-peers` on {}, {} CPUs.\n",
         date.trim(),
         available_parallelism()?,
     );
-    println!("{section}");
-    fs::write(dir.join("peers.svg"), chart(rates))?;
-    let path = dir.join("performance.md");
-    let page = if path.exists() { fs::read_to_string(&path)? } else { "# Performance\n\n".into() };
-    Ok(fs::write(path, replace_section(&page, &section))?)
+    let details =
+        format!("![Messages per second](peers.svg)\n\n{}\n{NOTES}\n{origin}", table(rates, true));
+    let summary = format!(
+        "{}\n![Messages per second of spanlog and other stores](docs/peers.svg)\n\n{origin}",
+        table(rates, false)
+    );
+    println!("{details}");
+    fs::create_dir_all(root.join("docs"))?;
+    fs::write(root.join("docs/peers.svg"), chart(rates))?;
+    update_page(&root.join("docs/performance.md"), &details)?;
+    update_page(&root.join("README.md"), &summary)
 }
 
-fn table(rates: &[Vec<f64>]) -> String {
-    let cases: String = CASES.iter().map(|(label, ..)| format!(" {label} | ratio |")).collect();
-    let mut text = format!("| million messages per second |{cases}\n|---|");
-    text += &"--:|--:|".repeat(CASES.len());
+fn update_page(path: &Path, section: &str) -> Outcome<()> {
+    let page = if path.exists() { fs::read_to_string(path)? } else { String::new() };
+    Ok(fs::write(path, replace_section(&page, section))?)
+}
+
+fn table(rates: &[Vec<f64>], with_ratios: bool) -> String {
+    let mut head = String::from("| million messages per second |");
+    let mut rule = String::from("|---|");
+    for (label, ..) in CASES {
+        head += &format!(" {label} |");
+        rule += "--:|";
+        if with_ratios {
+            head += " ratio |";
+            rule += "--:|";
+        }
+    }
+    let mut text = format!("{head}\n{rule}");
     for (store, (_, label)) in STORES.iter().enumerate() {
         text += &format!("\n| {label} |");
         for rates in rates {
-            text += &format!(" {:.2} | {:.2} |", rates[store] / 1e6, rates[store] / rates[0]);
+            text += &format!(" {:.2} |", rates[store] / 1e6);
+            if with_ratios {
+                text += &format!(" {:.2} |", rates[store] / rates[0]);
+            }
         }
     }
     text + "\n"

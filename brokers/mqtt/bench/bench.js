@@ -1,5 +1,5 @@
 'use strict';
-// Compares MQTT brokers on Linux, and prints a Markdown table. scripts/bench-mqtt.sh runs it.
+// Compares MQTT brokers on Linux, and prints a Markdown table. `cargo xtask bench mqtt` runs it.
 
 const { spawn, spawnSync } = require('node:child_process');
 const { randomBytes } = require('node:crypto');

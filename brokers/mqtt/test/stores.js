@@ -1,5 +1,5 @@
 'use strict';
-// Small stores. scripts/test-mqtt.sh deletes the temporary directory.
+// Small stores. `cargo xtask test mqtt` deletes the temporary directory.
 
 const fs = require('node:fs');
 const os = require('node:os');

@@ -2,7 +2,7 @@
 
 The body of each message names its state. Run this on an idle machine, in the repository's root:
 
-    source scripts/rocketmq-clients.sh; build_java client; build_java broker
+    cargo xtask bench rocketmq --profile dev -- --help    # builds the Java programs
     python3 brokers/rocketmq/tests/make_fixture.py
 """
 

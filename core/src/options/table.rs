@@ -215,7 +215,7 @@ impl Display for Thresholds {
 }
 
 /// Defines a structure of options with its defaults, setters, ranges and descriptions. This is the
-/// only definition of an option; `tests/tests/options.rs` generates the documentation and types of
+/// only definition of an option; `cargo xtask gen` generates the documentation and types of
 /// all languages from it.
 ///
 /// Each row contains one sentence of documentation, the name, the type, the default, and the

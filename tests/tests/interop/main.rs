@@ -4,7 +4,9 @@
 
 mod alternating;
 mod contents;
+mod copy;
 mod lookups;
+mod oracle;
 mod parked;
 mod repaired;
 mod rocketmq_writes;

@@ -26,7 +26,8 @@ pub struct Inode {
     pub memory: Arc<Map>,
     /// The label of a directory.
     pub label: Mutex<Option<String>>,
-    durable: Mutex<Vec<u8>>,
+    /// Shared with copies of the file until one of them changes: tests copy a disk many times.
+    durable: Mutex<Arc<Vec<u8>>>,
     /// All blocks before this offset are allocated.
     reserved: AtomicU64,
     named: AtomicBool,
@@ -42,14 +43,16 @@ impl Inode {
     /// Creates a file of `len` zero bytes.
     pub fn zeroed(number: u64, device: u64, len: u64) -> Self {
         let durable = vec![0; usize::try_from(len).expect("the file fits into memory")];
-        Self::new(number, device, Map::zeroed(len), durable)
+        Self::new(number, device, Map::zeroed(len), Arc::new(durable))
     }
 
     /// Creates a file with these bytes, all of them durable.
-    pub fn with_bytes(number: u64, device: u64, bytes: Vec<u8>) -> Self {
+    pub fn with_bytes(number: u64, device: u64, bytes: impl Into<Arc<Vec<u8>>>) -> Self {
+        static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
+        let bytes = bytes.into();
         let memory = Map::zeroed(bytes.len() as u64);
         for (index, block) in bytes.chunks(BLOCK_BYTES as usize).enumerate() {
-            if block.iter().any(|byte| *byte != 0) {
+            if block != &ZEROS[..block.len()] {
                 memory.write(index as u64 * BLOCK_BYTES, block);
             }
         }
@@ -58,7 +61,7 @@ impl Inode {
         file
     }
 
-    fn new(number: u64, device: u64, memory: Arc<Map>, durable: Vec<u8>) -> Self {
+    fn new(number: u64, device: u64, memory: Arc<Map>, durable: Arc<Vec<u8>>) -> Self {
         let (kind, durable) = (EntryKind::File, Mutex::new(durable));
         let (label, reserved, named, locked) = Default::default();
         Self { number, device, kind, memory, label, durable, reserved, named, locked }
@@ -134,7 +137,8 @@ impl Inode {
 
     /// Makes all writes to a range durable.
     pub fn sync(&self, range: Range<u64>) {
-        self.memory.sync_into(&mut self.durable.lock(), range);
+        let mut durable = self.durable.lock();
+        self.memory.sync_into(Arc::make_mut(&mut durable).as_mut_slice(), range);
     }
 
     /// Returns true if any write is not durable yet.
@@ -154,7 +158,7 @@ impl Inode {
     pub fn damage(&self, at: u64, change: impl Fn(&mut [u8]), len: usize) -> Option<()> {
         let mut durable = self.durable.lock();
         let start = usize::try_from(at).ok()?;
-        let target = durable.get_mut(start..start.checked_add(len)?)?;
+        let target = Arc::make_mut(&mut durable).get_mut(start..start.checked_add(len)?)?;
         let mut current = vec![0; len];
         self.memory.read(at, &mut current);
         change(&mut current);
@@ -164,22 +168,35 @@ impl Inode {
     }
 
     /// Returns the same file or directory with other bytes, all of them durable.
-    pub fn rewritten(&self, bytes: Vec<u8>) -> Self {
+    pub fn rewritten(&self, bytes: impl Into<Arc<Vec<u8>>>) -> Self {
+        self.with_contents_of(Self::with_bytes(self.number, self.device, bytes))
+    }
+
+    fn with_contents_of(&self, contents: Self) -> Self {
         Self {
             kind: self.kind,
             label: Mutex::new(self.label.lock().clone()),
             reserved: AtomicU64::new(self.reserved.load(Ordering::Relaxed)),
-            ..Self::with_bytes(self.number, self.device, bytes)
+            ..contents
         }
     }
 
     /// Returns a copy for another disk. Writes that are not durable yet are not durable in the copy
     /// either.
     pub fn duplicate(&self) -> Self {
-        let other = self.rewritten(self.bytes());
-        *other.changes() = self.changes().clone();
-        other.durable.lock().copy_from_slice(&self.durable.lock());
-        other
+        // Blocks that were never written are zero. Reading them would take most of the time.
+        let memory = Map::zeroed(self.len());
+        let mut buffer = [0; BLOCK_BYTES as usize];
+        let mut from = 0;
+        while let Some(at) = self.next_data(from) {
+            let block = &mut buffer[..BLOCK_BYTES.min(self.len() - at) as usize];
+            self.memory.read(at, block);
+            memory.write(at, block);
+            from = at + BLOCK_BYTES;
+        }
+        let copy = Self::new(self.number, self.device, memory, self.durable.lock().clone());
+        *copy.changes() = self.changes().clone();
+        self.with_contents_of(copy)
     }
 
     /// Returns the file after a crash. Each sector that changed since the last sync contains its
@@ -190,7 +207,7 @@ impl Inode {
         let mut at = dirty.start / SECTOR_BYTES * SECTOR_BYTES;
         while at < dirty.end {
             let end = (at + SECTOR_BYTES).min(self.len());
-            let old = &mut survived[at as usize..end as usize];
+            let old = &mut Arc::make_mut(&mut survived)[at as usize..end as usize];
             let mut new = vec![0; old.len()];
             self.memory.read(at, &mut new);
             if old != new && choose() {

@@ -1,0 +1,19 @@
+//! Tests of the `spanlog` command. They run the binary in temporary directories.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::print_stdout)]
+
+mod brokers;
+mod failures;
+mod follow;
+mod hints;
+mod hosting;
+mod lookups;
+mod messages;
+mod operating;
+mod pending;
+mod queue;
+mod replication;
+mod reports;
+mod run;
+mod sharing;
+mod signals;
+mod terminal;

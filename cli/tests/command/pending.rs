@@ -1,0 +1,58 @@
+//! Tests for delayed messages and transactions.
+
+use std::sync::Arc;
+
+use spanlog::{Clock, Message, Options, OsDisk, Store};
+
+use crate::run::Cli;
+
+/// Creates a store with an overdue message and the open transactions `a` and `b`.
+fn filled() -> Cli {
+    let cli = Cli::new();
+    let root = cli.path("store");
+    let (disk, clock) = (Arc::new(OsDisk::new()), Arc::new(Clock::manual(1_700_000_000_000)));
+    let store = Store::open_on(disk, clock, root, Options::new().segment_size(1 << 16)).unwrap();
+    store.append(&Message { delay_ms: 1, ..Message::new("t", 0, b"overdue") }).unwrap();
+    for id in ["a", "b"] {
+        store
+            .prepare(&Message::new("t", 0, id.as_bytes()).properties(&[("UNIQ_KEY", id)]))
+            .unwrap();
+    }
+    cli
+}
+
+#[test]
+fn messages_are_only_delivered_on_request() {
+    let cli = filled();
+    let copy = format!("copy --to {}", cli.text("copy"));
+    let append = "append --topic t --key k --delay 2d later";
+    for line in [append, "recover", "clean", "repair --apply", &copy, &copy, "pending hand-over"] {
+        cli.run(line).text();
+        assert_eq!(cli.run("pending delayed --json").objects().len(), 2, "{line}");
+    }
+    cli.run("pending deliver").text();
+    assert_eq!(cli.run("read --topic t --json").object()["body"], "overdue");
+    assert_eq!(cli.run("pending cancel --topic t k").text().trim(), "canceled 1 message");
+    assert!(cli.run("pending delayed --json").objects().is_empty());
+}
+
+#[test]
+fn transactions_are_listed_and_decided() {
+    let cli = filled();
+    cli.run("pending rollback a").text();
+    assert!(cli.run("pending transactions --min-age 1d").text().contains("2023-11-14"));
+    cli.run("pending commit b").text();
+    assert_eq!(cli.run("pending commit a --json").error(3)["kind"], "invalid");
+    assert_eq!(cli.run("read --topic t --json").object()["body"], "b");
+}
+
+#[test]
+fn commands_work_as_clients_of_a_shared_store() {
+    let cli = Cli::filled(1);
+    let _owner = Store::open(cli.path("store"), Options::new().shared(true)).unwrap();
+    let receipt = cli.run("append --shared --json --topic t --key k --delay 2d later").object();
+    assert_eq!(receipt["topic"], "rmq_sys_wheel_timer");
+    assert_eq!(cli.run("pending cancel --shared --json --topic t k").object()["canceled"], 1);
+    assert_eq!(cli.run("metrics --shared --json").object()["is_writer"], true);
+    cli.run("clean --shared --json").error(2);
+}

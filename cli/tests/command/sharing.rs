@@ -1,0 +1,59 @@
+//! Tests that several users of a group can use the same store.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use crate::run::SmallDisk;
+
+const GROUP: u32 = 61_000;
+const USERS: [u32; 2] = [61_001, 61_002];
+
+/// Runs the copy of the command in `dir` as the given user, with a umask that lets the group write.
+fn run(dir: &Path, user: u32, arguments: &[&str]) -> Output {
+    let mut command = Command::new("sh");
+    command.args(["-c", "umask 002; exec ./spanlog \"$@\"", "sh"]).args(arguments);
+    command.args(["--root", "shared/store"]).current_dir(dir).uid(user).gid(GROUP);
+    command.output().unwrap()
+}
+
+/// Regression test: files had mode 0644 whatever the umask was, so other users could not open the
+/// store.
+#[test]
+fn users_of_a_group_can_share_a_store() {
+    // With a strict umask, $TMPDIR is not accessible to other users. The tmpfs is mounted because
+    // /tmp may be full.
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
+    let Some(_disk) = SmallDisk::mount(dir.path(), "256m") else {
+        println!("skipped: no permission to mount a file system");
+        return;
+    };
+    let shared = dir.path().join("shared");
+    fs::create_dir(&shared).unwrap();
+    chown(&shared, None, Some(GROUP)).unwrap();
+    fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
+    fs::set_permissions(&shared, Permissions::from_mode(0o2775)).unwrap();
+    // The build directory may not be accessible to other users.
+    let command = dir.path().join("spanlog");
+    fs::copy(env!("CARGO_BIN_EXE_spanlog"), &command).unwrap();
+    fs::set_permissions(&command, Permissions::from_mode(0o755)).unwrap();
+    let append = "append --segment-size 64KiB --topic orders --keys k tea";
+    let append: Vec<_> = append.split(' ').collect();
+    for user in USERS.into_iter().cycle().take(4) {
+        let output = run(dir.path(), user, &append);
+        assert!(output.status.success(), "{user}: {output:?}");
+    }
+    let read = run(dir.path(), USERS[0], &["read", "--topic", "orders", "--json"]);
+    assert_eq!(String::from_utf8(read.stdout).unwrap().lines().count(), 4);
+    let mut paths = vec![shared];
+    while let Some(path) = paths.pop() {
+        let found = fs::metadata(&path).unwrap();
+        let (expected, kind) = if found.is_dir() { (0o2775, "dir") } else { (0o664, "file") };
+        assert_eq!((found.mode() & 0o7777, found.gid()), (expected, GROUP), "{kind} {path:?}");
+        if found.is_dir() {
+            paths.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+        }
+    }
+}

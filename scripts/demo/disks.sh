@@ -1,0 +1,151 @@
+#!/usr/bin/env bash
+# The first part of the demo: one log on three disks of unequal size. Imports a log file, reads,
+# queries and follows it, kills a writer, and fills the disks past all three thresholds.
+
+# In a namespace of its own, any user can mount small file systems.
+if [ "$(id -u)" != 0 ] && unshare --map-root-user --mount true 2>/dev/null; then
+    exec unshare --map-root-user --mount "$0"
+fi
+source "$(dirname "$0")/prepare.sh"
+
+mkdir small medium large
+for pair in small:6 medium:12 large:24; do
+    dir=$work/${pair%:*}
+    if mount -t tmpfs -o "size=${pair#*:}m" spanlog-demo "$dir" 2>/dev/null; then mounted+=("$dir"); fi
+done
+kind='file systems of 6, 12 and 24 MiB'
+[ ${#mounted[@]} -eq 3 ] || kind='all on one disk, because this user cannot mount file systems'
+store=(--root root)
+
+say "One log in three directories: $kind"
+echo "   importing $lines lines of $input; tags from column 3, keys from column 4"
+show append "${store[@]}" --directory small --directory medium --directory large --segment-size 256KiB \
+    --topic packages --queues 4 --tag-column 3 --key-column 4 --lines "$work/lines" --no-acks
+
+say 'Read every line back'
+"$spanlog" read "${store[@]}" --topic packages --bodies | sort >"$work/read"
+sort "$work/lines" | cmp -s - "$work/read" || fail 'the lines that were read differ from the input'
+well "$lines lines are identical to the input"
+queues=$("$spanlog" inspect "${store[@]}" --json | grep -o '"queue":[0-9]*' | cut -d: -f2 | sort -u)
+for queue in $queues; do
+    "$spanlog" read "${store[@]}" --topic packages --queue $queue --bodies >"$work/queue"
+    # A queue keeps the order of the file, so its lines are a subsequence of the file.
+    awk 'NR == FNR { want[++n] = $0; next } i < n && $0 == want[i + 1] { i++ } END { exit i != n }' \
+        "$work/queue" "$work/lines" || fail "queue $queue is out of order"
+done
+well "all queues are in order: $(echo $queues)"
+show read "${store[@]}" --topic packages --count 3 --verify
+
+say 'Query and follow'
+# Uses the most frequent tag and key. The results must have exactly the lines with them.
+tag=$(awk 'NF >= 3 { print $3 }' lines | sort | uniq -c | sort -rn | awk 'NR == 1 { print $2 }')
+key=$(awk 'NF >= 4 { print $4 }' lines | sort | uniq -c | sort -rn | awk 'NR == 1 { print $2 }')
+"$spanlog" read "${store[@]}" --topic packages --tags "$tag" --json >tagged
+[ "$(wc -l <tagged)" -eq "$(awk -v tag="$tag" '$3 == tag' lines | wc -l)" ] || fail "the messages with tag $tag differ from the lines with it"
+well "tag $tag: $(wc -l <tagged) messages, found without reading others: spanlog read --tags $tag"
+if [ -n "$key" ]; then
+    "$spanlog" query "${store[@]}" --topic packages --count 1000000 --json "$key" >keyed
+    [ "$(wc -l <keyed)" -eq "$(awk -v key="$key" '$4 == key' lines | wc -l)" ] || fail "the messages with key $key differ from the lines with it"
+    well "key $key: $(wc -l <keyed) messages, found in the key index: spanlog query --topic packages $key"
+fi
+from=$("$spanlog" read "${store[@]}" --topic packages --json | grep -o '"stored_ms":[0-9]*' | cut -d: -f2 | sort -n | tail -n 1)
+"$spanlog" read "${store[@]}" --topic packages --from-time "$from" --json >timed
+last=$(grep -c "\"stored_ms\":$from[,}]" timed) || true
+[ "$last" -gt 0 ] && [ "$last" -eq "$(wc -l <timed)" ] || fail 'reading by time returned other messages'
+well "time: the $last messages of the last millisecond, found by binary search: spanlog read --from-time $from"
+"$spanlog" tail "${store[@]}" --topic packages --last 1 --follow --bodies >followed 2>/dev/null &
+running=$!
+wait_for 1 followed || fail 'spanlog tail printed nothing'
+"$spanlog" append "${store[@]}" --topic packages 'a new line' --no-acks >/dev/null
+wait_for 2 followed || fail 'spanlog tail did not print the new message'
+end_running
+[ "$(tail -n 1 followed)" = 'a new line' ] || fail 'spanlog tail printed another message'
+well 'a second process received a new message: spanlog tail --follow'
+
+say 'Where the messages are stored'
+show inspect "${store[@]}"
+
+say 'Verify the store and draw a map of it'
+show verify "${store[@]}"
+"$spanlog" map "${store[@]}" --output "$work/map.html" >/dev/null
+grep -q '</html>' "$work/map.html" || fail 'the map is incomplete'
+well "$(wc -c <"$work/map.html") bytes of HTML without scripts: spanlog map --root ... --output map.html"
+
+say 'Kill a process while it appends'
+# The events fit on the disks, and the pipe stays open, so that the process does not end by itself.
+seq 1 20000 | sed 's/^/event /' >"$work/events"
+mkfifo "$work/feed"
+"$spanlog" append "${store[@]}" --topic events --lines --acks --no-color <"$work/feed" >"$work/acks" 2>/dev/null &
+running=$!
+exec 3>"$work/feed"
+cat "$work/events" >&3 &
+wait_for 3000 "$work/acks" || fail 'no message was acknowledged'
+end_running
+exec 3>&-
+# The last line may be incomplete, because the process was killed while it printed.
+acknowledged=$(($(wc -l <"$work/acks")))
+[ "$acknowledged" -gt 0 ] || fail 'no message was acknowledged before the kill'
+echo "   killed with SIGKILL after $acknowledged acknowledged messages"
+show recover "${store[@]}"
+"$spanlog" read "${store[@]}" --topic events --queue 0 --bodies >"$work/survivors"
+survivors=$(wc -l <"$work/survivors")
+[ "$survivors" -ge "$acknowledged" ] || fail "only $survivors of $acknowledged acknowledged messages survived"
+head -n "$survivors" "$work/events" | cmp -s - "$work/survivors" || fail 'the messages differ'
+well "$survivors messages survived: all $acknowledged acknowledged ones, in order, with identical bytes"
+
+if [ ${#mounted[@]} -ne 3 ]; then
+    say 'The thresholds need small disks: run the demo as root to see them'
+    show disks "${store[@]}"
+    exit
+fi
+
+# About one segment for each disk, so that no disk passes two thresholds at once.
+yes "$(head -n 4000 lines)" | head -n 4000 | head -c 200000 >filling || true
+# fill OPTION...: appends the filling, with the errors in the file `errors`.
+fill() { "$spanlog" append "${store[@]}" --topic packages --queues 4 --lines filling --no-acks "$@" >/dev/null 2>errors; }
+# reports TEXT OPTION...: succeeds if the JSON report of the disks contains TEXT.
+reports() { [[ $("$spanlog" disks "${store[@]}" --json "${@:2}" 2>/dev/null) = *"$1"* ]]; }
+segments_on() { find "$1" -name '[0-9]*' | wc -l; }
+
+say 'Threshold clean, 75 %: above it, expired segments are deleted at once'
+expiry=(--retention 1s --delete-hours never)
+sleep 1
+reports '"reason":"kept_no_pressure"' "${expiry[@]}" || fail 'an expired segment is not kept'
+well "with ${expiry[*]}, expired segments are kept while the disks have space"
+until reports '"pressure":"clean"'; do fill || fail "$(cat errors)"; done
+show disks "${store[@]}" "${expiry[@]}"
+# A writer deletes segments in the background. This one waits for input that never comes.
+"$spanlog" append "${store[@]}" --topic packages --lines "${expiry[@]}" --clean-interval 100ms -v <>feed 2>cleaning &
+running=$!
+until ! reports '"pressure":"clean"'; do
+    kill -0 "$running" || fail "$(cat cleaning)"
+    sleep 0.1
+done
+end_running
+grep -m 2 'deleted: expired' cleaning | sed "s|$work/||g; s/^/     /" || fail 'no expired segment was deleted'
+well 'a running writer deleted the oldest segments, and all disks are below 75 % again'
+
+say 'Threshold force, 85 %: a disk above it gets no new segments'
+until reports '"pressure":"force"'; do fill || fail "$(cat errors)"; done
+on_small=$(segments_on small)
+on_large=$(segments_on large)
+while [ "$(segments_on large)" -lt $((on_large + 5)) ]; do fill || fail "$(cat errors)"; done
+show disks "${store[@]}"
+[ "$(segments_on small)" -eq "$on_small" ] || fail 'the small disk got another segment'
+well "the large disk got $(($(segments_on large) - on_large)) more segments, and the small disk none"
+
+say 'Threshold refuse, 90 %: if all disks are above it, appends fail and reads continue'
+echo '   appending with --forced-clean=false, which forbids deleting segments before they expire'
+while fill --forced-clean=false --json; do :; done
+grep -q '"kind":"full"' errors || fail "$(cat errors)"
+"$spanlog" disks "${store[@]}" --forced-clean=false 2>/dev/null | sed "s|$work/||g; s/: small:.*//; s/^/     /"
+well 'the append failed with the error kind "full"'
+[ "$("$spanlog" read "${store[@]}" --topic packages --count 100 --bodies 2>/dev/null | wc -l)" -ge 100 ] || fail 'reads fail'
+well 'reads continue'
+echo "   \$ spanlog clean ${store[*]}"
+"$spanlog" clean "${store[@]}" 2>/dev/null | grep -v ' kept: ' | sed "s|$work/||g; s/^/     /"
+"$spanlog" append "${store[@]}" --topic packages 'one more line' --no-acks >/dev/null 2>errors || fail "$(cat errors)"
+well 'by default, the oldest segments are deleted if all disks are above force; appends continue'
+
+say 'Remove the store'
+show destroy "${store[@]}" --yes

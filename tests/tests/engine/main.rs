@@ -1,0 +1,24 @@
+//! Tests of whole stores and record queues inside one process: simulations, corrupt and missing
+//! files, failing disks, RocketMQ's stores, and replication. They need neither root nor Java.
+
+mod adversarial;
+mod corruption;
+mod descriptor_failures;
+mod failing_disks;
+mod full_disks;
+mod golden;
+mod lookup;
+mod missing_segments;
+mod new_queues;
+mod offsets;
+mod parked;
+mod queue_corruption;
+mod queue_simulation;
+mod races;
+mod recovery;
+mod regressions;
+mod repair;
+mod replication;
+mod simulation;
+mod unexpected_files;
+mod verify;

@@ -1,0 +1,48 @@
+//! Metrics and their text.
+
+use std::time::Duration;
+
+use spanlog::{CursorOptions, Metrics, ReadLimits};
+use spanlog_tests::small_store::TOPIC;
+
+use super::filled;
+
+#[test]
+fn deliveries_dead_letters_and_flushes_are_counted() {
+    let (_, store) = filled(1);
+    let len = store.watermarks().appended.get();
+    let twice = CursorOptions { max_attempts: Some(2), ..CursorOptions::default() };
+    let cursor = store.cursor("workers", TOPIC, twice).unwrap();
+    for _ in 0..3 {
+        assert_eq!(store.metrics().unwrap().read_messages, 0, "measuring the lag is not a read");
+        for job in cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().iter() {
+            cursor.nack(job.queue(), job.queue_offset(), Duration::ZERO).unwrap();
+        }
+    }
+    let found = store.metrics().unwrap();
+    assert_eq!((found.delivered_messages, found.delivered_bytes), (2, 2 * len));
+    assert_eq!((found.redelivered_messages, found.dead_letters, found.flushes), (1, 1, 1));
+}
+
+#[test]
+fn the_text_has_cumulative_buckets_and_escaped_labels() {
+    let (_, store) = filled(5);
+    let _cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let (flush_buckets, flush_time_us) = (vec![1, 2, 0, 0, 0, 0, 1], 11_500_000);
+    let mut metrics = Metrics { flush_buckets, flush_time_us, ..store.metrics().unwrap() };
+    metrics.cursors[0].name = "a\"b\\c\nd".to_owned();
+    let text = metrics.metrics_text();
+    for line in [
+        "# TYPE spanlog_appended_messages counter",
+        "spanlog_appended_messages_total 5",
+        r#"spanlog_flush_seconds_bucket{le="0.0001"} 1"#,
+        r#"spanlog_flush_seconds_bucket{le="1.0"} 3"#,
+        r#"spanlog_flush_seconds_bucket{le="+Inf"} 4"#,
+        "spanlog_flush_seconds_count 4",
+        "spanlog_flush_seconds_sum 11.5",
+        r#"spanlog_lag_messages{topic="orders",cursor="a\"b\\c\nd"} 5"#,
+        r#"spanlog_directory_online{directory="/d1"} 1"#,
+    ] {
+        assert!(text.lines().any(|own| own == line), "{line} is not in {text}");
+    }
+}

@@ -1,0 +1,26 @@
+//! Tests of what depends on the operating system: real processes and file systems, `fork`, and
+//! resource limits. The suite `fallbacks` runs most of them again with the code for macOS.
+//!
+//! A test that changes its whole process is wrapped in `rusty_fork_test!`, which runs it in a new
+//! one. Otherwise it would disturb the other tests under a plain `cargo test`.
+
+mod closed_files;
+mod closed_streams;
+mod consumer_process;
+mod crash_process;
+mod descriptor_limit;
+mod file_size_limit;
+mod file_systems;
+mod fork;
+mod hosting;
+mod memory_limit;
+mod mount_points;
+mod multiprocess;
+mod new_stores;
+mod portability;
+mod power_loss;
+mod record_queue;
+mod scenarios;
+mod shared;
+mod thread_limit;
+mod untrusted;

@@ -1,0 +1,150 @@
+//! The operations of scenarios on cursors.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use spanlog::{
+    Cursor, CursorOptions, Delivery, Error, MissedRange, PropertyFilter, QueueOffset, Result, Seek,
+    Store, Stored, TagFilter,
+};
+
+use super::results::body;
+use super::values::{number, text};
+use super::world::{limits, queue};
+
+/// The open cursors of a scenario, by handle.
+#[derive(Default)]
+pub struct Cursors(HashMap<String, Cursor>);
+
+fn handle(step: &Value) -> String {
+    step["cursor"].as_str().unwrap_or("main").to_owned()
+}
+
+impl Cursors {
+    /// Performs an operation on an open cursor. Returns nothing if `operation` is another one.
+    pub fn step(&mut self, operation: &str, step: &Value) -> Option<Result<Value>> {
+        let name = handle(step);
+        let cursor =
+            || self.0.get(&name).unwrap_or_else(|| panic!("the cursor {name} is not open"));
+        let null = |()| Value::Null;
+        Some(match operation {
+            "poll" => poll(cursor(), step),
+            "ack" => cursor().ack(queue(step), offset(step, "offset")).map(null),
+            "ack_up_to" => cursor().ack_up_to(queue(step), offset(step, "end")).map(null),
+            "nack" => {
+                let delay = Duration::from_millis(number(step, "delay_ms", 0));
+                cursor().nack(queue(step), offset(step, "offset"), delay).map(null)
+            }
+            "extend" => {
+                let time = Duration::from_millis(number(step, "time_ms", 0));
+                cursor().extend(queue(step), offset(step, "offset"), time).map(null)
+            }
+            "dead_letter" => cursor().dead_letter(queue(step), offset(step, "offset")).map(null),
+            "commit" => cursor().commit().map(null),
+            "seek" => cursor().seek(seek(step)).map(null),
+            "lag" => cursor().lag().map(|lag| json!(lag)),
+            "report" => cursor().report().map(|report| json!(report)),
+            "close_cursor" => {
+                self.0.remove(&name).expect("the cursor is not open").close().map(null)
+            }
+            _ => return None,
+        })
+    }
+
+    /// Performs an operation of a store on its cursors. Returns nothing if `operation` is another
+    /// one.
+    pub fn store_step(
+        &mut self,
+        store: &Store,
+        operation: &str,
+        step: &Value,
+    ) -> Option<Result<Value>> {
+        let null = |()| Value::Null;
+        Some(match operation {
+            "open_cursor" => self.open(store, step).map(null),
+            "cursors" => store.cursors().map(|cursors| json!({ "cursors": cursors })),
+            "delete_cursor" => {
+                store.delete_cursor(text(step, "topic"), text(step, "name")).map(null)
+            }
+            _ => return None,
+        })
+    }
+
+    fn open(&mut self, store: &Store, step: &Value) -> Result<()> {
+        let (name, topic) = (text(step, "name"), text(step, "topic"));
+        let cursor = store.cursor(name, topic, options(&step["options"]))?;
+        self.0.insert(handle(step), cursor);
+        Ok(())
+    }
+}
+
+fn options(given: &Value) -> CursorOptions {
+    let mut options = CursorOptions::default();
+    for (name, value) in given.as_object().into_iter().flatten() {
+        let count = || number(given, name, 0);
+        match name.as_str() {
+            "queues" => {
+                let row =
+                    |row: &Value| u32::try_from(row.as_u64().expect("expected a number")).unwrap();
+                options.queues =
+                    Some(value.as_array().expect("expected an array").iter().map(row).collect());
+            }
+            "from_end" => options.from_end = value.as_bool().expect("expected a boolean"),
+            "visibility_ms" => options.visibility_ms = count(),
+            "max_pending" => options.max_pending = count() as usize,
+            "hold_bytes" => options.hold_bytes = Some(count()),
+            "max_attempts" => options.max_attempts = Some(count() as u32),
+            "ordered" => options.ordered = value.as_bool().expect("expected a boolean"),
+            "keep_leases" => options.keep_leases = value.as_bool().expect("expected a boolean"),
+            "by_priority" => options.by_priority = value.as_bool().expect("expected a boolean"),
+            "tags" => options.tags = TagFilter::parse(text(given, name)).unwrap(),
+            "where" => {
+                options.condition = Some(PropertyFilter::parse(text(given, name)).unwrap());
+            }
+            other => panic!("unknown option {other}"),
+        }
+    }
+    options
+}
+
+fn offset(step: &Value, name: &str) -> QueueOffset {
+    QueueOffset::new(number(step, name, 0))
+}
+
+fn seek(step: &Value) -> Seek {
+    match step["to"].as_str() {
+        Some("start") => Seek::Start,
+        Some("end") => Seek::End,
+        Some(other) => panic!("unknown position {other}"),
+        None if !step["time_ms"].is_null() => Seek::Time {
+            time_ms: i64::try_from(number(step, "time_ms", 0)).expect("expected 63 bits"),
+        },
+        None => Seek::Offset { queue: queue(step), offset: offset(step, "offset") },
+    }
+}
+
+fn poll(cursor: &Cursor, step: &Value) -> Result<Value> {
+    let timeout = Duration::from_millis(number(step, "timeout_ms", 0));
+    delivery(&cursor.poll(limits(step), timeout)?)
+}
+
+fn delivery(delivery: &Delivery) -> Result<Value> {
+    let message = |message: Stored<'_>| {
+        let view = message.decode_verified()?;
+        Ok(json!({
+            "queue": message.queue(),
+            "queue_offset": message.queue_offset().get(),
+            "body": body(&view),
+            "attempt": message.attempt(),
+        }))
+    };
+    let missed = |row: &MissedRange| {
+        let (from, to) = (row.offsets.start.get(), row.offsets.end.get());
+        json!({ "queue": row.queue, "from": from, "to": to })
+    };
+    Ok(json!({
+        "messages": delivery.iter().map(message).collect::<Result<Vec<_>, Error>>()?,
+        "missed": delivery.missed().iter().map(missed).collect::<Vec<_>>(),
+    }))
+}

@@ -1,0 +1,49 @@
+//! The dependencies of the core become part of every host program, so each one needs a review.
+
+use std::process::Command;
+
+use serde_json::Value;
+use spanlog_tests::workspace;
+
+/// The reviewed dependencies and their purposes, sorted by name. Before you add one, check that it
+/// is maintained, starts no thread or runtime, and returns errors for invalid input.
+const REVIEWED: &[(&str, &str)] = &[
+    ("crc32fast", "checksums"),
+    ("libc", "system calls"),
+    ("log", "log messages for the host"),
+    ("lz4_flex", "bodies that RocketMQ compressed with LZ4"),
+    ("memmap2", "mappings"),
+    ("miniz_oxide", "bodies that RocketMQ compressed with zlib"),
+    ("postcard", "the encoding of calls between processes and nodes"),
+    ("rustc-hash", "hash tables on the append path"),
+    ("rustls", "the feature tls"),
+    ("ruzstd", "bodies that RocketMQ compressed with Zstandard"),
+    ("serde", "reports and calls"),
+    ("sqlparser", "the feature sql"),
+];
+
+/// Returns the sorted names of the core's dependencies, without those that only tests use.
+fn dependencies_of_core() -> Vec<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
+        .current_dir(workspace())
+        .output()
+        .expect("cannot start cargo");
+    let metadata: Value = serde_json::from_slice(&output.stdout).expect("invalid JSON from cargo");
+    let packages = metadata["packages"].as_array().expect("expected a list of packages");
+    let core = packages.iter().find(|package| package["name"] == "spanlog").expect("no core");
+    let dependencies = core["dependencies"].as_array().expect("expected an array");
+    let mut names: Vec<String> = dependencies
+        .iter()
+        .filter(|dependency| dependency["kind"] != "dev")
+        .map(|dependency| dependency["name"].as_str().expect("expected a name").to_owned())
+        .collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn the_core_has_only_reviewed_dependencies() {
+    let reviewed: Vec<&str> = REVIEWED.iter().map(|(name, _purpose)| *name).collect();
+    assert_eq!(dependencies_of_core(), reviewed);
+}

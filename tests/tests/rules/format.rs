@@ -1,0 +1,48 @@
+//! Checks the constants in `FORMAT.md`.
+
+use spanlog_tests::workspace;
+
+/// Returns the value of a constant in `FORMAT.md`.
+fn documented(format: &str, name: &str) -> Option<String> {
+    let row = format.lines().find(|line| line.starts_with(&format!("| {name} | ")))?;
+    Some(row.split('|').nth(2)?.trim().to_owned())
+}
+
+/// Returns the constants whose value in the code differs from `FORMAT.md`.
+fn wrong_constants(format: &str) -> Vec<String> {
+    use spanlog::record as r;
+    let magic = |value: i32| format!("{value:08X}");
+    let code = [
+        ("MAGIC_V1", magic(r::MAGIC_V1)),
+        ("MAGIC_V2", magic(r::MAGIC_V2)),
+        ("MAGIC_PADDING", magic(r::MAGIC_PADDING)),
+        ("PADDING_BYTES", r::PADDING_BYTES.to_string()),
+        ("MIN_RECORD_BYTES", r::MIN_RECORD_BYTES.to_string()),
+        ("MAX_TOPIC_BYTES", r::MAX_TOPIC_BYTES.to_string()),
+        ("MAX_PROPERTIES_BYTES", r::MAX_PROPERTIES_BYTES.to_string()),
+        ("SLOTS_BYTES", spanlog::disk::slots::Slots::LEN.to_string()),
+        ("FRAME_HEAD_BYTES", r::FRAME_HEAD_BYTES.to_string()),
+        ("FRAME_ALIGN_BYTES", r::FRAME_ALIGN_BYTES.to_string()),
+        ("MAX_READERS", spanlog::MAX_READERS.to_string()),
+        ("MAX_READER_NAME_BYTES", spanlog::MAX_READER_NAME_BYTES.to_string()),
+    ];
+    let differs = |(name, value): &(&str, String)| documented(format, name).as_ref() != Some(value);
+    code.into_iter().filter(differs).map(|(name, value)| format!("{name} is {value}")).collect()
+}
+
+fn format_document() -> String {
+    std::fs::read_to_string(workspace().join("FORMAT.md")).expect("cannot read FORMAT.md")
+}
+
+#[test]
+fn constants_match_the_format_document() {
+    assert_eq!(wrong_constants(&format_document()), [""; 0]);
+}
+
+#[test]
+fn wrong_constants_in_the_format_document_are_detected() {
+    let wrong = format_document().replace("| PADDING_BYTES | 8 |", "| PADDING_BYTES | 9 |");
+    assert_eq!(wrong_constants(&wrong), ["PADDING_BYTES is 8"]);
+    let missing = format_document().replace("| MAGIC_V2 |", "| MAGIC |");
+    assert_eq!(wrong_constants(&missing), ["MAGIC_V2 is DAA320AB"]);
+}

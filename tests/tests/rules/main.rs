@@ -1,0 +1,9 @@
+//! Checks the rules of CONTRIBUTING.md, and that documents match the code.
+
+mod dependencies;
+mod format;
+mod languages;
+mod layers;
+mod source;
+mod speed;
+mod tidy;

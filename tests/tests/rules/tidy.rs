@@ -1,0 +1,326 @@
+//! Automatic checks of the source code; CONTRIBUTING.md lists the limits. Every check returns a
+//! list of violations, and has a test that it detects one.
+
+use std::fs;
+use std::process::Command;
+
+use spanlog_tests::workspace;
+
+use crate::source::{self, Function, Source};
+
+const LONGEST_FUNCTION_LINES: usize = 70;
+const LONG_FUNCTION_LINES: usize = 30;
+const FILE_LINES: usize = 1000;
+/// Maximum number of lines with code in a `mod.rs`. Documentation does not count, because the
+/// module's contract is described there.
+const MOD_FILE_CODE_LINES: usize = 60;
+/// Exceptions: this `mod.rs` contains the two traits of the disk interface and their types.
+const LONGER_MOD_FILES: [(&str, usize); 1] = [("core/src/disk/mod.rs", 130)];
+const LINE_COLUMNS: usize = 100;
+
+const FORBIDDEN_NAMES: [&str; 10] = [
+    "util", "utils", "manager", "managers", "helper", "helpers", "impl", "impls", "misc", "common",
+];
+
+/// Machine-specific paths and registries that no committed file may contain. They are split so that
+/// this file does not contain them.
+const FORBIDDEN_TEXT: [&str; 12] = [
+    concat!("/wo", "rk/"),
+    concat!("/ro", "ot/"),
+    concat!("index.cra", "tes.io"),
+    concat!("static.cra", "tes.io"),
+    concat!("//cra", "tes.io"),
+    concat!("repo1.mav", "en.org"),
+    concat!("repo.mav", "en.apache.org"),
+    concat!("registry.npm", "js.org"),
+    concat!("pythonhos", "ted.org"),
+    concat!("py", "pi.org"),
+    concat!("proxy.gol", "ang.org"),
+    concat!("deb.deb", "ian.org"),
+];
+
+fn check_no_violations(faults: &[String]) {
+    assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
+}
+
+fn source_with(path: &str, text: &str) -> [Source; 1] {
+    [Source::new(path, text)]
+}
+
+/// Returns a function with `lines` lines.
+fn function_of(lines: usize, number: usize) -> String {
+    format!("fn f{number}() {{\n{}}}\n", "    g();\n".repeat(lines - 2))
+}
+
+// Functions.
+
+fn long_functions(sources: &[Source]) -> Vec<String> {
+    let fault = |source: &Source, f: Function| {
+        format!("{}:{}: {} has {} lines", source.path, f.line, f.name, f.lines)
+    };
+    let long = |f: &Function| f.lines > LONGEST_FUNCTION_LINES;
+    sources
+        .iter()
+        .flat_map(|s| s.functions().into_iter().filter(long).map(move |f| fault(s, f)))
+        .collect()
+}
+
+#[test]
+fn long_functions_are_detected() {
+    let text = function_of(70, 0) + &function_of(71, 1);
+    let faults = long_functions(&source_with("cli/src/a.rs", &text));
+    assert_eq!(faults, ["cli/src/a.rs:71: f1 has 71 lines"]);
+}
+
+/// Returns the lengths of a crate's functions in ascending order.
+fn lengths(sources: &[Source], folder: &str, with_tests: bool) -> Vec<usize> {
+    let inside = sources.iter().filter(|source| source.path.starts_with(folder));
+    let mut lengths: Vec<usize> = inside
+        .flat_map(Source::functions)
+        .filter(|function| with_tests || !function.is_test)
+        .map(|function| function.lines)
+        .collect();
+    lengths.sort_unstable();
+    lengths
+}
+
+/// Returns crates in which more than a tenth of the functions are long.
+fn skewed_lengths(sources: &[Source]) -> Vec<String> {
+    let mut faults = Vec::new();
+    for folder in ["core/", "cli/", "ffi/", "tests/", "examples/"] {
+        let all = lengths(sources, folder, folder != "core/");
+        let Some(longest) = all.get(all.len() * 9 / 10) else { continue };
+        if *longest > LONG_FUNCTION_LINES {
+            faults.push(format!("{folder}: a tenth of the functions have {longest} lines or more"));
+        }
+    }
+    faults
+}
+
+#[test]
+fn skewed_lengths_are_detected() {
+    let long: String = (0..2).map(|number| function_of(31, number)).collect();
+    let short: String = (2..11).map(|number| function_of(9, number)).collect();
+    let faults = skewed_lengths(&source_with("core/src/a.rs", &(long + &short)));
+    assert_eq!(faults, ["core/: a tenth of the functions have 31 lines or more"]);
+    let valid: String = (0..20).map(|number| function_of(8, number)).collect();
+    assert!(
+        skewed_lengths(&source_with("core/src/a.rs", &(valid + &function_of(60, 20)))).is_empty()
+    );
+}
+
+// Files.
+
+fn code_lines(source: &Source) -> usize {
+    let code = source.code();
+    let lines = code.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
+    let tests = source.test_lines();
+    lines.filter(|(at, _)| !tests.iter().any(|range| range.contains(&(at + 1)))).count()
+}
+
+fn long_files(sources: &[Source]) -> Vec<String> {
+    let mut faults = Vec::new();
+    for source in sources.iter().filter(|source| !source.is_test()) {
+        let in_tests: usize = source.test_lines().iter().map(ExactSizeIterator::len).sum();
+        let lines = source.text.lines().count() - in_tests;
+        if lines > FILE_LINES {
+            faults.push(format!("{}: {lines} lines without tests", source.path));
+        }
+        let longer = LONGER_MOD_FILES.iter().find(|(path, _)| *path == source.path);
+        let limit = longer.map_or(MOD_FILE_CODE_LINES, |(_, limit)| *limit);
+        if source.stem() == "mod" && code_lines(source) > limit {
+            faults.push(format!("{}: {} lines of code", source.path, code_lines(source)));
+        }
+    }
+    faults
+}
+
+#[test]
+fn long_files_are_detected() {
+    let lines = |count: usize| "const A: u32 = 1;\n".repeat(count);
+    assert_eq!(long_files(&source_with("core/src/a.rs", &lines(1001))).len(), 1);
+    let with_tests = lines(1000) + "#[cfg(test)]\nmod tests {\n" + &lines(200) + "}\n";
+    assert_eq!(long_files(&source_with("core/src/a.rs", &with_tests)), [""; 0]);
+    assert_eq!(long_files(&source_with("core/src/log/mod.rs", &lines(61))).len(), 1);
+    let documented = "//! Documentation.\n".repeat(200) + &lines(60);
+    assert_eq!(long_files(&source_with("core/src/log/mod.rs", &documented)), [""; 0]);
+}
+
+fn invalid_lines(sources: &[Source]) -> Vec<String> {
+    let mut faults = Vec::new();
+    for source in sources {
+        for (at, line) in source.text.lines().enumerate() {
+            let location = format!("{}:{}", source.path, at + 1);
+            if line.chars().count() > LINE_COLUMNS {
+                faults.push(format!("{location}: {} columns", line.chars().count()));
+            }
+            if !line.is_ascii() || line.contains(['\t', '\r']) {
+                faults.push(format!("{location}: not plain ASCII"));
+            }
+        }
+    }
+    faults
+}
+
+#[test]
+fn long_lines_and_non_ascii_characters_are_detected() {
+    let text = format!("// {}\n// {}\n// caf\u{e9}\n", "x".repeat(97), "x".repeat(98));
+    let faults = invalid_lines(&source_with("core/src/a.rs", &text));
+    assert_eq!(faults, ["core/src/a.rs:2: 101 columns", "core/src/a.rs:3: not plain ASCII"]);
+}
+
+// Leftovers and names.
+
+fn leftovers(sources: &[Source]) -> Vec<String> {
+    let mut faults = Vec::new();
+    for source in sources {
+        let (code, text) = (source.code(), source.without_strings());
+        let is_core = source.path.starts_with("core/src/");
+        for (at, (code, text)) in code.lines().zip(text.lines()).enumerate() {
+            let macros = ["todo!", "unimplemented!", "dbg!"];
+            let prints = ["println!", "print!", "eprintln!", "eprint!"];
+            let prints = is_core && prints.iter().any(|word| code.contains(word));
+            let is_print = prints && !source.is_test_line(at + 1);
+            let is_leftover =
+                ["FIXME", "XXX", "TODO", "HACK"].iter().any(|word| text.contains(word));
+            if is_print || is_leftover || macros.iter().any(|word| code.contains(word)) {
+                faults.push(format!("{}:{}: {}", source.path, at + 1, text.trim()));
+            }
+        }
+    }
+    faults
+}
+
+#[test]
+fn leftovers_are_detected() {
+    let text = "fn f() {\n    // FIXME: later\n    todo!();\n    println!(\"todo!\");\n}\n";
+    assert_eq!(leftovers(&source_with("core/src/a.rs", text)).len(), 3);
+    assert_eq!(leftovers(&source_with("cli/src/a.rs", text)).len(), 2);
+    let test = "#[cfg(test)]\nmod tests {\n    fn f() { println!(); }\n}\n";
+    assert_eq!(leftovers(&source_with("core/src/a.rs", test)), [""; 0]);
+    let quoted = "/// `todo!` in prose.\nfn f() -> &'static str {\n    \"FIXME dbg!\"\n}\n";
+    assert_eq!(leftovers(&source_with("core/src/a.rs", quoted)), [""; 0]);
+}
+
+fn meaningless_names(sources: &[Source]) -> Vec<String> {
+    let mut faults = Vec::new();
+    for source in sources {
+        let inline = source.file.items.iter().filter_map(|item| match item {
+            syn::Item::Mod(item) => Some(item.ident.to_string()),
+            _ => None,
+        });
+        let parts = source.path.trim_end_matches(".rs").split('/').map(str::to_owned);
+        for name in parts.chain(inline) {
+            if name.split('_').any(|word| FORBIDDEN_NAMES.contains(&word)) {
+                faults.push(format!("{}: the name {name} is meaningless", source.path));
+            }
+        }
+    }
+    faults
+}
+
+#[test]
+fn meaningless_names_are_detected() {
+    for path in ["core/src/utils.rs", "core/src/common/crc.rs", "cli/src/log_helper.rs"] {
+        assert_eq!(meaningless_names(&source_with(path, "")).len(), 1, "{path}");
+    }
+    assert_eq!(
+        meaningless_names(&source_with("core/src/log.rs", "mod segment_manager {}")).len(),
+        1
+    );
+    assert_eq!(
+        meaningless_names(&source_with("core/src/implication.rs", "mod simple {}")),
+        [""; 0]
+    );
+}
+
+// All committed files.
+
+/// Returns the committed files. Outside of a Git checkout, prints that the test is skipped.
+fn committed() -> Option<Vec<(String, Vec<u8>)>> {
+    let files = read_committed();
+    if files.is_none() {
+        println!("skipped: not in a Git checkout");
+    }
+    files
+}
+
+/// Returns the path and content of every file that is tracked or not ignored by Git.
+fn read_committed() -> Option<Vec<(String, Vec<u8>)>> {
+    let root = workspace();
+    let list = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
+    let output = Command::new("git").args(list).current_dir(&root).output().ok()?;
+    let names = String::from_utf8(output.stdout).ok()?;
+    let names: Vec<&str> = names.split('\0').filter(|name| !name.is_empty()).collect();
+    let read = |name: &&str| Some(((*name).to_owned(), fs::read(root.join(name)).ok()?));
+    output.status.success().then(|| names.iter().filter_map(read).collect())
+}
+
+/// Returns the lines that contain one of `parts`.
+fn lines_with<'a>(
+    parts: &[&str],
+    fault: &str,
+    files: impl IntoIterator<Item = (&'a str, &'a [u8])>,
+) -> Vec<String> {
+    let mut faults = Vec::new();
+    for (path, bytes) in files {
+        let Ok(text) = std::str::from_utf8(bytes) else { continue };
+        for (at, line) in text.lines().enumerate() {
+            if let Some(part) = parts.iter().find(|part| line.contains(**part)) {
+                faults.push(format!("{path}:{}: {fault} {part}", at + 1));
+            }
+        }
+    }
+    faults
+}
+
+fn forbidden_text<'a>(files: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Vec<String> {
+    lines_with(&FORBIDDEN_TEXT, "names", files)
+}
+
+/// Returns uses of `grep -q` in a pipe. It exits at the first match, so that the command before it
+/// may fail to write, and `pipefail` makes the whole pipe fail.
+fn racy_pipes<'a>(files: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Vec<String> {
+    let scripts = files.into_iter().filter(|(_, bytes)| bytes.starts_with(b"#!/usr/bin/env bash"));
+    lines_with(&["| grep -q"], "racy pipe:", scripts)
+}
+
+#[test]
+fn no_script_has_a_racy_pipe() {
+    let Some(files) = committed() else { return };
+    check_no_violations(&racy_pipes(files.iter().map(|(path, bytes)| (&**path, &**bytes))));
+}
+
+#[test]
+fn racy_pipes_are_detected() {
+    let script = b"#!/usr/bin/env bash\nldd this | grep -q that\ngrep -q that this\n";
+    assert_eq!(racy_pipes([("a.sh", &script[..])]), ["a.sh:2: racy pipe: | grep -q"]);
+    assert_eq!(racy_pipes([("a.md", &script[1..])]), [""; 0]);
+}
+
+#[test]
+fn no_committed_file_contains_a_machine_or_registry() {
+    let Some(files) = committed() else { return };
+    assert!(files.iter().any(|(path, _)| path == "Cargo.toml"), "the list of files is incomplete");
+    check_no_violations(&forbidden_text(files.iter().map(|(path, bytes)| (&**path, &**bytes))));
+}
+
+#[test]
+fn machines_and_registries_are_detected() {
+    for location in FORBIDDEN_TEXT {
+        let line = format!("first\nsee {location}x\n");
+        let faults = forbidden_text([("README.md", line.as_bytes())]);
+        assert_eq!(faults, [format!("README.md:2: names {location}")]);
+    }
+    let lock = b"source = \"registry+https://github.com/rust-lang/crates.io-index\"\n";
+    assert_eq!(forbidden_text([("Cargo.lock", &lock[..])]), [""; 0]);
+}
+
+/// A single test, because parsing the source takes most of the time.
+#[test]
+fn the_source_follows_every_rule() {
+    let sources = source::all();
+    let rules =
+        [long_functions, skewed_lengths, long_files, invalid_lines, leftovers, meaningless_names];
+    check_no_violations(&rules.iter().flat_map(|rule| rule(&sources)).collect::<Vec<_>>());
+}

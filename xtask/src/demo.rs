@@ -1,0 +1,46 @@
+//! `make demo`: builds what the scripts in `scripts/demo` need, and runs them.
+
+use anyhow::Result;
+use xshell::cmd;
+
+use crate::session::{Session, Step};
+use crate::{environment, packages, tools};
+
+/// Builds only the command, so that the first part can start before the libraries are compiled.
+fn use_command(step: &Step) -> Result<()> {
+    let built = packages::build_part(step.session, "build-command", &["--bin=spanlog"])?;
+    step.sh.set_var("SPANLOG", built.join("spanlog"));
+    Ok(())
+}
+
+/// Shows a store on three disks, then the same files in four languages, and a record queue.
+pub fn store(session: &Session) -> Result<()> {
+    session.step("demo", |step| {
+        let sh = &step.sh;
+        use_command(step)?;
+        step.run_in_terminal(cmd!(sh, "scripts/demo/disks.sh"))?;
+
+        println!("\nThe next part needs the packages for C, Python and Node.js.");
+        sh.set_var("BUILD", packages::build(step)?);
+        sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
+        sh.set_var("SPANLOG_PYTHON", packages::python(step)?);
+        sh.set_var("SPANLOG_NODE_PROJECT", packages::node(step)?);
+        step.run_in_terminal(cmd!(sh, "scripts/demo/languages.sh"))?;
+        step.run_in_terminal(cmd!(sh, "scripts/demo/queue.sh"))?;
+        println!("\nEnd of the demo. `make demo-replication` shows a failover (it needs Java).");
+        Ok(())
+    })
+}
+
+/// Shows a failover between three processes, with a slave and a client of RocketMQ.
+pub fn replication(session: &Session) -> Result<()> {
+    session.step("demo", |step| {
+        tools::system(step, &[tools::PYTHON])?;
+        tools::maven(step, "tests/cluster/java", "5.5.0")?;
+        use_command(step)?;
+        let modules = environment::root().join("brokers/rocketmq/tests");
+        step.run_in_terminal(
+            cmd!(step.sh, "python3 tests/cluster/demo.py").env("PYTHONPATH", modules),
+        )
+    })
+}

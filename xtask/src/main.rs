@@ -1,0 +1,131 @@
+//! `cargo xtask`: builds, tests, demonstrates, benchmarks and packages spanlog.
+//!
+//! A command is a [`Session`] that consists of steps ([`session`]). [`suites`] lists the steps that
+//! run tests, and [`results`] judges them. A step asks for what it needs: programs and libraries of
+//! others from [`tools`], and spanlog itself from [`packages`].
+
+mod bench;
+mod demo;
+mod environment;
+mod packages;
+mod release;
+mod results;
+mod session;
+mod suites;
+mod tools;
+
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+use xshell::cmd;
+
+use crate::session::Session;
+use crate::suites::Tier;
+
+const USAGE: &str = "\
+usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
+
+  test [SUITE...]       the engine, the command and the packages, or only the named suites
+  test-system           lints, RocketMQ, clusters, brokers, sanitizers and bundlers
+  release [SUITE...]    builds and checks the packages of all platforms, in target/packages
+  stress [SUITE...]     repeats randomized and concurrent tests while the machine is busy
+  gen [--check]         updates the generated files: header, types, options and reports
+  demo [replication]    shows spanlog at work
+  bench [NAME...]       the benchmarks of docs/performance.md; also peers, rocketmq and mqtt
+  pack node|mqtt DIR    creates the npm packages for this machine in DIR
+
+The arguments after -- are passed to the runner of a suite, or to a benchmark:
+  cargo xtask test python -- -k cursors
+
+Suites:";
+
+/// The command line.
+#[derive(Debug, Default, PartialEq)]
+struct Invocation {
+    command: String,
+    profile: Option<String>,
+    names: Vec<String>,
+    arguments: Vec<String>,
+}
+
+impl Invocation {
+    fn parse(mut words: impl Iterator<Item = String>) -> Result<Self> {
+        let mut invocation = Self { command: words.next().unwrap_or_default(), ..Self::default() };
+        while let Some(word) = words.next() {
+            match word.as_str() {
+                "--" => invocation.arguments.extend(&mut words),
+                "--profile" => {
+                    invocation.profile = Some(words.next().context("--profile needs a value")?);
+                }
+                "--help" | "-h" => invocation.command = "help".to_owned(),
+                _ => invocation.names.push(word),
+            }
+        }
+        Ok(invocation)
+    }
+
+    /// Returns a session whose cargo build has the given arguments.
+    fn session(&self, default_profile: &str, build: &[&'static str]) -> Session {
+        let profile = self.profile.as_deref().unwrap_or(default_profile);
+        Session::new(profile, build, &self.arguments)
+    }
+}
+
+fn main() -> ExitCode {
+    match Invocation::parse(std::env::args().skip(1)).and_then(|invocation| run(&invocation)) {
+        Ok(code) => code,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(invocation: &Invocation) -> Result<ExitCode> {
+    let names: Vec<&str> = invocation.names.iter().map(String::as_str).collect();
+    let testing = || invocation.session("dev", packages::WORKSPACE);
+    environment::prepare()?;
+    match (invocation.command.as_str(), names.as_slice()) {
+        ("test", _) => return suites::run(&testing(), Tier::Test, &names),
+        ("test-system", _) => return suites::run(&testing(), Tier::System, &names),
+        ("release", _) => return release::run(&invocation.session("dist", &[]), &names),
+        ("stress", _) => {
+            return suites::stress(&invocation.session("release", packages::WITH_TOOLS), &names);
+        }
+        ("gen", [] | ["--check"]) => generate(&testing(), &names)?,
+        ("demo", []) => demo::store(&invocation.session("draft", packages::SHIPPED))?,
+        ("demo", ["replication"]) => {
+            demo::replication(&invocation.session("draft", packages::SHIPPED))?;
+        }
+        ("bench", _) => bench::run(&invocation.session("release", &bench::build(&names)), &names)?,
+        ("pack", [package @ ("node" | "mqtt"), directory]) => {
+            let session = invocation.session("release", &["--package=spanlog-node"]);
+            packages::pack_for_user(&session, *package == "mqtt", directory)?;
+        }
+        ("" | "help" | "--help" | "-h", _) => println!("{USAGE}\n{}", suites::list()),
+        (command, _) => bail!("cannot run `{command} {}`; see `cargo xtask help`", names.join(" ")),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Does not build the bindings, which may not compile until their generated parts are updated.
+fn generate(session: &Session, flags: &[&str]) -> Result<()> {
+    session.step("gen", |step| {
+        step.run_in_terminal(cmd!(
+            step.sh,
+            "cargo build --locked --workspace --bin spanlog-codegen"
+        ))?;
+        let program = environment::target().join("debug/spanlog-codegen");
+        step.run_in_terminal(cmd!(step.sh, "{program} {flags...}"))
+    })
+}
+
+#[test]
+fn arguments_after_the_separator_are_not_interpreted() {
+    let words = "test c --profile release node -- --profile -k".split(' ').map(String::from);
+    let invocation = Invocation::parse(words).unwrap();
+    assert_eq!(invocation.command, "test");
+    assert_eq!(invocation.profile.as_deref(), Some("release"));
+    assert_eq!(invocation.names, ["c", "node"]);
+    assert_eq!(invocation.arguments, ["--profile", "-k"]);
+}

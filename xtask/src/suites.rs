@@ -1,0 +1,371 @@
+//! The suites of tests and their tiers.
+
+use std::fs;
+use std::hint::black_box;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use anyhow::{Context, Result};
+use xshell::{Shell, cmd};
+
+use crate::session::{Session, Step, minutes};
+use crate::{environment, packages, release, results, tools};
+
+/// The command that runs a suite by default.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Tier {
+    Test,
+    System,
+    Release,
+}
+
+struct Suite {
+    tier: Tier,
+    name: &'static str,
+    about: &'static str,
+    run: fn(&Step) -> Result<()>,
+}
+
+/// Suites start in this order. The long ones come first, so that the cores stay busy until the end.
+#[rustfmt::skip]
+const SUITES: &[Suite] = &{
+    use Tier::{Release, System, Test};
+    const fn row(
+        tier: Tier, name: &'static str, run: fn(&Step) -> Result<()>, about: &'static str,
+    ) -> Suite {
+        Suite { tier, name, about, run }
+    }
+    [
+        row(Test, "rust", rust, "the engine, the command and the rules for the source"),
+        row(Test, "node", node, "the npm package"),
+        row(Test, "python", python, "the wheel"),
+        row(Test, "c", c, "the library for C and C++"),
+        row(Test, "languages", languages, "each language exchanges a store with Rust"),
+        row(Test, "source", source, "format, generated files and examples in doc comments"),
+        row(System, "rocketmq", rocketmq, "brokers/rocketmq with the official clients"),
+        row(System, "interop", interop, "RocketMQ's store and spanlog on the same files"),
+        row(System, "cluster", cluster, "replication in namespaces, and with RocketMQ's brokers"),
+        row(System, "mqtt", mqtt, "brokers/mqtt, and the tests of aedes"),
+        row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
+        row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),
+        row(System, "lints", lints, "clippy, rustdoc, cargo-deny and ruff"),
+        row(System, "bundlers", bundlers, "npm's choice of a platform, bundlers, test runners"),
+        row(Release, "platforms", release::platforms, "all binary packages; takes Rust targets"),
+        row(Release, "crates", release::crates, "cargo publish --dry-run and cargo install"),
+        row(Release, "sdist", release::sdist, "Python's source distribution and versions"),
+        row(Release, "slim", release::slim, "the slim C library"),
+        row(Release, "compilers", release::compilers, "the oldest Rust, macOS, Windows, 32 bits"),
+    ]
+};
+
+/// The suites that repeat their tests if `SPANLOG_ROUNDS` is set.
+const RANDOMIZED: &[&str] = &["rust", "interop", "node", "python", "c", "c-system"];
+
+/// The number of suites that run at the same time. One of them often waits for other programs.
+const PARALLEL_SUITES: usize = 2;
+
+/// The files of `bindings-node/test` that belong to the suite `bundlers`.
+const BUNDLER_TESTS: [&str; 2] = ["hosts.test.js", "platforms.test.js"];
+
+/// Returns a line for each suite.
+pub fn list() -> String {
+    let line = |suite: &Suite| {
+        let command = match suite.tier {
+            Tier::Test => "test",
+            Tier::System => "test-system",
+            Tier::Release => "release",
+        };
+        format!("  {command:<13}{:<11}{}", suite.name, suite.about)
+    };
+    SUITES.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the named suites, or all suites of the tier if there are no names.
+fn select(tier: Tier, names: &[&str]) -> Result<Vec<&'static Suite>> {
+    if names.is_empty() {
+        return Ok(SUITES.iter().filter(|suite| suite.tier == tier).collect());
+    }
+    // `test` also runs system suites by name, but a release has another build.
+    let is_available = |suite: &Suite| (suite.tier == Tier::Release) == (tier == Tier::Release);
+    let find = |name: &&str| {
+        let suite = SUITES.iter().find(|suite| suite.name == *name && is_available(suite));
+        suite.with_context(|| format!("this command has no suite `{name}`; see `cargo xtask help`"))
+    };
+    names.iter().map(find).collect()
+}
+
+/// Runs suites and prints a summary.
+pub fn run(session: &Session, tier: Tier, names: &[&str]) -> Result<ExitCode> {
+    let suites = select(tier, names)?;
+    let names: Vec<&str> = suites.iter().map(|suite| suite.name).collect();
+    println!("suites: {}; logs: {}", names.join(", "), environment::results().display());
+
+    let queue = Mutex::new(suites.into_iter());
+    let next = || queue.lock().unwrap().next();
+    thread::scope(|scope| {
+        for _ in 0..PARALLEL_SUITES {
+            scope.spawn(|| {
+                while let Some(suite) = next() {
+                    // A failure becomes one of the session's results.
+                    let _ = session.step(suite.name, suite.run);
+                }
+            });
+        }
+    });
+    println!("{:<18} {:>5}", "total", minutes(session.start.elapsed()));
+
+    let mut tests = session.results();
+    if environment::is_ci() || tier == Tier::Release {
+        results::fail_unexpected_skips(&mut tests);
+    }
+    Ok(results::summarize(tests))
+}
+
+/// Runs suites while four threads compute and write to the disk.
+pub fn stress(session: &Session, names: &[&str]) -> Result<ExitCode> {
+    let names = if names.is_empty() { RANDOMIZED } else { names };
+    let directory = Shell::new()?.create_temp_dir()?;
+    let has_ended = &AtomicBool::new(false);
+    thread::scope(|scope| {
+        for number in 0..4 {
+            let file = directory.path().join(number.to_string());
+            scope.spawn(move || {
+                while !has_ended.load(Ordering::Relaxed) {
+                    black_box((0..20_000_000_u64).fold(0, |sum, term| sum ^ black_box(term)));
+                    fs::write(&file, vec![number; 20 << 20]).expect("cannot write the load");
+                }
+            });
+        }
+        let code = run(session, Tier::Test, names);
+        has_ended.store(true, Ordering::Relaxed);
+        code
+    })
+}
+
+// Runners.
+
+/// Runs the Rust tests that a profile of `.config/nextest.toml` selects.
+fn nextest(step: &Step, profile: &str, cargo_arguments: &[&str]) -> Result<()> {
+    tools::pip(step, "test")?;
+    tools::system(step, &[tools::FILE_SYSTEMS, tools::GIT])?;
+    packages::build(step)?;
+    // More threads than cores, because most of the slow tests wait for other programs.
+    let threads = (3 * thread::available_parallelism()?.get()).to_string();
+    let arguments = &step.session.arguments;
+    let runner = cmd!(
+        step.sh,
+        "cargo nextest run --locked --workspace --profile {profile} --test-threads {threads}
+         {cargo_arguments...} {arguments...}"
+    );
+    // cargo-nextest ignores CARGO_TARGET_DIR for its reports.
+    let report = environment::root().join(format!("target/nextest/{profile}/junit.xml"));
+    step.run_tests(runner, &report)
+}
+
+/// Runs pytest with an interpreter, in the step's current directory.
+pub fn pytest(step: &Step, python: &Path, selection: &[&str]) -> Result<()> {
+    tools::pip(step, "test")?;
+    let report = step.report();
+    let arguments = &step.session.arguments;
+    let runner =
+        cmd!(step.sh, "{python} -m pytest --junitxml={report} {selection...} {arguments...}");
+    step.run_tests(runner, &report)
+}
+
+/// Runs pytest in several processes, for tests that do not import spanlog.
+pub fn parallel_pytest(step: &Step, processes: &str, selection: &[&str]) -> Result<()> {
+    let python = environment::python_tools().join("bin/python");
+    let parallel = ["--quiet", "--numprocesses", processes, "--dist=worksteal"];
+    pytest(step, &python, &[&parallel, selection].concat())
+}
+
+/// Runs Node's test runner in the step's current directory.
+fn node_test(step: &Step, options: &[&str], files: &[PathBuf]) -> Result<()> {
+    let report = step.report();
+    let arguments = &step.session.arguments;
+    let runner = cmd!(
+        step.sh,
+        "node --test --test-reporter=spec --test-reporter-destination=stdout
+         --test-reporter=junit --test-reporter-destination={report}
+         {options...} {arguments...} {files...}"
+    );
+    step.run_tests(runner, &report)
+}
+
+// The suites of `make test`.
+
+fn rust(step: &Step) -> Result<()> {
+    nextest(step, "default", &[])
+}
+
+fn source(step: &Step) -> Result<()> {
+    let sh = &step.sh;
+    step.check("format", cmd!(sh, "cargo fmt --all --check"));
+    step.check(
+        "format of the RocketMQ broker",
+        cmd!(sh, "cargo fmt --check --manifest-path brokers/rocketmq/Cargo.toml"),
+    );
+    let built = packages::build(step)?;
+    step.check("generated files", cmd!(sh, "{built}/spanlog-codegen --check"));
+    step.check("examples in doc comments", cmd!(sh, "cargo test --locked --workspace --doc"));
+    Ok(())
+}
+
+fn python(step: &Step) -> Result<()> {
+    let python = packages::python(step)?;
+    step.sh.set_var("SPANLOG_COMMAND", packages::command(step)?);
+    step.sh.change_dir("bindings-python");
+    pytest(step, &python, &[])
+}
+
+fn node(step: &Step) -> Result<()> {
+    let mut files = enter_node_project(step)?;
+    files.retain(|file| !BUNDLER_TESTS.iter().any(|name| file.ends_with(name)));
+    node_test(step, &["--test-concurrency=2"], &files)
+}
+
+/// Changes to the project with the installed package and the tests. Returns the test files.
+fn enter_node_project(step: &Step) -> Result<Vec<PathBuf>> {
+    step.sh.set_var("SPANLOG_TOOLS", tools::npm(step, "bindings-node")?);
+    step.sh.set_var("SPANLOG_COMMAND", packages::command(step)?);
+    let home = packages::node(step)?;
+    step.session.step("copy-node-tests", |step| {
+        let sh = &step.sh;
+        cmd!(sh, "cp -r bindings-node/test tests/scenarios README.md {home}").quiet().run()?;
+        Ok(cmd!(sh, "cp -r examples/node {home}/examples").quiet().run()?)
+    })?;
+    step.sh.change_dir(&home);
+    packages::files_with_suffix(step, &home.join("test"), ".test.js")
+}
+
+fn c(step: &Step) -> Result<()> {
+    tools::system(step, &[tools::CJSON, tools::CURL, tools::PKG_CONFIG])?;
+    step.sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
+    parallel_pytest(step, "3", &["tests/c", "-m", "not system and not slim"])
+}
+
+fn languages(step: &Step) -> Result<()> {
+    let sh = &step.sh;
+    tools::system(step, &[tools::PKG_CONFIG])?;
+    sh.set_var("BUILD", packages::build(step)?);
+    sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
+    sh.set_var("SPANLOG_NODE_PROJECT", packages::node(step)?);
+    pytest(step, &packages::python(step)?, &["--quiet", "tests/cross_language"])
+}
+
+// The suites of `make test-system`.
+
+fn lints(step: &Step) -> Result<()> {
+    let sh = &step.sh;
+    tools::pip(step, "test")?;
+    let python = ["tests/c", "tests/cluster", "tests/cross_language"];
+    let ruff = ["--no-cache", "--config", "bindings-python/pyproject.toml"];
+    step.check("format of Python tests", cmd!(sh, "ruff format --check {ruff...} {python...}"));
+    step.check("lints of Python tests", cmd!(sh, "ruff check {ruff...} {python...}"));
+    step.check("dependencies", cmd!(sh, "cargo deny --locked check bans licenses sources"));
+    step.check("NOTICE", cmd!(sh, "sh -c 'packaging/notice.py | diff NOTICE -'"));
+    step.check(
+        "clippy",
+        cmd!(sh, "cargo clippy --locked --workspace --all-targets -- -D warnings"),
+    );
+    let rustdoc = cmd!(sh, "cargo doc --locked --workspace --no-deps");
+    step.check("rustdoc", rustdoc.env("RUSTDOCFLAGS", "-D warnings"));
+    Ok(())
+}
+
+fn interop(step: &Step) -> Result<()> {
+    tools::maven(step, "tests/interop", "v49")?;
+    tools::maven(step, "tests/interop", "v55")?;
+    nextest(step, "interop", &[])
+}
+
+/// Compiles the core a second time, with the feature `_fallbacks`.
+fn fallbacks(step: &Step) -> Result<()> {
+    step.sh.set_var("SPANLOG_EXPECT_FALLBACKS", "1");
+    nextest(step, "fallbacks", &["--features=spanlog/_fallbacks", "--test=process"])
+}
+
+fn c_system(step: &Step) -> Result<()> {
+    use tools::{CJSON, CLANG, CMAKE, PKG_CONFIG, RDKAFKA, VALGRIND};
+    tools::system(step, &[CJSON, CLANG, CMAKE, PKG_CONFIG, RDKAFKA, VALGRIND])?;
+    step.sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
+    step.sh.set_var("BUILD", packages::build(step)?);
+    parallel_pytest(step, "2", &["tests/c", "-m", "system"])
+}
+
+fn bundlers(step: &Step) -> Result<()> {
+    enter_node_project(step)?;
+    let files = BUNDLER_TESTS.map(|name| Path::new("test").join(name));
+    node_test(step, &["--test-concurrency=2"], &files)
+}
+
+fn rocketmq(step: &Step) -> Result<()> {
+    step.sh.set_var("SPANLOG_ROCKETMQ", packages::rocketmq_broker(step)?);
+    step.sh.set_var("SPANLOG", packages::command(step)?);
+    tools::system(step, &[tools::OPENSSL])?;
+    tools::pip_from(step, "rocketmq", "brokers/rocketmq/tests/requirements.txt")?;
+    tools::npm(step, "brokers/rocketmq/tests")?;
+    tools::maven(step, "brokers/rocketmq/tests/java", "client")?;
+    tools::maven(step, "tests/interop", "v55")?;
+    step.sh.change_dir("brokers/rocketmq/tests");
+    // More processes than cores, because the tests mostly wait.
+    parallel_pytest(step, "6", &[])
+}
+
+fn cluster(step: &Step) -> Result<()> {
+    tools::system(step, &[tools::IP, tools::OPENSSL])?;
+    tools::maven(step, "tests/cluster/java", "4.9.7")?;
+    tools::maven(step, "tests/cluster/java", "5.5.0")?;
+    step.sh.set_var("SPANLOG", packages::command(step)?);
+    step.sh.change_dir("tests/cluster");
+    parallel_pytest(step, "4", &[])
+}
+
+fn mqtt(step: &Step) -> Result<()> {
+    let sh = &step.sh;
+    tools::system(step, &[tools::MOSQUITTO, tools::OPENSSL])?;
+    sh.set_var("SPANLOG_COMMAND", packages::command(step)?);
+    let home = packages::mqtt(step)?;
+    step.run(cmd!(sh, "cp -r brokers/mqtt/test {home}"))?;
+    sh.copy_file("bindings-node/test/limits.js", home.join("test"))?;
+    // The tests do not delete their stores.
+    let stores = sh.create_temp_dir()?;
+    sh.set_var("TMPDIR", stores.path());
+    sh.change_dir(&home);
+
+    let options = ["--test-concurrency=3", "--test-timeout=900000"];
+    let files = packages::files_with_suffix(step, Path::new("test"), ".test.js")?;
+    node_test(step, &[&options[..], &["--expose-gc"]].concat(), &files)?;
+    aedes(step, &options)?;
+    step.check(
+        "TypeScript types",
+        cmd!(
+            sh,
+            "node node_modules/typescript/bin/tsc --noEmit --strict --module node16
+             --target es2022 --lib es2022,esnext.disposable --types node test/types.mts"
+        ),
+    );
+    Ok(())
+}
+
+/// Runs the tests of aedes with spanlog as their persistence.
+fn aedes(step: &Step, options: &[&str]) -> Result<()> {
+    const SKIPPED: [(&str, &str); 3] = [
+        ("drain-timeout.js", "it depends on the kernel's socket buffers"),
+        ("drain-toxiproxy.js", "it needs Docker"),
+        ("require.cjs", "it needs Node.js 20.19"),
+    ];
+    // The test runner can ignore files in node_modules.
+    step.run(cmd!(step.sh, "cp -r node_modules/aedes aedes"))?;
+    let mut files = packages::files_with_suffix(step, Path::new("aedes/test"), ".js")?;
+    files.retain(|file| !file.ends_with("helper.js"));
+    for (name, reason) in SKIPPED {
+        files.retain(|file| !file.ends_with(name));
+        step.skip(name, reason);
+    }
+    files.push("test/replaced.mjs".into());
+    node_test(step, &[options, &["--require=./test/aedes.js"]].concat(), &files)
+}

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- A command for RocketMQ's own message store: the oracle that spanlog is compared with. build.sh
-     builds it once for each version of RocketMQ. Code that differs between them is in src/v49 and
+<!-- A command for RocketMQ's own message store: the oracle that spanlog is compared with. It is
+     built once for each version of RocketMQ. Code that differs between them is in src/v49 and
      src/v55. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0"
          xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"
@@ -88,17 +88,9 @@
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
         <version>3.6.1</version>
-        <executions>
-          <execution>
-            <phase>compile</phase>
-            <goals>
-              <goal>build-classpath</goal>
-            </goals>
-            <configuration>
-              <outputFile>${project.build.directory}/classpath.txt</outputFile>
-            </configuration>
-          </execution>
-        </executions>
+        <configuration>
+          <outputFile>${project.build.directory}/classpath.txt</outputFile>
+        </configuration>
       </plugin>
     </plugins>
   </build>

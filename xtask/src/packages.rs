@@ -97,10 +97,10 @@ fn pack_wheel(step: &Step, library: &Path, destination: &Path) -> Result<PathBuf
     let stage = stage.path();
     let _in_package = sh.push_dir("bindings-python");
     step.run(cmd!(sh, "cp -r python/spanlog {stage}"))?;
-    sh.copy_file(library, stage.join("spanlog/_spanlog.abi3.so"))?;
+    copy_stripped(step, library, &stage.join("spanlog/_spanlog.abi3.so"))?;
     step.run(cmd!(sh, "maturin pep517 write-dist-info --metadata-directory {stage}"))?;
     step.run(cmd!(sh, "wheel pack {stage} --dest-dir {destination}"))?;
-    Ok(files_with_suffix(step, destination, ".whl")?.pop().context("no wheel was created")?)
+    files_with_suffix(step, destination, ".whl")?.pop().context("no wheel was created")
 }
 
 /// Creates a virtual environment with a package of spanlog. It can also import the tools.
@@ -152,9 +152,7 @@ fn pack_node(step: &Step, built: &Path, destination: &Path) -> Result<()> {
     let host = cmd!(sh, "rustc --print host-tuple").read()?;
     let stage = sh.create_temp_dir()?;
     let library = stage.path().join("library");
-    sh.copy_file(shared_library(built, "spanlog_node"), &library)?;
-    // Debug information would be most of the package.
-    step.run(cmd!(sh, "strip -S {library}"))?;
+    copy_stripped(step, &shared_library(built, "spanlog_node"), &library)?;
     step.run(cmd!(sh, "node packaging/npm.mjs pack {destination}"))?;
     step.run(cmd!(sh, "node packaging/npm.mjs pack {destination} {host} {library}"))
 }
@@ -189,6 +187,11 @@ pub fn rocketmq_broker(step: &Step) -> Result<PathBuf> {
         step.run(build.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"))
     })?;
     Ok(target.join(profile_directory(profile)).join("spanlog-rocketmq"))
+}
+
+/// Copies a library without its debug information and local symbols, which are most of its size.
+fn copy_stripped(step: &Step, library: &Path, copy: &Path) -> Result<()> {
+    step.run(cmd!(step.sh, "strip -S -x -o {copy} {library}"))
 }
 
 fn shared_library(built: &Path, name: &str) -> PathBuf {

@@ -78,6 +78,8 @@ pub struct Step<'a> {
     pub sh: Shell,
     name: String,
     log: PathBuf,
+    /// The offset in the log at which the latest command begins.
+    latest_command: Cell<u64>,
     /// The time in this step's commands. It excludes the time spent waiting for other steps.
     elapsed: Cell<Duration>,
     next_progress: Cell<Instant>,
@@ -95,6 +97,7 @@ impl<'a> Step<'a> {
             sh,
             name: name.to_owned(),
             log,
+            latest_command: Cell::default(),
             elapsed: Cell::default(),
             next_progress,
         })
@@ -104,6 +107,7 @@ impl<'a> Step<'a> {
     pub fn run(&self, command: Cmd) -> Result<()> {
         let text = command.to_string();
         let mut log = File::options().append(true).open(&self.log)?;
+        self.latest_command.set(log.metadata()?.len());
         writeln!(log, "$ {text}")?;
         let start = Instant::now();
         let mut command = Command::from(command);
@@ -233,9 +237,11 @@ impl<'a> Step<'a> {
         println!("{}: {error:#}", self.name);
     }
 
+    /// Returns the last `count` lines of the latest command.
     fn end_of_log(&self, count: usize) -> String {
         let log = fs::read(&self.log).unwrap_or_default();
-        let log = String::from_utf8_lossy(&log);
+        let log =
+            String::from_utf8_lossy(log.get(self.latest_command.get() as usize..).unwrap_or(&log));
         let lines: Vec<&str> = log.trim_end().lines().collect();
         lines[lines.len().saturating_sub(count)..].join("\n")
     }

@@ -170,8 +170,10 @@ pub fn pytest(step: &Step, python: &Path, selection: &[&str]) -> Result<()> {
     tools::pip(step, "test")?;
     let report = step.report();
     let arguments = &step.session.arguments;
-    let runner =
-        cmd!(step.sh, "{python} -m pytest --junitxml={report} {selection...} {arguments...}");
+    let runner = cmd!(
+        step.sh,
+        "{python} -m pytest --tb=short --junitxml={report} {selection...} {arguments...}"
+    );
     step.run_tests(runner, &report)
 }
 

@@ -176,7 +176,7 @@ pub fn maven(step: &Step, directory: &str, profile: &str) -> Result<()> {
         step.run(cmd!(
             step.sh,
             "mvn --batch-mode --file {directory}/pom.xml -P{profile}
-             generate-sources compiler:compile dependency:build-classpath"
+             compile dependency:build-classpath"
         ))
     })
 }

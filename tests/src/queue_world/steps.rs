@@ -39,7 +39,11 @@ impl QueueWorld {
         // segment.
         let len = if self.rng.bool() { 1000 } else { self.rng.usize(..max_len) };
         let first = self.rng.u8(..);
-        (0..len).map(|at| first.wrapping_add(at as u8)).collect()
+        // Copies a period, because a loop over all bytes is slow without optimization.
+        let period: Vec<u8> = (0..len.min(256)).map(|at| first.wrapping_add(at as u8)).collect();
+        let mut payload = period.repeat(len.div_ceil(256));
+        payload.truncate(len);
+        payload
     }
 
     fn push(&mut self) -> Checked {

@@ -4,7 +4,7 @@
 //! A failure contains the seed of the simulation. To repeat it:
 //!
 //! ```text
-//! SPANLOG_SEED=42 cargo xtask test rust queue_simulation::
+//! SPANLOG_SEED=42 cargo xtask test rust -- queue_simulation::random
 //! ```
 //!
 //! `SPANLOG_ROUNDS=10` runs ten times as many simulations, the additional ones with random seeds.

@@ -317,12 +317,12 @@ fn fail_allocation(operation: Operation, nth: u64, sparse: bool) {
 #[test]
 fn a_failed_open_releases_its_locks() {
     for clean in [true, false] {
+        let original = create_store(clean);
         for (failure, persistent) in
             [(Failure::Io, false), (Failure::Full, false), (Failure::Io, true)]
         {
             for nth in 1.. {
-                let mem = create_store(clean);
-                let faults = Arc::new(FaultDisk::new(Arc::clone(&mem) as Arc<dyn Disk>));
+                let faults = Arc::new(FaultDisk::new(Arc::new(original.kill())));
                 faults.fail(Fault { operation: None, nth, failure, persistent });
                 let outcome = open(&faults, bare_options());
                 let fault_occurred = !faults.fired().is_empty();

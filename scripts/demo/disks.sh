@@ -20,7 +20,7 @@ store=(--root root)
 say "One log in three directories: $kind"
 echo "   importing $lines lines of $input; tags from column 3, keys from column 4"
 show append "${store[@]}" --directory small --directory medium --directory large --segment-size 256KiB \
-    --topic packages --queues 4 --tag-column 3 --key-column 4 --lines "$work/lines" --no-acks
+    --topic packages --queues 4 --tag-column 3 --key-column 4 --lines lines --no-acks
 
 say 'Read every line back'
 "$spanlog" read "${store[@]}" --topic packages --bodies | sort >"$work/read"
@@ -100,9 +100,14 @@ if [ ${#mounted[@]} -ne 3 ]; then
 fi
 
 # About one segment for each disk, so that no disk passes two thresholds at once.
-yes "$(head -n 4000 lines)" | head -n 4000 | head -c 200000 >filling || true
+awk '{ line[NR] = $0 } END { for (n = 0; n < 4000 && bytes < 200000; n++) {
+    print text = line[n % NR + 1]; bytes += length(text) } }' lines >filling
+rounds=0
 # fill OPTION...: appends the filling, with the errors in the file `errors`.
-fill() { "$spanlog" append "${store[@]}" --topic packages --queues 4 --lines filling --no-acks "$@" >/dev/null 2>errors; }
+fill() {
+    [ $((rounds += 1)) -le 1000 ] || fail 'the disks do not fill up'
+    "$spanlog" append "${store[@]}" --topic packages --queues 4 --lines filling --no-acks "$@" >/dev/null 2>errors
+}
 # reports TEXT OPTION...: succeeds if the JSON report of the disks contains TEXT.
 reports() { [[ $("$spanlog" disks "${store[@]}" --json "${@:2}" 2>/dev/null) = *"$1"* ]]; }
 segments_on() { find "$1" -name '[0-9]*' | wc -l; }
@@ -117,12 +122,13 @@ show disks "${store[@]}" "${expiry[@]}"
 # A writer deletes segments in the background. This one waits for input that never comes.
 "$spanlog" append "${store[@]}" --topic packages --lines "${expiry[@]}" --clean-interval 100ms -v <>feed 2>cleaning &
 running=$!
-until ! reports '"pressure":"clean"'; do
-    kill -0 "$running" || fail "$(cat cleaning)"
+deadline=$((SECONDS + 300))
+while reports '"pressure":"clean"'; do
+    kill -0 "$running" && [ $SECONDS -lt $deadline ] || fail "no segment was deleted: $(cat cleaning)"
     sleep 0.1
 done
 end_running
-grep -m 2 'deleted: expired' cleaning | sed "s|$work/||g; s/^/     /" || fail 'no expired segment was deleted'
+grep -m 2 'deleted: expired' cleaning | indent || fail 'no expired segment was deleted'
 well 'a running writer deleted the oldest segments, and all disks are below 75 % again'
 
 say 'Threshold force, 85 %: a disk above it gets no new segments'
@@ -138,12 +144,12 @@ say 'Threshold refuse, 90 %: if all disks are above it, appends fail and reads c
 echo '   appending with --forced-clean=false, which forbids deleting segments before they expire'
 while fill --forced-clean=false --json; do :; done
 grep -q '"kind":"full"' errors || fail "$(cat errors)"
-"$spanlog" disks "${store[@]}" --forced-clean=false 2>/dev/null | sed "s|$work/||g; s/: small:.*//; s/^/     /"
+"$spanlog" disks "${store[@]}" --forced-clean=false 2>/dev/null | indent | sed 's/: small:.*//'
 well 'the append failed with the error kind "full"'
 [ "$("$spanlog" read "${store[@]}" --topic packages --count 100 --bodies 2>/dev/null | wc -l)" -ge 100 ] || fail 'reads fail'
 well 'reads continue'
 echo "   \$ spanlog clean ${store[*]}"
-"$spanlog" clean "${store[@]}" 2>/dev/null | grep -v ' kept: ' | sed "s|$work/||g; s/^/     /"
+"$spanlog" clean "${store[@]}" 2>/dev/null | grep -v ' kept: ' | indent
 "$spanlog" append "${store[@]}" --topic packages 'one more line' --no-acks >/dev/null 2>errors || fail "$(cat errors)"
 well 'by default, the oldest segments are deleted if all disks are above force; appends continue'
 

@@ -13,6 +13,24 @@ fn use_command(step: &Step) -> Result<()> {
     Ok(())
 }
 
+fn use_packages(step: &Step) -> Result<()> {
+    step.sh.set_var("BUILD", packages::build(step)?);
+    step.sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
+    step.sh.set_var("SPANLOG_PYTHON", packages::python(step)?);
+    step.sh.set_var("SPANLOG_NODE_PROJECT", packages::node(step)?);
+    Ok(())
+}
+
+/// The suite that runs the parts of `make demo`. Each of them checks what it shows.
+pub fn test(step: &Step) -> Result<()> {
+    step.sh.set_var("SPANLOG", packages::command(step)?);
+    use_packages(step)?;
+    for part in ["disks", "languages", "queue"] {
+        step.check(part, cmd!(step.sh, "scripts/demo/{part}.sh"));
+    }
+    Ok(())
+}
+
 /// Shows a store on three disks, then the same files in four languages, and a record queue.
 pub fn store(session: &Session) -> Result<()> {
     session.step("demo", |step| {
@@ -21,10 +39,7 @@ pub fn store(session: &Session) -> Result<()> {
         step.run_in_terminal(cmd!(sh, "scripts/demo/disks.sh"))?;
 
         println!("\nThe next part needs the packages for C, Python and Node.js.");
-        sh.set_var("BUILD", packages::build(step)?);
-        sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
-        sh.set_var("SPANLOG_PYTHON", packages::python(step)?);
-        sh.set_var("SPANLOG_NODE_PROJECT", packages::node(step)?);
+        use_packages(step)?;
         step.run_in_terminal(cmd!(sh, "scripts/demo/languages.sh"))?;
         step.run_in_terminal(cmd!(sh, "scripts/demo/queue.sh"))?;
         println!("\nEnd of the demo. `make demo-replication` shows a failover (it needs Java).");

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use xshell::{Shell, cmd};
 
 use crate::session::{Session, Step, minutes};
-use crate::{environment, packages, release, results, tools};
+use crate::{demo, environment, packages, release, results, tools};
 
 /// The command that runs a suite by default.
 #[derive(Clone, Copy, PartialEq)]
@@ -53,6 +53,7 @@ const SUITES: &[Suite] = &{
         row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),
         row(System, "lints", lints, "clippy, rustdoc, cargo-deny and ruff"),
         row(System, "bundlers", bundlers, "npm's choice of a platform, bundlers, test runners"),
+        row(System, "demo", demo::test, "the scripts of `make demo`"),
         row(Release, "platforms", release::platforms, "all binary packages; takes Rust targets"),
         row(Release, "crates", release::crates, "cargo publish --dry-run and cargo install"),
         row(Release, "sdist", release::sdist, "Python's source distribution and versions"),

@@ -2,7 +2,7 @@
 .PHONY: help demo demo-replication test test-system stress lint fmt bench bench-peers bench-brokers
 .PHONY: release install clean
 
-export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
+export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 XTASK = scripts/setup.sh && cargo xtask
 
 help:

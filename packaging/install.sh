@@ -46,7 +46,9 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 fill() {
-    sed "s|@prefix@|$prefix|; s|@libdir@|$libdir|; s|@version@|$version|; s|@major@|$major|
+    # pkg-config splits flags at spaces that are not escaped.
+    local escaped=${prefix// /\\\\ }
+    sed "s|@prefix@|$escaped|; s|@libdir@|$libdir|; s|@version@|$version|; s|@major@|$major|
          s|@minor@|$minor|; s|@rpath@|$rpath|; s|@file@|$file|; s|@install_name@|$install_name|
          s|@link_flags@|-l${system_libraries// / -l}|; s|@link_list@|${system_libraries// /;}|
          s|@up@|$(sed -E 's|[^/]+|..|g' <<<"$libdir")|" "$1" >"$2"

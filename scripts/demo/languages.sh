@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The second part of the demo: the same store from four languages.
+# The last part of the demo: the same store from four languages.
 #
 # SPANLOG_PREFIX         where the C library is installed
 # SPANLOG_PYTHON         an interpreter that has the Python package

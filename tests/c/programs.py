@@ -1,6 +1,7 @@
 """Compiles and runs programs with the library that is installed in SPANLOG_PREFIX."""
 
 import os
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -37,7 +38,8 @@ def run(*command, **options):
 def pkg_config(*options):
     """Returns the compiler's flags for spanlog."""
     environment = os.environ | {"PKG_CONFIG_PATH": str(PREFIX / "lib/pkgconfig")}
-    return run("pkg-config", *options, "--cflags", "--libs", "spanlog", env=environment).split()
+    flags = run("pkg-config", *options, "--cflags", "--libs", "spanlog", env=environment)
+    return shlex.split(flags)
 
 
 def build(directory, sources, *flags, compiler="gcc"):

@@ -35,10 +35,11 @@ def test_program_under_valgrind(name, data):
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_program_with_sanitizers(name, data, monkeypatch):
     monkeypatch.setenv("ASAN_OPTIONS", "detect_leaks=1")
-    run(*build_test(name, data, "-fsanitize=address,undefined", "-fno-sanitize-recover=all"))
+    sanitizers = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
+    run(*build_test(name, data, "-O1", *sanitizers))
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("name", WITH_FORKS)
 def test_program_with_clang(name, data):
-    run(*build_test(name, data, compiler="clang"))
+    run(*build_test(name, data, "-O1", compiler="clang"))

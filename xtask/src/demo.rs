@@ -14,7 +14,6 @@ fn use_command(step: &Step) -> Result<()> {
 }
 
 fn use_packages(step: &Step) -> Result<()> {
-    step.sh.set_var("BUILD", packages::build(step)?);
     step.sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
     step.sh.set_var("SPANLOG_PYTHON", packages::python(step)?);
     step.sh.set_var("SPANLOG_NODE_PROJECT", packages::node(step)?);
@@ -24,24 +23,28 @@ fn use_packages(step: &Step) -> Result<()> {
 /// The suite that runs the parts of `make demo`. Each of them checks what it shows.
 pub fn test(step: &Step) -> Result<()> {
     step.sh.set_var("SPANLOG", packages::command(step)?);
+    step.sh.set_var("BUILD", packages::build(step)?);
     use_packages(step)?;
-    for part in ["disks", "languages", "queue"] {
+    for part in ["disks", "queue", "languages"] {
         step.check(part, cmd!(step.sh, "scripts/demo/{part}.sh"));
     }
     Ok(())
 }
 
-/// Shows a store on three disks, then the same files in four languages, and a record queue.
+/// Shows a store on three disks, a record queue, and one store in four languages.
 pub fn store(session: &Session) -> Result<()> {
     session.step("demo", |step| {
         let sh = &step.sh;
         use_command(step)?;
         step.run_in_terminal(cmd!(sh, "scripts/demo/disks.sh"))?;
 
-        println!("\nThe next part needs the packages for C, Python and Node.js.");
+        println!("\nThe next parts need the examples and the libraries.");
+        sh.set_var("BUILD", packages::build(step)?);
+        step.run_in_terminal(cmd!(sh, "scripts/demo/queue.sh"))?;
+
+        println!("\nInstalling the packages for C, Python and Node.js in the target directory.");
         use_packages(step)?;
         step.run_in_terminal(cmd!(sh, "scripts/demo/languages.sh"))?;
-        step.run_in_terminal(cmd!(sh, "scripts/demo/queue.sh"))?;
         println!("\nEnd of the demo. `make demo-replication` shows a failover (it needs Java).");
         Ok(())
     })

@@ -1,8 +1,8 @@
 //! `cargo xtask`: builds, tests, demonstrates, benchmarks and packages spanlog.
 //!
 //! A command is a [`Session`] that consists of steps ([`session`]). [`suites`] lists the steps that
-//! run tests, and [`results`] judges them. A step asks for what it needs: programs and libraries of
-//! others from [`tools`], and spanlog itself from [`packages`].
+//! run tests, and [`results`] judges them. A step asks for what it needs: third-party tools from
+//! [`tools`], and spanlog itself from [`packages`].
 
 mod bench;
 mod demo;
@@ -34,6 +34,7 @@ usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
   bench [NAME...]       the benchmarks of docs/performance.md; also peers, rocketmq and mqtt
   pack node|mqtt DIR    creates the npm packages for this machine in DIR
 
+--profile applies to the command and the packages; Rust tests always use dev.
 The arguments after -- are passed to the runner of a suite, or to a benchmark:
   cargo xtask test python -- -k cursors
 

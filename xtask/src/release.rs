@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
 use xshell::{Cmd, Shell, cmd};
@@ -15,13 +16,20 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The newer versions of Python that install the wheel.
 const PYTHON_VERSIONS: [&str; 3] = ["3.12", "3.13", "3.14"];
 
+static OUTPUT: OnceLock<PathBuf> = OnceLock::new();
+
 /// Returns the directory of the packages.
-fn output() -> PathBuf {
-    environment::target().join("packages")
+fn output() -> &'static Path {
+    OUTPUT.get().expect("a release is running")
 }
 
 /// Runs the suites of a release. If all of them pass, lists the packages and their checksums.
 pub fn run(session: &Session, names: &[&str]) -> Result<ExitCode> {
+    // A trial run must not replace the packages of a release.
+    let is_complete = names.is_empty() && session.profile == "dist";
+    OUTPUT.get_or_init(|| {
+        environment::target().join(if is_complete { "packages" } else { "drafts" })
+    });
     let sh = Shell::new()?;
     sh.remove_path(output())?;
     sh.change_dir(sh.create_dir(output())?);
@@ -61,7 +69,7 @@ pub fn platforms(step: &Step) -> Result<()> {
         }
     }
 
-    // It writes the manual pages, and exchanges a store with the command of each platform.
+    // The host's command writes the manual pages, and exchanges a store with each platform.
     let scratch = sh.create_temp_dir()?;
     let command = scratch.path().join("spanlog");
     let target = environment::target().join("host");
@@ -87,10 +95,10 @@ pub fn platforms(step: &Step) -> Result<()> {
         }
         check_documents(step, &output.join(format!("spanlog-{VERSION}-{platform}.tar.gz")));
     }
-    for tarball in packages::files_with_suffix(step, &output, ".tgz")? {
+    for tarball in packages::files_with_suffix(step, output, ".tgz")? {
         check_documents(step, &tarball);
     }
-    let wheels = packages::files_with_suffix(step, &output, ".whl")?;
+    let wheels = packages::files_with_suffix(step, output, ".whl")?;
     step.check("twine check", cmd!(sh, "twine check --strict {wheels...}"));
     Ok(())
 }
@@ -111,6 +119,7 @@ fn check_documents(step: &Step, archive: &Path) {
 /// Packages the crates, and installs the command from them.
 pub fn crates(step: &Step) -> Result<()> {
     let sh = &step.sh;
+    suites::check_notice(step);
     let target = environment::target().join("crates");
     sh.set_var("CARGO_TARGET_DIR", &target);
     let mut flags = vec!["--locked", "--package=spanlog", "--package=spanlog-cli"];
@@ -186,7 +195,12 @@ pub fn sdist(step: &Step) -> Result<()> {
     for (number, python) in interpreters.iter().enumerate() {
         let home = scratch.join(number.to_string());
         packages::virtual_environment(step, python, &home, &wheel)?;
-        let tests = ["tests/test_store.py", "tests/test_buffers.py", "tests/test_errors.py"];
+        let mut tests =
+            vec!["tests/test_store.py", "tests/test_buffers.py", "tests/test_errors.py"];
+        // It checks the stubs in the wheel with mypy, which only the first interpreter can load.
+        if number == 0 {
+            tests.push("tests/test_package.py");
+        }
         suites::pytest(step, &home.join("bin/python"), &tests)?;
     }
     Ok(())

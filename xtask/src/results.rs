@@ -59,7 +59,9 @@ fn outcome(case: Node) -> Outcome {
     if let Some(skipped) = child("skipped") {
         return Outcome::Skipped(skipped.attribute("message").unwrap_or_default().to_owned());
     }
-    let mut lines = case.children().filter_map(|node| node.text()).flat_map(str::lines);
+    let lines = case.children().filter_map(|node| node.text()).flat_map(str::lines);
+    // With a single thread, the output continues the line "test NAME ... ".
+    let mut lines = lines.map(|line| line.split_once(" ... ").map_or(line, |(_, output)| output));
     match lines.find_map(|line| line.strip_prefix(SKIP_PREFIX)) {
         Some(reason) => Outcome::Skipped(reason.to_owned()),
         None => Outcome::Passed,
@@ -128,13 +130,14 @@ mod tests {
             <testcase name='d'><error/></testcase>
             <testcase name='e'><skipped message='no Docker'/></testcase>
             <testcase name='f'><system-out>one\nskipped: no root\n</system-out></testcase>
+            <testcase name='g'><system-out>test g ... skipped: no root</system-out></testcase>
             </testsuite></testsuites>";
         let tests = from_junit(xml).unwrap();
         assert_eq!(tests[0].name, "a b");
         assert_eq!(tests[0].duration, Duration::from_millis(1500));
         assert_eq!(tests[3].outcome, Outcome::Skipped("no Docker".to_owned()));
         assert_eq!(tests[4].outcome, Outcome::Skipped("no root".to_owned()));
-        assert_eq!(totals(&tests), "1 passed, 2 failed, 2 skipped");
+        assert_eq!(totals(&tests), "1 passed, 2 failed, 3 skipped");
     }
 
     #[test]

@@ -31,7 +31,7 @@ const FAILURE_LINES: usize = 300;
 pub struct Session {
     /// The cargo profile of the command and the libraries.
     pub profile: String,
-    /// The arguments of the session's only `cargo build`, which select packages and targets.
+    /// The arguments of the `cargo build` from which all packages for this machine are made.
     pub build: Vec<&'static str>,
     /// The user's arguments for test runners and benchmarks.
     pub arguments: Vec<String>,
@@ -111,6 +111,8 @@ impl<'a> Step<'a> {
         writeln!(log, "$ {text}")?;
         let start = Instant::now();
         let mut command = Command::from(command);
+        // Cargo's progress bar names the crates that are being compiled. Its last message does not.
+        command.env("CARGO_TERM_PROGRESS_WHEN", "always").env("CARGO_TERM_PROGRESS_WIDTH", "100");
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let mut child = command.spawn().with_context(|| format!("cannot start `{text}`"))?;
         let status = loop {
@@ -221,7 +223,9 @@ impl<'a> Step<'a> {
         }
         self.next_progress.set(Instant::now() + PROGRESS_INTERVAL);
         let line = self.end_of_log(1);
-        let words: Vec<&str> = line.split_whitespace().collect();
+        let is_part_of_bar = |word: &&str| word.chars().all(|c| "[=>]".contains(c));
+        let words: Vec<&str> =
+            line.split_whitespace().filter(|word| !is_part_of_bar(word)).collect();
         self.print(self.elapsed.get() + in_command, &format!("... {:.90}", words.join(" ")));
     }
 
@@ -242,7 +246,10 @@ impl<'a> Step<'a> {
         let log = fs::read(&self.log).unwrap_or_default();
         let log =
             String::from_utf8_lossy(log.get(self.latest_command.get() as usize..).unwrap_or(&log));
-        let lines: Vec<&str> = log.trim_end().lines().collect();
+        let log = log.replace("\x1b[K", "");
+        // A progress bar overwrites its line after a carriage return.
+        let lines: Vec<&str> =
+            log.trim_end().lines().filter_map(|line| line.rsplit('\r').next()).collect();
         lines[lines.len().saturating_sub(count)..].join("\n")
     }
 }

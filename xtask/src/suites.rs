@@ -5,7 +5,6 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use anyhow::{Context, Result};
@@ -129,21 +128,16 @@ pub fn run(session: &Session, tier: Tier, names: &[&str]) -> Result<ExitCode> {
 pub fn stress(session: &Session, names: &[&str]) -> Result<ExitCode> {
     let names = if names.is_empty() { RANDOMIZED } else { names };
     let directory = Shell::new()?.create_temp_dir()?;
-    let has_ended = &AtomicBool::new(false);
-    thread::scope(|scope| {
-        for number in 0..4 {
-            let file = directory.path().join(number.to_string());
-            scope.spawn(move || {
-                while !has_ended.load(Ordering::Relaxed) {
-                    black_box((0..20_000_000_u64).fold(0, |sum, term| sum ^ black_box(term)));
-                    fs::write(&file, vec![number; 20 << 20]).expect("cannot write the load");
-                }
-            });
-        }
-        let code = run(session, Tier::Test, names);
-        has_ended.store(true, Ordering::Relaxed);
-        code
-    })
+    for number in 0..4 {
+        let file = directory.path().join(number.to_string());
+        // The thread ends when the directory is removed.
+        thread::spawn(move || {
+            while fs::write(&file, vec![number; 20 << 20]).is_ok() {
+                black_box((0..20_000_000_u64).fold(0, |sum, term| sum ^ black_box(term)));
+            }
+        });
+    }
+    run(session, Tier::Test, names)
 }
 
 // Runners.
@@ -151,8 +145,15 @@ pub fn stress(session: &Session, names: &[&str]) -> Result<ExitCode> {
 /// Runs the Rust tests that a profile of `.config/nextest.toml` selects.
 fn nextest(step: &Step, profile: &str, cargo_arguments: &[&str]) -> Result<()> {
     tools::pip(step, "test")?;
-    tools::system(step, &[tools::FILE_SYSTEMS, tools::GIT])?;
+    tools::system(step, &[tools::GIT, tools::OPENSSL])?;
+    // Other users cannot mount file systems, so those tests report that they are skipped.
+    if tools::is_root(step)? {
+        tools::system(step, &[tools::FILE_SYSTEMS])?;
+    }
     packages::build(step)?;
+    // The suite `fallbacks` replaces the programs that the tests start.
+    static RUNNING: Mutex<()> = Mutex::new(());
+    let _running = RUNNING.lock().unwrap();
     // More threads than cores, because most of the slow tests wait for other programs.
     let threads = (3 * thread::available_parallelism()?.get()).to_string();
     let arguments = &step.session.arguments;
@@ -269,7 +270,7 @@ fn lints(step: &Step) -> Result<()> {
     step.check("format of Python tests", cmd!(sh, "ruff format --check {ruff...} {python...}"));
     step.check("lints of Python tests", cmd!(sh, "ruff check {ruff...} {python...}"));
     step.check("dependencies", cmd!(sh, "cargo deny --locked check bans licenses sources"));
-    step.check("NOTICE", cmd!(sh, "sh -c 'packaging/notice.py | diff NOTICE -'"));
+    check_notice(step);
     step.check(
         "clippy",
         cmd!(sh, "cargo clippy --locked --workspace --all-targets -- -D warnings"),
@@ -277,6 +278,11 @@ fn lints(step: &Step) -> Result<()> {
     let rustdoc = cmd!(sh, "cargo doc --locked --workspace --no-deps");
     step.check("rustdoc", rustdoc.env("RUSTDOCFLAGS", "-D warnings"));
     Ok(())
+}
+
+/// Checks that `NOTICE` has the licenses of the current dependencies.
+pub fn check_notice(step: &Step) {
+    step.check("NOTICE", cmd!(step.sh, "sh -c 'packaging/notice.py | diff NOTICE -'"));
 }
 
 fn interop(step: &Step) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Installs the programs and libraries of others: from Debian, PyPI, npm, Maven and rustup.
+//! Installs third-party tools and libraries from Debian, PyPI, npm, Maven and rustup.
 //!
 //! A step fails if it cannot get a tool. It is never skipped, because that would hide its tests.
 
@@ -102,13 +102,16 @@ impl Tool {
     }
 }
 
+pub fn is_root(step: &Step) -> Result<bool> {
+    Ok(cmd!(step.sh, "id -u").read()? == "0")
+}
+
 fn apt_get_install(step: &Step, packages: &[&str]) -> Result<()> {
     if packages.is_empty() {
         return Ok(());
     }
     println!("installing {}", packages.join(" "));
-    let is_root = cmd!(step.sh, "id -u").read()? == "0";
-    let sudo: &[&str] = if is_root { &[] } else { &["sudo", "-n"] };
+    let sudo: &[&str] = if is_root(step)? { &[] } else { &["sudo", "-n"] };
     step.run(cmd!(step.sh, "env {sudo...} apt-get update"))?;
     step.run(cmd!(
         step.sh,

@@ -1,6 +1,6 @@
 //! Checks the constants in `FORMAT.md`.
 
-use spanlog_tests::workspace;
+use crate::source::read;
 
 /// Returns the value of a constant in `FORMAT.md`.
 fn documented(format: &str, name: &str) -> Option<String> {
@@ -30,19 +30,15 @@ fn wrong_constants(format: &str) -> Vec<String> {
     code.into_iter().filter(differs).map(|(name, value)| format!("{name} is {value}")).collect()
 }
 
-fn format_document() -> String {
-    std::fs::read_to_string(workspace().join("FORMAT.md")).expect("cannot read FORMAT.md")
-}
-
 #[test]
 fn constants_match_the_format_document() {
-    assert_eq!(wrong_constants(&format_document()), [""; 0]);
+    assert_eq!(wrong_constants(&read("FORMAT.md")), [""; 0]);
 }
 
 #[test]
 fn wrong_constants_in_the_format_document_are_detected() {
-    let wrong = format_document().replace("| PADDING_BYTES | 8 |", "| PADDING_BYTES | 9 |");
+    let wrong = read("FORMAT.md").replace("| PADDING_BYTES | 8 |", "| PADDING_BYTES | 9 |");
     assert_eq!(wrong_constants(&wrong), ["PADDING_BYTES is 8"]);
-    let missing = format_document().replace("| MAGIC_V2 |", "| MAGIC |");
+    let missing = read("FORMAT.md").replace("| MAGIC_V2 |", "| MAGIC |");
     assert_eq!(wrong_constants(&missing), ["MAGIC_V2 is DAA320AB"]);
 }

@@ -2,16 +2,10 @@
 //! must exist in the code, and every function of the C interface must be listed.
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use spanlog::ErrorKind;
-use spanlog_tests::workspace;
 
-use crate::source;
-
-fn read(name: &str) -> String {
-    fs::read_to_string(workspace().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
-}
+use crate::source::{self, read};
 
 /// Returns the names in backquotes of a table cell.
 fn names(cell: &str) -> Vec<&str> {

@@ -24,6 +24,11 @@ const FOLDERS: &[&str] = &[
     "xtask",
 ];
 
+/// Returns the text of a file of the repository. Panics if it cannot be read.
+pub fn read(name: &str) -> String {
+    fs::read_to_string(workspace().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
+
 /// Returns every Rust file of the workspace, sorted by path. Panics if a file cannot be parsed.
 pub fn all() -> Vec<Source> {
     texts(FOLDERS).iter().map(|(path, text)| Source::new(path, text)).collect()
@@ -42,12 +47,12 @@ pub fn texts(folders: &[&str]) -> Vec<(String, String)> {
         collect(&root.join(folder), &mut paths);
     }
     paths.sort();
-    let read = |path: &PathBuf| {
+    let name_and_text = |path: &PathBuf| {
         let text = fs::read_to_string(path).expect("source is UTF-8");
         let name = path.strip_prefix(root).expect("the file is below the root");
         (name.to_string_lossy().into_owned(), text)
     };
-    paths.iter().map(read).collect()
+    paths.iter().map(name_and_text).collect()
 }
 
 /// Adds the Rust files below `folder`. Panics if it does not exist, which would disable the rules.

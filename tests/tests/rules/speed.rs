@@ -1,13 +1,7 @@
 //! Checks that the README, the chart and `docs/performance.md` show the same run of `make
 //! bench-peers`. The README once claimed ten times the rate of the chart below it.
 
-use std::fs;
-
-use spanlog_tests::workspace;
-
-fn read(name: &str) -> String {
-    fs::read_to_string(workspace().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
-}
+use crate::source::read;
 
 /// Returns the store and the rate of each cell in the generated table of a page, column by column.
 fn table(page: &str) -> Vec<(&str, &str)> {

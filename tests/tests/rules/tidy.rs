@@ -234,6 +234,30 @@ fn meaningless_names_are_detected() {
     );
 }
 
+// Test programs.
+
+/// Returns the files that no `mod` line of their directory declares. Cargo ignores such a file, so
+/// its tests would never run.
+fn undeclared_modules(files: &[(String, String)]) -> Vec<&str> {
+    let is_declared = |path: &str| {
+        let module = path.trim_end_matches(".rs").trim_end_matches("/mod");
+        let (directory, name) = module.rsplit_once('/').expect("the file is in a directory");
+        let parents = [format!("{directory}/main.rs"), format!("{directory}/mod.rs")];
+        let declaration = format!("mod {name};");
+        let mut texts = files.iter().filter(|(path, _)| parents.contains(path));
+        name == "main" || texts.any(|(_, text)| text.lines().any(|line| line == declaration))
+    };
+    files.iter().map(|(path, _)| path.as_str()).filter(|path| !is_declared(path)).collect()
+}
+
+#[test]
+fn every_file_of_tests_belongs_to_a_program() {
+    let mut files = source::texts(&["cli/tests", "tests/tests"]);
+    assert_eq!(undeclared_modules(&files), [""; 0]);
+    files.push(("tests/tests/engine/forgotten.rs".to_owned(), String::new()));
+    assert_eq!(undeclared_modules(&files), ["tests/tests/engine/forgotten.rs"]);
+}
+
 // All committed files.
 
 /// Returns the committed files. Outside of a Git checkout, prints that the test is skipped.

@@ -229,17 +229,18 @@ pub fn compilers(step: &Step) -> Result<()> {
     let sh = &step.sh;
     let shipped = packages::SHIPPED.iter().filter(|package| !package.ends_with("-examples"));
     let shipped: &Vec<_> = &shipped.collect();
-    sh.set_var("CARGO_TARGET_DIR", environment::target().join("compilers"));
-
-    let oldest = concat!(env!("CARGO_PKG_RUST_VERSION"), ".0");
-    let cargo = cargo_of_version(step, oldest)?;
-    step.check(&format!("Rust {oldest}"), cargo.args(["check", "--locked"]).args(shipped));
 
     let macos = "aarch64-apple-darwin";
     tools::pip(step, "release")?;
     tools::rust_target(step, macos)?;
     // The build script of ring compiles C even for lints.
     let compiler = ask_platforms_sh(step, &format!("cross_compiler {macos}"))?;
+    sh.set_var("CARGO_TARGET_DIR", environment::target().join("compilers"));
+
+    let oldest = concat!(env!("CARGO_PKG_RUST_VERSION"), ".0");
+    let cargo = cargo_of_version(step, oldest)?;
+    step.check(&format!("Rust {oldest}"), cargo.args(["check", "--locked"]).args(shipped));
+
     let clippy = cmd!(sh, "cargo clippy --locked --target {macos} {shipped...} -- -D warnings");
     step.check("lints for macOS", clippy.env("CC_aarch64_apple_darwin", compiler));
 

@@ -119,16 +119,17 @@ reports '"reason":"kept_no_pressure"' "${expiry[@]}" || fail 'an expired segment
 well "with ${expiry[*]}, expired segments are kept while the disks have space"
 until reports '"pressure":"clean"'; do fill || fail "$(cat errors)"; done
 show disks "${store[@]}" "${expiry[@]}"
+: >cleaning
 # A writer deletes segments in the background. This one waits for input that never comes.
 "$spanlog" append "${store[@]}" --topic packages --lines "${expiry[@]}" --clean-interval 100ms -v <>feed 2>cleaning &
 running=$!
 deadline=$((SECONDS + 300))
-while reports '"pressure":"clean"'; do
+while reports '"pressure":"clean"' || ! grep -q 'deleted: expired' cleaning; do
     kill -0 "$running" && [ $SECONDS -lt $deadline ] || fail "no segment was deleted: $(cat cleaning)"
     sleep 0.1
 done
 end_running
-grep -m 2 'deleted: expired' cleaning | indent || fail 'no expired segment was deleted'
+grep -m 2 'deleted: expired' cleaning | indent
 well 'a running writer deleted the oldest segments, and all disks are below 75 % again'
 
 say 'Threshold force, 85 %: a disk above it gets no new segments'

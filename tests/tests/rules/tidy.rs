@@ -273,7 +273,7 @@ fn committed() -> Option<Vec<(String, Vec<u8>)>> {
 fn read_committed() -> Option<Vec<(String, Vec<u8>)>> {
     let root = workspace();
     let list = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
-    let output = Command::new("git").args(list).current_dir(&root).output().ok()?;
+    let output = Command::new("git").args(list).current_dir(root).output().ok()?;
     let names = String::from_utf8(output.stdout).ok()?;
     let names: Vec<&str> = names.split('\0').filter(|name| !name.is_empty()).collect();
     let read = |name: &&str| Some(((*name).to_owned(), fs::read(root.join(name)).ok()?));

@@ -88,7 +88,8 @@ impl Map {
     }
 
     fn new(memory: Arc<MmapRaw>, access: Access) -> Self {
-        let (base, len) = (AtomicPtr::new(memory.as_mut_ptr()), memory.len());
+        let base = AtomicPtr::new(memory.as_mut_ptr());
+        let len = memory.len();
         let (writing, prefers_huge_pages, populated, path, changes) = Default::default();
         Self { base, len, access, writing, prefers_huge_pages, populated, memory, path, changes }
     }
@@ -132,7 +133,8 @@ impl Map {
         if range.start > range.end || range.end > readable {
             return None;
         }
-        let (start, len) = (range.start as usize, (range.end - range.start) as usize);
+        let start = range.start as usize;
+        let len = (range.end - range.start) as usize;
         // SAFETY: the range is within the memory that `self` keeps alive, and it is published, so
         // it is not written while the slice exists (see the module docs).
         Some(unsafe { slice::from_raw_parts(self.address(start), len) })
@@ -270,7 +272,8 @@ impl Map {
         if range.start >= end {
             return Ok(());
         }
-        let (start, len) = (range.start as usize, (end - range.start) as usize);
+        let start = range.start as usize;
+        let len = (end - range.start) as usize;
         populate(&self.memory, access, start, len).map_err(|error| {
             Error::io("load file pages into memory", path, error)
                 .with_offset(range.start)

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use crate::base::notifier::Notifier;
 use crate::base::sync::Mutex;
-use crate::disk::{Deadline, Disk, Lock, OsDisk, Socket, random_number};
+use crate::disk::{Deadline, Disk, Lock, OsDisk, Socket, is_denied, random_number};
 use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::connections::Connections;
 use crate::ipc::server::{Server, Session};
@@ -429,12 +429,6 @@ fn none_if_ended<T>(root: &Path, outcome: io::Result<T>) -> Result<Option<T>> {
         PermissionDenied => Err(Error::io(DENIED, &socket_path(root), error)),
         _ => Err(Error::io("call the owner", &socket_path(root), error)),
     })
-}
-
-/// Returns true if this user may not connect to the socket.
-fn is_denied(error: &Error) -> bool {
-    let cause = error.raw_os_error().map(io::Error::from_raw_os_error);
-    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::PermissionDenied)
 }
 
 /// Returns a new connection, or `None` if no owner accepts one before `timer` ends.

@@ -2,13 +2,15 @@
 
 use std::fs::{File as SystemFile, FileType};
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use super::calls::set_flags;
+use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::io::Errno;
+
 use super::opening::above_standard_streams;
 use super::system::{self, EVENT_DESCRIPTORS};
 use crate::error::{Error, Result};
@@ -29,7 +31,7 @@ impl EventFd {
 
     /// Takes over the descriptors of an event. Fails if one is missing.
     pub(super) fn adopt(descriptors: Vec<OwnedFd>) -> io::Result<Self> {
-        Self::from_files(descriptors.into_iter().map(|own| above_standard_streams(own.into())))
+        Self::from_files(descriptors.into_iter().map(|fd| above_standard_streams(fd.into())))
     }
 
     fn from_files(files: impl Iterator<Item = io::Result<SystemFile>>) -> io::Result<Self> {
@@ -44,13 +46,13 @@ impl EventFd {
             let has_type = file
                 .metadata()
                 .is_ok_and(|found| is_stream(found.file_type()) == (EVENT_DESCRIPTORS > 1));
-            has_type && set_flags(file.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK).is_ok()
+            has_type && fcntl_setfl(file, OFlags::NONBLOCK).is_ok()
         })
     }
 
     /// Returns the descriptors that another process needs for [`EventFd::adopt`].
-    pub(super) fn raw_descriptors(&self) -> [RawFd; EVENT_DESCRIPTORS] {
-        self.0.each_ref().map(AsRawFd::as_raw_fd)
+    pub(super) fn descriptors(&self) -> [BorrowedFd<'_>; EVENT_DESCRIPTORS] {
+        self.0.each_ref().map(AsFd::as_fd)
     }
 
     /// Returns another descriptor of the same event. Fails like [`EventFd::new`].
@@ -60,7 +62,7 @@ impl EventFd {
 
     /// Returns the error for an event that did not arrive, because no descriptor was free for it.
     pub fn not_received() -> Error {
-        failed(io::Error::from_raw_os_error(libc::EMFILE))
+        failed(Errno::MFILE.into())
     }
 
     /// Returns the event in `cell`. Creates it if there is none.

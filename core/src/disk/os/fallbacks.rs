@@ -10,15 +10,22 @@ use std::sync::atomic::AtomicU32;
 
 use libc::c_int;
 use memmap2::MmapRaw;
+use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, SendFlags, SocketFlags};
+use rustix::time::ClockId;
 
 use super::super::Access;
-use super::calls::{random_number, set_flags};
+use super::calls::random_number;
 
-pub const COARSE_CLOCK: libc::clockid_t = libc::CLOCK_REALTIME;
+pub const COARSE_CLOCK: ClockId = ClockId::Realtime;
 pub const OPEN_NO_ACCESS_TIME: c_int = 0;
-pub const OPEN_INERT: c_int = libc::O_RDONLY;
-pub const RECEIVE_CLOSE_ON_EXEC: c_int = 0;
-pub const SOCKET_CLOSE_ON_EXEC: c_int = 0;
+pub const OPEN_INERT: OFlags = OFlags::RDONLY;
+pub const RECEIVE_CLOSE_ON_EXEC: RecvFlags = RecvFlags::empty();
+pub const SOCKET_CLOSE_ON_EXEC: SocketFlags = SocketFlags::empty();
+
+/// macOS has this flag, but rustix defines it only for other systems.
+pub const SEND_WITHOUT_SIGNAL: SendFlags = SendFlags::from_bits_retain(libc::MSG_NOSIGNAL as u32);
 
 /// On macOS, only `F_FULLFSYNC` flushes the drive's cache. [`File::sync_data`] uses it.
 pub const IS_MSYNC_DURABLE: bool = false;
@@ -27,7 +34,7 @@ pub const IS_MSYNC_DURABLE: bool = false;
 pub const EVENT_DESCRIPTORS: usize = 2;
 
 fn unsupported<T>() -> io::Result<T> {
-    Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP))
+    Err(Errno::OPNOTSUPP.into())
 }
 
 pub fn allocate_blocks(_: &File, _from: u64, _to: u64) -> io::Result<()> {
@@ -62,8 +69,8 @@ pub fn prefer_huge_pages(_: &MmapRaw) {}
 
 pub fn event() -> io::Result<Vec<OwnedFd>> {
     let (reader, writer) = io::pipe()?;
-    set_flags(reader.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK)?;
-    set_flags(writer.as_raw_fd(), libc::F_SETFL, libc::O_NONBLOCK)?;
+    fcntl_setfl(&reader, OFlags::NONBLOCK)?;
+    fcntl_setfl(&writer, OFlags::NONBLOCK)?;
     Ok(vec![reader.into(), writer.into()])
 }
 

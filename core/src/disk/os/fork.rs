@@ -9,11 +9,13 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io;
 use std::ops::Deref;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 
-use super::calls::set_flags;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::fcntl_dupfd_cloexec;
+
 use super::opening::above_standard_streams;
 use super::system::{OPEN_INERT, word_cleared_by_fork};
 
@@ -164,14 +166,14 @@ extern "C" fn in_child() {
 fn replace(descriptor: RawFd) {
     // SAFETY: the child has one thread, which reopens the number below. Closing it first makes room
     // if the process has reached its limit.
-    unsafe { libc::close(descriptor) };
-    // SAFETY: the path is NUL-terminated.
-    let inert = unsafe { libc::open(c"/".as_ptr(), OPEN_INERT | libc::O_CLOEXEC) };
-    if inert >= 0 && inert != descriptor {
-        // SAFETY: the target was closed above.
-        unsafe { libc::dup2(inert, descriptor) };
-        let _ = set_flags(descriptor, libc::F_SETFD, libc::FD_CLOEXEC);
-        // SAFETY: this function opened it.
-        unsafe { libc::close(inert) };
+    unsafe { rustix::io::close(descriptor) };
+    let Ok(mut inert) = rustix::fs::open(c"/", OPEN_INERT | OFlags::CLOEXEC, Mode::empty()) else {
+        return;
+    };
+    if inert.as_raw_fd() != descriptor {
+        // The copy gets the lowest free number from `descriptor`, which was closed above.
+        let Ok(copy) = fcntl_dupfd_cloexec(&inert, descriptor) else { return };
+        inert = copy;
     }
+    let _ = inert.into_raw_fd();
 }

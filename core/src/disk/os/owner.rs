@@ -1,10 +1,12 @@
 //! Root gives what it creates to the owner of the directory, as SQLite does with its journals.
 //! Otherwise one command under `sudo` would leave files that the service cannot write.
 
-use std::fs::{self, File as SystemFile, OpenOptions};
+use std::fs::{self, File as SystemFile, Metadata, OpenOptions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
+
+use rustix::fs::{AtFlags, FileType, Gid, Uid, chownat, statat};
 
 use super::calls;
 use super::opening::{open_dir, parent_of};
@@ -27,25 +29,52 @@ pub fn create_dir(dir: &Path) -> io::Result<()> {
 /// If this process is root, gives `file`, which it has just created at `path`, the owner and the
 /// group of its directory. A failure is only logged: not every file system has owners.
 pub fn give_away(file: &SystemFile, path: &Path) {
-    if calls::is_root()
-        && let Err(error) = change_owner(file, path)
-    {
-        log::debug!("cannot give {} to the owner of its directory: {error}", path.display());
-    }
+    give_away_with(path, |dir, name, owner| {
+        // The owner could have exchanged a directory of the path for a link in the meantime, to
+        // obtain a file somewhere else.
+        let created = file.metadata()?;
+        let entry = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        if created.dev() != owner.dev() || entry.st_ino != created.ino() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        fchown(file, Some(owner.uid()), Some(owner.gid()))
+    });
 }
 
-fn change_owner(file: &SystemFile, path: &Path) -> io::Result<()> {
-    let dir = open_dir(parent_of(path))?;
-    let found = dir.metadata()?;
-    if found.uid() == 0 || found.mode() & STICKY != 0 {
-        return Ok(());
+/// Like [`give_away`] for a socket that has just been bound to `path`. Otherwise the user who owns
+/// the store could not connect.
+pub fn give_away_socket(path: &Path) {
+    give_away_with(path, |dir, name, owner| {
+        // The descriptor of a socket does not refer to its file, so the file is changed by name.
+        // The owner could have replaced it by a link in the meantime.
+        let entry = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
+        if !FileType::from_raw_mode(entry.st_mode).is_socket() || entry.st_nlink != 1 {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let user = Uid::from_raw(owner.uid());
+        let group = Gid::from_raw(owner.gid());
+        Ok(chownat(dir, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)?)
+    });
+}
+
+/// If `path` is to be given away, calls `change_owner` with its open directory, its name, and the
+/// metadata of the directory.
+fn give_away_with(
+    path: &Path,
+    change_owner: impl FnOnce(&SystemFile, &Path, &Metadata) -> io::Result<()>,
+) {
+    if !calls::is_root() {
+        return;
     }
-    // The owner could have exchanged a directory of the path for a link in the meantime, to obtain
-    // a file somewhere else.
-    let name = Path::new(path.file_name().ok_or(io::ErrorKind::InvalidInput)?);
-    let created = file.metadata()?;
-    if created.dev() != found.dev() || calls::inode_at(&dir, name)? != created.ino() {
-        return Err(io::ErrorKind::NotFound.into());
+    let outcome = open_dir(parent_of(path)).and_then(|dir| {
+        let owner = dir.metadata()?;
+        if owner.uid() == 0 || owner.mode() & STICKY != 0 {
+            return Ok(());
+        }
+        let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
+        change_owner(&dir, Path::new(name), &owner)
+    });
+    if let Err(error) = outcome {
+        log::debug!("cannot give {} to the owner of its directory: {error}", path.display());
     }
-    fchown(file, Some(found.uid()), Some(found.gid()))
 }

@@ -5,13 +5,7 @@ use std::io;
 use std::mem;
 
 use memmap2::{MmapRaw, UncheckedAdvice};
-
-/// Returns the page size in bytes.
-fn page_size() -> usize {
-    // SAFETY: the call takes and returns only integers.
-    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    usize::try_from(bytes).expect("the page size is positive")
-}
+use rustix::param::page_size;
 
 /// Size of a huge page on common systems, in bytes.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
@@ -25,7 +19,8 @@ pub fn release_pages(mapping: &MmapRaw, start: usize, len: usize) {
         return;
     }
     let page_size = page_size();
-    let (start, end) = (start.next_multiple_of(page_size), (start + len) / page_size * page_size);
+    let end = (start + len) / page_size * page_size;
+    let start = start.next_multiple_of(page_size);
     if start < end {
         // SAFETY: these are pages of a shared file mapping, so their contents are kept.
         let outcome = unsafe {

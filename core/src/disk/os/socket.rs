@@ -1,21 +1,34 @@
 //! Unix sockets, which carry bytes and event descriptors between the processes that share a store.
-#![allow(unsafe_code)]
 
+use std::fs;
+use std::io::{self, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
 use std::net::Shutdown;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, lchown};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::path::Path;
-use std::{fs, io, mem};
+use std::time::Duration;
 
-use super::calls::{check, set_flags};
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::io::{Errno, FdFlags, fcntl_setfd, retry_on_intr};
+use rustix::net::{
+    self, AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, SendAncillaryBuffer,
+    SendAncillaryMessage, SocketAddrUnix, SocketType,
+};
+
 use super::fork::CloseOnFork;
-use super::system::{self, EVENT_DESCRIPTORS, RECEIVE_CLOSE_ON_EXEC, SOCKET_CLOSE_ON_EXEC};
+use super::owner::give_away_socket;
+use super::system::{
+    self, EVENT_DESCRIPTORS, RECEIVE_CLOSE_ON_EXEC, SEND_WITHOUT_SIGNAL, SOCKET_CLOSE_ON_EXEC,
+};
 use super::{EventFd, none_if_missing, parent_of};
 
-/// Maximum time between two calls of a [`KeepWaiting`] function, in milliseconds.
-const CHECK_INTERVAL_MS: i32 = 100;
+/// Maximum time between two calls of a [`KeepWaiting`] function.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Room for a control message with the descriptors of an event (`SCM_RIGHTS`, see unix(7)).
+const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(EVENT_DESCRIPTORS));
 
 /// Limits a transfer. Once it returns false, the connection is shut down: the peer can send no
 /// more, but the bytes that it has already sent are still received.
@@ -32,22 +45,6 @@ pub struct Listener {
 /// One end of a connection. It never blocks, except in `poll`.
 pub type Socket = CloseOnFork<UnixStream>;
 
-/// A control message with the descriptors of an event (`SCM_RIGHTS`, see unix(7)).
-#[repr(C)]
-struct Rights {
-    header: libc::cmsghdr,
-    descriptors: [RawFd; EVENT_DESCRIPTORS],
-}
-
-/// Its length without padding, in which another descriptor would fit.
-const RIGHTS_BYTES: usize =
-    mem::offset_of!(Rights, descriptors) + size_of::<[RawFd; EVENT_DESCRIPTORS]>();
-
-// The alignment of control messages differs between systems.
-// SAFETY: the function only computes a length.
-const _: () =
-    assert!(mem::offset_of!(Rights, descriptors) == unsafe { libc::CMSG_LEN(0) } as usize);
-
 impl Listener {
     /// Creates a socket at `path`, in place of any file with this name.
     pub fn bind(path: &Path) -> io::Result<Self> {
@@ -58,11 +55,7 @@ impl Listener {
         let socket = CloseOnFork::new(|| with_address(path, UnixListener::bind_addr))?;
         socket.set_nonblocking(true)?;
         let created = fs::symlink_metadata(path)?;
-        let directory = fs::metadata(parent_of(path))?;
-        if created.uid() == 0 && directory.uid() != 0 {
-            // Otherwise the user who owns the store could not connect. Some mounts forbid this.
-            let _ = lchown(path, Some(directory.uid()), Some(directory.gid()));
-        }
+        give_away_socket(path);
         Ok(Self { socket, inode: created.ino() })
     }
 
@@ -81,9 +74,10 @@ impl Listener {
 
     /// Waits for a connection. Returns `None` after `timeout_ms`, or once `stop` is raised.
     pub fn next(&self, stop: &EventFd, timeout_ms: i32) -> io::Result<Option<Socket>> {
-        let both = [self.socket.as_raw_fd(), stop.descriptor().as_raw_fd()];
-        let [pending, stopped] = poll(both, libc::POLLIN, timeout_ms)?;
-        if pending == 0 || stopped != 0 {
+        let both = [self.socket.as_fd(), stop.descriptor()];
+        let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);
+        let [pending, stopped] = poll(both, PollFlags::IN, timeout)?;
+        if pending.is_empty() || !stopped.is_empty() {
             return Ok(None);
         }
         let socket = Socket::new(|| Ok(self.socket.accept()?.0))?;
@@ -120,40 +114,46 @@ impl Socket {
         keep_waiting: KeepWaiting<'_>,
     ) -> io::Result<()> {
         while !bytes.is_empty() {
-            let iov_base = bytes.as_ptr().cast_mut().cast();
-            let mut data = libc::iovec { iov_base, iov_len: bytes.len() };
-            let mut rights = event.map(|event| rights(event.raw_descriptors()));
-            let fd = self.as_raw_fd();
-            let message = message(&mut data, rights.as_mut());
-            // SAFETY: the message points to `data`, `bytes` and `rights`, which are only read.
-            match retry(|| unsafe { libc::sendmsg(fd, &message, libc::MSG_NOSIGNAL) }) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.wait(libc::POLLOUT, keep_waiting)?;
-                }
-                sent => {
-                    bytes = &bytes[sent?..];
+            match self.try_send(bytes, event) {
+                Ok(len) => {
+                    bytes = &bytes[len..];
                     event = None;
                 }
+                Err(Errno::WOULDBLOCK) => self.wait(PollFlags::OUT, keep_waiting)?,
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(())
     }
 
+    fn try_send(&self, bytes: &[u8], event: Option<&EventFd>) -> Result<usize, Errno> {
+        let descriptors = event.map(EventFd::descriptors);
+        let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        if let Some(descriptors) = &descriptors {
+            let fits = control.push(SendAncillaryMessage::ScmRights(descriptors));
+            assert!(fits, "the control message has room for an event");
+        }
+        let data = [IoSlice::new(bytes)];
+        retry_on_intr(|| net::sendmsg(self.as_fd(), &data, &mut control, SEND_WITHOUT_SIGNAL))
+    }
+
     /// Waits without a limit for bytes or the end of the connection. Returns false if the peer has
     /// closed its end, so that it cannot receive a response.
     pub fn wait_idle(&self) -> io::Result<bool> {
-        let [events] = poll([self.as_raw_fd()], libc::POLLIN, -1)?;
-        Ok(events & libc::POLLHUP == 0)
+        let [events] = poll([self.as_fd()], PollFlags::IN, None)?;
+        Ok(!events.contains(PollFlags::HUP))
     }
 
     /// Waits for bytes or the end of the connection.
     pub fn wait_readable(&self, keep_waiting: KeepWaiting<'_>) -> io::Result<()> {
-        self.wait(libc::POLLIN, keep_waiting)
+        self.wait(PollFlags::IN, keep_waiting)
     }
 
-    fn wait(&self, events: i16, keep_waiting: KeepWaiting<'_>) -> io::Result<()> {
+    fn wait(&self, events: PollFlags, keep_waiting: KeepWaiting<'_>) -> io::Result<()> {
         while keep_waiting() {
-            if poll([self.as_raw_fd()], events, CHECK_INTERVAL_MS)? != [0] {
+            let [ready] = poll([self.as_fd()], events, Some(CHECK_INTERVAL))?;
+            if !ready.is_empty() {
                 return Ok(());
             }
         }
@@ -181,28 +181,27 @@ impl Socket {
     }
 
     fn try_receive(&self, bytes: &mut [u8], event: &mut Option<EventFd>) -> io::Result<usize> {
-        let mut data = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
-        let mut rights = rights([-1; EVENT_DESCRIPTORS]);
-        let fd = self.as_raw_fd();
-        let mut message = message(&mut data, Some(&mut rights));
-        // SAFETY: the message points to `data`, `bytes` and `rights`, which outlive the call.
+        let mut data = [IoSliceMut::new(bytes)];
+        let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
         let mut receive =
-            || retry(|| unsafe { libc::recvmsg(fd, &mut message, RECEIVE_CLOSE_ON_EXEC) });
-        let len = receive().or_else(|error| match error.raw_os_error() {
+            || net::recvmsg(self.as_fd(), &mut data, &mut control, RECEIVE_CLOSE_ON_EXEC);
+        let received = match retry_on_intr(&mut receive) {
             // macOS fails once if it discards descriptors for which the process has no room.
-            Some(libc::EMSGSIZE | libc::EMFILE) => receive(),
-            _ => Err(error),
-        })?;
-        if rights.header.cmsg_type == libc::SCM_RIGHTS && rights.descriptors[0] >= 0 {
-            let received = rights.descriptors.into_iter().filter(|&fd| fd >= 0).map(|fd| {
+            Err(Errno::MSGSIZE | Errno::MFILE) => retry_on_intr(&mut receive)?,
+            outcome => outcome?,
+        };
+        if let Some(RecvAncillaryMessage::ScmRights(rights)) = control.drain().next() {
+            let descriptors: Vec<OwnedFd> = rights.take(EVENT_DESCRIPTORS).collect();
+            for descriptor in &descriptors {
                 // This cannot fail for an open descriptor.
-                let _ = set_flags(fd, libc::F_SETFD, libc::FD_CLOEXEC);
-                // SAFETY: the call has just opened the descriptor, and nothing else owns it.
-                unsafe { OwnedFd::from_raw_fd(fd) }
-            });
-            *event = EventFd::adopt(received.collect()).ok().filter(EventFd::is_plausible);
+                let _ = fcntl_setfd(descriptor, FdFlags::CLOEXEC);
+            }
+            if !descriptors.is_empty() {
+                *event = EventFd::adopt(descriptors).ok().filter(EventFd::is_plausible);
+            }
         }
-        Ok(len)
+        Ok(received.bytes)
     }
 
     /// Ends waiting and later calls in the given direction.
@@ -218,23 +217,13 @@ impl Socket {
 /// Like `UnixStream::connect_addr`, which would wait without a limit while the backlog of a
 /// suspended process is full.
 fn connect_nonblocking(address: &SocketAddr) -> io::Result<UnixStream> {
-    let kind = libc::SOCK_STREAM | SOCKET_CLOSE_ON_EXEC;
-    // SAFETY: the call takes only integers.
-    let fd = check(unsafe { libc::socket(libc::AF_UNIX, kind, 0) })?;
-    // SAFETY: the call has just opened the descriptor, and nothing else owns it.
-    let stream = unsafe { UnixStream::from_raw_fd(fd) };
-    set_flags(fd, libc::F_SETFD, libc::FD_CLOEXEC)?;
+    let path = address.as_pathname().expect("created from a path");
+    let socket =
+        net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SOCKET_CLOSE_ON_EXEC, None)?;
+    fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
+    let stream = UnixStream::from(socket);
     stream.set_nonblocking(true)?;
-    // SAFETY: the structure consists of integers, for which any bytes are valid.
-    let mut name: libc::sockaddr_un = unsafe { mem::zeroed() };
-    name.sun_family = libc::AF_UNIX as _;
-    let path = address.as_pathname().expect("created from a path").as_os_str().as_bytes();
-    for (to, &byte) in name.sun_path.iter_mut().zip(path) {
-        *to = byte as _;
-    }
-    let len = size_of::<libc::sockaddr_un>() as libc::socklen_t;
-    // SAFETY: `name` has `len` bytes and outlives the call.
-    check(unsafe { libc::connect(fd, (&raw const name).cast(), len) })?;
+    net::connect(&stream, &SocketAddrUnix::new(path)?)?;
     Ok(stream)
 }
 
@@ -250,46 +239,21 @@ fn with_address<T>(path: &Path, open: fn(&SocketAddr) -> io::Result<T>) -> io::R
     })
 }
 
-fn rights(descriptors: [RawFd; EVENT_DESCRIPTORS]) -> Rights {
-    // SAFETY: the structure consists of integers, for which any bytes are valid.
-    let mut header: libc::cmsghdr = unsafe { mem::zeroed() };
-    (header.cmsg_level, header.cmsg_type) = (libc::SOL_SOCKET, libc::SCM_RIGHTS);
-    header.cmsg_len = RIGHTS_BYTES as _;
-    Rights { header, descriptors }
-}
-
-fn message(data: &mut libc::iovec, rights: Option<&mut Rights>) -> libc::msghdr {
-    // SAFETY: the structure consists of integers and of pointers that may be null.
-    let mut message: libc::msghdr = unsafe { mem::zeroed() };
-    (message.msg_iov, message.msg_iovlen) = (data, 1);
-    if let Some(rights) = rights {
-        message.msg_control = std::ptr::from_mut(rights).cast();
-        message.msg_controllen = RIGHTS_BYTES as _;
-    }
-    message
-}
-
 /// Waits until a descriptor has one of the `events` or has ended. Returns the events of each. With
 /// a timeout, a signal ends the wait early: frequent signals would otherwise extend it forever.
-pub fn poll<const N: usize>(fds: [RawFd; N], events: i16, timeout_ms: i32) -> io::Result<[i16; N]> {
-    let mut asked = fds.map(|fd| libc::pollfd { fd, events, revents: 0 });
+pub fn poll<const N: usize>(
+    descriptors: [BorrowedFd<'_>; N],
+    events: PollFlags,
+    timeout: Option<Duration>,
+) -> io::Result<[PollFlags; N]> {
+    let timeout = timeout.map(|time| Timespec::try_from(time).expect("timeouts are short"));
+    let mut requests = descriptors.map(|fd| PollFd::from_borrowed_fd(fd, events));
     loop {
-        // SAFETY: `asked` has `N` structures and outlives the call.
-        match check(unsafe { libc::poll(asked.as_mut_ptr(), N as _, timeout_ms) }) {
-            Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
-            Err(_) if timeout_ms < 0 => {}
-            Err(_) => return Ok([0; N]),
-            Ok(_) => return Ok(asked.map(|own| own.revents)),
-        }
-    }
-}
-
-/// Repeats a system call while signals interrupt it.
-fn retry(mut call: impl FnMut() -> isize) -> io::Result<usize> {
-    loop {
-        match usize::try_from(call()).map_err(|_| io::Error::last_os_error()) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            outcome => return outcome,
+        match rustix::event::poll(&mut requests, timeout.as_ref()) {
+            Ok(_) => return Ok(requests.map(|request| request.revents())),
+            Err(Errno::INTR) if timeout.is_none() => {}
+            Err(Errno::INTR) => return Ok([PollFlags::empty(); N]),
+            Err(error) => return Err(error.into()),
         }
     }
 }

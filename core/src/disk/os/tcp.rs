@@ -1,10 +1,11 @@
 //! TCP sockets, which forked children do not keep open.
-#![allow(unsafe_code)]
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
+use std::os::fd::AsFd;
 use std::time::Duration;
+
+use rustix::event::PollFlags;
 
 use super::fork::CloseOnFork;
 use super::socket::poll;
@@ -33,8 +34,11 @@ impl TcpPort {
 
     /// Waits for a connection. Returns `None` after [`TcpPort::stop`].
     pub fn next(&self) -> io::Result<Option<TcpSocket>> {
-        let both = [self.socket.as_raw_fd(), self.stopped.descriptor().as_raw_fd()];
-        let [_, 0] = poll(both, libc::POLLIN, -1)? else { return Ok(None) };
+        let both = [self.socket.as_fd(), self.stopped.descriptor()];
+        let [_, stopped] = poll(both, PollFlags::IN, None)?;
+        if !stopped.is_empty() {
+            return Ok(None);
+        }
         let socket = TcpSocket::new(|| Ok(self.socket.accept()?.0))?;
         // On macOS, it inherits the mode of the listener.
         socket.set_nonblocking(false)?;
@@ -50,8 +54,7 @@ impl TcpPort {
 impl Drop for TcpPort {
     /// On Linux, frees the port even if a child that is being spawned still has its descriptor.
     fn drop(&mut self) {
-        // SAFETY: the descriptor is open, and the call takes no pointers.
-        unsafe { libc::shutdown(self.socket.as_raw_fd(), libc::SHUT_RDWR) };
+        let _ = rustix::net::shutdown(&*self.socket, rustix::net::Shutdown::Both);
     }
 }
 

@@ -78,6 +78,7 @@ mod layout;
 mod log;
 mod network;
 mod open_metrics;
+mod operations;
 mod options;
 mod parking;
 pub mod quantity;

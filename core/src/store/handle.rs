@@ -3,15 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use serde::de::DeserializeOwned;
-
 use crate::disk::{Clock, Disk, OsDisk};
 use crate::error::{Error, ErrorKind, Result};
-use crate::ipc::{Backend, PerProcess, ask_owner, local};
+use crate::ipc::{Backend, PerProcess, local};
 use crate::options::{Options, check_shared};
 use crate::recovery::Recovery;
-use crate::retention::CleanPlan;
-use crate::store::{Admin, LocalStore, RemoteStore, Request};
+use crate::store::{LocalStore, RemoteStore};
 use crate::tasks::{Next, Task};
 
 /// An open store.
@@ -136,13 +133,8 @@ impl Store {
 
     /// Returns the implementation for this process.
     #[inline]
-    pub(super) fn backend(&self) -> Result<Backend<&LocalStore, &RemoteStore>> {
+    pub(crate) fn backend(&self) -> Result<Backend<&LocalStore, &RemoteStore>> {
         self.0.get().map(StoreBackend::current)
-    }
-
-    /// Sends a request of a read-only handle to the owner. Returns `None` if there is no owner.
-    pub(super) fn ask_owner<T: DeserializeOwned>(&self, request: Admin<'_>) -> Result<Option<T>> {
-        ask_owner(self.root(), "store", self.options().owner_timeout, &Request::Admin(request))
     }
 
     /// Returns the local implementation, for the few operations that clients cannot request.
@@ -167,72 +159,6 @@ impl Store {
             return Err(Error::new(ErrorKind::Invalid, text));
         }
         steps[task as usize](store.engine.clock.now_ms())
-    }
-
-    /// Waits until all messages appended before the call are in their consume queues. Functions
-    /// that read messages do this themselves.
-    ///
-    /// # Errors
-    /// `Corrupt`, `Offline` or `Io` if a record cannot be read for indexing; `Closed` if the store
-    /// was closed. With group durability also the errors of [`Store::flush`].
-    pub fn wait_indexed(&self) -> Result<()> {
-        let store = local!(self.backend(), Request::WaitIndexed);
-        store.engine.check_open()?;
-        store.engine.flush_and_index_to(store.engine.log.appended())
-    }
-
-    /// Waits until the key index contains all messages that can be read from their queues. Lookups
-    /// by key do not need this: they read unindexed messages from the log.
-    ///
-    /// # Errors
-    /// `Io` or `Full` if the index cannot be written; `Closed` if the store was closed.
-    pub fn wait_keys_indexed(&self) -> Result<()> {
-        let store = local!(self.backend(), Request::WaitKeysIndexed);
-        store.engine.check_open()?;
-        store.engine.wait_keys_indexed()
-    }
-
-    /// Makes all messages appended before the call durable.
-    ///
-    /// # Errors
-    /// - `Io`, `Full`: the flush failed. The store then accepts no more appends and must be
-    ///   reopened, unless the process only lacked a resource such as file descriptors: then call
-    ///   again.
-    /// - `Poisoned`: an earlier flush failed.
-    /// - `Closed`: the store was closed.
-    pub fn flush(&self) -> Result<()> {
-        let store = local!(self.backend(), Request::Flush);
-        store.engine.check_open()?;
-        store.engine.log.flush_to(store.engine.log.appended())
-    }
-
-    /// Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
-    ///
-    /// Returns immediately. The background step [`Task::Clean`] deletes the segments.
-    ///
-    /// # Errors
-    /// `Invalid` if the store was opened read-only; `Closed` if the store was closed.
-    pub fn clean_now(&self) -> Result<()> {
-        let store = local!(self.backend(), Admin::CleanNow);
-        store.engine.check_writable()?;
-        store.cleaner.request();
-        Ok(())
-    }
-
-    /// Returns the decision that a round of cleaning would make about each segment now. Deletes
-    /// nothing.
-    ///
-    /// `manual` plans a round requested with [`Store::clean_now`] rather than a scheduled one.
-    ///
-    /// # Errors
-    /// `Closed` if the store was closed.
-    pub fn plan_clean(&self, manual: bool) -> Result<CleanPlan> {
-        let store = local!(self.backend(), Admin::PlanClean(manual));
-        store.engine.check_open()?;
-        if store.engine.options.read_only || !store.engine.options.background {
-            store.engine.directories.probe();
-        }
-        Ok(store.cleaner.plan(store.engine.clock.now_ms(), manual))
     }
 
     /// Returns the result of recovery when the store was opened.

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cursor::CursorReport;
 use crate::error::Result;
-use crate::ipc::local;
-use crate::store::{Admin, DirectoryReport, Store, Watermarks};
+use crate::store::{DirectoryReport, LocalStore, Watermarks};
 
 /// The metrics of a store. Counters start at 0 when the store is opened, except for those of
 /// appended messages and bytes.
@@ -53,25 +52,13 @@ pub struct Metrics {
     pub directories: Vec<DirectoryReport>,
 }
 
-impl Store {
-    /// Returns the metrics. This measures the disks, and reads the index entries of unacknowledged
-    /// messages. [`Metrics::metrics_text`] formats the result for Prometheus.
-    ///
-    /// With the option `shared`, these are the metrics of the owner, even in a read-only store.
-    ///
-    /// # Errors
-    /// As [`Store::cursors`].
-    pub fn metrics(&self) -> Result<Metrics> {
-        let store = local!(self.backend(), Admin::Metrics);
-        store.engine.check_open()?;
-        if self.options().read_only
-            && self.options().shared
-            && let Some(metrics) = self.ask_owner(Admin::Metrics)?
-        {
-            return Ok(metrics);
-        }
-        let (directories, cursors) = (self.disks()?, self.cursors()?);
-        let (engine, counters) = (&store.engine, &store.engine.log.counters);
+impl LocalStore {
+    pub(crate) fn metrics(&self) -> Result<Metrics> {
+        self.engine.check_open()?;
+        let directories = self.disks()?;
+        let cursors = self.cursors()?;
+        let engine = &self.engine;
+        let counters = &engine.log.counters;
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let flush_buckets: Vec<_> = counters.flush_buckets.iter().map(get).collect();
         let ends = engine.queues.all().into_iter().map(|queue| queue.next());

@@ -7,42 +7,9 @@ use crate::ipc::local;
 use crate::options::millis;
 use crate::parking::{HALF, ParkedMessage, Parking, TIMER};
 use crate::record::Message;
-use crate::store::{LocalStore, Request, Store};
+use crate::store::{LocalStore, Store};
 
 impl Store {
-    /// Returns up to `max_messages` delayed messages that were not delivered yet, earliest first:
-    /// those of one topic, or of all.
-    ///
-    /// # Errors
-    /// As [`Store::read`].
-    pub fn delayed(&self, topic: Option<&str>, max_messages: usize) -> Result<Vec<ParkedMessage>> {
-        let store = local!(self.backend(), Request::Delayed(topic, max_messages));
-        let is_wanted = |own: &ParkedMessage| topic.is_none_or(|topic| own.topic == topic);
-        store.with_refresh(|| store.parking.lock().list(TIMER, max_messages, is_wanted))
-    }
-
-    /// Cancels the delayed messages of `topic` that have `key` as one of their keys or as their
-    /// unique id, and returns their number. It is as durable as an append. Messages that were
-    /// delivered, and those with a delay level of a RocketMQ broker, are not affected.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    /// use spanlog::{Message, Options, Store};
-    /// let dir = tempfile::tempdir().unwrap();
-    /// let store = Store::open(dir.path(), Options::new())?;
-    /// let reminder = Message::new("reminders", 0, b"please pay").keys(&["order-7"]);
-    /// store.append(&reminder.delay(Duration::from_secs(3600)))?;
-    /// assert_eq!(store.cancel("reminders", "order-7")?, 1);
-    /// # Ok::<(), spanlog::Error>(())
-    /// ```
-    ///
-    /// # Errors
-    /// As [`Store::append`] and [`Store::read`]. Some of the messages may have been canceled.
-    pub fn cancel(&self, topic: &str, key: &str) -> Result<usize> {
-        let store = local!(self.backend(), Request::Cancel(topic, key));
-        store.end_pending(|parking| parking.cancel(topic, key))
-    }
-
     /// Stores a message that only appears in its topic after [`Store::commit`], and returns the id
     /// of this transaction. That is the message's unique id, which the caller can set as property
     /// `UNIQ_KEY`.
@@ -77,22 +44,6 @@ impl Store {
         store.end_pending(|parking| parking.rollback(id))
     }
 
-    /// Returns up to `max_messages` open transactions whose messages were created at least
-    /// `min_age` ago, oldest first. Call this periodically to decide those that were abandoned.
-    ///
-    /// # Errors
-    /// As [`Store::read`].
-    pub fn transactions(
-        &self,
-        min_age: Duration,
-        max_messages: usize,
-    ) -> Result<Vec<ParkedMessage>> {
-        let store = local!(self.backend(), Request::Transactions(min_age, max_messages));
-        let latest_ms = store.engine.clock.now_ms().saturating_sub_unsigned(millis(min_age));
-        let is_wanted = |own: &ParkedMessage| min_age.is_zero() || own.time_ms <= latest_ms;
-        store.with_refresh(|| store.parking.lock().list(HALF, max_messages, is_wanted))
-    }
-
     /// Writes the files that a RocketMQ broker needs to deliver exactly the delayed messages that
     /// are still pending, and stops delivering. Close the store afterwards.
     ///
@@ -109,6 +60,29 @@ impl Store {
 }
 
 impl LocalStore {
+    pub(crate) fn delayed(
+        &self,
+        topic: Option<&str>,
+        max_messages: usize,
+    ) -> Result<Vec<ParkedMessage>> {
+        let is_wanted = |message: &ParkedMessage| topic.is_none_or(|topic| message.topic == topic);
+        self.with_refresh(|| self.parking.lock().list(TIMER, max_messages, is_wanted))
+    }
+
+    pub(crate) fn cancel(&self, topic: &str, key: &str) -> Result<usize> {
+        self.end_pending(|parking| parking.cancel(topic, key))
+    }
+
+    pub(crate) fn transactions(
+        &self,
+        min_age: Duration,
+        max_messages: usize,
+    ) -> Result<Vec<ParkedMessage>> {
+        let latest_ms = self.engine.clock.now_ms().saturating_sub_unsigned(millis(min_age));
+        let is_wanted = |message: &ParkedMessage| min_age.is_zero() || message.time_ms <= latest_ms;
+        self.with_refresh(|| self.parking.lock().list(HALF, max_messages, is_wanted))
+    }
+
     /// Calls `end`, which appends records, and publishes them.
     fn end_pending<T>(&self, end: impl FnOnce(&mut Parking) -> Result<T>) -> Result<T> {
         self.engine.log.check_leading()?;

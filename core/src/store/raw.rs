@@ -6,25 +6,12 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::disk::{Clock, Disk, OsDisk};
 use crate::error::{Error, ErrorKind, Result};
-use crate::ipc::{MAX_RESULT_BYTES, local};
+use crate::ipc::MAX_RESULT_BYTES;
 use crate::options::Options;
 use crate::recovery::Rewind;
-use crate::store::{Admin, LocalStore, Store};
+use crate::store::{LocalStore, Store};
 
 impl Store {
-    /// Returns up to `max_bytes` of the log from `position` on, as they are in its files: records
-    /// and paddings, cut anywhere. The result ends with its segment at the latest, has at most 64
-    /// MiB, and is empty at the end of the log. Checksums are not verified.
-    ///
-    /// # Errors
-    /// `Gone` below the start of the log, `Invalid` past its end; `Offline`, `Io` or `Closed`.
-    pub fn read_log(&self, position: Position, max_bytes: usize) -> Result<Vec<u8>> {
-        let store = local!(self.backend(), Admin::ReadLog(position, max_bytes));
-        store.engine.check_open()?;
-        let end = position.get().saturating_add((max_bytes as u64).min(MAX_RESULT_BYTES));
-        store.with_refresh(|| store.engine.log.read_raw(position..Position::new(end)))
-    }
-
     /// Appends bytes that [`Store::read_log`] returned for `position` in another store with the
     /// same segment length. Returns the new end of the log.
     ///
@@ -93,5 +80,13 @@ impl Store {
         let options = options.peer_listen(None).peers(Vec::new()).master(None).min_followers(0);
         let (clock, rewind) = (Arc::new(Clock::system()), Some(Rewind::Truncate(position)));
         LocalStore::recover(&disk, &clock, root.as_ref(), &options, rewind)?.close()
+    }
+}
+
+impl LocalStore {
+    pub(crate) fn read_log(&self, position: Position, max_bytes: usize) -> Result<Vec<u8>> {
+        self.engine.check_open()?;
+        let end = position.get().saturating_add((max_bytes as u64).min(MAX_RESULT_BYTES));
+        self.with_refresh(|| self.engine.log.read_raw(position..Position::new(end)))
     }
 }

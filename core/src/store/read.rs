@@ -60,18 +60,6 @@ impl Store {
         record.inspect(|record| store.engine.log.counters.add_read(1, record.len() as u64))
     }
 
-    /// Returns the first and the next offset of a queue, or `None` if the queue never had a
-    /// message.
-    ///
-    /// # Errors
-    /// In a shared store, the errors of a call to the owner: see [`Store`].
-    pub fn bounds(&self, topic: &str, queue: u32) -> Result<Option<Bounds>> {
-        let store = local!(self.backend(), Request::Bounds(topic, queue));
-        let Some(queue) = store.engine.queues.find(topic, queue) else { return Ok(None) };
-        store.engine.index_queue(queue, u64::MAX);
-        Ok(queue.had_messages().then(|| queue.bounds()))
-    }
-
     /// Like [`Store::read`], but returns only messages whose tags match `filter`. The queue
     /// contains hashes of the tags, so most other messages are skipped without being read.
     ///
@@ -153,27 +141,6 @@ impl Store {
         let store = local!(self.backend(), Request::FindById(topic, id));
         store.engine.check_open()?;
         store.read_batch(|| read::find_by_id(&store.engine, topic, id))
-    }
-
-    /// Finds a message by its store time, in milliseconds since 1970, and returns its queue offset.
-    ///
-    /// If no message or several messages have exactly this time, `boundary` selects one. The result
-    /// is correct even if the clock was set back while messages were stored. If the queue has no
-    /// messages, it is the next offset.
-    ///
-    /// # Errors
-    /// `Corrupt`, `Offline` or `Io` if a message cannot be read during the search; `Full` if
-    /// batches and slices hold all `max_maps` mappings; `Closed` if the store was closed.
-    pub fn offset_at(
-        &self,
-        topic: &str,
-        queue: u32,
-        time_ms: i64,
-        boundary: Boundary,
-    ) -> Result<QueueOffset> {
-        let store = local!(self.backend(), Request::OffsetAt(topic, queue, time_ms, boundary));
-        store.engine.check_open()?;
-        store.with_refresh(|| offset_at(&store.engine, topic, queue, time_ms, boundary))
     }
 
     /// Picks up new messages and deleted segments in a store that was opened read-only while
@@ -261,6 +228,23 @@ impl Store {
 }
 
 impl LocalStore {
+    pub(crate) fn bounds(&self, topic: &str, queue: u32) -> Result<Option<Bounds>> {
+        let Some(queue) = self.engine.queues.find(topic, queue) else { return Ok(None) };
+        self.engine.index_queue(queue, u64::MAX);
+        Ok(queue.had_messages().then(|| queue.bounds()))
+    }
+
+    pub(crate) fn offset_at(
+        &self,
+        topic: &str,
+        queue: u32,
+        time_ms: i64,
+        boundary: Boundary,
+    ) -> Result<QueueOffset> {
+        self.engine.check_open()?;
+        self.with_refresh(|| offset_at(&self.engine, topic, queue, time_ms, boundary))
+    }
+
     /// Like [`Self::with_refresh`], and counts the messages.
     fn read_batch(&self, read: impl Fn() -> Result<Batch>) -> Result<Batch> {
         let counters = &self.engine.log.counters;

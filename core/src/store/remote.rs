@@ -1,7 +1,7 @@
 //! A shared store as its clients see it: the requests, and appends that are safe to repeat.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -11,19 +11,17 @@ use serde::{Deserialize, Serialize};
 use crate::append::Receipt;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::Mutex;
-use crate::cursor::{CursorOffsets, Seek};
 use crate::derived::TagFilter;
 use crate::directory::current_directories;
 use crate::disk::{Clock, Deadline, Disk};
 use crate::error::Result;
 use crate::ipc::{Bytes, Client, Handle, Service, WaitTime, encode, with_long_call};
 use crate::layout::socket_path;
-use crate::options::{DirectoryOptions, Options, Role};
-use crate::read::{Boundary, KeyQuery, ReadLimits};
+use crate::options::Options;
+use crate::read::{KeyQuery, ReadLimits};
 use crate::record::parked::is_parking_topic;
 use crate::record::{Message, MessageView, UniqueIds, property};
 use crate::recovery::{Recovery, find_root, unique_ids};
-use crate::retention::Usage;
 use crate::store::LocalStore;
 
 /// How long a client uses the last end of the log that it learned. A repeated append makes the
@@ -53,59 +51,17 @@ pub enum Request<'a> {
         commits: bool,
         repeated: Option<Position>,
     },
-    Transactions(Duration, usize),
-    Delayed(Option<&'a str>, usize),
-    Cancel(&'a str, &'a str),
+    /// Sent when a client closes the store.
     Flush,
-    WaitIndexed,
-    WaitKeysIndexed,
     Read(&'a str, u32, QueueOffset, TagFilter, Option<&'a str>, ReadLimits),
     Get(Position),
-    Bounds(&'a str, u32),
     Query(&'a str, &'a str, KeyQuery),
     FindById(&'a str, &'a str),
-    OffsetAt(&'a str, u32, i64, Boundary),
     Wait(&'a str, u32, QueueOffset, WaitTime),
     WaitAppended(Position, WaitTime),
     WaitSpace(WaitTime),
-    SetState(&'a str, Option<Bytes<'a>>),
-    State(&'a str),
-    StateKeys(&'a str),
-    Admin(Admin<'a>),
-}
-
-/// The requests that administer a store, or report on it.
-#[derive(Serialize, Deserialize)]
-pub enum Admin<'a> {
-    Trim(Position),
-    DeleteTopic(&'a str),
-    Metrics,
-    Cursors,
-    CopyCursor(&'a str, &'a str, &'a str),
-    ResetCursor(&'a str, &'a str, Seek),
-    DeleteCursor(&'a str, &'a str),
-    SetCursors(Vec<CursorOffsets>),
-    AddDirectory(DirectoryOptions),
-    SetRole(PathBuf, Role),
-    SetUsage(PathBuf, Option<Usage>),
-    RemoveDirectory(PathBuf),
-    CleanNow,
-    PlanClean(bool),
-    Watermarks,
-    Disks,
-    Segments,
-    Queues,
-    DeletedSegments,
-    Inspect,
-    ReadLog(Position, usize),
-    Promote(bool),
-    Replication,
-}
-
-impl<'a> From<Admin<'a>> for Request<'a> {
-    fn from(request: Admin<'a>) -> Self {
-        Self::Admin(request)
-    }
+    /// A row of the table of operations: its name and its encoded arguments.
+    Operation(&'a str, Bytes<'a>),
 }
 
 /// A [`Message`] that owns its lists, so that it can be decoded.
@@ -240,8 +196,8 @@ impl RemoteStore {
         Ok(store)
     }
 
-    pub fn call<'a, T: DeserializeOwned>(&self, request: impl Into<Request<'a>>) -> Result<T> {
-        self.client.call(&request.into())
+    pub fn call<T: DeserializeOwned>(&self, request: Request<'_>) -> Result<T> {
+        self.client.call(&request)
     }
 
     pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {

@@ -10,10 +10,9 @@ use crate::base::report::path_text;
 use crate::cleaner::DeletedSegment;
 use crate::derived::Bounds;
 use crate::error::Result;
-use crate::ipc::local;
 use crate::options::{Role, Thresholds};
 use crate::retention::{Directory, Pressure, Usage};
-use crate::store::{Admin, LocalStore, Store};
+use crate::store::LocalStore;
 
 /// The positions that describe the progress of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,14 +117,9 @@ pub struct Inspection {
     pub poisoned: Option<String>,
 }
 
-impl Store {
-    /// Returns the current watermarks.
-    ///
-    /// # Errors
-    /// In a shared store, the errors of a call to the owner: see [`Store`].
-    pub fn watermarks(&self) -> Result<Watermarks> {
-        let store = local!(self.backend(), Admin::Watermarks);
-        let engine = &store.engine;
+impl LocalStore {
+    pub(crate) fn watermarks(&self) -> Result<Watermarks> {
+        let engine = &self.engine;
         // Load them in this order, so that no watermark appears to be past one that it never
         // exceeds.
         let start = engine.log.start();
@@ -134,25 +128,14 @@ impl Store {
         Ok(Watermarks { start, flushed, indexed, appended: engine.log.appended() })
     }
 
-    /// Measures the disks and returns the state of all directories.
-    ///
-    /// # Errors
-    /// `Closed` if the store was closed.
-    pub fn disks(&self) -> Result<Vec<DirectoryReport>> {
-        let store = local!(self.backend(), Admin::Disks);
-        store.engine.check_open()?;
-        store.engine.directories.probe();
-        Ok(store.directory_reports())
+    pub(crate) fn disks(&self) -> Result<Vec<DirectoryReport>> {
+        self.engine.check_open()?;
+        self.engine.directories.probe();
+        Ok(self.directory_reports())
     }
 
-    /// Returns the segments, ordered by position. Deleted segments that are still in use come
-    /// first.
-    ///
-    /// # Errors
-    /// In a shared store, the errors of a call to the owner: see [`Store`].
-    pub fn segments(&self) -> Result<Vec<SegmentReport>> {
-        let store = local!(self.backend(), Admin::Segments);
-        let engine = &store.engine;
+    pub(crate) fn segments(&self) -> Result<Vec<SegmentReport>> {
+        let engine = &self.engine;
         let report = |segment: &crate::segment::Segment, deleted| SegmentReport {
             base: segment.base(),
             len_bytes: segment.len_bytes(),
@@ -161,62 +144,44 @@ impl Store {
             held: segment.is_held(),
             deleted,
         };
-        let held = store.cleaner.held_segments();
+        let held = self.cleaner.held_segments();
         let deleted = held.iter().map(|segment| report(segment, true));
         let snapshot = engine.log.snapshot();
         let kept = snapshot.segments().iter().map(|segment| report(segment, false));
         Ok(deleted.chain(kept).collect())
     }
 
-    /// Returns the consume queues, ordered by topic and number.
-    ///
-    /// # Errors
-    /// In a shared store, the errors of a call to the owner: see [`Store`].
-    pub fn queues(&self) -> Result<Vec<QueueReport>> {
-        let store = local!(self.backend(), Admin::Queues);
+    pub(crate) fn queues(&self) -> Result<Vec<QueueReport>> {
         let readable = |report: QueueReport| {
-            let queue = store.engine.queues.find(&report.topic, report.queue)?;
+            let queue = self.engine.queues.find(&report.topic, report.queue)?;
             (!queue.is_deleted()).then(|| QueueReport { bounds: queue.bounds(), ..report })
         };
-        Ok(store.indexed_queues().into_iter().filter_map(readable).collect())
+        Ok(self.indexed_queues().into_iter().filter_map(readable).collect())
     }
 
-    /// Returns the segments that retention has deleted since the store was opened, oldest first.
-    /// Only the last 1000 are kept.
-    ///
-    /// # Errors
-    /// In a shared store, the errors of a call to the owner: see [`Store`].
-    pub fn deleted_segments(&self) -> Result<Vec<DeletedSegment>> {
-        let store = local!(self.backend(), Admin::DeletedSegments);
-        Ok(store.cleaner.deleted_segments())
+    pub(crate) fn deleted_segments(&self) -> Result<Vec<DeletedSegment>> {
+        Ok(self.cleaner.deleted_segments())
     }
 
-    /// Returns the complete state of the store. This measures the disks.
-    ///
-    /// # Errors
-    /// `Closed` if the store was closed.
-    pub fn inspect(&self) -> Result<Inspection> {
-        let store = local!(self.backend(), Admin::Inspect);
+    pub(crate) fn inspect(&self) -> Result<Inspection> {
         let directories = self.disks()?;
         let refused =
-            store.engine.directories.check_accepting().err().map(|error| error.to_string());
+            self.engine.directories.check_accepting().err().map(|error| error.to_string());
         Ok(Inspection {
-            root: self.root().to_owned(),
-            was_clean: store.recovery.was_clean,
+            root: self.engine.root.clone(),
+            was_clean: self.recovery.was_clean,
             watermarks: self.watermarks()?,
-            segment_size: store.engine.directories.segment_len(),
+            segment_size: self.engine.directories.segment_len(),
             directories,
             segments: self.segments()?,
             queues: self.queues()?,
-            offline: store.recovery.offline.clone(),
-            maps: store.engine.budget.in_use(),
-            refused: store.engine.log.no_appends.clone().or(refused),
-            poisoned: store.engine.log.poison().cause().map(str::to_owned),
+            offline: self.recovery.offline.clone(),
+            maps: self.engine.budget.in_use(),
+            refused: self.engine.log.no_appends.clone().or(refused),
+            poisoned: self.engine.log.poison().cause().map(str::to_owned),
         })
     }
-}
 
-impl LocalStore {
     /// Returns the next offset of each queue, counting missing records too.
     pub(crate) fn queue_ends(&self) -> Result<NextOffsets> {
         let mut ends = NextOffsets::new();
@@ -230,7 +195,7 @@ impl LocalStore {
         Ok(ends)
     }
 
-    /// Like [`Store::queues`], but includes messages that were deleted with their topic.
+    /// Like [`Self::queues`], but includes messages that were deleted with their topic.
     fn indexed_queues(&self) -> Vec<QueueReport> {
         let queues = &self.engine.queues;
         let report = |((topic, queue), bounds): ((String, u32), Bounds)| {

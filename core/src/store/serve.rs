@@ -7,10 +7,11 @@ use crate::append::Receipt;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::cursor::{Member, OpenRequest};
 use crate::error::{ErrorKind, Result};
-use crate::ipc::{Bytes, Service, decode, encode, serve_space};
+use crate::ipc::{Service, decode, encode, serve_space};
+use crate::operations::dispatch;
 use crate::record::PropertyFilter;
 use crate::store::remote::{SentMessage, unique_id};
-use crate::store::{Admin, LocalStore, Request, Store};
+use crate::store::{LocalStore, Request, Store};
 use crate::tasks::{Engine, WaitTarget};
 
 /// Room in a request for anything but messages, such as a value of the state, in bytes.
@@ -37,12 +38,7 @@ impl Service for Store {
             Request::Decide { id, commits, repeated } => {
                 encode(&self.decide_once(id, commits, repeated)?)
             }
-            Request::Transactions(min_age, max) => encode(&self.transactions(min_age, max)?),
-            Request::Delayed(topic, max) => encode(&self.delayed(topic, max)?),
-            Request::Cancel(topic, key) => encode(&self.cancel(topic, key)?),
             Request::Flush => encode(&self.flush()?),
-            Request::WaitIndexed => encode(&self.wait_indexed()?),
-            Request::WaitKeysIndexed => encode(&self.wait_keys_indexed()?),
             Request::Read(topic, queue, from, tags, None, limits) => {
                 encode(&self.read_filtered(topic, queue, from, &tags, limits.for_client())?)
             }
@@ -51,10 +47,8 @@ impl Service for Store {
                 encode(&self.read_where(topic, queue, from, &tags, &condition, limits)?)
             }
             Request::Get(position) => encode(&self.get(position)?),
-            Request::Bounds(topic, queue) => encode(&self.bounds(topic, queue)?),
             Request::Query(topic, key, query) => encode(&self.query(topic, key, &query)?),
             Request::FindById(topic, id) => encode(&self.find_by_id(topic, id)?),
-            Request::OffsetAt(topic, id, ms, side) => encode(&self.offset_at(topic, id, ms, side)?),
             Request::Wait(topic, id, from, time) => {
                 encode(&self.wait(topic, id, from, time.granted())?)
             }
@@ -62,10 +56,7 @@ impl Service for Store {
                 encode(&self.wait_appended(after, time.granted())?)
             }
             Request::WaitSpace(timeout) => encode(&self.wait_space(timeout.granted())?),
-            Request::SetState(key, value) => encode(&self.set_state(key, value.map(|own| own.0))?),
-            Request::State(key) => encode(&self.state(key)?),
-            Request::StateKeys(prefix) => encode(&self.state_keys(prefix)?),
-            Request::Admin(request) => self.administer(request),
+            Request::Operation(name, arguments) => dispatch(self.local()?, name, arguments.0),
         }
     }
 
@@ -104,34 +95,6 @@ impl Service for Store {
 }
 
 impl Store {
-    fn administer(&self, request: Admin<'_>) -> Result<Vec<u8>> {
-        match request {
-            Admin::Trim(before) => encode(&self.trim(before)?),
-            Admin::DeleteTopic(topic) => encode(&self.delete_topic(topic)?),
-            Admin::Metrics => encode(&self.metrics()?),
-            Admin::Cursors => encode(&self.cursors()?),
-            Admin::CopyCursor(topic, from, to) => encode(&self.copy_cursor(topic, from, to)?),
-            Admin::ResetCursor(topic, name, to) => encode(&self.reset_cursor(topic, name, to)?),
-            Admin::DeleteCursor(topic, name) => encode(&self.delete_cursor(topic, name)?),
-            Admin::SetCursors(all) => encode(&self.set_cursors(&all)?),
-            Admin::AddDirectory(directory) => encode(&self.add_directory(&directory)?),
-            Admin::SetRole(path, role) => encode(&self.set_role(path, role)?),
-            Admin::SetUsage(path, usage) => encode(&self.set_usage(path, usage)?),
-            Admin::RemoveDirectory(path) => encode(&self.remove_directory(path)?),
-            Admin::CleanNow => encode(&self.clean_now()?),
-            Admin::PlanClean(manual) => encode(&self.plan_clean(manual)?),
-            Admin::Watermarks => encode(&self.watermarks()?),
-            Admin::Disks => encode(&self.disks()?),
-            Admin::Segments => encode(&self.segments()?),
-            Admin::Queues => encode(&self.queues()?),
-            Admin::DeletedSegments => encode(&self.deleted_segments()?),
-            Admin::Inspect => encode(&self.inspect()?),
-            Admin::ReadLog(position, max) => encode(&Bytes(&self.read_log(position, max)?)),
-            Admin::Promote(force) => encode(&self.promote(force)?),
-            Admin::Replication => encode(&self.replication()?),
-        }
-    }
-
     /// Waits until the records of an earlier owner are as safe as an append would have made them.
     fn confirm(&self) -> Result<()> {
         let engine = &self.local()?.engine;

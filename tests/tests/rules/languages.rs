@@ -23,6 +23,7 @@ fn rows<'a>(document: &'a str, heading: &str) -> Vec<Vec<&'a str>> {
 /// The source code in which the names of each column are searched.
 struct Languages {
     rust: String,
+    operations: String,
     header: String,
     python: String,
     node: String,
@@ -33,6 +34,7 @@ impl Languages {
         let core = source::texts(&["core/src"]);
         Self {
             rust: core.into_iter().map(|(_path, text)| text).collect(),
+            operations: read("core/src/operations.rs"),
             header: read("include/spanlog.h"),
             python: read("bindings-python/python/spanlog/_spanlog.pyi")
                 + &read("bindings-python/python/spanlog/errors.py"),
@@ -44,7 +46,9 @@ impl Languages {
         let function = name.rsplit("::").next().unwrap_or(name);
         match column {
             1 => {
-                ['(', '<'].iter().any(|end| self.rust.contains(&format!("pub fn {function}{end}")))
+                let forms = ["pub fn {}(", "pub fn {}<"];
+                forms.iter().any(|form| self.rust.contains(&form.replace("{}", function)))
+                    || self.operations.contains(&format!(" fn {function}("))
             }
             2 => [' ', '*'].iter().any(|sign| self.header.contains(&format!("{sign}{name}("))),
             3 => ["def {}(", "class {}:"]

@@ -1,0 +1,128 @@
+//! The macro of the table of operations, and the way that a call takes to its implementation.
+
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use crate::error::Result;
+use crate::ipc::{Backend, Bytes, ask_owner, with_long_call};
+use crate::store::{LocalStore, Request, Store};
+
+/// Defines a method of `Store` for each row, and the function `dispatch`. A row is:
+///
+/// ```text
+/// /// Documentation.
+/// #[cfg(feature = "name")]
+/// #[sharing(long, asks_owner)]
+/// #[bindings(...)]
+/// fn name(argument: Type, path: impl AsRef<Path> as &Path, #[named] limit: usize = 256) -> Type;
+/// ```
+///
+/// The attributes are optional, but have this order. The markers of `sharing` are methods of
+/// [`Operation`]. The types of arguments implement [`Argument`](super::argument::Argument), or are
+/// borrowed `as` one that does. Only `cargo xtask gen` reads `bindings`, `named` and the defaults.
+macro_rules! operations {
+    ($(
+        $(#[doc = $doc:literal])+
+        $(#[cfg($condition:meta)])?
+        $(#[sharing($($marker:ident),+)])?
+        $(#[bindings $bindings:tt])?
+        fn $name:ident(
+            $($(#[named])? $argument:ident: $type:ty $(as $borrowed:ty)? $(= $default:expr)?),*
+            $(,)?
+        ) -> $response:ty;
+    )*) => {
+        use $crate::error::{Error, ErrorKind, Result};
+        use $crate::ipc::{decode, encode};
+        use $crate::operations::argument::Argument;
+        use $crate::operations::table::Operation;
+        use $crate::store::LocalStore;
+
+        impl Store {$(
+            $(#[doc = $doc])+
+            $(#[cfg($condition)])?
+            pub fn $name(&self, $($argument: $type),*) -> Result<$response> {
+                $($(let $argument: $borrowed = $argument.as_ref();)?)*
+                Operation::new(stringify!($name))$($(.$marker())+)?.call(
+                    self,
+                    || encode(&($($argument.to_sent()?,)*)),
+                    |store| store.$name($($argument),*),
+                )
+            }
+        )*}
+
+        /// Executes an operation for a client, and returns the encoded response.
+        pub fn dispatch(store: &LocalStore, name: &str, arguments: &[u8]) -> Result<Vec<u8>> {
+            match name {
+                $(
+                    $(#[cfg($condition)])?
+                    stringify!($name) => {
+                        let ($($argument,)*) = decode(arguments)?;
+                        let response: $response =
+                            store.$name($(Argument::from_sent(&$argument)),*)?;
+                        encode(&response)
+                    }
+                )*
+                _ => {
+                    let text = format!("the owner does not support the operation {name:?}");
+                    Err(Error::new(ErrorKind::Version, text))
+                }
+            }
+        }
+    };
+}
+pub(super) use operations;
+
+/// How an operation reaches the owner of a shared store.
+pub struct Operation {
+    name: &'static str,
+    is_long: bool,
+    asks_owner: bool,
+}
+
+impl Operation {
+    pub fn new(name: &'static str) -> Self {
+        Self { name, is_long: false, asks_owner: false }
+    }
+
+    /// The owner may work on it for longer than `owner_timeout`.
+    pub fn long(self) -> Self {
+        Self { is_long: true, ..self }
+    }
+
+    /// A store opened with `read_only` and `shared` sends it to the owner, if there is one.
+    pub fn asks_owner(self) -> Self {
+        Self { asks_owner: true, ..self }
+    }
+
+    /// Calls the implementation, or sends the encoded arguments to the owner. Both have to result
+    /// in the same type.
+    #[inline]
+    pub fn call<T: DeserializeOwned>(
+        self,
+        store: &Store,
+        arguments: impl FnOnce() -> Result<Vec<u8>>,
+        implementation: impl FnOnce(&LocalStore) -> Result<T>,
+    ) -> Result<T> {
+        match store.backend()? {
+            Backend::Remote(remote) => self.send(&arguments()?, |request| remote.call(request)),
+            Backend::Local(local) => {
+                let options = &local.engine.options;
+                if self.asks_owner && options.read_only && options.shared {
+                    local.engine.check_open()?;
+                    let timeout = options.owner_timeout;
+                    let ask = |request| ask_owner(store.root(), "store", timeout, &request);
+                    if let Some(response) = self.send(&arguments()?, ask)? {
+                        return Ok(response);
+                    }
+                }
+                implementation(local)
+            }
+        }
+    }
+
+    fn send<'a, T>(&self, arguments: &'a [u8], send: impl FnOnce(Request<'a>) -> T) -> T {
+        let request = Request::Operation(self.name, Bytes(arguments));
+        if self.is_long { with_long_call(Duration::MAX, || send(request)) } else { send(request) }
+    }
+}

@@ -1,0 +1,36 @@
+//! Background work that a caller requests: flushing, indexing and cleaning.
+
+use crate::error::Result;
+use crate::retention::CleanPlan;
+use crate::store::LocalStore;
+
+impl LocalStore {
+    pub(crate) fn flush(&self) -> Result<()> {
+        self.engine.check_open()?;
+        self.engine.log.flush_to(self.engine.log.appended())
+    }
+
+    pub(crate) fn wait_indexed(&self) -> Result<()> {
+        self.engine.check_open()?;
+        self.engine.flush_and_index_to(self.engine.log.appended())
+    }
+
+    pub(crate) fn wait_keys_indexed(&self) -> Result<()> {
+        self.engine.check_open()?;
+        self.engine.wait_keys_indexed()
+    }
+
+    pub(crate) fn clean_now(&self) -> Result<()> {
+        self.engine.check_writable()?;
+        self.cleaner.request();
+        Ok(())
+    }
+
+    pub(crate) fn plan_clean(&self, manual: bool) -> Result<CleanPlan> {
+        self.engine.check_open()?;
+        if self.engine.options.read_only || !self.engine.options.background {
+            self.engine.directories.probe();
+        }
+        Ok(self.cleaner.plan(self.engine.clock.now_ms(), manual))
+    }
+}

@@ -14,13 +14,32 @@ use crate::store::{LocalStore, Request, Store};
 /// /// Documentation.
 /// #[cfg(feature = "name")]
 /// #[sharing(long, asks_owner)]
-/// #[bindings(...)]
-/// fn name(argument: Type, path: impl AsRef<Path> as &Path, #[named] limit: usize = 256) -> Type;
+/// #[bindings(blocking, result = count)]
+/// fn name(topic: &str, path: impl AsRef<Path> as &Path, #[named] limit: usize = 256) -> usize;
 /// ```
 ///
 /// The attributes are optional, but have this order. The markers of `sharing` are methods of
 /// [`Operation`]. The types of arguments implement [`Argument`](super::argument::Argument), or are
-/// borrowed `as` one that does. Only `cargo xtask gen` reads `bindings`, `named` and the defaults.
+/// borrowed `as` one that does.
+///
+/// The rest is for `cargo xtask gen`, and has no effect in Rust:
+///
+/// | syntax | effect |
+/// |---|---|
+/// | `= 256` | the default of an argument in C++, Python and Node.js |
+/// | `#[named]` | a keyword in Python; in Node.js, the arguments with defaults become options |
+/// | `blocking` | waits for a disk or for other nodes: returns a promise in Node.js |
+/// | `brief` | takes less time than releasing Python's interpreter lock |
+/// | `must_use` | C compilers warn if the status is ignored |
+/// | `result = count` | the name of the result in C and in scenarios; default: `result` |
+/// | `by_hand(c, python, node)` | these languages have a hand-written version; `c` includes C++ |
+/// | `in_c_report` | C has it as a case of `spanlog_store_report` |
+/// | `rust_only` | the other languages do not have it |
+/// | `// Title` | begins a section of `docs/languages.md` |
+///
+/// The documentation has paragraphs, and then these sections: `# Arguments`, with an item for each;
+/// `# Returns`, unless the result is a report or `()`; `# Errors`, a list whose items begin with
+/// their kinds if they have any; and `# Examples`, which only rustdoc shows.
 macro_rules! operations {
     ($(
         $(#[doc = $doc:literal])+

@@ -63,73 +63,67 @@
 //! * [`quantity`]: parses sizes, durations and ratios.
 #![deny(unsafe_code)]
 
-mod append;
-mod base;
-mod checkpoint;
-mod choices;
-mod cleaner;
 mod cursor;
-mod derived;
-mod directory;
+mod delay;
 pub mod disk;
-mod error;
+mod filter;
 mod ipc;
-mod layout;
-mod log;
-mod network;
+#[doc(hidden)]
+pub mod journal;
 mod open_metrics;
 mod operations;
 mod options;
-mod parking;
-pub mod quantity;
 mod queue;
-mod read;
 pub mod record;
-mod recovery;
 mod replication;
 pub mod retention;
-mod segment;
 mod state;
 mod store;
-mod tasks;
 mod verify;
+mod watch;
 
-pub use append::Receipt;
+pub use spanlog_engine::append::Receipt;
+pub use spanlog_engine::background::Next;
 #[doc(hidden)]
-pub use base::bytes;
-pub use base::offsets::{Position, QueueOffset};
-pub use cleaner::DeletedSegment;
+pub use spanlog_engine::base::bytes;
+pub use spanlog_engine::base::offsets::{Position, QueueOffset};
+pub use spanlog_engine::cleaner::DeletedSegment;
+pub use spanlog_engine::consume_queue::{Bounds, TagFilter};
+pub use spanlog_engine::error::{Error, ErrorKind, Result};
+pub use spanlog_engine::key_index::KeyKind;
+pub use spanlog_engine::layout::{FileKind, IfBad, StoreFile};
+pub use spanlog_engine::log::Damaged;
+pub use spanlog_engine::options::{
+    DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, Placement,
+    Quantifier, Role, Thresholds,
+};
+#[doc(inline)]
+pub use spanlog_engine::quantity;
+pub use spanlog_engine::read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored};
+pub use spanlog_engine::recovery::Recovery;
+
 pub use cursor::{
     Cursor, CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivery, Lag, MissedRange,
     Seek,
 };
-pub use derived::{Bounds, KeyKind, TagFilter};
+pub use delay::ParkedMessage;
 pub use disk::{Clock, Disk, MemDisk, OsDisk, Slice};
-pub use error::{Error, ErrorKind, Result};
 pub use ipc::interruptible;
 #[doc(hidden)]
 pub use ipc::{PerProcess, wait_in_slices};
-pub use layout::{FileKind, IfBad, StoreFile};
-pub use log::Damaged;
-pub use options::{
-    AddressSet, DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind,
-    Options, Placement, Quantifier, Role, Thresholds,
-};
-pub use parking::ParkedMessage;
+pub use options::{AddressSet, Options};
 pub use queue::{
     MAX_READER_NAME_BYTES, MAX_READERS, OnFull, Queue, QueueBatch, QueueDurability, QueueOptions,
     QueueReader, QueueRecord, QueueRecovery, QueueStat, ReaderStat,
 };
-pub use read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus, Stored, Watch};
 pub use record::{Message, MessageView, PropertyFilter, escape_topic, unescape_topic};
-pub use recovery::Recovery;
 pub use replication::{FollowerReport, Replication, ReplicationState};
 pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
 pub use store::{
-    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Store, Watermarks,
+    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Store, Task, Watermarks,
 };
-pub use tasks::{Next, Task};
 pub use verify::{
     Finding, FindingKind, Progress, RepairAction, RepairPlan, StoreCopy, Verification,
     VerificationReport,
 };
+pub use watch::Watch;

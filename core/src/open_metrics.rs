@@ -2,7 +2,8 @@
 
 use std::fmt::Display;
 
-use crate::base::counters::FLUSH_LIMITS_US;
+use spanlog_engine::base::counters::FLUSH_LIMITS_US;
+
 use crate::cursor::{CursorReport, Lag};
 use crate::queue::{QueueStat, ReaderStat};
 use crate::store::{DirectoryReport, Metrics, Watermarks};

@@ -12,15 +12,16 @@ mod table;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::base::offsets::{Position, QueueOffset};
-use crate::cleaner::DeletedSegment;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::cleaner::DeletedSegment;
+use spanlog_engine::consume_queue::Bounds;
+use spanlog_engine::options::{DirectoryOptions, Role};
+use spanlog_engine::read::Boundary;
+use spanlog_engine::retention::{CleanPlan, Usage};
+
 use crate::cursor::{CursorOffsets, CursorReport, Seek};
-use crate::derived::Bounds;
-use crate::options::{DirectoryOptions, Role};
-use crate::parking::ParkedMessage;
-use crate::read::Boundary;
+use crate::delay::ParkedMessage;
 use crate::replication::Replication;
-use crate::retention::{CleanPlan, Usage};
 use crate::store::{
     DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Store, Watermarks,
 };

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use spanlog_engine::options::Role;
+
 use super::*;
 
 /// Returns the message of the error for invalid `options`.

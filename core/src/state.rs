@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::disk::journal::{Journal, Values};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{STATE, private_dir, with_remedy};
-use crate::tasks::Engine;
+use spanlog_engine::Engine;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{STATE, private_dir, with_remedy};
+
+use crate::journal::{Journal, Values};
 
 /// Maximum length of a key, in bytes.
 const MAX_KEY_BYTES: usize = 1024;

@@ -3,9 +3,9 @@
 #![cfg(test)]
 #![allow(dead_code, reason = "the tests use a part of each module")]
 
-#[path = "../../core/src/base/mod.rs"]
+#[path = "../../core/engine/src/base/mod.rs"]
 mod base;
-#[path = "../../core/src/error.rs"]
+#[path = "../../core/engine/src/error.rs"]
 mod error;
-#[path = "../../core/src/tasks/pending.rs"]
+#[path = "../../core/engine/src/background/pending.rs"]
 mod pending;

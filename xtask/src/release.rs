@@ -122,14 +122,16 @@ pub fn crates(step: &Step) -> Result<()> {
     suites::check_notice(step);
     let target = environment::target().join("crates");
     sh.set_var("CARGO_TARGET_DIR", &target);
-    let mut flags = vec!["--locked", "--package=spanlog", "--package=spanlog-cli"];
+    let mut flags =
+        vec!["--locked", "--package=spanlog-engine", "--package=spanlog", "--package=spanlog-cli"];
     if step.session.profile == "draft" {
         flags.push("--allow-dirty");
     }
     let flags = &flags;
     step.check("cargo publish --dry-run", cmd!(sh, "cargo publish --dry-run {flags...}"));
     step.run(cmd!(sh, "cargo package --no-verify {flags...}"))?;
-    let names = ["spanlog", "spanlog-cli"].map(|name| format!("{name}-{VERSION}"));
+    let names =
+        ["spanlog-engine", "spanlog", "spanlog-cli"].map(|name| format!("{name}-{VERSION}"));
     for name in &names {
         let archive = output().join(format!("{name}.crate"));
         sh.copy_file(target.join(format!("package/{name}.crate")), &archive)?;

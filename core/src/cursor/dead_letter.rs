@@ -1,13 +1,14 @@
 //! Moves messages that were delivered too often to the dead-letter topic, in the way of RocketMQ's
 //! broker (`AbstractSendMessageProcessor.consumerSendMsgBack`).
 
-use crate::base::counters::count;
-use crate::base::offsets::QueueOffset;
+use spanlog_engine::base::counters::count;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::read::{ReadLimits, read_queue};
+use spanlog_engine::record::{Message, offset_id, property};
+
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::{Delivery, Member, Progress};
-use crate::error::{ErrorKind, Result};
-use crate::read::{ReadLimits, read_queue};
-use crate::record::{Message, offset_id, property};
 
 /// Properties that the broker adds: where the message came from.
 const ORIGIN: [&str; 4] =
@@ -79,13 +80,13 @@ impl Member {
             ..view.to_message(&topic, 0)
         };
         // The acknowledgement must not become durable before the copy.
-        let append = |message| self.engine.append_batch_durable(&[message]).map(drop);
+        let append = |message| (self.cursors.append_durable)(&message);
         append(message.clone()).or_else(|error| match error.kind() {
             // The properties have no room for the origin.
             ErrorKind::TooLarge => append(Message { properties: &kept, ..message }),
             _ => Err(error),
         })?;
-        count(&self.engine.log.counters.dead_letters, 1);
+        count(&self.cursors.counters.dead_letters, 1);
         Ok(())
     }
 }

@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::error::{Error, Result};
+use spanlog_engine::read::{Batch, ReadLimits, Stored};
 
-use crate::base::offsets::QueueOffset;
 use crate::cursor::Progress;
-use crate::error::{Error, Result};
-use crate::read::{Batch, ReadLimits, Stored};
 
 /// Messages delivered by one poll, grouped by queue and in queue order.
 ///

@@ -3,14 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::offsets::QueueOffset;
+use spanlog_engine::base::offsets::QueueOffset;
+
 use crate::cursor::remote::CursorRequest;
 use crate::cursor::{CursorReport, Delivery, Lag, Member, RemoteCursor, Seek};
 #[cfg(doc)]
 use crate::error::Error;
-use crate::error::Result;
+use spanlog_engine::error::Result;
+use spanlog_engine::read::ReadLimits;
+
 use crate::ipc::{Backend, PerProcess, local};
-use crate::read::{ReadLimits, Watch, WatchBackend};
+use crate::watch::{Watch, WatchBackend};
 
 /// An open cursor: a named consumer of a topic, whose progress the store saves.
 ///

@@ -4,22 +4,22 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::offsets::QueueOffset;
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::read::LocalWatch;
+use spanlog_engine::record::check_topic;
+
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::seek::targets;
-use crate::cursor::{
-    CursorOptions, CursorRegistry, CursorReport, CursorState, Entry, Progress, Seek,
-};
-use crate::derived::{Bounds, ConsumeQueue};
-use crate::error::{Error, ErrorKind, Result};
-use crate::read::LocalWatch;
-use crate::record::check_topic;
-use crate::tasks::Engine;
+use crate::cursor::{CursorOptions, CursorReport, CursorState, Cursors, Entry, Progress, Seek};
 
 /// One of the open handles of a cursor. [`Cursor`](crate::Cursor) documents the methods.
 #[derive(Debug)]
 pub struct Member {
     pub(super) engine: Arc<Engine>,
+    pub(super) cursors: Arc<Cursors>,
     pub(super) entry: Arc<Entry>,
     pub(super) options: CursorOptions,
     /// Identifies this handle among the open handles of the cursor.
@@ -29,12 +29,12 @@ pub struct Member {
 impl Member {
     /// Opens the cursor `name` of a topic. Creates it if it does not exist.
     pub(crate) fn open(
-        engine: &Arc<Engine>,
-        registry: &CursorRegistry,
+        cursors: &Arc<Cursors>,
         name: &str,
         topic: &str,
         options: CursorOptions,
     ) -> Result<Self> {
+        let engine = &cursors.engine;
         engine.check_writable()?;
         options.validate()?;
         check_topic(topic)?;
@@ -46,9 +46,15 @@ impl Member {
         }
         engine.index_appended();
         let initial = initial_state(engine, topic, &options);
-        let (entry, member) = registry.join(topic, name, initial)?;
+        let (entry, member) = cursors.registry.join(topic, name, initial)?;
         entry.state().is_ordered |= options.ordered;
-        Ok(Self { engine: Arc::clone(engine), entry, options, member })
+        Ok(Self {
+            engine: Arc::clone(engine),
+            cursors: Arc::clone(cursors),
+            entry,
+            options,
+            member,
+        })
     }
 
     pub fn name(&self) -> &str {

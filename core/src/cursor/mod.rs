@@ -1,6 +1,8 @@
 //! Layer 6: named consumers of the log. Tracks and saves which messages of each queue were
 //! delivered to a consumer and which ones it has acknowledged.
 
+mod counters;
+mod cursors;
 mod dead_letter;
 mod delivery;
 mod handle;
@@ -17,6 +19,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use cursors::{AppendDurable, Cursors};
 pub use delivery::{Delivery, MissedRange};
 pub use handle::Cursor;
 pub use member::Member;

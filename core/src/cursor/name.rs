@@ -1,6 +1,6 @@
 //! Names of cursors and of their dead-letter topics.
 
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 
 /// Maximum length of a cursor's name.
 const MAX_NAME_BYTES: usize = 250;

@@ -1,9 +1,10 @@
 //! The options of a cursor.
 
+use spanlog_engine::consume_queue::TagFilter;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use crate::cursor::MAX_PENDING;
-use crate::derived::TagFilter;
-use crate::error::{Error, ErrorKind, Result};
-use crate::record::PropertyFilter;
+use crate::filter::PropertyFilter;
 
 /// Options for [`Store::cursor`](crate::Store::cursor).
 ///

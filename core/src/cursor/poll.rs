@@ -4,13 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::offsets::QueueOffset;
+use spanlog_engine::background::{WaitCondition, WaitTarget};
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::consume_queue::ConsumeQueue;
+use spanlog_engine::disk::Deadline;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
+
 use crate::cursor::{Delivery, Member, Progress};
-use crate::derived::ConsumeQueue;
-use crate::disk::Deadline;
-use crate::error::{Error, ErrorKind, Result};
-use crate::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
-use crate::tasks::{WaitCondition, WaitTarget};
 
 impl Member {
     pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
@@ -218,7 +219,7 @@ impl Member {
             ReadStatus::Found if delivery.has_room_for(&batch) => {
                 let end = self.record_deliveries(progress, &mut batch, offsets);
                 let attempts = batch.iter().map(|stored| stored.attempt());
-                self.engine.log.counters.add_delivery(attempts, batch.len_bytes());
+                self.cursors.counters.add_delivery(attempts, batch.len_bytes());
                 delivery.add(batch);
                 Ok(end)
             }
@@ -243,8 +244,15 @@ impl Member {
         limits: ReadLimits,
     ) -> Result<Batch> {
         if let Some(condition) = &self.options.condition {
-            let filter = (&self.options.tags, condition);
-            return read_where(&self.engine, queue, from, filter, limits);
+            let tags = &self.options.tags;
+            return read_where(
+                &self.engine,
+                queue,
+                from,
+                tags,
+                |view| condition.matches(view),
+                limits,
+            );
         }
         read_filtered(&self.engine, queue, from, &self.options.tags, limits)
     }

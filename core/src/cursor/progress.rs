@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 
 /// Maximum number of messages of a queue that may be delivered and not acknowledged. All of them
 /// are saved together.

@@ -5,18 +5,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::base::offsets::{Position, QueueOffset};
-use crate::base::sync::{Mutex, MutexGuard};
+use spanlog_engine::Engine;
+use spanlog_engine::background::{TopicQueues, WaitCondition, WaitTarget};
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::sync::{Mutex, MutexGuard};
+use spanlog_engine::consume_queue::{ConsumeQueue, Queues};
+use spanlog_engine::disk::Disk;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{CURSORS, is_unreadable, private_dir, with_remedy};
+use spanlog_engine::read::LocalWatch;
+use spanlog_engine::retention::Holder;
+
 use crate::cursor::state::{decode_progress, decode_settings, encode_progress, encode_settings};
 use crate::cursor::{CursorReport, CursorState, check_name};
-use crate::derived::{ConsumeQueue, Queues};
-use crate::disk::Disk;
-use crate::disk::journal::{Change, Journal, Values, salvage};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{is_unreadable, with_remedy};
-use crate::read::LocalWatch;
-use crate::retention::Holder;
-use crate::tasks::{Engine, TopicQueues, WaitCondition, WaitTarget};
+use crate::journal::{Change, Journal, Values, salvage};
 
 /// The cursors of a store, by topic and name. Can be shared between threads.
 #[derive(Debug)]
@@ -55,6 +57,22 @@ pub struct Entry {
 }
 
 impl CursorRegistry {
+    /// Loads the cursors of a store that is being opened. Truncates them to the ends of their
+    /// queues, before new messages are stored there. If the end of the log may be offline, no
+    /// messages are stored, and the cursors are not changed.
+    pub fn recover(engine: &Engine) -> Result<Self> {
+        let path = private_dir(&engine.root).join(CURSORS);
+        if engine.options.read_only {
+            return Ok(Self::empty(&path));
+        }
+        let registry = Self::load(Arc::clone(&engine.disk), &path)?;
+        if engine.log.no_appends.is_none() {
+            let end = |queue: &Arc<ConsumeQueue>| queue.bounds().max.get();
+            registry.truncate(&|topic, id| engine.queues.find(topic, id).map_or(0, end))?;
+        }
+        Ok(registry)
+    }
+
     /// Loads the cursors from the journal at `path`. If it is corrupt, the store can still be
     /// opened, but not its cursors.
     ///

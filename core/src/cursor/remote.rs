@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::consume_queue::TagFilter;
+use spanlog_engine::disk::Deadline;
+use spanlog_engine::error::Result;
+use spanlog_engine::read::ReadLimits;
 
-use crate::base::offsets::QueueOffset;
 use crate::cursor::progress::{Pending, Progress};
 use crate::cursor::{CursorOptions, CursorRegistry, Delivery, MAX_PENDING, Member, Seek};
-use crate::derived::TagFilter;
-use crate::disk::Deadline;
-use crate::error::Result;
-use crate::ipc::{Client, Handle, Service, TimedMutex, WaitTime, decode, encode};
-use crate::read::{ReadLimits, WatchBackend};
+use crate::ipc::{Client, Handle, Service, TimedMutex, WaitTime, client_limits, decode, encode};
+use crate::watch::WatchBackend;
 
 /// Time for clients to reclaim their messages from a new owner, in milliseconds.
 const GRACE_MS: i64 = 2000;
@@ -48,7 +49,7 @@ struct SentOptions {
     keep_leases: bool,
     tags: TagFilter,
     #[serde(skip)]
-    condition: Option<crate::record::PropertyFilter>,
+    condition: Option<crate::filter::PropertyFilter>,
 }
 
 /// What a client asks of its member. Most are the methods of [`Cursor`](crate::Cursor).
@@ -176,7 +177,7 @@ impl Service for Member {
         match decode(request)? {
             CursorRequest::Poll(limits) => {
                 let seen = self.entry.queues.total(&self.engine.queues);
-                encode(&(self.poll(limits.for_client(), Duration::ZERO)?, seen))
+                encode(&(self.poll(client_limits(limits), Duration::ZERO)?, seen))
             }
             CursorRequest::Wait(seen, time) => {
                 let time = time.granted().min(self.time_until(self.next_due_ms()));

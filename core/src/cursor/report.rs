@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
+use spanlog_engine::error::Result;
+use spanlog_engine::read::{ReadLimits, read_queue};
 
-use crate::base::offsets::QueueOffset;
 use crate::cursor::{CursorState, Progress};
-use crate::derived::{Bounds, ConsumeQueue};
-use crate::error::Result;
-use crate::read::{ReadLimits, read_queue};
-use crate::tasks::Engine;
 
 /// Lag of a cursor: the messages that it has not acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

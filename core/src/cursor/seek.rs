@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::consume_queue::ConsumeQueue;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::read::{Boundary, offset_at};
 
-use crate::base::offsets::QueueOffset;
 use crate::cursor::{CursorRegistry, Progress};
-use crate::derived::ConsumeQueue;
-use crate::error::{Error, ErrorKind, Result};
-use crate::read::{Boundary, offset_at};
-use crate::tasks::Engine;
 
 /// Where a cursor continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

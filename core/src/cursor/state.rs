@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::bytes::{array, put};
+use spanlog_engine::base::bytes::{array, put};
+
 use crate::cursor::progress::{Pending, UNCLAIMED};
 use crate::cursor::{MAX_PENDING, Progress};
 

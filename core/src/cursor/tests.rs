@@ -1,8 +1,9 @@
 //! Tests of progress tracking and of its encoding.
 
+use spanlog_engine::error::ErrorKind;
+
 use super::state::{decode_progress, decode_settings, encode_progress, encode_settings};
 use super::*;
-use crate::error::ErrorKind;
 
 /// The member that messages are delivered to.
 const MEMBER: u32 = 7;

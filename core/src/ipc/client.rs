@@ -12,18 +12,19 @@ use std::{fmt, io};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use spanlog_engine::background::{sleep, spawn};
+use spanlog_engine::base::notifier::Notifier;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::disk::{Deadline, Disk, Lock, OsDisk, is_denied, random_number};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{private_dir, socket_path};
 
-use crate::base::notifier::Notifier;
-use crate::base::sync::Mutex;
-use crate::disk::{Deadline, Disk, Lock, OsDisk, Socket, is_denied, random_number};
-use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::connections::Connections;
 use crate::ipc::server::{Server, Session};
+use crate::ipc::socket::Socket;
 use crate::ipc::timer::{GRACE, TimedGuard, TimedMutex, Timer, is_nested, with_timeout};
 use crate::ipc::wire::{CALL, CLOSE, Frame, HELLO, ROOT, VERSION, WaitTime};
 use crate::ipc::{Handle, Service, decode, encode};
-use crate::layout::{private_dir, socket_path};
-use crate::tasks::{sleep, spawn};
 
 /// How long a store may be locked without having an owner. A killed owner releases its locks one by
 /// one, which at first looks like a process that does not share the store.

@@ -12,15 +12,15 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{io, mem};
 
-use crate::base::sync::Mutex;
-use crate::disk::{
-    Deadline, Disk, EventFd, KeepWaiting, Listener, OsDisk, Socket, descriptor_limit,
-};
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::background::{sleep, spawn};
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::disk::{Deadline, Disk, EventFd, OsDisk, descriptor_limit};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{private_dir, socket_path};
+
 use crate::ipc::server::{Server, Session};
+use crate::ipc::socket::{KeepWaiting, Listener, Socket};
 use crate::ipc::wire::{CLOSE, Frame, Incoming};
-use crate::layout::{private_dir, socket_path};
-use crate::tasks::{sleep, spawn};
 
 /// Limit on the connections of all clients, unless the process has few descriptors.
 const MAX_CONNECTIONS: usize = 4096;

@@ -1,15 +1,16 @@
 //! A client's handle of a cursor, watch or reader, which stays valid when the owner changes.
 
 use std::fmt;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use spanlog_engine::disk::EventFd;
+use spanlog_engine::error::{ErrorKind, Result};
 
-use crate::disk::{AsFd, BorrowedFd, EventFd};
-use crate::error::{ErrorKind, Result};
 use crate::ipc::wire::{CALL, CLOSE, EVENT, Frame, OPEN};
 use crate::ipc::{Client, TimedMutex, WaitTime, decode, encode};
 

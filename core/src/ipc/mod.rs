@@ -12,6 +12,7 @@ mod connections;
 mod handle;
 mod per_process;
 mod server;
+mod socket;
 mod space;
 mod timer;
 mod wire;
@@ -24,7 +25,7 @@ pub use space::{serve_space, space_fd};
 pub use timer::{
     TimedMutex, interruptible, is_interrupted, is_interruptible, wait_in_slices, with_long_call,
 };
-pub use wire::{Bytes, MAX_RESULT_BYTES, WAIT_SLICE, WaitTime, decode, encode};
+pub use wire::{Bytes, MAX_RESULT_BYTES, WAIT_SLICE, WaitTime, client_limits, decode, encode};
 
 /// The implementation of a public type.
 #[derive(Clone, Debug)]

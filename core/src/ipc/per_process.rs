@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, mem};
 
-use crate::disk::{process_number, without_forks};
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::disk::{process_number, without_forks};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 
 type Reopen<T> = Arc<dyn Fn() -> Result<T> + Send + Sync>;
 

@@ -6,9 +6,10 @@ use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
-use crate::base::sync::{Mutex, RwLock};
-use crate::disk::{EventFd, Lock, descriptor_limit};
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::base::sync::{Mutex, RwLock};
+use spanlog_engine::disk::{EventFd, Lock, descriptor_limit};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use crate::ipc::wire::{CALL, CLOSE, EVENT, Frame, OPEN, ROOT, VALUE, VERSION, decode};
 
 /// Limit on the open handles of one client.

@@ -1,12 +1,13 @@
 //! The descriptor with which a client waits for space in a store or queue.
 
+use std::os::fd::BorrowedFd;
 use std::sync::{Arc, OnceLock};
 
 use serde::Serialize;
+use spanlog_engine::directory::SpaceSignal;
+use spanlog_engine::disk::EventFd;
+use spanlog_engine::error::Result;
 
-use crate::directory::SpaceSignal;
-use crate::disk::{BorrowedFd, EventFd};
-use crate::error::Result;
 use crate::ipc::{Client, Handle, Service};
 
 /// Returns the descriptor of the handle in `cell`, which `request` opens on first use.

@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::LocalKey;
 use std::time::Duration;
 
-use crate::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
-use crate::disk::Deadline;
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
+use spanlog_engine::disk::Deadline;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use crate::ipc::wire::WAIT_SLICE;
 
 /// How long a call waits before it first checks for an interruption. An owner that works normally

@@ -11,10 +11,12 @@ use std::io;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize, Serializer};
+use spanlog_engine::base::bytes::array;
+use spanlog_engine::disk::EventFd;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::read::ReadLimits;
 
-use crate::base::bytes::array;
-use crate::disk::{EventFd, KeepWaiting, Socket};
-use crate::error::{Error, ErrorKind, Result};
+use crate::ipc::socket::{KeepWaiting, Socket};
 
 /// The first request of a connection: the client's [`VERSION`], and "store" or "queue".
 pub const HELLO: u8 = 0;
@@ -168,6 +170,11 @@ impl Serialize for Bytes<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(self.0)
     }
+}
+
+/// Returns the limits for a read whose records are copied to another process.
+pub fn client_limits(limits: ReadLimits) -> ReadLimits {
+    ReadLimits { max_bytes: limits.max_bytes.min(MAX_RESULT_BYTES), ..limits }
 }
 
 /// Encodes a request or a result.

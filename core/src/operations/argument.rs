@@ -4,14 +4,14 @@ use std::path::{self, Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::{DirectoryOptions, Role};
+use spanlog_engine::read::Boundary;
+use spanlog_engine::retention::Usage;
 
-use crate::base::offsets::{Position, QueueOffset};
 use crate::cursor::{CursorOffsets, Seek};
-use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::Bytes;
-use crate::options::{DirectoryOptions, Role};
-use crate::read::Boundary;
-use crate::retention::Usage;
 
 /// An argument of an operation.
 pub trait Argument<'a>: Copy {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use spanlog_engine::error::Result;
 
-use crate::error::Result;
 use crate::ipc::{Backend, Bytes, ask_owner, with_long_call};
 use crate::store::{LocalStore, Request, Store};
 
@@ -51,7 +51,7 @@ macro_rules! operations {
             $(,)?
         ) -> $response:ty;
     )*) => {
-        use $crate::error::{Error, ErrorKind, Result};
+        use spanlog_engine::error::{Error, ErrorKind, Result};
         use $crate::ipc::{decode, encode};
         use $crate::operations::argument::Argument;
         use $crate::operations::table::Operation;
@@ -126,7 +126,7 @@ impl Operation {
         match store.backend()? {
             Backend::Remote(remote) => self.send(&arguments()?, |request| remote.call(request)),
             Backend::Local(local) => {
-                let options = &local.engine.options;
+                let options = &local.options;
                 if self.asks_owner && options.read_only && options.shared {
                     local.engine.check_open()?;
                     let timeout = options.owner_timeout;

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 
 /// The text format, for error messages.
 pub(super) const FORM: &str =

@@ -4,14 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::watermark::Published;
+use spanlog_engine::disk::{Map, Slice};
+use spanlog_engine::error::Result;
 
-use crate::base::offsets::Position;
-use crate::base::watermark::Published;
-use crate::disk::{Map, Slice};
-use crate::error::Result;
+use crate::queue::frame::FrameHead;
 use crate::queue::frame_reader::FrameReader;
 use crate::queue::meta::RecordBoundary;
-use crate::record::FrameHead;
 
 /// Records that were popped together.
 ///

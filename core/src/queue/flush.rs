@@ -5,13 +5,14 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use crate::base::offsets::Position;
-use crate::disk::{GAUGE_PERIOD_MS, Throttle, is_out_of_resources};
-use crate::error::Result;
+use spanlog_engine::background::{Next, keep_pace};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::disk::{GAUGE_PERIOD_MS, Throttle, is_out_of_resources};
+use spanlog_engine::error::Result;
+
 use crate::queue::meta::{Meta, RecordBoundary};
 use crate::queue::options::QueueDurability;
 use crate::queue::record_queue::RecordQueue;
-use crate::tasks::{Next, keep_pace};
 
 /// Interval at which the meta page is written if the durability has no interval.
 const META_INTERVAL_MS: u64 = 1000;

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::base::crc::checksum;
-use crate::base::offsets::Position;
-use crate::base::watermark::Published;
-use crate::disk::{Access, Map};
-use crate::error::Result;
+use spanlog_engine::base::crc::checksum;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::watermark::Published;
+use spanlog_engine::disk::{Access, Map};
+use spanlog_engine::error::Result;
+use spanlog_engine::segment::Segment;
+
+use crate::queue::frame::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES, FrameHead, frame_start};
 use crate::queue::meta::RecordBoundary;
 use crate::queue::record_queue::RecordQueue;
-use crate::record::{FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES, FrameHead, frame_start};
-use crate::segment::Segment;
 
 /// Reads records one after the other.
 #[derive(Debug, Default)]

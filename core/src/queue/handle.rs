@@ -5,20 +5,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::base::offsets::Position;
-use crate::base::sync::Mutex;
-use crate::disk::{Clock, Disk, Lock, OsDisk};
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::background::{Next, Workers};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::disk::{Clock, Disk, Lock, OsDisk};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::with_remedy;
+
 use crate::ipc::{Backend, PerProcess, is_interruptible, local};
-use crate::layout::with_remedy;
 use crate::queue::batch::{QueueBatch, QueueRecord};
 use crate::queue::local_reader::LocalReader;
-use crate::queue::open::{self, QueueRecovery};
+use crate::queue::open::QueueRecovery;
 use crate::queue::options::{OnFull, QueueOptions};
 use crate::queue::reader::QueueReader;
 use crate::queue::record_queue::RecordQueue;
-use crate::queue::remote::{self, QueueRequest, RemoteQueue};
-use crate::tasks::{Next, Workers};
+use crate::queue::remote::{QueueRequest, RemoteQueue};
+use crate::queue::{open, remote};
 
 /// Name of the reader that the methods of [`Queue`] use.
 const DEFAULT_READER: &str = "default";

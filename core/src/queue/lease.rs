@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::{MutexGuard, Ordering};
+use spanlog_engine::base::waiting::Waiter;
+use spanlog_engine::disk::EventFd;
+use spanlog_engine::error::Result;
 
-use crate::base::offsets::Position;
-use crate::base::sync::{MutexGuard, Ordering};
-use crate::base::waiting::Waiter;
-use crate::disk::EventFd;
-use crate::error::Result;
 use crate::ipc::{MAX_RESULT_BYTES, Service, WaitTime, decode, encode};
 use crate::queue::batch::{QueueBatch, QueueRecord};
 use crate::queue::local_reader::{LocalReader, Reader};

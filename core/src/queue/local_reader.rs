@@ -1,23 +1,25 @@
 //! A reader in the process that has the queue open.
 
 use std::ops::Range;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::base::offsets::Position;
-use crate::base::sync::{Mutex, MutexGuard};
-use crate::base::waiting::Waiter;
-use crate::base::watermark::Published;
-use crate::disk::{AsFd, BorrowedFd, EventFd};
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::{Mutex, MutexGuard};
+use spanlog_engine::base::waiting::Waiter;
+use spanlog_engine::base::watermark::Published;
+use spanlog_engine::disk::EventFd;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use crate::queue::batch::QueueBatch;
+use crate::queue::frame::FrameHead;
 use crate::queue::frame_reader::FrameReader;
 use crate::queue::lease::Leases;
 use crate::queue::meta::RecordBoundary;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::report::ReaderStat;
-use crate::record::FrameHead;
 
 /// A handle of a reader. [`QueueReader`](crate::QueueReader) documents the methods.
 #[derive(Clone, Debug)]

@@ -10,15 +10,16 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::bytes::array;
-use crate::base::offsets::Position;
-use crate::base::waiting::{Waiter, Waiters};
-use crate::disk::slots::Slots;
-use crate::disk::{Disk, File};
-use crate::error::Result;
+use spanlog_engine::base::bytes::array;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::waiting::{Waiter, Waiters};
+use spanlog_engine::disk::slots::Slots;
+use spanlog_engine::disk::{Disk, File};
+use spanlog_engine::error::Result;
+
+use crate::queue::frame::FrameHead;
 use crate::queue::local_reader::Reader;
 use crate::queue::record_queue::closed;
-use crate::record::FrameHead;
 
 /// A boundary between two records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

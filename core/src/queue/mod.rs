@@ -6,7 +6,9 @@
 //! every reader has committed all records of a segment, its file is renamed and reused.
 
 mod batch;
+mod eviction;
 mod flush;
+pub(crate) mod frame;
 mod frame_reader;
 mod handle;
 mod lease;
@@ -22,6 +24,7 @@ mod readers;
 mod record_queue;
 mod remote;
 mod report;
+mod ring;
 mod space;
 #[cfg(test)]
 mod tests;

@@ -5,31 +5,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
 use serde::{Deserialize, Serialize};
-
-use crate::base::offsets::Position;
-use crate::base::report::path_texts;
-use crate::base::sync::Mutex;
-use crate::base::waiting::Waiters;
-use crate::base::watermark::{Published, Watermark};
-use crate::directory::{
+use spanlog_engine::background::Workers;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::report::path_texts;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::base::waiting::Waiters;
+use spanlog_engine::base::watermark::{Published, Watermark};
+use spanlog_engine::directory::{
     Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, QUEUE_VERSION, Registry, read_registry,
     refuse_segment_directory,
 };
-use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge};
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{LOCK, QUEUE_META, discard};
+use spanlog_engine::log::{Poison, rewrite};
+use spanlog_engine::read::retry_reading;
+use spanlog_engine::segment::Budget;
+
 use crate::ipc::{Backend, PerProcess};
-use crate::layout::{LOCK, QUEUE_META, discard};
-use crate::log::{Poison, rewrite};
+use crate::queue::frame::frame_seed;
 use crate::queue::frame_reader::FrameReader;
 use crate::queue::handle::{LocalQueue, Queue};
 use crate::queue::meta::{Meta, RecordBoundary};
 use crate::queue::options::{QueueDurability, QueueOptions};
 use crate::queue::push::QueueTail;
 use crate::queue::record_queue::RecordQueue;
-use crate::read::retry_reading;
-use crate::record::frame_seed;
-use crate::segment::{Budget, Ring};
-use crate::tasks::Workers;
+use crate::queue::ring::Ring;
 
 /// The result of recovery by [`Queue::open`](crate::Queue::open).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,7 +162,7 @@ fn find_directories(
     if options.directories.is_empty() && is_new {
         options.directories.push(root.join("segments").into());
     }
-    let directories = Directories::find(disk, budget, root, &options.store_options(), registry)?;
+    let directories = Directories::find(disk, budget, root, &options.engine_options(), registry)?;
     if !options.read_only {
         directories.persist()?;
     }

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use crate::directory::NO_QUEUE_FILES;
-use crate::error::Result;
-use crate::options::table::{duration, option_table, values};
-use crate::options::{
-    DirectoryOptions, OptionKind, Options, Placement, Thresholds, check_range, check_shared,
-    multiple,
+use spanlog_engine::directory::NO_QUEUE_FILES;
+use spanlog_engine::error::Result;
+use spanlog_engine::options::table::duration;
+use spanlog_engine::options::{
+    DirectoryOptions, OptionKind, Placement, Thresholds, check_range, multiple,
 };
-use crate::quantity::parse_duration_ms;
-use crate::record::{MAX_FRAME_PAYLOAD_BYTES, frame_bytes};
+use spanlog_engine::quantity::parse_duration_ms;
+use spanlog_engine::{option_table, values};
+
+use crate::options::check_shared;
+use crate::queue::frame::{MAX_FRAME_PAYLOAD_BYTES, frame_bytes};
+use spanlog_engine::options::Options as EngineOptions;
 
 /// Segment lengths are multiples of this page size.
 const PAGE_BYTES: u64 = 4096;
@@ -102,6 +105,7 @@ impl OnFull {
 }
 
 values! {
+    for QueueOptions;
     OnFull: OptionKind::Choice(&["refuse", "drop-oldest", "block=DURATION"]), Self::from_text;
     QueueDurability: OptionKind::Choice(
         &["none", "interval", "interval=DURATION,NUMBER", "group", "each"]
@@ -205,9 +209,9 @@ impl QueueOptions {
         Ok(())
     }
 
-    /// Returns the store options that set up the directories and the disk policy.
-    pub(super) fn store_options(&self) -> Options {
-        let mut options = Options::new()
+    /// Returns the options of an engine that set up the directories and the disk policy.
+    pub(super) fn engine_options(&self) -> EngineOptions {
+        let mut options = EngineOptions::new()
             .placement(self.placement)
             .segment_size(self.segment_size)
             .queue_file_size(NO_QUEUE_FILES)

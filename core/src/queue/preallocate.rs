@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::disk::Access;
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::background::Next;
+use spanlog_engine::disk::Access;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::segment::Segment;
+
 use crate::queue::push::OpenSegment;
 use crate::queue::record_queue::RecordQueue;
-use crate::segment::Segment;
-use crate::tasks::Next;
 
 /// Maximum number of segments that are preallocated at a time.
 const MAX_PREALLOCATED: u64 = 16;
@@ -73,7 +74,7 @@ impl RecordQueue {
     }
 
     /// Preallocates the next segment. Requires: no other thread does so, which
-    /// [`Watermark::wait_or_run`](crate::base::watermark::Watermark::wait_or_run) ensures.
+    /// [`Watermark::wait_or_run`](spanlog_engine::base::watermark::Watermark::wait_or_run) ensures.
     fn preallocate_next(&self) -> Result<()> {
         let number = self.ring.number_of(self.allocated.load());
         let segment = match self.ring.get(number) {

@@ -7,17 +7,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::base::bytes::put;
-use crate::base::crc::checksum;
-use crate::base::offsets::Position;
-use crate::disk::{Deadline, HEAD_BYTES, MapWriter, is_out_of_resources};
-use crate::error::{Error, ErrorKind, Result};
-use crate::log::erase;
+use spanlog_engine::base::bytes::put;
+use spanlog_engine::base::crc::checksum;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::disk::{Deadline, HEAD_BYTES, MapWriter, is_out_of_resources};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::erase;
+use spanlog_engine::segment::Segment;
+
+use crate::queue::frame::{FRAME_HEAD_BYTES, FrameHead, frame_bytes, frame_start};
 use crate::queue::meta::RecordBoundary;
 use crate::queue::options::{OnFull, QueueDurability};
 use crate::queue::record_queue::RecordQueue;
-use crate::record::{FRAME_HEAD_BYTES, FrameHead, frame_bytes, frame_start};
-use crate::segment::Segment;
 
 /// How often a waiting push retries when nothing would notify it: while a disk is full, or while a
 /// batch still uses a free file.

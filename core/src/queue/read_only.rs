@@ -3,9 +3,10 @@
 
 use std::path::PathBuf;
 
-use crate::base::waiting::Waiters;
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{QUEUE_META, private_dir};
+use spanlog_engine::base::waiting::Waiters;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{QUEUE_META, private_dir};
+
 use crate::queue::meta::{Meta, RecordBoundary};
 use crate::queue::record_queue::RecordQueue;
 

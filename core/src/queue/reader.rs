@@ -5,11 +5,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::offsets::Position;
-use crate::disk::{AsFd, AsRawFd, BorrowedFd, Deadline, RawFd};
-use crate::error::Result;
 #[cfg(doc)]
 use crate::error::{Error, ErrorKind};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::disk::Deadline;
+use spanlog_engine::error::Result;
+
 use crate::ipc::{Backend, PerProcess, local};
 use crate::queue::batch::{QueueBatch, QueueRecord};
 use crate::queue::lease::ReaderRequest;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::base::offsets::Position;
-use crate::base::waiting::Waiter;
-use crate::disk::EventFd;
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::waiting::Waiter;
+use spanlog_engine::disk::EventFd;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use crate::queue::batch::{QueueBatch, QueueRecord};
 use crate::queue::frame_reader::FrameReader;
 use crate::queue::local_reader::Reader;

@@ -5,19 +5,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-use crate::base::notifier::Notifier;
-use crate::base::sync::{Mutex, MutexGuard};
-use crate::base::waiting::Waiters;
-use crate::base::watermark::Watermark;
-use crate::directory::Directories;
-use crate::disk::{Clock, Disk, Throttle, WriteGauge};
-use crate::error::{Error, ErrorKind, Result};
-use crate::log::Poison;
+use spanlog_engine::base::notifier::Notifier;
+use spanlog_engine::base::sync::{Mutex, MutexGuard};
+use spanlog_engine::base::waiting::Waiters;
+use spanlog_engine::base::watermark::Watermark;
+use spanlog_engine::directory::Directories;
+use spanlog_engine::disk::{Clock, Disk, Throttle, WriteGauge};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::Poison;
+use spanlog_engine::segment::{Budget, Segment};
+
+use crate::queue::eviction::{EvictionContext, Rank};
 use crate::queue::local_reader::Reader;
 use crate::queue::meta::{Meta, RecordBoundary};
 use crate::queue::options::QueueOptions;
 use crate::queue::push::{OpenSegment, QueueTail};
-use crate::segment::{Budget, EvictionContext, Ring, Segment};
+use crate::queue::ring::Ring;
 
 /// The state of one queue. Locks are acquired in the order of the fields, from `tail` on.
 #[derive(Debug)]
@@ -98,10 +101,17 @@ impl RecordQueue {
 
     /// Evicts other mappings if necessary, so that `segment` can be mapped.
     pub fn evict_for(&self, segment: &Segment) {
-        if !segment.is_mapped() {
-            let number_of = |own: &Segment| self.ring.number_of(own.base());
-            self.budget.make_room(|| self.eviction_context(), number_of);
+        let budget = &self.budget;
+        if segment.is_mapped() || !budget.is_exhausted() {
+            return;
         }
+        let context = self.eviction_context();
+        // Several mappings are evicted at once, so that the next calls need no pass.
+        let is_done = |rank| match rank {
+            Rank::Near => !budget.is_exhausted(),
+            _ => budget.in_use() as u64 <= context.keep(),
+        };
+        budget.evict(|segment| context.rank(self.ring.number_of(segment.base())), is_done);
     }
 
     /// Returns the segments in use by readers and by pushes, which determine the order of eviction.

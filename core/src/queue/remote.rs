@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::directory::current_directories;
+use spanlog_engine::disk::{Clock, Disk};
+use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::base::offsets::Position;
-use crate::base::sync::Mutex;
-use crate::directory::current_directories;
-use crate::disk::{Clock, Disk};
-use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::{
     Backend, Bytes, Client, Handle, PerProcess, Service, TimedMutex, WAIT_SLICE, WaitTime, decode,
     encode, is_interrupted, serve_space,

@@ -1,9 +1,9 @@
 //! Statistics and verification of a queue.
 
 use serde::{Deserialize, Serialize};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::Result;
 
-use crate::base::offsets::Position;
-use crate::error::Result;
 use crate::ipc::{ask_owner, local, with_long_call};
 use crate::queue::frame_reader::FrameReader;
 use crate::queue::handle::Queue;

@@ -1,9 +1,10 @@
 //! Waiting for space after a push was refused.
 
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use crate::disk::BorrowedFd;
-use crate::error::Result;
+use spanlog_engine::error::Result;
+
 use crate::ipc::{local, space_fd};
 use crate::queue::handle::Queue;
 use crate::queue::remote::QueueRequest;

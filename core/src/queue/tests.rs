@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::disk::slots::Slots;
+use spanlog_engine::disk::{Access, Clock, Disk, MemDisk};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use super::meta::RecordBoundary;
 use super::*;
-use crate::base::offsets::Position;
-use crate::disk::slots::Slots;
-use crate::disk::{Access, Clock, Disk, MemDisk};
-use crate::error::{Error, ErrorKind, Result};
 
 const NO_WAIT: Duration = Duration::ZERO;
 

@@ -3,12 +3,13 @@
 //! Records contain their position, their store time and usually a unique id. Two logs with the same
 //! last record therefore have the same origin, and are taken to be equal up to it.
 
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::Result;
+use spanlog_engine::record::{PADDING_BYTES, is_padding};
+
 use super::protocol::FETCH_BYTES;
 use super::report::{Replication, ReplicationState};
-use crate::base::offsets::Position;
-use crate::error::Result;
-use crate::record::{PADDING_BYTES, is_padding};
-use crate::tasks::Engine;
 
 /// Returns bytes of the other log at a position, or none if it does not contain the position.
 pub type Source<'a> = dyn FnMut(Position) -> Result<Vec<u8>> + 'a;

@@ -1,15 +1,16 @@
 //! Finds the leader among the peers, and copies its log.
 
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::checkpoint::OffsetTable;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::millis;
+use spanlog_engine::recovery::Rewind;
+
 use super::compare::{find_obstacle, obstacle};
 use super::node::{Node, check_promised, superseded};
 use super::protocol::{Call, Epoch, Intent, Request, Status};
 use super::report::{Replication, ReplicationState};
-use crate::base::offsets::Position;
-use crate::checkpoint::OffsetTable;
-use crate::error::{Error, ErrorKind, Result};
-use crate::options::millis;
-use crate::record::parked::END_TOPIC;
-use crate::recovery::Rewind;
+use crate::delay::record::{END_TOPIC, may_end};
 
 /// The progress of the thread that keeps a node in contact with its peers.
 #[derive(Debug, Default)]
@@ -49,7 +50,7 @@ impl Contact {
     }
 
     fn search(&mut self, node: &Node, call: &mut Call<'_>) -> Result<Option<Upstream>> {
-        let (peers, mut failures) = (&node.engine.options.peers, String::new());
+        let (peers, mut failures) = (&node.options.peers, String::new());
         for _ in peers {
             // A leader that has just failed is asked last, because that may take a timeout.
             let address = &peers[self.turn % peers.len()];
@@ -230,7 +231,7 @@ impl Node {
     fn ends_pending(&self, position: Position) -> Result<bool> {
         let (log, mut is_found) = (&self.engine.log, false);
         log.walk(position..log.flushed(), &mut |view| {
-            is_found |= view.may_end() || view.topic() == END_TOPIC;
+            is_found |= may_end(view) || view.topic() == END_TOPIC;
         })?;
         Ok(is_found)
     }
@@ -244,7 +245,7 @@ impl Node {
     /// Acknowledges the log, and appends and flushes what the leader has more.
     fn fetch(&self, mut leader: Upstream, call: &mut Call<'_>) -> Result<Upstream> {
         let epoch = leader.status.member.promised;
-        let intent = Intent::Follow(leader.next, millis(self.engine.options.peer_timeout / 4));
+        let intent = Intent::Follow(leader.next, millis(self.options.peer_timeout / 4));
         let (status, bytes) = self.ask_in(epoch, &leader.address, intent, call)?;
         if !status.member.is_leader || !(status.start..=status.end).contains(&leader.next) {
             return Err(Error::new(ErrorKind::Gone, "the leader no longer continues this log"));

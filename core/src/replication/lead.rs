@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use spanlog_engine::background::{WaitCondition, WaitTarget};
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::checkpoint::OffsetTable;
+use spanlog_engine::consume_queue::{Bounds, Times};
+use spanlog_engine::error::Result;
+use spanlog_engine::read::LocalWatch;
+
 use super::node::{Node, NodeState};
 use super::protocol::{FETCH_BYTES, Intent, Request, Status};
 use super::report::FollowerReport;
-use crate::base::offsets::{Position, QueueOffset};
-use crate::checkpoint::OffsetTable;
-use crate::derived::{Bounds, Times};
-use crate::error::Result;
-use crate::read::LocalWatch;
-use crate::tasks::{WaitCondition, WaitTarget};
 
 /// Queues in one response.
 const MAX_QUEUES: usize = 4096;
@@ -69,7 +70,7 @@ impl Node {
 
     /// Returns false if only followers count that a promotion can reach and fence.
     pub(super) fn counts_everyone(&self) -> bool {
-        self.engine.options.peers.is_empty()
+        self.options.peers.is_empty()
     }
 
     /// Records the position of the follower `name`, which may have several connections.
@@ -85,11 +86,11 @@ impl Node {
         }
         let mut positions: Vec<_> = by_name.into_values().collect();
         positions.sort_unstable();
-        let needed = self.engine.options.min_followers as usize;
+        let needed = self.options.min_followers as usize;
         // Before a follower has reached this epoch, a promotion could still prefer another log.
         let first = state.member.epochs.last().map_or(Position::ZERO, |(_, start)| *start);
         let reached = positions.len().checked_sub(needed).and_then(|at| positions.get(at));
-        reached.filter(|&&end| end >= first).inspect(|&&end| self.engine.acks.raise(end));
+        reached.filter(|&&end| end >= first).inspect(|&&end| self.acks.raise(end));
     }
 
     /// Forgets the follower whose connection from `address` has ended.

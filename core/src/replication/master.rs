@@ -6,13 +6,14 @@
 
 use std::time::Duration;
 
+use spanlog_engine::base::bytes::array;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use super::compare::{find_obstacle, last_record};
 use super::node::Node;
 use super::report::{Replication, ReplicationState};
-use crate::base::bytes::array;
-use crate::base::offsets::Position;
-use crate::error::{Error, ErrorKind, Result};
-use crate::network::{Network, Stream};
+use crate::replication::network::{Network, Stream};
 
 /// Silence after which RocketMQ ends a connection. It sends a heartbeat every 5 seconds.
 pub const HA_TIMEOUT: Duration = Duration::from_secs(20);

@@ -8,10 +8,13 @@
 //! thread, so that a simulation can run them. `replicator` adds both; `master` and `slave` speak
 //! RocketMQ's HA protocol.
 
+mod acks;
 mod compare;
 mod follow;
+mod incoming;
 mod lead;
 mod master;
+pub(crate) mod network;
 mod node;
 mod promote;
 mod protocol;
@@ -21,6 +24,7 @@ mod report;
 mod simulation_tests;
 mod slave;
 
+pub use acks::Acks;
 pub use node::{Node, check_saved_role};
 pub use promote::promote;
 pub use replicator::Replicator;

@@ -5,19 +5,20 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use spanlog_engine::Engine;
+use spanlog_engine::base::crc::checksum;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::disk::Disk;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{REPLICATION, private_dir};
+
+use super::acks::Acks;
+use super::incoming::Incoming;
 use super::protocol::{Epoch, Intent, Membership, Request, Status, epoch_after, random_id};
 use super::report::{FollowerReport, Replication, ReplicationState};
-use crate::append::Incoming;
-use crate::base::crc::checksum;
-use crate::base::offsets::Position;
-use crate::base::sync::Mutex;
-use crate::disk::Disk;
-use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::{decode, encode};
-use crate::layout::{REPLICATION, private_dir};
 use crate::options::Options;
-use crate::parking::Parking;
-use crate::tasks::{Engine, Task};
 
 /// The first bytes of the file.
 const MAGIC: &[u8] = b"SPLR\0\0\0\x01";
@@ -42,11 +43,15 @@ pub fn check_saved_role(disk: &dyn Disk, path: &Path) -> Result<()> {
     read_membership(disk, path).map(drop)
 }
 
+/// Fences the log or lifts its fence, and stops or starts whatever appends in the background.
+pub type SetFenced = Box<dyn Fn(bool) + Send + Sync>;
+
 /// A store as a member of a replication group.
-#[derive(Debug)]
 pub struct Node {
     pub(super) engine: Arc<Engine>,
-    parking: Arc<Mutex<Parking>>,
+    pub(super) options: Options,
+    pub(super) acks: Arc<Acks>,
+    set_fenced: SetFenced,
     /// Held while bytes of another log are appended and flushed, so that a promise covers all that
     /// the node acknowledges. Never held during a call of another node.
     pub(super) state: Mutex<NodeState>,
@@ -67,13 +72,24 @@ pub(super) struct NodeState {
 
 impl Node {
     /// Creates the node of a store that is not replicated. See [`Node::load`].
-    pub fn new(engine: &Arc<Engine>, parking: &Arc<Mutex<Parking>>) -> Self {
-        Self { engine: Arc::clone(engine), parking: Arc::clone(parking), state: Mutex::default() }
+    pub fn new(
+        engine: &Arc<Engine>,
+        options: &Options,
+        acks: &Arc<Acks>,
+        set_fenced: SetFenced,
+    ) -> Self {
+        Self {
+            engine: Arc::clone(engine),
+            options: options.clone(),
+            acks: Arc::clone(acks),
+            set_fenced,
+            state: Mutex::default(),
+        }
     }
 
     /// Reads the saved role. A store without one gets the role that its options imply.
     pub fn load(&self) -> Result<()> {
-        let (options, state) = (&self.engine.options, &mut *self.state.lock());
+        let (options, state) = (&self.options, &mut *self.state.lock());
         state.report.state = ReplicationState::Waiting;
         let text = "the store is a follower, and was not opened for writing with peers or master";
         state.report.problem = (options.read_only || !options.has_source()).then(|| text.into());
@@ -129,16 +145,13 @@ impl Node {
     /// Starts or stops everything that appends.
     fn set_leading(&self, is_leading: bool) {
         if is_leading != self.is_leading() {
-            let mut parking = self.parking.lock();
-            self.engine.log.set_replica(!is_leading);
-            *parking = Parking::new(&self.engine);
-            self.engine.notifier(Task::Deliver).notify_always();
-            self.engine.acks.wake();
+            (self.set_fenced)(!is_leading);
+            self.acks.wake();
         }
     }
 
     pub(super) fn is_leading(&self) -> bool {
-        self.engine.log.check_leading().is_ok()
+        self.engine.log.check_unfenced().is_ok()
     }
 
     /// Makes the whole log durable and readable.
@@ -161,7 +174,7 @@ impl Node {
         let member = Membership { is_leader: self.is_leading(), ..state.member.clone() };
         let gaps = log.snapshot().gaps_in(log.start()..log.appended());
         let start = gaps.last().map_or(log.start(), |gap| gap.end);
-        let (listens, segment_len) = (engine.options.peer_listen, engine.options.segment_size);
+        let (listens, segment_len) = (self.options.peer_listen, engine.options.segment_size);
         Ok(Status { member, listens, segment_len, start, end: log.flushed().max(start) })
     }
 
@@ -220,7 +233,7 @@ impl Node {
             member.epochs.retain(|(_, start)| *start <= end);
             member.epochs.push((epoch, end));
             (member.is_leader, member.is_complete) = (true, true);
-            member.min_followers = self.engine.options.min_followers;
+            member.min_followers = self.options.min_followers;
         })?;
         self.set_leading(true);
         log::info!("leading epoch {} from position {end}", epoch >> 32);
@@ -262,15 +275,15 @@ impl Node {
     /// See [`Store::replication`](crate::Store::replication).
     pub fn report(&self, address: Option<SocketAddr>) -> Replication {
         let (engine, state) = (&self.engine, self.state.lock());
-        let waits = engine.options.min_followers > 0;
+        let waits = self.options.min_followers > 0;
         let role = match self.is_leading() {
             true => Replication {
-                acknowledged: waits.then(|| engine.acks.load()),
+                acknowledged: waits.then(|| self.acks.load()),
                 followers: state.followers.values().map(|(_, report)| report.clone()).collect(),
                 ..Replication::default()
             },
             false if state.member.is_leader => {
-                let problem = Some(lower_minimum(&engine.options, state.member.min_followers));
+                let problem = Some(lower_minimum(&self.options, state.member.min_followers));
                 Replication { state: ReplicationState::Waiting, problem, ..Default::default() }
             }
             false => state.report.clone(),

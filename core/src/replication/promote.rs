@@ -5,11 +5,12 @@
 //! `min_followers` nodes are missing, one of those that promise the new epoch has it. That node
 //! also belongs to every quorum that an old leader needs for further acknowledgements.
 
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use super::follow::Upstream;
 use super::node::{Node, check_promised, lower_minimum};
 use super::protocol::{Call, Epoch, Intent, Status};
 use super::report::ReplicationState;
-use crate::error::{Error, ErrorKind, Result};
 
 /// The peers that have answered, with their addresses.
 type Answers<'a> = Vec<(&'a String, Status)>;
@@ -21,7 +22,7 @@ pub fn promote(node: &Node, call: &mut Call<'_>, force: bool) -> Result<()> {
     }
     // A promotion that cannot succeed must not depose a working leader.
     let mut failures = Vec::new();
-    let mut asked = ask_all(node, &node.engine.options.peers, Intent::Ask, call, &mut failures);
+    let mut asked = ask_all(node, &node.options.peers, Intent::Ask, call, &mut failures);
     if node.is_leading() {
         return Ok(());
     }
@@ -77,7 +78,7 @@ fn with_own(node: &Node, answers: &Answers<'_>) -> Result<Vec<Status>> {
 
 /// Returns how many nodes may be missing, or `None` if no append has waited for followers.
 fn missing_limit(node: &Node, nodes: &[Status], is_first: bool) -> Result<Option<usize>> {
-    let options = &node.engine.options;
+    let options = &node.options;
     let counts = nodes.iter().map(|own| own.member.min_followers).filter(|&count| count > 0);
     match counts.min() {
         // Otherwise both sides of a partition could found a group, and the two would never merge.
@@ -102,7 +103,7 @@ fn check_quorum(
 ) -> Result<()> {
     let new = nodes.iter().filter(|own| !own.member.is_complete && !is_first).count();
     let text = match failures.len() + new {
-        _ if node.engine.options.peers.is_empty() && !is_first => {
+        _ if node.options.peers.is_empty() && !is_first => {
             "cannot promote without force: the option peers is not set".to_owned()
         }
         missing if missing <= limit => return Ok(()),

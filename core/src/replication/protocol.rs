@@ -3,9 +3,8 @@
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-
-use crate::base::offsets::Position;
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 
 /// The term of one leader. The upper 32 bits count promotions. The others are random, so that
 /// concurrent promotions differ. Records from before the first promotion have epoch 0.
@@ -112,7 +111,7 @@ impl Status {
 /// Returns a random number other than 0.
 #[cfg(not(test))]
 pub fn random_id() -> u64 {
-    crate::disk::random_number().max(1)
+    spanlog_engine::disk::random_number().max(1)
 }
 
 #[cfg(test)]

@@ -9,6 +9,13 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use spanlog_engine::background::spawn;
+use spanlog_engine::base::notifier::Notifier;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::recovery::Rewind;
+
 use super::compare::obstacle;
 use super::follow::Contact;
 use super::master::{HA_TIMEOUT, follow_master};
@@ -17,14 +24,8 @@ use super::promote::promote;
 use super::protocol::{FETCH_BYTES, Intent, Request, Status};
 use super::report::ReplicationState;
 use super::slave::serve_slave;
-use crate::base::notifier::Notifier;
-use crate::base::offsets::Position;
-use crate::base::sync::Mutex;
-use crate::error::{Error, ErrorKind, Result};
 use crate::ipc::{Bytes, decode, encode};
-use crate::network::{Network, Stream};
-use crate::recovery::Rewind;
-use crate::tasks::spawn;
+use crate::replication::network::{Network, Stream};
 
 /// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ
 /// master does not take it for an acknowledgement.
@@ -40,7 +41,6 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 /// Connects a node to others.
-#[derive(Debug)]
 pub struct Replicator {
     node: Arc<Node>,
     network: Arc<Network>,
@@ -78,7 +78,7 @@ impl Replicator {
     /// what has to be done before the store can follow.
     pub fn contact_peers(&self) -> Option<Rewind> {
         let mut contact = Contact::default();
-        if !self.node.engine.options.peers.is_empty() {
+        if !self.node.options.peers.is_empty() {
             contact.step(&self.node, &mut caller(&self.network));
         }
         contact.rewind
@@ -86,7 +86,7 @@ impl Replicator {
 
     /// Starts the thread that follows, if the options name peers or a master.
     pub fn start_following(&self) -> Result<()> {
-        if self.node.engine.options.has_source() { self.spawn("follow", follow) } else { Ok(()) }
+        if self.node.options.has_source() { self.spawn("follow", follow) } else { Ok(()) }
     }
 
     /// See [`Store::promote`](crate::Store::promote).
@@ -113,7 +113,7 @@ impl Replicator {
 
 /// Follows the master until a node is promoted, and then the leaders among the peers.
 fn follow(node: &Arc<Node>, network: &Network, closing: &Notifier) {
-    let (options, mut contact) = (&node.engine.options, Contact::default());
+    let (options, mut contact) = (&node.options, Contact::default());
     let call = &mut caller(network);
     while !node.engine.is_closed() {
         let is_founded = node.state.lock().member.promised != 0;
@@ -208,7 +208,7 @@ fn accept_all(node: &Arc<Node>, network: &Network, _: &Notifier) {
 fn serve(node: &Arc<Node>, mut stream: Stream) -> Result<()> {
     let (address, mut first) = (stream.address().to_string(), [0; 8]);
     // A slave of RocketMQ 4.9 is silent for 5 seconds at first.
-    stream.set_timeout(HA_TIMEOUT.max(node.engine.options.peer_timeout))?;
+    stream.set_timeout(HA_TIMEOUT.max(node.options.peer_timeout))?;
     stream.handshake().map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
     stream.read_exact(&mut first)?;
     if let Ok(end) = u64::try_from(i64::from_be_bytes(first)) {

@@ -1,9 +1,8 @@
 //! The report on replication.
 
 use serde::{Deserialize, Serialize};
-
-use crate::base::offsets::Position;
-use crate::choices::choices;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::choices;
 
 /// What a store does in its replication group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,16 +10,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::disk::{Clock, Disk, MemDisk};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::Durability;
+use spanlog_engine::read::{ReadLimits, read_queue};
+use spanlog_engine::record::Message;
+
 use super::follow::Contact;
 use super::promote::promote;
 use super::protocol::{Epoch, Intent, Request, Status};
 use super::report::ReplicationState;
-use crate::base::offsets::{Position, QueueOffset};
-use crate::disk::{Clock, Disk, MemDisk};
-use crate::error::{Error, ErrorKind, Result};
-use crate::options::{Durability, Options};
-use crate::read::{ReadLimits, read_queue};
-use crate::record::Message;
+use crate::options::Options;
 use crate::store::LocalStore;
 
 const ROOT: &str = "/store";
@@ -208,7 +210,7 @@ impl World {
 
     fn append(&self, store: &Rc<LocalStore>) {
         let body = vec![below(256) as u8; below(900)];
-        let outcome = store.engine.append_batch(&[Message::new("t", below(2) as u32, &body)]);
+        let outcome = store.append(&[Message::new("t", below(2) as u32, &body)], false);
         let error = outcome.expect_err("no follower can have a message that was just appended");
         let Some(range) = error.range().filter(|_| error.kind() == ErrorKind::Unreplicated) else {
             let kinds = [ErrorKind::NotLeader, ErrorKind::Full, ErrorKind::Poisoned];
@@ -275,7 +277,7 @@ impl World {
         self.waiting.borrow_mut().retain(|(store, own)| {
             let is_running = self.is_running(store);
             let end = own.position + own.bytes.len() as u64;
-            let is_done = is_running && store.engine.wait_replicated(end).is_ok();
+            let is_done = is_running && store.acks.wait(end).is_ok();
             let epoch = store.node.state.lock().member.epochs.last().unwrap().0;
             acknowledged.extend(is_done.then(|| Written { epoch, ..own.clone() }));
             is_running && !is_done

@@ -7,14 +7,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog_engine::background::spawn;
+use spanlog_engine::base::bytes::read_i32;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::disk::Deadline;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use super::node::Node;
 use super::report::FollowerReport;
-use crate::base::bytes::read_i32;
-use crate::base::offsets::Position;
-use crate::disk::Deadline;
-use crate::error::{Error, ErrorKind, Result};
-use crate::network::Stream;
-use crate::tasks::spawn;
+use crate::replication::network::Stream;
 
 /// Length of a frame. Only records and paddings that are longer are cut.
 const FRAME_BYTES: u64 = 256 << 10;
@@ -25,7 +26,7 @@ const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Serves the slave whose log ends at `end`, until the connection fails.
 pub fn serve_slave(node: &Arc<Node>, mut stream: Stream, end: Position) -> Result<()> {
     let log = &node.engine.log;
-    log.check_leading()?;
+    log.check_unfenced()?;
     let epoch = node.state.lock().member.promised;
     // An empty slave accepts the start of any segment.
     let next = if end == Position::ZERO { log.start() } else { end };
@@ -110,12 +111,12 @@ fn send_log(
 /// Waits for bytes at `position` that a slave may have, and returns them.
 fn next_bytes(node: &Node, position: Position, timeout: Duration) -> Result<Vec<u8>> {
     let engine = &node.engine;
-    let end = match node.counts_everyone() || engine.options.min_followers == 0 {
+    let end = match node.counts_everyone() || node.options.min_followers == 0 {
         true => node.wait_for_records(position, timeout).map(|()| engine.log.flushed())?,
-        false => engine.wait_acknowledged(position + 1, timeout),
+        false => node.acks.wait_at_most(position + 1, timeout),
     };
     engine.check_open()?;
-    engine.log.check_leading()?;
+    engine.log.check_unfenced()?;
     engine.log.read_raw(position..end.min(position + FRAME_BYTES))
 }
 

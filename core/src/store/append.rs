@@ -1,13 +1,14 @@
 //! Appending messages, and records of other stores.
 
-use crate::append::Receipt;
-use crate::base::offsets::Position;
-use crate::cleaner::skip_first_segment;
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::append::Receipt;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::cleaner::skip_first_segment;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::record::{Message, MessageView, Stamp, stamp};
+
+use crate::delay::prepare;
 use crate::ipc::local;
-use crate::record::{Message, MessageView, Stamp, stamp};
 use crate::store::{LocalStore, Store};
-use crate::tasks::Task;
 
 impl Store {
     /// Appends a message.
@@ -47,7 +48,7 @@ impl Store {
     /// transaction types differ.
     pub fn append_batch(&self, messages: &[Message<'_>]) -> Result<Receipt> {
         let store = local!(self.backend(), |remote| remote.append(messages, false));
-        store.engine.append_batch(messages)
+        store.append(messages, false)
     }
 
     /// Like [`Store::append`], but always waits until the message is durable.
@@ -64,7 +65,7 @@ impl Store {
     /// As [`Store::append_batch`] with group durability.
     pub fn append_batch_durable(&self, messages: &[Message<'_>]) -> Result<Receipt> {
         let store = local!(self.backend(), |remote| remote.append(messages, true));
-        store.engine.append_batch_durable(messages)
+        store.append(messages, true)
     }
 
     /// Like [`Store::append_durable`] for each message, but with one flush and one wait for
@@ -78,7 +79,7 @@ impl Store {
             let results = messages.iter().map(|message| self.append(message)).collect();
             self.flush().map(|()| results)
         });
-        store.engine.append_each_durable(messages)
+        store.append_each_durable(messages)
     }
 
     /// Returns true if appends are so far ahead of the disk that the next one may pause. This keeps
@@ -94,6 +95,44 @@ impl Store {
 }
 
 impl LocalStore {
+    /// See [`Store::append_batch`] and [`Store::append_batch_durable`].
+    pub(crate) fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let receipt = self.write(messages, durable)?;
+        self.engine.complete(receipt.position..receipt.end, durable)?;
+        self.acks.confirm(receipt)
+    }
+
+    /// See [`Store::append_each_durable`].
+    pub(crate) fn append_each_durable(
+        &self,
+        messages: &[Message<'_>],
+    ) -> Result<Vec<Result<Receipt>>> {
+        self.engine.check_open()?;
+        let mut results: Vec<_> = messages.chunks(1).map(|one| self.write(one, false)).collect();
+        let mut receipts = results.iter().flatten();
+        if let Some(first) = receipts.next() {
+            let last = receipts.next_back().unwrap_or(first);
+            self.engine.complete(first.position..last.end, true)?;
+        }
+        self.acks.confirm_each(&mut results);
+        Ok(results)
+    }
+
+    /// See [`Store::prepare`].
+    pub(crate) fn prepare(&self, message: &Message<'_>) -> Result<String> {
+        let (id, receipt) = prepare(&self.engine, message)?;
+        self.acks.confirm(receipt)?;
+        Ok(id)
+    }
+
+    #[inline]
+    fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        if messages.iter().any(Message::has_delay) {
+            return self.delay.write(messages, durable);
+        }
+        self.engine.write(messages, durable)
+    }
+
     /// Appends a record of another store. Only its position is changed; its queue continues after
     /// it. Requires: no other thread appends.
     pub(crate) fn append_raw_record(&self, view: &MessageView<'_>) -> Result<()> {
@@ -122,7 +161,7 @@ impl LocalStore {
             },
             || queue.advance(taken.saturating_sub(queue.next())),
         )?;
-        engine.notifier(Task::Index).notify();
+        engine.notifiers.index.notify();
         Ok(())
     }
 

@@ -1,7 +1,8 @@
 //! Tests of ordered cursors, kept leases and explicit dead letters.
 
+use spanlog_engine::consume_queue::TagFilter;
+
 use super::*;
-use crate::derived::TagFilter;
 
 const LEASE: Duration = Duration::from_millis(VISIBILITY_MS);
 const FIRST: QueueOffset = QueueOffset::ZERO;

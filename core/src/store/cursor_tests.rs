@@ -4,18 +4,19 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crate::base::offsets::QueueOffset;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::disk::{Clock, Disk, MemDisk};
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::options::OnDamage;
+use spanlog_engine::read::ReadLimits;
+use spanlog_engine::record::Message;
+
 use crate::cursor::{
     Cursor, CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivery, Lag, MissedRange,
     Seek,
 };
-use crate::disk::{Clock, Disk, MemDisk};
-use crate::error::{ErrorKind, Result};
-use crate::options::{OnDamage, Options};
-use crate::read::ReadLimits;
-use crate::record::Message;
-use crate::store::Store;
-use crate::tasks::Task;
+use crate::options::Options;
+use crate::store::{Store, Task};
 
 #[path = "cursor_broker_tests.rs"]
 mod broker;
@@ -316,7 +317,8 @@ fn messages_delivered_too_often_are_moved_to_the_dead_letter_topic() {
     assert_eq!(view.keys().collect::<Vec<_>>(), ["k1", "k2"]);
     assert_eq!((view.property("color"), view.reconsume_times()), (Some("blue"), 1));
     assert_eq!(view.property("DLQ_ORIGIN_TOPIC"), Some("orders"));
-    let origin = view.property("ORIGIN_MESSAGE_ID").and_then(crate::record::parse_offset_id);
+    let origin =
+        view.property("ORIGIN_MESSAGE_ID").and_then(spanlog_engine::record::parse_offset_id);
     assert_eq!((batch.len(), origin.unwrap().1), (1, id.position.get()));
 }
 

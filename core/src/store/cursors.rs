@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::base::offsets::QueueOffset;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::error::Result;
+use spanlog_engine::layout::{CURSORS, private_dir, with_remedy};
+use spanlog_engine::record::check_topic;
+
 use crate::cursor::{
     Cursor, CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Progress,
     RemoteCursor, Seek, check_name, read_cursors, reset,
 };
-use crate::error::Result;
 use crate::ipc::Backend;
-use crate::layout::{CURSORS, private_dir, with_remedy};
-use crate::record::check_topic;
 use crate::store::{LocalStore, Store};
 
 impl Store {
@@ -28,8 +29,7 @@ impl Store {
         let topic = topic.to_owned();
         let opened = self.0.open_dependent(move |store| match store.current() {
             Backend::Local(store) => {
-                Member::open(&store.engine, &store.cursors, &name, &topic, options.clone())
-                    .map(Backend::Local)
+                Member::open(&store.cursors, &name, &topic, options.clone()).map(Backend::Local)
             }
             Backend::Remote(remote) => {
                 RemoteCursor::open(&remote.client, &name, &topic, options.clone())
@@ -52,22 +52,22 @@ impl LocalStore {
             };
             return cursors.into_iter().map(report).collect();
         }
-        self.cursors.all()?.iter().map(|entry| entry.report(engine)).collect()
+        self.cursors.registry.all()?.iter().map(|entry| entry.report(engine)).collect()
     }
 
     pub(crate) fn copy_cursor(&self, topic: &str, from: &str, to: &str) -> Result<()> {
         self.engine.check_writable()?;
-        self.cursors.copy(topic, from, to)
+        self.cursors.registry.copy(topic, from, to)
     }
 
     pub(crate) fn reset_cursor(&self, topic: &str, name: &str, seek: Seek) -> Result<()> {
         self.engine.check_writable()?;
-        reset(&self.engine, &self.cursors, topic, name, seek)
+        reset(&self.engine, &self.cursors.registry, topic, name, seek)
     }
 
     pub(crate) fn delete_cursor(&self, topic: &str, name: &str) -> Result<()> {
         self.engine.check_writable()?;
-        self.cursors.remove(topic, name)
+        self.cursors.registry.remove(topic, name)
     }
 
     pub(crate) fn set_cursors(&self, all: &[CursorOffsets]) -> Result<()> {
@@ -83,11 +83,11 @@ impl LocalStore {
                 let end = self.engine.queues.find(topic, queue).map(|queue| queue.bounds().max);
                 (queue, Progress::new(offset.min(end.map_or(0, QueueOffset::get))))
             };
-            let known = self.cursors.find(topic, name);
+            let known = self.cursors.registry.find(topic, name);
             let known = known.map_or_else(CursorState::default, |entry| entry.state().clone());
             let state = CursorState { queues: offsets.iter().map(progress).collect(), ..known };
-            self.cursors.put(topic, name, state)?;
+            self.cursors.registry.put(topic, name, state)?;
         }
-        self.cursors.flush()
+        self.cursors.registry.flush()
     }
 }

@@ -1,8 +1,9 @@
 //! Deleting on request: the front of the log, or a topic.
 
-use crate::base::offsets::Position;
-use crate::error::{Error, ErrorKind, Result};
-use crate::record::{MessageView, check_topic, is_system_topic};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::record::{MessageView, check_topic, is_system_topic};
+
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -20,14 +21,14 @@ impl LocalStore {
         // Serializes deletions, and makes `close` wait for this one.
         let _state = self.state.lock();
         self.check_deletable(topic)?;
-        let mut cursors = self.cursors.all()?;
+        let mut cursors = self.cursors.registry.all()?;
         cursors.retain(|cursor| &*cursor.topic == topic);
         cursors.iter().try_for_each(|cursor| cursor.check_unused())?;
         // Messages first: after a crash in between, a new cursor would deliver them again.
         self.engine.delete_messages(topic)?;
-        cursors.iter().try_for_each(|cursor| self.cursors.remove(topic, &cursor.name))?;
+        cursors.iter().try_for_each(|cursor| self.cursors.registry.remove(topic, &cursor.name))?;
         // An earlier call may have failed to flush the removal of a cursor.
-        self.cursors.flush()
+        self.cursors.registry.flush()
     }
 
     fn check_deletable(&self, topic: &str) -> Result<()> {

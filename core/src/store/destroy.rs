@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::directory::{
+use spanlog_engine::directory::{
     aside_dirs, check_ownership, default_directory, read_registry, refuse_segment_directory,
     remove_unnamed_files, resolve, split_lists,
 };
-use crate::disk::{Disk, EntryKind, OsDisk, store_dir_exists};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{DESTROYING, LOCK, StoreFile, private_dir, with_remedy};
+use spanlog_engine::disk::{Disk, EntryKind, OsDisk, store_dir_exists};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{DESTROYING, LOCK, StoreFile, private_dir, with_remedy};
+
 use crate::options::Options;
 use crate::store::Store;
 

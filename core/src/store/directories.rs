@@ -3,10 +3,11 @@
 use std::ops::Range;
 use std::path::Path;
 
-use crate::directory::Directories;
-use crate::error::{Error, ErrorKind, Result};
-use crate::options::{DirectoryOptions, Role};
-use crate::retention::{Directory, Usage};
+use spanlog_engine::directory::Directories;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::{DirectoryOptions, Role};
+use spanlog_engine::retention::{Directory, Usage};
+
 use crate::store::LocalStore;
 
 impl LocalStore {

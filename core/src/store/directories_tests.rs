@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::{Clock, Disk, MemDisk, OsDisk};
-use crate::error::{ErrorKind, Result};
-use crate::options::Role;
-use crate::options::{DirectoryOptions, Options};
-use crate::record::Message;
-use crate::retention::{Pressure, Usage};
+use spanlog_engine::disk::{Clock, Disk, MemDisk, OsDisk};
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::options::{DirectoryOptions, Role};
+use spanlog_engine::record::Message;
+use spanlog_engine::retention::{Pressure, Usage};
+
+use crate::options::Options;
 use crate::store::Store;
 
 fn options(draining: Role) -> Options {

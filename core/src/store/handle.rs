@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::{Clock, Disk, OsDisk};
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::background::Next;
+use spanlog_engine::disk::{Clock, Disk, OsDisk};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::recovery::Recovery;
+
 use crate::ipc::{Backend, PerProcess, local};
 use crate::options::{Options, check_shared};
-use crate::recovery::Recovery;
-use crate::store::{LocalStore, RemoteStore};
-use crate::tasks::{Next, Task};
+use crate::store::{LocalStore, RemoteStore, Task};
 
 /// An open store.
 ///
@@ -181,7 +182,7 @@ impl Store {
     #[must_use]
     pub fn options(&self) -> &Options {
         match self.0.first().current() {
-            Backend::Local(store) => &store.engine.options,
+            Backend::Local(store) => &store.options,
             Backend::Remote(remote) => &remote.options,
         }
     }

@@ -2,30 +2,38 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::{fmt, mem};
+use std::{fmt, slice};
 
-use crate::base::sync::Mutex;
-use crate::cleaner::{Cleaner, clean_step};
-use crate::cursor::CursorRegistry;
-use crate::directory::ROCKETMQ_SEGMENT_BYTES;
-use crate::disk::{Clock, Disk, Lock};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{ABORT, with_remedy};
-use crate::network::Network;
-use crate::options::{Durability, Options};
-use crate::parking::{Parking, deliver_step, remove_stale_snapshot};
-use crate::read::Follower;
-use crate::recovery::{self, Opened, Recovery, Rewind};
-use crate::replication::{Node, Replicator};
+use spanlog_engine::background::{Next, Step, Workers, checkpoint_step, flush_step, prepare_step};
+use spanlog_engine::base::notifier::Notifier;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::cleaner::{Cleaner, Hold, clean_step};
+use spanlog_engine::directory::ROCKETMQ_SEGMENT_BYTES;
+use spanlog_engine::disk::{Clock, Disk, Lock};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::with_remedy;
+use spanlog_engine::options::Durability;
+use spanlog_engine::read::ReadOnlyView;
+use spanlog_engine::recovery::{Opened, Recovery, Rewind};
+use spanlog_engine::{Engine, recovery};
+
+use crate::cursor::{AppendDurable, CursorRegistry, Cursors};
+use crate::delay::{Delay, remove_stale_snapshot};
+use crate::options::Options;
+use crate::replication::network::Network;
+use crate::replication::{Acks, Node, Replicator};
 use crate::state::HostState;
-use crate::tasks::{Engine, Next, Step, Task, Workers, checkpoint_step, flush_step, prepare_step};
+use crate::store::task::Task;
 
 /// The parts of an open store.
 pub struct LocalStore {
     pub engine: Arc<Engine>,
-    pub(super) cursors: Arc<CursorRegistry>,
+    /// The options in effect.
+    pub options: Options,
+    pub(super) cursors: Arc<Cursors>,
     pub(super) cleaner: Arc<Cleaner>,
-    pub parking: Arc<Mutex<Parking>>,
+    pub delay: Arc<Delay>,
+    pub acks: Arc<Acks>,
     /// The state of the host. Its lock is also held while a topic is deleted.
     pub(super) state: Mutex<HostState>,
     pub(super) recovery: Recovery,
@@ -37,7 +45,7 @@ pub struct LocalStore {
     /// The background steps by task, for `Store::run`. Empty if background threads run them.
     pub(super) steps: Mutex<Vec<Step>>,
     /// Follows the writing process. Only in a store opened read-only.
-    pub(super) follower: Option<Arc<Follower>>,
+    pub(super) view: Option<Arc<ReadOnlyView>>,
     /// The lock on the root directory. Released last when the store closes.
     lock: Mutex<Option<Lock>>,
 }
@@ -66,6 +74,8 @@ impl LocalStore {
         }
         if !options.read_only && options.background {
             store.start_threads()?;
+        } else {
+            *store.steps.lock() = Task::ALL.map(|task| store.step(task)).into();
         }
         Ok(store)
     }
@@ -78,7 +88,16 @@ impl LocalStore {
         options: &Options,
         rewind: Option<Rewind>,
     ) -> Result<Self> {
-        let store = Self::new(recovery::open(disk, clock, root, options, rewind)?);
+        options.validate()?;
+        let opened = recovery::open(
+            disk,
+            clock,
+            root,
+            &options.for_engine(),
+            rewind,
+            &CursorRegistry::recover,
+        )?;
+        let store = Self::new(opened, options);
         // Before anything can append, which closing the store may do too.
         store.node.load()?;
         if !options.read_only {
@@ -89,24 +108,29 @@ impl LocalStore {
         Ok(store)
     }
 
-    fn new(opened: Opened) -> Self {
-        let Opened { engine, cursors, recovery, lock } = opened;
-        let cursors = Arc::new(cursors);
-        let parking = Arc::new(Mutex::new(Parking::new(&engine)));
-        let cleaner = Arc::new(Cleaner::new(&engine, &cursors, &parking));
-        let steps = Task::ALL.map(|task| new_step(task, &engine, &cursors, &cleaner, &parking));
+    fn new(opened: Opened<CursorRegistry>, options: &Options) -> Self {
+        let Opened { engine, loaded: registry, recovery, lock } = opened;
+        let acks = Arc::new(Acks::new(&engine, options));
+        let delay = Arc::new(Delay::new(&engine, options.deliver));
+        let cursors = Arc::new(Cursors::new(&engine, registry, append_durable(&engine, &acks)));
+        // In this order, a message that is delivered in between is held by one of the two.
+        let holds: Vec<Arc<dyn Hold>> = vec![delay.clone(), cursors.clone()];
+        let fenced_delay = Arc::clone(&delay);
+        let set_fenced = Box::new(move |is_fenced| fenced_delay.set_fenced(is_fenced));
         Self {
-            recovery,
-            workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
-            steps: Mutex::new(steps.into()),
-            follower: engine.options.read_only.then(|| Arc::new(Follower::new(&engine))),
-            lock: Mutex::new(lock),
-            state: Mutex::default(),
-            node: Arc::new(Node::new(&engine, &parking)),
+            cleaner: Arc::new(Cleaner::new(&engine, holds)),
+            node: Arc::new(Node::new(&engine, options, &acks, set_fenced)),
             replicator: None,
-            parking,
+            state: Mutex::default(),
+            workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
+            steps: Mutex::default(),
+            view: engine.options.read_only.then(|| Arc::new(ReadOnlyView::new(&engine))),
+            lock: Mutex::new(lock),
+            options: options.in_effect(&engine.options),
+            recovery,
+            acks,
+            delay,
             cursors,
-            cleaner,
             engine,
         }
     }
@@ -114,12 +138,49 @@ impl LocalStore {
     /// Starts a thread for each background step.
     fn start_threads(&self) -> Result<()> {
         self.replicator.iter().try_for_each(Replicator::start_following)?;
-        let steps = mem::take(&mut *self.steps.lock());
         let mut workers = self.workers.lock();
-        let mut rows = Task::ALL.into_iter().zip(steps);
-        rows.try_for_each(|(task, step)| {
-            workers.spawn(task.name(), self.engine.notifier(task), step)
-        })
+        for task in Task::ALL {
+            workers.spawn(task.name(), self.notifier(task), self.step(task))?;
+        }
+        Ok(())
+    }
+
+    /// Creates the step that does the work of `task`.
+    fn step(&self, task: Task) -> Step {
+        let engine = Arc::clone(&self.engine);
+        match task {
+            Task::Flush => {
+                let cursors = Arc::clone(&self.cursors);
+                let mut flush = flush_step(engine);
+                Box::new(move |now_ms| {
+                    cursors.registry.tick(now_ms);
+                    flush(now_ms)
+                })
+            }
+            Task::Index => Box::new(move |now_ms| engine.run_index_step(now_ms)),
+            Task::Checkpoint => checkpoint_step(engine),
+            // On a timer of its own, so that slow deletions do not delay it.
+            Task::Probe => {
+                Box::new(move |now_ms| Ok(Next::At(now_ms.saturating_add_unsigned(engine.probe()))))
+            }
+            Task::Clean => clean_step(Arc::clone(&self.cleaner)),
+            Task::Prepare => prepare_step(engine),
+            Task::Deliver => self.delay.step(),
+        }
+    }
+
+    /// Returns the notifier that wakes the step of `task`.
+    fn notifier(&self, task: Task) -> &Arc<Notifier> {
+        let notifiers = &self.engine.notifiers;
+        match task {
+            Task::Flush => &notifiers.flush,
+            Task::Index => &notifiers.index,
+            Task::Checkpoint => &notifiers.checkpoint,
+            Task::Probe => &notifiers.probe,
+            Task::Clean => &notifiers.clean,
+            Task::Prepare => &notifiers.prepare,
+            Task::Deliver => self.delay.notifier(),
+        }
     }
 
     /// See [`Store::close`](crate::Store::close).
@@ -128,19 +189,20 @@ impl LocalStore {
         if !self.engine.close() {
             return Ok(());
         }
+        self.acks.wake();
         self.replicator.iter().for_each(Replicator::stop);
         self.node.wait_for_calls();
         self.workers.lock().stop();
         // Wait for a step that a caller is running.
         drop(self.steps.lock());
-        self.follower.iter().for_each(|follower| follower.stop());
+        self.view.iter().for_each(|view| view.stop());
         self.cleaner.wait_for_deletion();
         self.close_state();
-        let handed_over = self.parking.lock().close();
+        let handed_over = self.delay.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories.close();
         let outcome = if self.engine.options.read_only { Ok(()) } else { self.close_cleanly() };
-        self.close_files();
+        self.engine.close_files();
         drop(locks);
         *lock = None;
         outcome.and(handed_over)
@@ -155,43 +217,11 @@ impl LocalStore {
         }
     }
 
-    fn close_files(&self) {
-        let engine = &self.engine;
-        engine.log.close_files();
-        engine.keys.close_files();
-        engine.budget.close();
-    }
-
     /// Makes everything durable and marks the store as closed cleanly.
     fn close_cleanly(&self) -> Result<()> {
-        let engine = &self.engine;
-        // Waits for running appends, and accepts no more.
-        engine.log.seal();
-        let target = engine.log.appended();
-        engine.log.flush_to(target)?;
-        engine.index_to(target)?;
-        engine.queues.raise_min(engine.log.start())?;
-        if let Err(error) = engine.wait_keys_indexed() {
-            log::warn!("the key index is incomplete: {error}");
-        }
-        // An empty last segment was not flushed, so make its file name durable here.
-        engine.sync_last_name()?;
-        self.cursors.close()?;
-        engine.write_checkpoint(true)?;
-        if engine.log.no_appends.is_some() && !self.recovery.was_clean {
-            // The log must be recovered once its end is back online.
-            return Ok(());
-        }
-        if engine.queues.unpublished() > 0 || engine.queues.has_lost_file() {
-            // Some index entries could not be written. RocketMQ only rebuilds them after a crash.
-            return Ok(());
-        }
-        let abort = engine.root.join(ABORT);
-        engine.disk.remove(&abort)?;
-        engine.disk.sync_dir(&engine.root)?;
-        // Refill the reserve: the next open needs an inode.
-        engine.directories.refill_reserve();
-        Ok(())
+        self.engine.seal()?;
+        self.cursors.registry.close()?;
+        self.engine.mark_clean(self.recovery.was_clean)
     }
 }
 
@@ -229,32 +259,12 @@ fn with_implied(options: &Options) -> Result<Options> {
     Ok(options)
 }
 
-/// Creates the step that does the work of `task`.
-fn new_step(
-    task: Task,
-    engine: &Arc<Engine>,
-    cursors: &Arc<CursorRegistry>,
-    cleaner: &Arc<Cleaner>,
-    parking: &Arc<Mutex<Parking>>,
-) -> Step {
+/// Returns the function with which cursors append dead letters.
+fn append_durable(engine: &Arc<Engine>, acks: &Arc<Acks>) -> AppendDurable {
     let engine = Arc::clone(engine);
-    match task {
-        Task::Flush => {
-            let cursors = Arc::clone(cursors);
-            let mut flush = flush_step(engine);
-            Box::new(move |now_ms| {
-                cursors.tick(now_ms);
-                flush(now_ms)
-            })
-        }
-        Task::Index => Box::new(move |now_ms| engine.run_index_step(now_ms)),
-        Task::Checkpoint => checkpoint_step(engine),
-        // On a timer of its own, so that slow deletions do not delay it.
-        Task::Probe => {
-            Box::new(move |now_ms| Ok(Next::At(now_ms.saturating_add_unsigned(engine.probe()))))
-        }
-        Task::Clean => clean_step(Arc::clone(cleaner)),
-        Task::Prepare => prepare_step(engine),
-        Task::Deliver => deliver_step(engine, Arc::clone(parking)),
-    }
+    let acks = Arc::clone(acks);
+    Box::new(move |message| {
+        let receipt = engine.append(slice::from_ref(message), true)?;
+        acks.confirm(receipt).map(drop)
+    })
 }

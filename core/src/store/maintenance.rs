@@ -1,7 +1,8 @@
 //! Background work that a caller requests: flushing, indexing and cleaning.
 
-use crate::error::Result;
-use crate::retention::CleanPlan;
+use spanlog_engine::error::Result;
+use spanlog_engine::retention::CleanPlan;
+
 use crate::store::LocalStore;
 
 impl LocalStore {

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
+use spanlog_engine::error::Result;
 
 use crate::cursor::CursorReport;
-use crate::error::Result;
 use crate::store::{DirectoryReport, LocalStore, Watermarks};
 
 /// The metrics of a store. Counters start at 0 when the store is opened, except for those of
@@ -72,10 +72,10 @@ impl LocalStore {
             refused_appends: get(&counters.refused_appends),
             read_messages: get(&counters.read_messages),
             read_bytes: get(&counters.read_bytes),
-            delivered_messages: get(&counters.delivered_messages),
-            delivered_bytes: get(&counters.delivered_bytes),
-            redelivered_messages: get(&counters.redelivered_messages),
-            dead_letters: get(&counters.dead_letters),
+            delivered_messages: get(&self.cursors.counters.delivered_messages),
+            delivered_bytes: get(&self.cursors.counters.delivered_bytes),
+            redelivered_messages: get(&self.cursors.counters.redelivered_messages),
+            dead_letters: get(&self.cursors.counters.dead_letters),
             flushes: flush_buckets.iter().sum(),
             flush_time_us: get(&counters.flush_time_us),
             flush_buckets,

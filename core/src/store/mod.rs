@@ -7,8 +7,6 @@ mod cursors;
 mod delete;
 mod destroy;
 mod directories;
-#[cfg(test)]
-mod follow_tests;
 mod handle;
 mod local;
 mod maintenance;
@@ -16,12 +14,17 @@ mod metrics;
 mod parked;
 mod raw;
 mod read;
+#[cfg(test)]
+mod read_only_tests;
 mod remote;
 mod replication;
 mod report;
+#[cfg(test)]
+mod root_tests;
 mod serve;
 mod space;
 mod state;
+mod task;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -32,3 +35,4 @@ pub(crate) use local::LocalStore;
 pub use metrics::Metrics;
 pub(crate) use remote::{RemoteStore, Request};
 pub use report::{DirectoryReport, Inspection, QueueReport, SegmentReport, Watermarks};
+pub use task::Task;

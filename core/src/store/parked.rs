@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::millis;
+use spanlog_engine::record::Message;
+
+use crate::delay::{HALF, ParkedMessage, Parking, TIMER};
 use crate::ipc::local;
-use crate::options::millis;
-use crate::parking::{HALF, ParkedMessage, Parking, TIMER};
-use crate::record::Message;
 use crate::store::{LocalStore, Store};
 
 impl Store {
@@ -22,7 +23,7 @@ impl Store {
     /// As [`Store::append`]. Also `Invalid` if the message has a delay.
     pub fn prepare(&self, message: &Message<'_>) -> Result<String> {
         let store = local!(self.backend(), |remote| remote.prepare(message));
-        store.engine.prepare(message)
+        store.prepare(message)
     }
 
     /// Appends a prepared message to its topic. If several have this id, only one is committed.
@@ -55,7 +56,7 @@ impl Store {
             let text = "cannot hand over a shared store: other processes could continue to deliver";
             return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
         }
-        self.local()?.parking.lock().hand_over()
+        self.local()?.delay.lock().hand_over()
     }
 }
 
@@ -66,7 +67,7 @@ impl LocalStore {
         max_messages: usize,
     ) -> Result<Vec<ParkedMessage>> {
         let is_wanted = |message: &ParkedMessage| topic.is_none_or(|topic| message.topic == topic);
-        self.with_refresh(|| self.parking.lock().list(TIMER, max_messages, is_wanted))
+        self.with_refresh(|| self.delay.lock().list(TIMER, max_messages, is_wanted))
     }
 
     pub(crate) fn cancel(&self, topic: &str, key: &str) -> Result<usize> {
@@ -80,16 +81,16 @@ impl LocalStore {
     ) -> Result<Vec<ParkedMessage>> {
         let latest_ms = self.engine.clock.now_ms().saturating_sub_unsigned(millis(min_age));
         let is_wanted = |message: &ParkedMessage| min_age.is_zero() || message.time_ms <= latest_ms;
-        self.with_refresh(|| self.parking.lock().list(HALF, max_messages, is_wanted))
+        self.with_refresh(|| self.delay.lock().list(HALF, max_messages, is_wanted))
     }
 
     /// Calls `end`, which appends records, and publishes them.
     fn end_pending<T>(&self, end: impl FnOnce(&mut Parking) -> Result<T>) -> Result<T> {
-        self.engine.log.check_leading()?;
-        let outcome = end(&mut self.parking.lock());
+        self.engine.log.check_unfenced()?;
+        let outcome = end(&mut self.delay.lock());
         let ended = outcome.inspect_err(|error| self.engine.count_refusal(error))?;
         let end = self.engine.log.appended();
         self.engine.publish_appended()?;
-        self.engine.wait_replicated(end).map(|()| ended)
+        self.acks.wait(end).map(|()| ended)
     }
 }

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::offsets::Position;
-use crate::disk::{Clock, Disk, OsDisk};
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::disk::{Clock, Disk, OsDisk};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::recovery::Rewind;
+
 use crate::ipc::MAX_RESULT_BYTES;
 use crate::options::Options;
-use crate::recovery::Rewind;
 use crate::store::{LocalStore, Store};
 
 impl Store {

@@ -3,19 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::offsets::{Position, QueueOffset};
-use crate::cursor::OpenRequest;
-use crate::derived::{Bounds, TagFilter};
-use crate::disk::Slice;
-use crate::error::{Error, ErrorKind, Result};
-use crate::ipc::{Backend, local};
-use crate::read::{
-    self, Batch, Boundary, KeyQuery, LocalWatch, ReadLimits, Watch, WatchBackend, offset_at,
-    read_filtered, read_queue, read_where,
+use spanlog_engine::background::{TopicQueues, WaitCondition, WaitTarget};
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::consume_queue::{Bounds, TagFilter};
+use spanlog_engine::disk::Slice;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::read;
+use spanlog_engine::read::{
+    Batch, Boundary, KeyQuery, LocalWatch, ReadLimits, offset_at, read_filtered, read_queue,
+    read_where,
 };
-use crate::record::PropertyFilter;
+
+use crate::cursor::OpenRequest;
+use crate::filter::PropertyFilter;
+use crate::ipc::{Backend, local};
 use crate::store::{LocalStore, Request, Store};
-use crate::tasks::{TopicQueues, WaitCondition, WaitTarget};
+use crate::watch::{Watch, WatchBackend};
 
 impl Store {
     /// Reads messages of a queue, starting at offset `from`.
@@ -102,7 +105,14 @@ impl Store {
         let store = local!(self.backend(), request(condition.as_str()));
         store.engine.check_open()?;
         store.read_batch(|| {
-            read_where(&store.engine, (topic, queue), from, (filter, condition), limits)
+            read_where(
+                &store.engine,
+                (topic, queue),
+                from,
+                filter,
+                |view| condition.matches(view),
+                limits,
+            )
         })
     }
 
@@ -159,7 +169,7 @@ impl Store {
     pub fn refresh(&self) -> Result<bool> {
         let store = local!(self.backend(), |remote| remote.client.check_open().map(|()| false));
         store.engine.check_open()?;
-        store.follower.as_ref().map_or(Ok(false), |follower| follower.refresh())
+        store.view.as_ref().map_or(Ok(false), |view| view.refresh())
     }
 
     /// Waits until a queue has a readable message at or after offset `from`. Returns true if it
@@ -266,9 +276,9 @@ impl LocalStore {
     /// and calls it again if the writer has deleted or moved a file in the meantime.
     pub(super) fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
         self.engine.directories.check_readable()?;
-        match &self.follower {
+        match &self.view {
             None => read(),
-            Some(follower) => follower.with_refresh(read),
+            Some(view) => view.with_refresh(read),
         }
     }
 
@@ -278,7 +288,7 @@ impl LocalStore {
         if condition.is_met(&self.engine) {
             return Ok(true);
         }
-        LocalWatch::new(&self.engine, condition, self.follower.as_ref()).wait(timeout)
+        LocalWatch::new(&self.engine, condition, self.view.as_ref()).wait(timeout)
     }
 
     pub(super) fn watch(&self, topic: &str, queue: Option<u32>) -> Result<LocalWatch> {
@@ -290,6 +300,6 @@ impl LocalStore {
 
     pub(super) fn watch_for(&self, target: WaitTarget) -> Result<LocalWatch> {
         self.engine.check_open()?;
-        Ok(LocalWatch::new(&self.engine, WaitCondition::new(target, 0), self.follower.as_ref()))
+        Ok(LocalWatch::new(&self.engine, WaitCondition::new(target, 0), self.view.as_ref()))
     }
 }

@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use spanlog_engine::append::Receipt;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::consume_queue::TagFilter;
+use spanlog_engine::directory::current_directories;
+use spanlog_engine::disk::{Clock, Deadline, Disk};
+use spanlog_engine::error::Result;
+use spanlog_engine::layout::socket_path;
+use spanlog_engine::read::{KeyQuery, ReadLimits};
+use spanlog_engine::record::{Message, MessageView, UniqueIds, property};
+use spanlog_engine::recovery::{Recovery, find_root, unique_ids};
 
-use crate::append::Receipt;
-use crate::base::offsets::{Position, QueueOffset};
-use crate::base::sync::Mutex;
-use crate::derived::TagFilter;
-use crate::directory::current_directories;
-use crate::disk::{Clock, Deadline, Disk};
-use crate::error::Result;
+use crate::delay::record::{destination, is_parking_topic};
 use crate::ipc::{Bytes, Client, Handle, Service, WaitTime, encode, with_long_call};
-use crate::layout::socket_path;
 use crate::options::Options;
-use crate::read::{KeyQuery, ReadLimits};
-use crate::record::parked::is_parking_topic;
-use crate::record::{Message, MessageView, UniqueIds, property};
-use crate::recovery::{Recovery, find_root, unique_ids};
 use crate::store::LocalStore;
 
 /// How long a client uses the last end of the log that it learned. A repeated append makes the
@@ -124,7 +124,7 @@ impl<'a> SentMessage<'a> {
 
     /// Returns true if the record has this message's queue and body, and its id if it has one.
     pub fn is_stored_as(&self, view: &MessageView<'_>) -> bool {
-        let parked_for = is_parking_topic(view.topic()).then(|| view.destination()).flatten();
+        let parked_for = is_parking_topic(view.topic()).then(|| destination(view)).flatten();
         [Some((view.topic(), view.queue())), parked_for].contains(&Some((self.topic, self.queue)))
             && view.stored_body() == self.body.0
             && unique_id(&self.properties).is_none_or(|id| view.unique_id() == Some(id))
@@ -164,7 +164,7 @@ impl RemoteStore {
         serve: fn(LocalStore) -> Arc<dyn Service>,
     ) -> Result<Self> {
         options.validate()?;
-        let root = find_root(disk.as_ref(), root, options)?;
+        let root = find_root(disk.as_ref(), root, &options.for_engine())?;
         let own_disk = Arc::clone(disk);
         let own_clock = Arc::clone(clock);
         let own_options = options.clone();
@@ -176,8 +176,10 @@ impl RemoteStore {
         let client = Client::open(root, "store", options.owner_timeout, Box::new(opener))?;
         let options = options.clone();
         let clock = Arc::clone(clock);
-        let (ids, end) =
-            (unique_ids(&options, &clock), (Position::ZERO, Deadline::after(Duration::ZERO)));
+        let (ids, end) = (
+            unique_ids(&options.for_engine(), &clock),
+            (Position::ZERO, Deadline::after(Duration::ZERO)),
+        );
         let (recovery, end) = (Recovery::default(), Mutex::new(end));
         let mut store = Self {
             client,
@@ -285,7 +287,7 @@ fn open_as_owner(
     let may_have_clients = is_takeover || disk.stat(&socket_path(root))?.is_some();
     let store = LocalStore::open(disk, clock, root, &options)?;
     if may_have_clients {
-        store.cursors.start_grace_period(clock.now_ms());
+        store.cursors.registry.start_grace_period(clock.now_ms());
     }
     Ok(store)
 }

@@ -1,13 +1,14 @@
 //! The role of a store in its replication group. The options turn replication on.
 
-use crate::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
 use crate::replication::{Replication, Replicator, promote};
 use crate::store::LocalStore;
 
 impl LocalStore {
     pub(crate) fn promote(&self, force: bool) -> Result<()> {
         self.engine.check_open()?;
-        if self.engine.options.read_only && self.engine.options.shared {
+        if self.engine.options.read_only && self.options.shared {
             let text = "cannot promote: no process has the store open with the option shared";
             return Err(Error::new(ErrorKind::Invalid, text).at(&self.engine.root));
         }

@@ -4,14 +4,14 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use spanlog_engine::base::offsets::{NextOffsets, Position};
+use spanlog_engine::base::report::path_text;
+use spanlog_engine::cleaner::DeletedSegment;
+use spanlog_engine::consume_queue::Bounds;
+use spanlog_engine::error::Result;
+use spanlog_engine::options::{Role, Thresholds};
+use spanlog_engine::retention::{Directory, Pressure, Usage};
 
-use crate::base::offsets::{NextOffsets, Position};
-use crate::base::report::path_text;
-use crate::cleaner::DeletedSegment;
-use crate::derived::Bounds;
-use crate::error::Result;
-use crate::options::{Role, Thresholds};
-use crate::retention::{Directory, Pressure, Usage};
 use crate::store::LocalStore;
 
 /// The positions that describe the progress of a store.
@@ -136,7 +136,7 @@ impl LocalStore {
 
     pub(crate) fn segments(&self) -> Result<Vec<SegmentReport>> {
         let engine = &self.engine;
-        let report = |segment: &crate::segment::Segment, deleted| SegmentReport {
+        let report = |segment: &spanlog_engine::segment::Segment, deleted| SegmentReport {
             base: segment.base(),
             len_bytes: segment.len_bytes(),
             path: segment.path().to_owned(),

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::append::Receipt;
-use crate::base::offsets::{Position, QueueOffset};
+use spanlog_engine::Engine;
+use spanlog_engine::append::Receipt;
+use spanlog_engine::background::WaitTarget;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::error::{ErrorKind, Result};
+
 use crate::cursor::{Member, OpenRequest};
-use crate::error::{ErrorKind, Result};
-use crate::ipc::{Service, decode, encode, serve_space};
+use crate::filter::PropertyFilter;
+use crate::ipc::{Service, client_limits, decode, encode, serve_space};
 use crate::operations::dispatch;
-use crate::record::PropertyFilter;
 use crate::store::remote::{SentMessage, unique_id};
 use crate::store::{LocalStore, Request, Store};
-use crate::tasks::{Engine, WaitTarget};
 
 /// Room in a request for anything but messages, such as a value of the state, in bytes.
 const MAX_ARGUMENT_BYTES: u64 = 16 << 20;
@@ -40,10 +42,10 @@ impl Service for Store {
             }
             Request::Flush => encode(&self.flush()?),
             Request::Read(topic, queue, from, tags, None, limits) => {
-                encode(&self.read_filtered(topic, queue, from, &tags, limits.for_client())?)
+                encode(&self.read_filtered(topic, queue, from, &tags, client_limits(limits))?)
             }
             Request::Read(topic, queue, from, tags, Some(text), limits) => {
-                let (condition, limits) = (PropertyFilter::parse(text)?, limits.for_client());
+                let (condition, limits) = (PropertyFilter::parse(text)?, client_limits(limits));
                 encode(&self.read_where(topic, queue, from, &tags, &condition, limits)?)
             }
             Request::Get(position) => encode(&self.get(position)?),
@@ -70,14 +72,14 @@ impl Service for Store {
         let LocalStore { engine, cursors, .. } = store;
         Ok(match decode(request)? {
             OpenRequest::Cursor(topic, name, options, None) => {
-                Arc::new(Member::open(engine, cursors, name, topic, options)?)
+                Arc::new(Member::open(cursors, name, topic, options)?)
             }
             OpenRequest::Cursor(topic, name, mut options, Some(text)) => {
                 options.condition = Some(PropertyFilter::parse(&text)?);
-                Arc::new(Member::open(engine, cursors, name, topic, options)?)
+                Arc::new(Member::open(cursors, name, topic, options)?)
             }
             OpenRequest::WatchCursor(topic, name) => {
-                Arc::new(cursors.get(topic, name)?.watch(engine)?)
+                Arc::new(cursors.registry.get(topic, name)?.watch(engine)?)
             }
             OpenRequest::Watch(topic, queue) => Arc::new(store.watch(topic, queue)?),
             OpenRequest::Space => serve_space(&engine.directories.space),
@@ -97,12 +99,12 @@ impl Service for Store {
 impl Store {
     /// Waits until the records of an earlier owner are as safe as an append would have made them.
     fn confirm(&self) -> Result<()> {
-        let engine = &self.local()?.engine;
+        let LocalStore { engine, acks, .. } = self.local()?;
         let end = engine.log.appended();
         self.flush()?;
         // This process may lack the options with which the earlier owner waited for followers.
-        engine.log.check_leading().map_err(|_| engine.unreplicated())?;
-        engine.wait_replicated(end)
+        engine.log.check_unfenced().map_err(|_| acks.unreplicated())?;
+        acks.wait(end)
     }
 
     /// Appends messages, unless an earlier owner has stored them after the position `repeated`.

@@ -1,10 +1,11 @@
 //! Waiting for space after an append was refused.
 
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
+use spanlog_engine::error::Result;
+
 use crate::cursor::OpenRequest;
-use crate::disk::BorrowedFd;
-use crate::error::Result;
 use crate::ipc::{local, space_fd};
 use crate::store::{Request, Store};
 

@@ -2,7 +2,8 @@
 
 use std::ops::Bound;
 
-use crate::error::Result;
+use spanlog_engine::error::Result;
+
 use crate::store::LocalStore;
 
 impl LocalStore {

@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::offsets::QueueOffset;
-use crate::disk::{Clock, Disk, MemDisk};
-use crate::error::{ErrorKind, Result};
-use crate::options::{Durability, OnDamage, Options};
-use crate::read::{ReadLimits, ReadStatus};
-use crate::record::Message;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::disk::{Clock, Disk, MemDisk};
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::options::{Durability, OnDamage};
+use spanlog_engine::read::{ReadLimits, ReadStatus};
+use spanlog_engine::record::Message;
+
+use crate::options::Options;
 use crate::store::Store;
 
 const ROOT: &str = "/store";

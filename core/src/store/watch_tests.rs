@@ -1,21 +1,30 @@
 //! Tests for waiting: timeouts, descriptors, the sleeping index step, and closing the store.
 
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crate::append::Receipt;
-use crate::base::offsets::{Position, QueueOffset};
-use crate::disk::{Clock, EventFd, MemDisk, polls_readable};
-use crate::error::{ErrorKind, Result};
-use crate::options::{Durability, Options};
-use crate::read::Watch;
-use crate::record::Message;
-use crate::store::Store;
-use crate::tasks::Task;
+use rustix::event::PollFlags;
+use spanlog_engine::append::Receipt;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::disk::{Clock, EventFd, MemDisk, poll};
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::options::Durability;
+use spanlog_engine::record::Message;
+
+use crate::options::Options;
+use crate::store::{Store, Task};
+use crate::watch::Watch;
 
 /// Longer than any test takes. A lost wake-up shows as a timeout.
 const LONG: Duration = Duration::from_secs(600);
+
+/// Returns true if the descriptor becomes readable within `timeout_ms` milliseconds.
+pub(super) fn polls_readable(fd: BorrowedFd<'_>, timeout_ms: i32) -> bool {
+    let timeout = Duration::from_millis(timeout_ms.try_into().unwrap());
+    poll([fd], PollFlags::IN, Some(timeout)).unwrap() == [PollFlags::IN]
+}
 
 fn open(options: Options) -> Store {
     let options = options.segment_size(1 << 16).queue_file_size(2000);

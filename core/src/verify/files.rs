@@ -2,20 +2,23 @@
 
 use std::path::Path;
 
-use crate::base::bytes::read_i64;
-use crate::base::offsets::Position;
-use crate::checkpoint::{Floors, OffsetTable};
+use spanlog_engine::background::decode_deletions;
+use spanlog_engine::base::bytes::read_i64;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::checkpoint::{Floors, OffsetTable};
+use spanlog_engine::directory::{SavedWatermarks, read_registry};
+use spanlog_engine::disk::slots::{Slots, decode_slots};
+use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{
+    CURSORS, FileKind, IfBad, StoreFile, is_unreadable, private_dir, with_remedy,
+};
+use spanlog_engine::recovery::Survey;
+
 use crate::cursor::{CursorState, read_cursors};
-use crate::directory::{SavedWatermarks, read_registry};
-use crate::disk::journal::{Journal, is_intact};
-use crate::disk::slots::{Slots, decode_slots};
-use crate::disk::{EntryKind, is_denied, is_out_of_resources};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
-use crate::parking::PendingSet;
-use crate::recovery::Survey;
+use crate::delay::PendingSet;
+use crate::journal::{Journal, is_intact};
 use crate::replication::check_saved_role;
-use crate::tasks::decode_deletions;
 use crate::verify::{Finding, FindingKind};
 
 /// The end of the log, and the position and the store time of its last record.
@@ -207,7 +210,7 @@ fn checkpoint(path: &Path, survey: &Survey, log: LogEnd) -> Result<Vec<Finding>>
 /// Checks the journal of the cursors and, in a closed store, that no cursor is past the end of its
 /// queue.
 fn cursors(survey: &Survey) -> Result<Vec<Finding>> {
-    let path = survey.cursors_path();
+    let path = private_dir(&survey.root).join(CURSORS);
     let cursors = read_cursors(survey.disk.as_ref(), &path)?;
     if !survey.clean {
         return Ok(Vec::new());

@@ -5,10 +5,9 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
-use crate::base::offsets::Position;
-use crate::base::report::path_text;
-use crate::choices::choices;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::report::path_text;
+use spanlog_engine::choices;
 
 /// The type of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -7,18 +7,19 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::base::offsets::Position;
-use crate::checkpoint::decode_catalogue;
-use crate::derived::{
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::checkpoint::decode_catalogue;
+use spanlog_engine::disk::{Access, is_out_of_resources};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::key_index::{
     Catalogue, FileScan, INDEX_HEADER_BYTES, IndexFile, KeyEntry, KeyIndexStorage, Summary,
     hash_record, index_files, index_name,
 };
-use crate::disk::{Access, is_out_of_resources};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::is_unreadable;
-use crate::record::MessageView;
-use crate::recovery::Survey;
-use crate::segment::Budget;
+use spanlog_engine::layout::is_unreadable;
+use spanlog_engine::record::MessageView;
+use spanlog_engine::recovery::Survey;
+use spanlog_engine::segment::Budget;
+
 use crate::verify::report::Report;
 use crate::verify::{Finding, FindingKind};
 

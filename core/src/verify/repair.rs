@@ -10,17 +10,19 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::base::offsets::Position;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::{check_ownership, find_aside, set_aside};
+use spanlog_engine::disk::{Access, Clock, Disk, File};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{LOCK, REPLICATION, STATE, discard, private_dir};
+use spanlog_engine::log::{fill, save_bytes, save_file};
+use spanlog_engine::options::OnDamage;
+use spanlog_engine::recovery::Survey;
+use spanlog_engine::segment::{Segment, SegmentList};
+
 use crate::cursor::replace_corrupt_journal;
-use crate::directory::{check_ownership, find_aside, set_aside};
-use crate::disk::journal::Journal;
-use crate::disk::{Access, Clock, Disk, File};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{LOCK, REPLICATION, STATE, discard, private_dir};
-use crate::log::{fill, save_bytes, save_file};
-use crate::options::{OnDamage, Options};
-use crate::recovery::Survey;
-use crate::segment::{Segment, SegmentList};
+use crate::journal::Journal;
+use crate::options::Options;
 use crate::store::Store;
 use crate::verify::{Finding, FindingKind, Verification};
 
@@ -170,6 +172,7 @@ impl fmt::Display for RepairAction {
 #[derive(Debug)]
 pub struct RepairPlan {
     survey: Arc<Survey>,
+    options: Options,
     /// The store time of the last record in milliseconds.
     last_ms: i64,
     actions: Vec<RepairAction>,
@@ -186,8 +189,13 @@ impl RepairPlan {
         let (survey, last_ms) = verification
             .outcome()
             .ok_or_else(|| Error::new(ErrorKind::Invalid, "the verification is not complete"))?;
-        let (actions, unrepairable) = (Vec::new(), Vec::new());
-        let mut plan = Self { survey: Arc::clone(survey), last_ms, actions, unrepairable };
+        let mut plan = Self {
+            survey: Arc::clone(survey),
+            options: verification.options.clone(),
+            last_ms,
+            actions: Vec::new(),
+            unrepairable: Vec::new(),
+        };
         let aside = survey.files_aside()?;
         verification.findings().iter().for_each(|finding| plan.add(finding, &aside));
         let is_missing = |found: &Finding| found.kind == FindingKind::Missing && found.is_damage;
@@ -253,7 +261,7 @@ impl RepairPlan {
 
     fn can_pad(&self, range: &Range<u64>) -> bool {
         let mut parts = parts(&self.survey.snapshot, range);
-        parts.all(|(segment, part)| crate::log::can_fill(&segment, &part))
+        parts.all(|(segment, part)| spanlog_engine::log::can_fill(&segment, &part))
     }
 
     /// Returns the planned actions in order.
@@ -305,7 +313,7 @@ impl RepairPlan {
             on_damage: OnDamage::Refuse,
             shared: false,
             deliver: false,
-            ..self.survey.options.clone().read_only(false).create(false).background(false)
+            ..self.options.clone().read_only(false).create(false).background(false)
         };
         let clock = Arc::new(Clock::system());
         let open = |options| {
@@ -339,7 +347,7 @@ impl RepairPlan {
 
     /// Locks the store and its directories, so that neither this store nor another root that uses
     /// them can be open.
-    fn lock(&self) -> Result<Vec<crate::disk::Lock>> {
+    fn lock(&self) -> Result<Vec<spanlog_engine::disk::Lock>> {
         let Survey { disk, root, options, snapshot, .. } = &*self.survey;
         let dirs = snapshot.segments().iter().filter_map(|segment| segment.path().parent());
         let mut dirs: Vec<_> = dirs.map(Path::to_owned).collect();

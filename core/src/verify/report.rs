@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use crate::base::offsets::Position;
+use spanlog_engine::base::offsets::Position;
+
 use crate::verify::{Finding, VerificationReport};
 
 /// Findings that are kept. Further ones are only counted.

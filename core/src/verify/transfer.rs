@@ -1,14 +1,15 @@
 //! Copies a store to another one, record by record.
 
-use crate::base::offsets::{NextOffsets, Position, QueueOffset};
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{FileKind, StoreFile};
+use spanlog_engine::log::{Scan, StopReason};
+use spanlog_engine::options::OnDamage;
+use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
+
 use crate::cursor::{CursorOffsets, CursorQueue, CursorReport};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{FileKind, StoreFile};
-use crate::log::{Scan, StopReason};
-use crate::options::OnDamage;
-use crate::read::{Batch, ReadLimits, ReadStatus};
 use crate::store::Store;
-use crate::tasks::Engine;
 use crate::verify::Progress;
 
 /// Bytes of the log that one step copies.
@@ -64,7 +65,7 @@ impl<'a> StoreCopy<'a> {
             let text = "the target was opened read-only or shared";
             return Err(Error::new(ErrorKind::Invalid, text).at(target.root()));
         }
-        target.local()?.parking.lock().stop_delivering();
+        target.local()?.delay.lock().stop_delivering();
         source.wait_indexed()?;
         target.wait_indexed()?;
         let Engine { log, queues, .. } = &*source.local()?.engine;

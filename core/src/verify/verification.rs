@@ -4,16 +4,17 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::offsets::Position;
-use crate::base::watermark::Published;
-use crate::directory::Fault;
-use crate::disk::{Disk, OsDisk, is_out_of_resources};
-use crate::error::{Error, ErrorKind, Result};
-use crate::layout::{StoreFile, with_remedy};
-use crate::log::{Scan, StopReason, written_after};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::watermark::Published;
+use spanlog_engine::directory::Fault;
+use spanlog_engine::disk::{Disk, OsDisk, is_out_of_resources};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{StoreFile, with_remedy};
+use spanlog_engine::log::{Scan, StopReason, written_after};
+use spanlog_engine::recovery::Survey;
+use spanlog_engine::segment::Segment;
+
 use crate::options::Options;
-use crate::recovery::Survey;
-use crate::segment::Segment;
 use crate::store::Store;
 use crate::verify::key_audit::KeyAudit;
 use crate::verify::queue_audit::QueueAudit;
@@ -52,6 +53,8 @@ const TORN_BEFORE_RECORDS: &str =
 #[derive(Debug)]
 pub struct Verification {
     survey: Arc<Survey>,
+    /// The options with which a repair opens the store.
+    pub(super) options: Options,
     /// The start of the log.
     start: Position,
     scan: Scan,
@@ -109,13 +112,15 @@ impl Verification {
         options: &Options,
         limit: impl Fn() -> Option<Published>,
     ) -> Result<Self> {
-        let mut survey = Survey::read_only(&disk, root, options).map_err(with_remedy)?;
+        options.validate()?;
+        let mut survey =
+            Survey::read_only(&disk, root, &options.for_engine()).map_err(with_remedy)?;
         let mut first_gaps = None;
         if !survey.clean && !survey.snapshot.gaps().is_empty() {
             // A writer may add segments while the directories are listed, so a second listing has
             // to confirm that segments are missing.
             first_gaps = Some(survey.snapshot.gaps());
-            survey = Survey::read_only(&disk, root, options)?;
+            survey = Survey::read_only(&disk, root, &options.for_engine())?;
         }
         // Loaded after the saved watermarks were read, so that they cannot be ahead of it.
         let limit = limit();
@@ -134,6 +139,7 @@ impl Verification {
             end: None,
             earlier_gaps: first_gaps,
             survey: Arc::new(survey),
+            options: options.clone(),
         };
         verification.report_layout();
         Ok(verification)
@@ -419,7 +425,8 @@ fn segment_finding(fault: &Fault) -> Finding {
 /// Returns the position below which all records must have index entries.
 fn indexed_end(survey: &Survey) -> Position {
     // An offset table without a last record was invalidated by recovery.
-    let is_valid = |offset_table: &&crate::checkpoint::OffsetTable| offset_table.last.is_some();
+    let is_valid =
+        |offset_table: &&spanlog_engine::checkpoint::OffsetTable| offset_table.last.is_some();
     let offset_table =
         survey.offset_table.as_ref().filter(is_valid).map(|offset_table| offset_table.position);
     match (survey.clean, &survey.watermarks) {

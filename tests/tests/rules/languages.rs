@@ -31,7 +31,7 @@ struct Languages {
 
 impl Languages {
     fn read() -> Self {
-        let core = source::texts(&["core/src"]);
+        let core = source::texts(&["core/engine/src", "core/src"]);
         Self {
             rust: core.into_iter().map(|(_path, text)| text).collect(),
             operations: read("core/src/operations.rs"),

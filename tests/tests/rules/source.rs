@@ -15,6 +15,7 @@ const FOLDERS: &[&str] = &[
     "bindings-node/src",
     "bindings-python/src",
     "cli/src",
+    "core/engine/src",
     "core/src",
     "examples/rust",
     "examples/tests",
@@ -36,7 +37,10 @@ pub fn all() -> Vec<Source> {
 
 /// Returns the files of the core, sorted by path. Panics if a file cannot be parsed.
 pub fn core() -> Vec<Source> {
-    texts(&["core/src"]).iter().map(|(path, text)| Source::new(path, text)).collect()
+    texts(&["core/engine/src", "core/src"])
+        .iter()
+        .map(|(path, text)| Source::new(path, text))
+        .collect()
 }
 
 /// Returns the path and the text of every Rust file in the folders, sorted by path.

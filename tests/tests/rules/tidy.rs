@@ -175,7 +175,7 @@ fn leftovers(sources: &[Source]) -> Vec<String> {
     let mut faults = Vec::new();
     for source in sources {
         let (code, text) = (source.code(), source.without_strings());
-        let is_core = source.path.starts_with("core/src/");
+        let is_core = source.path.starts_with("core/");
         for (at, (code, text)) in code.lines().zip(text.lines()).enumerate() {
             let macros = ["todo!", "unimplemented!", "dbg!"];
             let prints = ["println!", "print!", "eprintln!", "eprint!"];

@@ -111,9 +111,9 @@ fn snake(name: &str) -> String {
 
 /// Returns the items at the top level of the core's source files.
 fn items_of_core() -> Result<Vec<Item>> {
-    let folder = glob::Pattern::escape(&crate::path("core/src").to_string_lossy());
+    let folder = glob::Pattern::escape(&crate::path("core").to_string_lossy());
     let mut items = Vec::new();
-    for path in glob::glob(&format!("{folder}/**/*.rs"))? {
+    for path in glob::glob(&format!("{folder}/**/src/**/*.rs"))? {
         let path = path?;
         // Its structures are only exchanged between nodes.
         if path.ends_with("replication/protocol.rs") {

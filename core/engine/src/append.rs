@@ -1,0 +1,291 @@
+//! Appending messages: encode them first, then stamp and copy them under the append lock.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::background::{PREPARE_STEP_BYTES, PendingRecord};
+use crate::base::hash::java_hash;
+use crate::base::offsets::{Position, QueueOffset};
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::key_index::{hash_message, hash_topic};
+use crate::options::Durability;
+use crate::record::{
+    DELAY_TOPIC, Encoding, Message, Stamp, record_bytes, stamp_checksum, stamp_fields, sys_flag,
+    write_record,
+};
+
+/// Where a message was stored. For a batch, position and offset are those of the first message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// Position of the record in the log.
+    pub position: Position,
+    /// Offset in the queue. The messages of a batch have consecutive offsets. Prepared and
+    /// rolled-back transactions are not in the queue and have 0.
+    pub queue_offset: QueueOffset,
+    /// Position after the last record.
+    pub end: Position,
+    /// Store time, in milliseconds since 1970.
+    pub store_ms: i64,
+}
+
+/// Encoded records that are about to be appended.
+#[derive(Debug, Default)]
+struct Draft {
+    /// The encoded records. Bytes after `len` are left over from earlier records, so that the
+    /// buffer need not be cleared each time.
+    bytes: Vec<u8>,
+    len: usize,
+    records: Vec<Drafted>,
+    /// Hashes of the records' keys, for the key index.
+    hashes: Vec<u32>,
+}
+
+/// An encoded record: its place in the buffer, its tag code and its number of hashes.
+#[derive(Debug)]
+struct Drafted {
+    range: Range<usize>,
+    tag_code: i64,
+    hashes: u32,
+}
+
+/// Maximum memory that a draft keeps between appends.
+const KEPT_BYTES: usize = 1 << 20;
+
+thread_local! {
+    /// Records are encoded outside the append lock, so each thread has its own buffer. It is empty
+    /// between appends.
+    static DRAFT: RefCell<Draft> = RefCell::default();
+}
+
+impl Engine {
+    /// Appends messages of one topic and queue: all of them or none. They are durable when this
+    /// returns if `durable` is true, or with group durability.
+    pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let receipt = self.write(messages, durable)?;
+        self.complete(receipt.position..receipt.end, durable)?;
+        Ok(receipt)
+    }
+
+    /// The first half of [`Engine::append`]: copies the records into the log. After an error, none
+    /// of them is there. `durable` announces that the caller will flush them.
+    // Inlined, so that the receipt is returned in registers. Reading it from memory would have to
+    // wait until the record's bytes have left the processor's store buffer.
+    #[inline]
+    pub fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let write = || {
+            self.check_appendable()?;
+            check_batch(messages)?;
+            self.write_accepted(messages, &self.encoding, durable)
+        };
+        write().inspect_err(|error| self.count_refusal(error))
+    }
+
+    /// The second half of [`Engine::append`], for the records in `written`: flushes them if they
+    /// must be durable, wakes readers and background steps, and throttles the caller.
+    #[inline]
+    pub fn complete(&self, written: Range<Position>, durable: bool) -> Result<()> {
+        let flush_bytes = match self.options.durability {
+            Durability::Async { bytes, .. } if !durable => Some(bytes),
+            _ => None,
+        };
+        match flush_bytes {
+            None => self.log.flush_to(written.end)?,
+            Some(bytes) if crosses(&written, bytes) => self.notifiers.flush.notify_always(),
+            Some(_) => {}
+        }
+        if crosses(&written, PREPARE_STEP_BYTES) {
+            self.notifiers.prepare.notify_always();
+        }
+        self.notify_appended();
+        if flush_bytes.is_some() {
+            self.throttle(written);
+        }
+        Ok(())
+    }
+
+    /// Completes calls of [`Engine::write_accepted`]: flushes if appends must, and wakes readers.
+    pub fn publish_appended(&self) -> Result<()> {
+        if self.options.durability == Durability::Group {
+            self.log.flush_to(self.log.appended())?;
+        }
+        self.notify_appended();
+        Ok(())
+    }
+
+    /// Writes a valid batch to the log, regardless of disk usage.
+    #[inline]
+    pub fn write_accepted(
+        &self,
+        messages: &[Message<'_>],
+        encoding: &Encoding,
+        durable: bool,
+    ) -> Result<Receipt> {
+        self.check_topic(messages[0].topic)?;
+        DRAFT.with_borrow_mut(|draft| {
+            // A caller may have caught a panic during an earlier append, which left data in the
+            // draft.
+            draft.clear();
+            let outcome = self.write_draft(messages, encoding, draft, durable);
+            draft.clear();
+            outcome
+        })
+    }
+
+    /// Fails if RocketMQ keeps the topic in a format that cannot be appended to.
+    pub fn check_topic(&self, topic: &str) -> Result<()> {
+        match self.queues.is_batch_topic(topic) {
+            false => Ok(()),
+            true => Err(Error::new(
+                ErrorKind::Invalid,
+                format!("cannot append to topic {topic:?}: it has RocketMQ batch queues"),
+            )),
+        }
+    }
+
+    #[inline]
+    fn write_draft(
+        &self,
+        messages: &[Message<'_>],
+        encoding: &Encoding,
+        draft: &mut Draft,
+        durable: bool,
+    ) -> Result<Receipt> {
+        let now_ms = self.clock.now_ms();
+        let is_indexed = self.keys.is_writable();
+        let topic_hash = hash_topic(messages[0].topic);
+        for message in messages {
+            let id = self.ids.next(now_ms);
+            let range = draft.take(record_bytes(message, encoding)?);
+            write_record(message, encoding, &id, &mut draft.bytes[range.clone()]);
+            let tag_code = message.tags.map_or(0, |tags| i64::from(java_hash(tags)));
+            let hashes = match is_indexed {
+                true => hash_message(topic_hash, message, &id, &mut draft.hashes),
+                false => 0,
+            };
+            draft.records.push(Drafted { range, tag_code, hashes });
+        }
+        let first = &messages[0];
+        let queue = self.queues.find_or_claim(first.topic, first.queue)?;
+        let numbered = takes_offset(first);
+        // Of the first record. Set under the append lock.
+        let first_stamp = Cell::new(Stamp::default());
+        let Draft { bytes, len, records, hashes } = draft;
+        let bytes = &mut bytes[..*len];
+        let position = self.log.append(
+            bytes,
+            durable,
+            &|end| self.flush_and_index_to(end),
+            |bytes, position| {
+                let store_ms = self.clock.now_ms();
+                let queue_offset = if numbered { queue.next() } else { 0 };
+                first_stamp.set(Stamp { position: position.get(), queue_offset, store_ms });
+                stamp_all(bytes, records, first_stamp.get(), numbered);
+            },
+            || {
+                queue.advance(if numbered { messages.len() as u64 } else { 0 });
+                if first.topic != DELAY_TOPIC {
+                    let queue = numbered.then(|| queue.number());
+                    self.pass_to_index(records, hashes, first_stamp.get(), queue);
+                }
+            },
+        )?;
+        let end = position + bytes.len() as u64;
+        let Stamp { queue_offset, store_ms, .. } = first_stamp.get();
+        Ok(Receipt { position, queue_offset: QueueOffset::new(queue_offset), end, store_ms })
+    }
+
+    /// Passes the records to the index step, which then need not read them from the log. Requires:
+    /// the records are not published yet, and are not in the delay topic, whose tag codes are
+    /// delivery times and do not only depend on the tags.
+    #[inline]
+    fn pass_to_index(&self, records: &[Drafted], hashes: &[u32], first: Stamp, queue: Option<u32>) {
+        let pending = records.iter().enumerate().map(|(number, record)| PendingRecord {
+            position: Position::new(first.position + record.range.start as u64),
+            size: record.range.len() as u32,
+            queue,
+            offset: first.queue_offset + number as u64,
+            tag_code: record.tag_code,
+            store_ms: first.store_ms,
+            hashes: record.hashes,
+        });
+        self.indexer.pending.add(pending, hashes);
+    }
+
+    /// Fails if appends are refused, for whatever reason but a fence.
+    pub fn check_appendable(&self) -> Result<()> {
+        self.check_writable()?;
+        if let Some(why) = &self.log.no_appends {
+            return Err(Error::new(ErrorKind::Offline, why.as_str()));
+        }
+        self.directories.check_accepting()
+    }
+}
+
+impl Draft {
+    /// Reserves space for the next record.
+    #[inline]
+    fn take(&mut self, len: usize) -> Range<usize> {
+        let range = self.len..self.len + len;
+        if self.bytes.len() < range.end {
+            self.bytes.resize(range.end, 0);
+        }
+        self.len = range.end;
+        range
+    }
+
+    fn clear(&mut self) {
+        self.len = 0;
+        self.bytes.truncate(KEPT_BYTES);
+        self.bytes.shrink_to(KEPT_BYTES);
+        self.records.clear();
+        self.hashes.clear();
+    }
+}
+
+/// Returns true if `written` crosses a multiple of `bytes`. Used to do something once for every
+/// `bytes` bytes of log.
+#[inline]
+fn crosses(written: &Range<Position>, bytes: u64) -> bool {
+    written.start.get() / bytes != written.end.get() / bytes
+}
+
+/// Completes the records, given the stamp of the first one. Requires: the append lock is held.
+fn stamp_all(bytes: &mut [u8], records: &[Drafted], first: Stamp, numbered: bool) {
+    for (number, Drafted { range, .. }) in records.iter().enumerate() {
+        let queue_offset = if numbered { first.queue_offset + number as u64 } else { 0 };
+        let position = first.position + range.start as u64;
+        stamp_fields(&mut bytes[range.clone()], &Stamp { position, queue_offset, ..first });
+    }
+    for Drafted { range, .. } in records {
+        stamp_checksum(&mut bytes[range.clone()]);
+    }
+}
+
+/// Returns false for prepared and rolled-back transactions, which are not in the queue.
+fn takes_offset(message: &Message<'_>) -> bool {
+    sys_flag::has_index_entry(message.sys_flag)
+}
+
+/// Checks that there are messages, and that they can be appended together.
+pub fn check_batch(messages: &[Message<'_>]) -> Result<()> {
+    let Some((first, rest)) = messages.split_first() else {
+        return Err(Error::new(
+            ErrorKind::Invalid,
+            "the batch is empty: expected at least one message",
+        ));
+    };
+    let same = |other: &Message<'_>| {
+        (other.topic, other.queue, takes_offset(other))
+            == (first.topic, first.queue, takes_offset(first))
+    };
+    match rest.iter().all(same) {
+        true => Ok(()),
+        false => Err(Error::new(
+            ErrorKind::Invalid,
+            "the messages of a batch must have the same topic, queue and transaction type",
+        )),
+    }
+}

@@ -1,0 +1,327 @@
+//! Checkpoints: save how far the log and its queues are durable.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::background::{Next, Step};
+use crate::base::offsets::{ClockJump, NextOffsets, Position};
+use crate::base::sync::Mutex;
+use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
+use crate::consume_queue::{IndexEntry, Times};
+use crate::disk::slots::Slots;
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::key_index::Catalogue;
+use crate::layout::{CATALOGUE, OFFSET_TABLE, private_dir, rebuilding_bad_files};
+use crate::options::millis;
+use crate::segment::Segment;
+
+/// Time after which even a small advance of `flushed` is saved, in milliseconds.
+const WATERMARKS_MS: u64 = 5000;
+
+/// The files that save how far the store is durable.
+#[derive(Debug)]
+pub struct Checkpoints {
+    /// The file of offset floors: next queue offsets in space that was reserved ahead, for when a
+    /// full disk has no room for the offset table. `None` in a read-only store.
+    ///
+    /// Its mutex is the checkpoint lock, held while a checkpoint is written. Taken before every
+    /// other lock: a checkpoint indexes and flushes, so it takes the index lock, the flush lock and
+    /// the append lock while it holds this one.
+    floors: Mutex<Option<Floors>>,
+    /// The position of the offset table that this process wrote last; 0 before the first one.
+    offset_table: AtomicU64,
+    /// The consume queues were rebuilt while a part of the log was offline. The next open that
+    /// finds the log complete rebuilds them again.
+    built_with_gaps: bool,
+}
+
+impl Checkpoints {
+    /// Creates the state of an open store. `floors` is `None` if it is read-only.
+    #[must_use]
+    pub fn new(floors: Option<Floors>, built_with_gaps: bool) -> Self {
+        Self { floors: Mutex::new(floors), offset_table: AtomicU64::new(0), built_with_gaps }
+    }
+}
+
+impl Engine {
+    /// Writes a checkpoint. `clean` marks the store as closed cleanly.
+    ///
+    /// # Errors
+    /// The previous checkpoint remains valid after an error.
+    pub fn write_checkpoint(&self, clean: bool) -> Result<()> {
+        let checkpoints = &self.checkpoints;
+        // Cleaning writes checkpoints too. Without this lock, an older checkpoint could replace a
+        // newer one, or one could be written before the flushes that another one began are
+        // complete.
+        let mut floors = checkpoints.floors.lock();
+        // Segments that were deleted on a full disk may not be indexed yet. The offset table must
+        // cover their records, or their queue offsets would be assigned again.
+        self.index_to(self.log.start())?;
+        // The order matters: first the position, then the queue offsets, then the flushes. The
+        // offset table then covers records that were indexed before it was built and are durable
+        // before it is written.
+        let (position, last, times, keys) = {
+            // With the index lock held, the key index is never ahead of the queues.
+            let _indexing = self.indexer.lock();
+            let (position, last) = self.indexer.progress();
+            self.retry_queues();
+            // If index entries are only in memory, the next open has to rebuild the queues.
+            let last = last.filter(|_| self.queues.unpublished() == 0);
+            (position, last, self.queues.times().saved(), self.keys.begin_sync(clean))
+        };
+        let queues = self.queues.bounds();
+        let reservations = self.queues.reservations();
+        self.queues.sync()?;
+        self.log.flush_to(self.log.appended())?;
+        // An offset table without a last record matches no log, so the next open rebuilds the
+        // queues. See `Checkpoints::built_with_gaps`.
+        let known = last.filter(|_| !checkpoints.built_with_gaps && !self.queues.has_lost_file());
+        let offset_table = OffsetTable { position, last: known, queues, times }.encode();
+        // The start of the log goes first: the offset table, whose minimum offsets follow from it,
+        // must not be ahead of it.
+        self.log.save_watermarks(clean)?;
+        let (disk, path) = (self.disk.as_ref(), private_dir(&self.root).join(OFFSET_TABLE));
+        self.write_metadata(|| disk.replace(&path, &offset_table))?;
+        checkpoints.offset_table.store(position.get(), Ordering::Release);
+        // This is only a second copy: the table has the offsets of empty queues, and other
+        // reservations were saved when they were made.
+        let keep = |file: &mut Floors| file.keep(disk, position, &reservations, offset_table.len());
+        if let Some(Err(error)) = floors.as_mut().map(keep) {
+            log::debug!("cannot update the offset floors: {error}");
+        }
+        let index_ms = keys.and_then(|keys| self.write_catalogue(&keys));
+        self.write_metadata(|| RocketmqCheckpoint::write(disk, &self.root, last, index_ms))?;
+        self.directories.refill_reserve();
+        Ok(())
+    }
+
+    /// Calls `write`, which replaces a file that can be rebuilt. Neither a full disk nor a bad file
+    /// may stop checkpoints, because cleaning needs them.
+    fn write_metadata(&self, write: impl Fn() -> Result<()>) -> Result<()> {
+        let write = || self.directories.write_with_reserve(&write);
+        rebuilding_bad_files(self.disk.as_ref(), &self.root, write)
+    }
+
+    /// Tries again to write the queues that could not be written. Returns true if there were any,
+    /// and none is left. Requires: the index lock is held.
+    fn retry_queues(&self) -> bool {
+        // The reserve is completed first, because it is not meant for them.
+        if self.queues.unpublished() == 0 || !self.directories.refill_reserve() {
+            return false;
+        }
+        self.queues.retry();
+        self.queues.unpublished() == 0
+    }
+
+    /// Returns the growth of the log that justifies the next checkpoint, in bytes.
+    fn checkpoint_cost(&self) -> u64 {
+        let bytes = self.options.checkpoint_bytes;
+        let flushes = bytes / 4 * self.queues.unsynced() as u64;
+        // Idle queues cost only their rows in the offset table.
+        let rows = bytes / 1024 * u64::from(self.queues.count());
+        bytes + flushes + rows
+    }
+
+    /// Makes the key index durable and then writes its catalogue. The offset table must have been
+    /// written before: the next open uses it to check whether the catalogue matches the log.
+    /// Returns the store time of the last entry in a full index file. A failure only means that the
+    /// next open reads more of the log, so it is logged and the checkpoint continues.
+    fn write_catalogue(&self, catalogue: &Catalogue) -> Option<i64> {
+        let write = || {
+            self.keys.sync()?;
+            if !self.checkpoints.built_with_gaps {
+                let path = private_dir(&self.root).join(CATALOGUE);
+                self.disk.replace(&path, &encode_catalogue(catalogue))?;
+            }
+            self.keys.set_synced(catalogue);
+            Ok::<_, crate::error::Error>(catalogue.full_ms)
+        };
+        let written = write();
+        let warn = |error: &_| log::warn!("cannot write the key index catalogue: {error}");
+        written.inspect_err(warn).ok()
+    }
+
+    /// Discards a corrupt key index, so that the index step rebuilds it.
+    ///
+    /// # Errors
+    /// `Closed`, or an error of removing the catalogue. The key index is unchanged then.
+    pub fn rebuild_keys(&self) -> Result<()> {
+        // A concurrent checkpoint could write the old catalogue again.
+        let _checkpointing = self.checkpoints.floors.lock();
+        // After the final checkpoint, the files belong to the next process that opens the store.
+        self.check_open()?;
+        let _indexing = self.indexer.lock();
+        let dir = private_dir(&self.root);
+        let path = dir.join(CATALOGUE);
+        if self.keys.is_writable() && self.disk.stat(&path)?.is_some() {
+            self.disk.remove(&path)?;
+            self.disk.sync_dir(&dir)?;
+        }
+        self.keys.rebuild_from(self.log.start());
+        Ok(())
+    }
+
+    /// Flushes and indexes everything below `start` and saves the queue offsets, before these
+    /// segments are deleted. No queue offset is then assigned again, and recovery does not need the
+    /// segments.
+    ///
+    /// # Errors
+    /// An error of flushing, indexing or writing a checkpoint. The segments must be kept then.
+    pub fn persist_below(&self, start: Position) -> Result<()> {
+        self.log.flush_to(start)?;
+        self.sync_last_name()?;
+        self.index_to(start)?;
+        match self.checkpoints.offset_table.load(Ordering::Acquire) < start.get() {
+            true => self.write_checkpoint(false),
+            false => Ok(()),
+        }
+    }
+
+    /// Removes the segments below `start` from the log although there is no room for an offset
+    /// table. Writes only the next offset of each queue, in space that was reserved ahead: no other
+    /// file contains the offset of a queue whose last records are deleted. The index entries stay
+    /// in memory, so that the queues continue after them.
+    ///
+    /// # Errors
+    /// An error of flushing, indexing or writing the offsets. The log is unchanged then.
+    pub fn remove_without_checkpoint(&self, start: Position) -> Result<Vec<Arc<Segment>>> {
+        // A concurrent checkpoint would erase these offsets after writing an older offset table.
+        let mut floors = self.checkpoints.floors.lock();
+        let queues = self.queues.ends();
+        // An append that was assigned one of these offsets may still be running. Its record has to
+        // be in the log and durable.
+        self.log.wait_for_appends();
+        let position = self.log.appended();
+        self.log.flush_to(position)?;
+        let offset_table = OffsetTable { position, last: None, queues, times: Times::default() };
+        let file = floors.as_mut().expect("a store that deletes segments is writable");
+        self.directories.write_with_reserve(|| file.write(self.disk.as_ref(), &offset_table))?;
+        self.sync_last_name()?;
+        let _indexing = self.indexer.lock();
+        let mut position = self.indexed().max(self.log.start());
+        while position < start {
+            position = self.log.walk_chunk(position, &mut |view| self.queues.apply(view))?.end;
+        }
+        Ok(self.log.remove_before(start))
+    }
+
+    /// Reserves the offsets below `ends`, durably. Requires: the log is durable, and no thread
+    /// appends.
+    pub fn reserve_offsets(&self, ends: &NextOffsets) -> Result<()> {
+        let mut floors = self.checkpoints.floors.lock();
+        ends.iter().for_each(|((topic, id), &end)| self.queues.raise_next(topic, *id, end));
+        let table = OffsetTable::of_ends(self.log.flushed(), &self.queues.reservations());
+        let file = floors.as_mut().expect("a store that reserves offsets is writable");
+        self.directories.write_with_reserve(|| file.write(self.disk.as_ref(), &table))
+    }
+
+    /// Writes fillers for reserved offsets, so that a RocketMQ broker does not assign them: it
+    /// only reads the consume queues.
+    pub fn fill_reserved_offsets(&self) -> Result<()> {
+        let is_complete = self.log.no_appends.is_none() && !self.checkpoints.built_with_gaps;
+        if self.options.read_only || !is_complete || !self.queues.lack_last_entries() {
+            return Ok(());
+        }
+        let segment_len = self.options.segment_size;
+        if self.log.appended().get() < segment_len {
+            // A filler refers to the end of an earlier segment.
+            self.log.check_unfenced()?;
+            self.log.end_segment()?;
+        }
+        let position = self.log.appended();
+        self.log.flush_to(position)?;
+        self.index_to(position)?;
+        let _indexing = self.indexer.lock();
+        let next = IndexEntry { position, ..IndexEntry::FILLER };
+        self.queues.fill_reserved(IndexEntry::filler_before(next, segment_len));
+        Ok(())
+    }
+
+    /// Makes the name of the last segment file durable: it marks the position at which the log
+    /// continues.
+    ///
+    /// # Errors
+    /// An error of the disk.
+    pub fn sync_last_name(&self) -> Result<()> {
+        self.log.snapshot().last().map_or(Ok(()), |last| last.sync_name())
+    }
+}
+
+/// Returns the step that makes the log and the queues durable up to one position and saves it, for
+/// spanlog and for RocketMQ.
+pub fn checkpoint_step(engine: Arc<Engine>) -> Step {
+    let mut schedule = Schedule::default();
+    Box::new(move |now_ms| schedule.run(&engine, now_ms))
+}
+
+/// Decides when a checkpoint is written. It takes about twenty blocks, and more for each queue, so
+/// a slow stream gets one only now and then. In between, only the watermarks are saved: they let
+/// recovery distinguish corruption from a torn tail.
+#[derive(Debug, Default)]
+struct Schedule {
+    /// The state at the last checkpoint.
+    written: Option<Progress>,
+    /// When the step last ran, and when it last saved the watermarks.
+    ran_ms: Option<i64>,
+    saved_ms: Option<i64>,
+}
+
+/// What a checkpoint saves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Progress {
+    start: Position,
+    indexed: Position,
+    keys: Position,
+    jump: Option<ClockJump>,
+}
+
+impl Schedule {
+    fn run(&mut self, engine: &Engine, now_ms: i64) -> Result<Next> {
+        let interval = millis(engine.options.checkpoint_interval);
+        // A background thread runs its step every second, however long the interval is.
+        let recent = self.ran_ms.filter(|ran_ms| ran_ms.abs_diff(now_ms) < interval);
+        if let Some(ran_ms) = recent.filter(|_| engine.options.background) {
+            return Ok(Next::At(ran_ms.saturating_add_unsigned(interval)));
+        }
+        let has_recovered = {
+            let _indexing = engine.indexer.lock();
+            engine.retry_queues()
+        };
+        if has_recovered {
+            self.written = None;
+        }
+        let progress = Progress {
+            start: engine.log.start(),
+            indexed: engine.indexed(),
+            keys: engine.keys.indexed(),
+            jump: engine.queues.times().jump,
+        };
+        if self.is_checkpoint_due(engine, progress) {
+            engine.write_checkpoint(false)?;
+            self.written = Some(progress);
+        } else if self.are_watermarks_due(engine, now_ms) {
+            engine.log.save_watermarks(false)?;
+            self.saved_ms = Some(now_ms);
+        }
+        self.ran_ms = Some(now_ms);
+        Ok(Next::At(now_ms.saturating_add_unsigned(interval)))
+    }
+
+    fn is_checkpoint_due(&self, engine: &Engine, now: Progress) -> bool {
+        let Some(written) = self.written else { return true };
+        if now.start != written.start || now.jump != written.jump {
+            return true;
+        }
+        let growth = now.indexed.since(written.indexed).max(now.keys.since(written.keys));
+        // RocketMQ recovers only a few segments, so a whole one always justifies a checkpoint.
+        now != written && growth >= engine.checkpoint_cost().min(engine.options.segment_size)
+    }
+
+    fn are_watermarks_due(&self, engine: &Engine, now_ms: i64) -> bool {
+        let saved = engine.log.saved.lock().flushed;
+        let growth = engine.log.flushed().since(saved);
+        let is_old = self.saved_ms.is_none_or(|ms| ms.abs_diff(now_ms) >= WATERMARKS_MS);
+        growth >= Slots::WORTHWHILE_BYTES || growth > 0 && is_old
+    }
+}

@@ -1,0 +1,86 @@
+//! Advances `flushed` to `appended`, by time and by bytes, and slows down appends that are
+//! faster than that.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::background::{Next, Step, sleep};
+use crate::base::notifier::Notifier;
+use crate::base::offsets::Position;
+use crate::disk::{Deadline, GAUGE_PERIOD_MS, Pace, Throttle};
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::options::Durability;
+
+/// How often a writer that pauses checks whether the disk has caught up.
+const PAUSE_SLICE: Duration = Duration::from_millis(20);
+
+impl Engine {
+    /// Delays the caller, which has appended `written`, if the disk is falling behind. Requires:
+    /// the append lock is not held.
+    #[inline]
+    pub fn throttle(&self, written: Range<Position>) {
+        let log = &self.log;
+        let Some(throttle) = &log.throttle else { return };
+        let pace = throttle.pace(written.start.get()..written.end.get(), || log.flushed().get());
+        keep_pace(throttle, pace, &self.notifiers.flush, || log.flush_to(written.end));
+    }
+}
+
+/// Does what a throttle demands of a writer. `flusher` wakes the thread that flushes.
+#[inline]
+pub fn keep_pace(
+    throttle: &Throttle,
+    pace: Pace,
+    flusher: &Notifier,
+    flush: impl FnOnce() -> Result<()>,
+) {
+    match pace {
+        Pace::Continue => {}
+        Pace::Pause(time) => {
+            flusher.notify_always();
+            // The pause follows from an estimate. It ends early if the disk turns out to be faster.
+            let end = Deadline::after(time);
+            while throttle.is_active() && !end.remaining().is_zero() {
+                sleep(end.remaining().min(PAUSE_SLICE));
+            }
+        }
+        Pace::Flush => {
+            // The write itself has succeeded. The next one reports the error.
+            if let Err(error) = flush() {
+                log::warn!("cannot flush the records that wait for it: {error}");
+            }
+        }
+    }
+}
+
+/// Returns the step that flushes appended records at the store's interval, or once enough bytes
+/// wait.
+pub fn flush_step(engine: Arc<Engine>) -> Step {
+    // Time of the last periodic flush, in milliseconds since 1970.
+    let mut last_ms = engine.clock.now_ms();
+    Box::new(move |now_ms| {
+        let log = &engine.log;
+        log.gauge.tick(now_ms);
+        let unflushed = log.backlog();
+        // With group durability, appenders flush their own records. Only records of failed appends
+        // are left for this step.
+        let (interval, bytes) = match engine.options.durability {
+            Durability::Async { interval_ms, bytes } => (interval_ms, bytes),
+            Durability::Group => (1000, u64::MAX),
+        };
+        let due = last_ms.saturating_add_unsigned(interval);
+        // A clock that was set back must not delay the flush.
+        let is_due = now_ms >= due
+            || due.saturating_sub(now_ms) > i64::try_from(interval).unwrap_or(i64::MAX);
+        if unflushed > 0 && (is_due || unflushed >= bytes || log.is_throttled()) {
+            log.flush_to(log.appended())?;
+        }
+        if is_due {
+            last_ms = now_ms;
+        }
+        let next_ms = last_ms.saturating_add_unsigned(interval);
+        Ok(Next::At(next_ms.min(now_ms.saturating_add(GAUGE_PERIOD_MS))))
+    })
+}

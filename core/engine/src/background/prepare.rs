@@ -1,0 +1,83 @@
+//! Preallocates the next segment, and creates the pages ahead of the appender.
+
+use std::sync::Arc;
+
+use crate::background::{Next, Step};
+use crate::base::offsets::Position;
+use crate::disk::{Access, GAUGE_PERIOD_MS};
+use crate::engine::Engine;
+use crate::log::WritePath;
+
+/// Bytes that are prepared per step. An appender wakes the step each time it has written this many.
+pub const STEP_BYTES: u64 = 4 << 20;
+
+/// Delay in milliseconds before a failed preallocation is tried again.
+const RETRY_MS: i64 = 1000;
+
+/// Measures how much was appended within the last second or so.
+struct RecentAppends {
+    since_ms: i64,
+    from: Position,
+}
+
+impl RecentAppends {
+    fn bytes(&mut self, now_ms: i64, appended: Position) -> u64 {
+        let bytes = appended.since(self.from);
+        if now_ms.abs_diff(self.since_ms) >= GAUGE_PERIOD_MS.unsigned_abs() {
+            *self = Self { since_ms: now_ms, from: appended };
+        }
+        bytes
+    }
+}
+
+/// Returns the step that creates pages ahead of the appender, so that appends do not have to, and
+/// preallocates the next segment when the current one is nearly full.
+pub fn prepare_step(engine: Arc<Engine>) -> Step {
+    // Pages below this position exist.
+    let mut populated = engine.log.appended();
+    // Time before which the next segment is not tried again after a failure.
+    let mut retry_ms = i64::MIN;
+    let mut recent = RecentAppends { since_ms: engine.clock.now_ms(), from: populated };
+    Box::new(move |now_ms| {
+        let log = &engine.log;
+        let appended = log.appended();
+        // Prefaulted pages are dirty: the disk receives their zeros unless records follow soon.
+        let justified = recent.bytes(now_ms, appended) / 2;
+        let prefault = if log.gauge.is_fast() { engine.options.prefault.min(justified) } else { 0 };
+        let snapshot = log.snapshot();
+        let Some(segment) = snapshot.last().filter(|last| appended < last.end()) else {
+            return Ok(Next::Idle);
+        };
+        let (base, end) = (segment.base(), segment.end());
+        // A new segment is listed before the padding of the previous one is published.
+        let appended = appended.max(base);
+        let from = populated.max(appended);
+        // A growing segment takes disk space in proportion to the length of the log.
+        let ahead = match segment.file().is_ok_and(|file| !file.is_reserved()) {
+            true => prefault.min(appended.since(log.start()) / 2),
+            false => prefault,
+        };
+        let target = (appended + prefault).min(segment.increment_end(appended + ahead));
+        if from < target && log.write_path() != WritePath::Staged {
+            let to = (from + STEP_BYTES).min(target);
+            // If the segment cannot grow, the append that needs the space reports it.
+            if segment.grow(appended, to).unwrap_or(false) {
+                segment.map()?.populate(from - base..to - base, Access::Write)?;
+            }
+            populated = to;
+            if to < target {
+                return Ok(Next::Again);
+            }
+        }
+        let is_nearly_full = appended + (segment.len_bytes() / 4).max(ahead) >= end;
+        if is_nearly_full && now_ms >= retry_ms {
+            segment.sync_name()?;
+            // This is not an error yet: the append that needs the segment reports it.
+            if let Err(error) = engine.directories.preallocate(end) {
+                log::debug!("cannot preallocate the next segment yet: {error}");
+                retry_ms = now_ms.saturating_add(RETRY_MS);
+            }
+        }
+        Ok(Next::Idle)
+    })
+}

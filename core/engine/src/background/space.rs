@@ -1,0 +1,38 @@
+//! Notices when a store runs out of space, and when it has space again.
+
+use crate::base::counters::count;
+use crate::base::offsets::Position;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind};
+
+impl Engine {
+    /// Called with the error of an append.
+    #[cold]
+    pub fn count_refusal(&self, error: &Error) {
+        if error.kind() == ErrorKind::Full {
+            count(&self.log.counters.refused_appends, 1);
+            // If the thresholds are not the reason, the append needs a new or grown segment.
+            let needs_segment = self.directories.check_accepting().is_ok();
+            self.directories.space.clear(self.segments_end() + u64::from(needs_segment));
+        }
+    }
+
+    /// Measures the disks, and wakes the callers that wait for space if there is some. Returns the
+    /// delay in milliseconds before the next probe.
+    pub fn probe(&self) -> u64 {
+        let (directories, end) = (&self.directories, self.segments_end());
+        let delay_ms = directories.probe();
+        if let Some(needed) = directories.space.needed()
+            && directories.check_accepting().is_ok()
+            && (needed <= end || self.log.retry_growth() || directories.preallocate(end).is_ok())
+        {
+            directories.space.set();
+        }
+        delay_ms
+    }
+
+    fn segments_end(&self) -> Position {
+        let end = self.log.snapshot().last().map_or(Position::ZERO, |last| last.end());
+        end.max(self.log.appended())
+    }
+}

@@ -1,0 +1,409 @@
+//! Layer 6: cleaning. Deletes segments from the front of the log, one at a time and off the append
+//! path.
+
+use std::fmt::Debug;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde::{Deserialize, Serialize};
+
+use crate::background::{Next, Step};
+use crate::base::offsets::Position;
+use crate::base::report::path_text;
+use crate::base::sync::Mutex;
+use crate::disk::is_out_of_resources;
+use crate::engine::Engine;
+use crate::error::{ErrorKind, Result};
+use crate::options::millis;
+use crate::record::MessageView;
+use crate::retention::{
+    CleanPlan, ClockJump, Directory, Holder, Reason, Round, SegmentDecision, SegmentInfo, dates,
+    is_jump,
+};
+use crate::segment::{Segment, SegmentList, resident_from};
+
+/// Deleted segments that are kept for reports.
+const MAX_REMEMBERED: usize = 1000;
+
+/// Pause after each deleted segment, as in RocketMQ: deleting large files may delay other requests
+/// to the disk.
+const DELETE_PAUSE_MS: i64 = 100;
+
+/// A segment that cleaning deleted.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DeletedSegment {
+    /// Position of its first byte.
+    pub base: Position,
+    /// Path of its file.
+    #[serde(serialize_with = "path_text")]
+    pub path: PathBuf,
+    /// When it was deleted, in milliseconds since 1970.
+    pub at_ms: i64,
+    /// Why it was deleted, for people.
+    pub reason: String,
+}
+
+/// Something above the engine that needs records, and so keeps their segments from being deleted.
+pub trait Hold: Debug + Send + Sync {
+    /// Returns the positions from which records are needed.
+    fn holders(&self) -> Vec<Holder>;
+
+    /// Returns true if there are needed records that [`Hold::move_before`] can copy.
+    fn can_move(&self) -> bool {
+        false
+    }
+
+    /// Copies needed records before `end` to the end of the log, so that their segments can be
+    /// deleted. It may stop early: the remaining records keep their segments.
+    fn move_before(&self, _end: Position) {}
+}
+
+/// Selects and deletes the segments that retention no longer keeps.
+#[derive(Debug)]
+pub struct Cleaner {
+    engine: Arc<Engine>,
+    holds: Vec<Arc<dyn Hold>>,
+    /// A caller has requested a round of cleaning.
+    is_requested: AtomicBool,
+    /// Held while a segment is deleted: callers that trim the log do so in their own threads.
+    deleting: Mutex<()>,
+    /// Deleted segments that were still mapped by readers. Their space is free once the readers
+    /// release them.
+    held: Mutex<Vec<Arc<Segment>>>,
+    /// Deleted segments whose files still exist. Each round tries again to remove them.
+    to_remove: Mutex<Vec<Arc<Segment>>>,
+    /// The deleted segments, newest last. Limited in number.
+    deleted: Mutex<Vec<DeletedSegment>>,
+}
+
+impl Cleaner {
+    /// Creates the cleaner of an open store. The `holds` are asked in this order, so one that
+    /// passes records on to another must come before it.
+    #[must_use]
+    pub fn new(engine: &Arc<Engine>, holds: Vec<Arc<dyn Hold>>) -> Self {
+        Self {
+            engine: Arc::clone(engine),
+            holds,
+            is_requested: AtomicBool::new(false),
+            deleting: Mutex::default(),
+            held: Mutex::default(),
+            to_remove: Mutex::default(),
+            deleted: Mutex::default(),
+        }
+    }
+
+    /// Requests a round of cleaning now.
+    pub fn request(&self) {
+        self.is_requested.store(true, Ordering::Release);
+        self.engine.notifiers.clean.notify_always();
+    }
+
+    /// Returns the segments that were deleted, oldest first. Only the last ones are kept.
+    #[must_use]
+    pub fn deleted_segments(&self) -> Vec<DeletedSegment> {
+        self.deleted.lock().clone()
+    }
+
+    /// Returns the deleted segments that readers still use.
+    #[must_use]
+    pub fn held_segments(&self) -> Vec<Arc<Segment>> {
+        self.held.lock().iter().filter(|segment| segment.is_held()).cloned().collect()
+    }
+
+    /// Returns the decision that a round would make about each segment now. `manual` is true if a
+    /// caller requested the round.
+    #[must_use]
+    pub fn plan(&self, now_ms: i64, manual: bool) -> CleanPlan {
+        self.plan_for(now_ms, manual, Position::ZERO, &self.holds)
+    }
+
+    /// Deletes the segments that end at or before `before`, unless they are held.
+    pub fn trim(&self, before: Position) -> Result<()> {
+        let (_deleting, now_ms) = (self.deleting.lock(), self.engine.clock.now_ms());
+        // Checked under the lock: `close` waits for it.
+        self.engine.check_open()?;
+        // An earlier call may have failed to save the start.
+        self.remove_files()?;
+        self.move_held_records(now_ms, false, before);
+        let plan = self.plan_for(now_ms, false, before, &self.holds);
+        let mut trimmed = plan.deleted().iter().take_while(|own| own.reason == Reason::Trimmed);
+        trimmed.try_for_each(|decision| self.delete_first(decision, now_ms))?;
+        self.engine.probe();
+        Ok(())
+    }
+
+    /// Blocks until a deletion that began before the call has ended.
+    pub fn wait_for_deletion(&self) {
+        drop(self.deleting.lock());
+    }
+
+    /// Lets each hold move its records out of the segments that only it keeps.
+    fn move_held_records(&self, now_ms: i64, manual: bool, trim: Position) {
+        for hold in self.holds.iter().filter(|hold| hold.can_move()) {
+            let mut others = self.holds.clone();
+            others.retain(|other| !Arc::ptr_eq(other, hold));
+            if let Some(end) = self.plan_for(now_ms, manual, trim, &others).start {
+                hold.move_before(end);
+            }
+        }
+    }
+
+    fn plan_for(
+        &self,
+        now_ms: i64,
+        manual: bool,
+        trim: Position,
+        holds: &[Arc<dyn Hold>],
+    ) -> CleanPlan {
+        let engine = &self.engine;
+        let snapshot = engine.log.snapshot();
+        let mut directories = engine.directories.all();
+        let infos = self.segment_infos(&snapshot, &directories, now_ms);
+        for held in self.held.lock().iter() {
+            // This space becomes free once readers release it, so no further segments have to be
+            // deleted for it.
+            let index = directory_index(&directories, held);
+            if let Some(disk) = directories.get_mut(index) {
+                disk.usage = disk.usage.map(|usage| usage.freed(held.len_bytes()));
+            }
+        }
+        let holders = &holders(holds);
+        let local_hour = engine.clock.local_hour(now_ms);
+        let options = &engine.options;
+        let jump = self.clock_jump(&infos, now_ms);
+        Round { now_ms, jump, local_hour, manual, trim, options, directories, holders }
+            .decide(&infos)
+    }
+
+    fn segment_infos(
+        &self,
+        snapshot: &SegmentList,
+        directories: &[Directory],
+        now_ms: i64,
+    ) -> Vec<SegmentInfo> {
+        let Engine { options, queues, indexer, .. } = &*self.engine;
+        let segments = snapshot.segments();
+        let retention_ms = millis(options.retention);
+        let times = queues.times().saved();
+        let (indexed, last_record) = indexer.progress();
+        // One round may delete a limited number of young segments. The store times of later
+        // segments do not matter then, and reading each one costs a mapping.
+        let mut young = 0;
+        let mut infos = Vec::with_capacity(segments.len());
+        for (at, segment) in segments.iter().enumerate() {
+            let matters = young <= options.max_forced_per_round;
+            let last_store_ms = if matters { last_store_ms(snapshot, at, indexed) } else { None };
+            let last_record = last_record.filter(|(position, _)| segment.covers(*position));
+            let last_store_ms = last_store_ms.or(last_record.map(|(_, store_ms)| store_ms));
+            // Even if the clock was set back, no segment is older than the records before it.
+            let before = times.high_before(segment.base()..segment.end(), now_ms);
+            // After a jump back, it may be much younger than they are. Later segments date it.
+            let applies =
+                |&high_ms: &i64| last_store_ms.is_some_and(|own| !is_jump(own, high_ms, options));
+            let last_store_ms = last_store_ms.max(before.filter(applies));
+            let is_young = |time| time <= now_ms && now_ms.abs_diff(time) < retention_ms;
+            young += u32::from(last_store_ms.is_some_and(is_young));
+            infos.push(SegmentInfo {
+                base: segment.base(),
+                len: segment.len_bytes(),
+                directory: directory_index(directories, segment),
+                last_store_ms,
+                held: segment.is_held(),
+            });
+        }
+        infos
+    }
+
+    /// Returns the last jump of the clock, and remembers a new one. The next checkpoint saves it.
+    fn clock_jump(&self, segments: &[SegmentInfo], now_ms: i64) -> Option<ClockJump> {
+        let Engine { options, queues, log, .. } = &*self.engine;
+        // After a correction of the clock, this time would make segments old at the next jump.
+        queues.times().jump.take_if(|jump| jump.time_ms > now_ms);
+        let known = queues.times().jump;
+        if !dates(segments, now_ms, known, options).has_new_jump {
+            return known;
+        }
+        log::warn!(
+            "the clock has jumped ahead, or the store was not used for more than a year: the \
+             retention time of earlier messages starts again"
+        );
+        let jump = Some(ClockJump { position: log.appended(), time_ms: now_ms });
+        queues.times().jump = jump;
+        jump
+    }
+
+    fn remember(&self, segment: &Arc<Segment>, decision: &SegmentDecision, now_ms: i64) {
+        let mut deleted = self.deleted.lock();
+        if deleted.len() == MAX_REMEMBERED {
+            deleted.remove(0);
+        }
+        deleted.push(DeletedSegment {
+            base: segment.base(),
+            path: segment.path().to_owned(),
+            at_ms: now_ms,
+            reason: decision.text.clone(),
+        });
+        if segment.is_held() {
+            self.held.lock().push(Arc::clone(segment));
+        }
+    }
+
+    /// Starts a round. Returns the segments to delete, in reverse order.
+    fn start_round(&self, now_ms: i64) -> Vec<SegmentDecision> {
+        let manual = self.is_requested.swap(false, Ordering::AcqRel);
+        if let Err(error) = self.remove_files() {
+            log::warn!("cannot remove the files of deleted segments: {error}");
+        }
+        self.held.lock().retain(|segment| !segment.unmap_if_unused());
+        self.move_held_records(now_ms, manual, Position::ZERO);
+        self.plan(now_ms, manual).deleted().iter().rev().cloned().collect()
+    }
+
+    /// Deletes the first segment. The start of the log moves first: a crash may leave queue entries
+    /// and files below it, and readers ignore those.
+    fn delete_first(&self, decision: &SegmentDecision, now_ms: i64) -> Result<()> {
+        let engine = &self.engine;
+        let start = decision.base + decision.len_bytes;
+        if start > engine.log.appended() {
+            return Ok(());
+        }
+        let persisted = engine.persist_below(start);
+        let is_persisted = persisted.is_ok();
+        let deleted = match persisted {
+            Ok(()) => engine.log.remove_before(start),
+            // The disk of the root is so full that the queue offsets cannot be saved as usual.
+            Err(error)
+                if error.kind() == ErrorKind::Full
+                    && !is_out_of_resources(&error)
+                    && self.is_on_root_disk(decision.base) =>
+            {
+                engine.remove_without_checkpoint(start)?
+            }
+            Err(error) => return Err(error),
+        };
+        for segment in deleted {
+            log::info!("deleted segment {}: {}", segment.path().display(), decision.text);
+            self.remember(&segment, decision, now_ms);
+            self.to_remove.lock().push(segment);
+        }
+        // Saved before any file is removed: a reader in another process learns from the watermarks
+        // that a missing segment was deleted.
+        let saved = engine.log.save_watermarks(false);
+        let trimmed = match &saved {
+            Ok(()) => trim_derived(engine),
+            Err(_) => engine.queues.raise_min(engine.log.start()),
+        };
+        saved?;
+        self.try_remove_files();
+        if is_persisted {
+            return trimmed;
+        }
+        // There may be room now for the queue entries of the deleted records. If another process
+        // has taken it, deleting the next segment frees some more.
+        let persisted = engine.persist_below(start);
+        match trim_derived(engine).and(persisted) {
+            Err(error) if error.kind() == ErrorKind::Full => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    fn is_on_root_disk(&self, base: Position) -> bool {
+        let snapshot = self.engine.log.snapshot();
+        let segment = snapshot.find(base);
+        segment.is_some_and(|own| self.engine.directories.shares_root(own.directory()))
+    }
+
+    /// Removes the files of deleted segments. Saves the start of the log first, so that a file that
+    /// cannot be removed, or that reappears after a crash, is not mistaken for a part of the log.
+    fn remove_files(&self) -> Result<()> {
+        if self.to_remove.lock().is_empty() {
+            return Ok(());
+        }
+        self.engine.log.save_watermarks(false)?;
+        self.try_remove_files();
+        Ok(())
+    }
+
+    fn try_remove_files(&self) {
+        self.to_remove.lock().retain(|segment| {
+            segment
+                .remove_durably()
+                .inspect_err(|error| log::warn!("cannot remove a segment file yet: {error}"))
+                .is_err()
+        });
+    }
+}
+
+/// Returns the step that deletes the segments of each round, with a pause after each one.
+pub fn clean_step(cleaner: Arc<Cleaner>) -> Step {
+    // Segments to delete in the current round, in reverse order.
+    let mut remaining = Vec::new();
+    let mut next_round_ms = i64::MIN;
+    Box::new(move |now_ms| {
+        let _deleting = cleaner.deleting.lock();
+        let is_requested = cleaner.is_requested.load(Ordering::Acquire);
+        let interval = millis(cleaner.engine.options.clean_interval);
+        let latest_ms = now_ms.saturating_add_unsigned(interval);
+        // A clock that was set back must not delay cleaning.
+        let is_due = now_ms >= next_round_ms || next_round_ms > latest_ms;
+        if remaining.is_empty() && (is_requested || is_due) {
+            remaining = cleaner.start_round(now_ms);
+            next_round_ms = latest_ms;
+        }
+        let Some(decision) = remaining.pop() else { return Ok(Next::At(next_round_ms)) };
+        cleaner.delete_first(&decision, now_ms)?;
+        Ok(Next::At(now_ms + DELETE_PAUSE_MS))
+    })
+}
+
+/// Makes an empty log begin at its second segment.
+///
+/// # Errors
+/// See [`Log::end_segment`](crate::log::Log::end_segment).
+pub fn skip_first_segment(engine: &Engine) -> Result<()> {
+    let start = engine.log.end_segment()?;
+    engine.persist_below(start)?;
+    let deleted = engine.log.remove_before(start);
+    engine.log.save_watermarks(false)?;
+    deleted.iter().try_for_each(|segment| segment.remove_durably())
+}
+
+/// Returns everything that keeps segments from being deleted, starting with the last hold.
+fn holders(holds: &[Arc<dyn Hold>]) -> Vec<Holder> {
+    let lists: Vec<_> = holds.iter().map(|hold| hold.holders()).collect();
+    lists.into_iter().rev().flatten().collect()
+}
+
+/// Removes queue entries and index files below the start of the log.
+fn trim_derived(engine: &Engine) -> Result<()> {
+    let start = engine.log.start();
+    engine.queues.remove_before(start)?;
+    engine.keys.remove_before(start).map(drop)
+}
+
+fn directory_index(directories: &[Directory], segment: &Segment) -> usize {
+    let is_own = |directory: &Directory| directory.id == segment.directory();
+    directories.iter().position(is_own).unwrap_or(usize::MAX)
+}
+
+/// Returns the store time of a segment's last record. If that record was not read yet, uses the
+/// first record of the next segment instead, which costs only one page.
+fn last_store_ms(snapshot: &SegmentList, at: usize, indexed: Position) -> Option<i64> {
+    let segments = snapshot.segments();
+    // Until a segment is indexed to its end, it has the time of an earlier record.
+    let is_current = segments[at].end() <= indexed || at + 1 == segments.len();
+    if let Some(time) = segments[at].last_store_ms().filter(|_| is_current) {
+        return Some(time);
+    }
+    let next = segments.get(at + 1)?;
+    let time = first_store_ms(next).unwrap_or_default()?;
+    segments[at].set_last_store_ms(time);
+    Some(time)
+}
+
+fn first_store_ms(segment: &Arc<Segment>) -> Result<Option<i64>> {
+    let map = segment.map()?;
+    let first = MessageView::parse(resident_from(&map, 0)?);
+    Ok(first.ok().map(|view| view.store_ms()))
+}

@@ -1,0 +1,62 @@
+//! Limits on gaps between queue offsets. A corrupt record may contain any offset, and the entries
+//! that fill the gap before it take memory and disk space.
+
+use crate::base::offsets::Position;
+use crate::consume_queue::entry::INDEX_ENTRY_BYTES;
+
+/// The largest accepted queue offset: the byte offset of its index entry still fits into a file
+/// name.
+pub(super) const MAX_OFFSET: u64 = Position::MAX_STORED.get() / INDEX_ENTRY_BYTES;
+
+/// The widest gap between two messages of a queue that is filled, without and with a checksum over
+/// the record's header.
+const MAX_GAP: [u64; 2] = [1 << 20, 1 << 24];
+
+/// The widest gap that is filled if saved offsets confirm it.
+pub(super) const MAX_EXPECTED_GAP: u64 = 1 << 27;
+
+/// Minimum length of a message in bytes. A RocketMQ batch is one record with several messages of at
+/// least this length.
+const MIN_MESSAGE_BYTES: u64 = 22;
+
+/// The number of messages that may still be missing from all queues together. Every missing message
+/// was once in the log, so the length of the log limits their number. One million more are always
+/// allowed.
+#[derive(Clone, Copy, Debug)]
+pub struct GapLimit {
+    remaining: u64,
+    /// End of the last record.
+    end: Option<Position>,
+}
+
+impl Default for GapLimit {
+    fn default() -> Self {
+        Self { remaining: MAX_GAP[0], end: None }
+    }
+}
+
+impl GapLimit {
+    /// No limit, for records that this process appended.
+    pub const UNLIMITED: Self = Self { remaining: u64::MAX, end: None };
+
+    /// Adds the record at `start..end`. Raises the limit by the number of messages that fit between
+    /// the end of the previous record and `end`.
+    pub fn advance(&mut self, start: Position, end: Position) {
+        let skipped = end.since(self.end.unwrap_or(start));
+        self.remaining = self.remaining.saturating_add(skipped / MIN_MESSAGE_BYTES);
+        self.end = self.end.max(Some(end));
+    }
+
+    /// Returns true if a message with this offset may follow the messages below `end`. An `end` of
+    /// 0 means that the queue is empty, and that it may start at any offset.
+    #[must_use]
+    pub fn allows(&self, end: u64, offset: u64, has_checksum: bool) -> bool {
+        let gap = if end == 0 { 0 } else { offset.saturating_sub(end) };
+        offset <= MAX_OFFSET && gap <= MAX_GAP[usize::from(has_checksum)].min(self.remaining)
+    }
+
+    /// Counts missing messages against the limit.
+    pub fn consume(&mut self, count: u64) {
+        self.remaining = self.remaining.saturating_sub(count);
+    }
+}

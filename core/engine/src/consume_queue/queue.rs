@@ -1,0 +1,483 @@
+//! A consume queue, which maps queue offsets to records of the log.
+
+mod delete;
+mod end;
+mod publish;
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::{Position, QueueOffset};
+use crate::base::sync::{CachePadded, Mutex};
+use crate::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry, visit_tagged};
+use crate::consume_queue::files::{EntryFile, EntryFiles, QueueStorage};
+use crate::consume_queue::gap_limit::{GapLimit, MAX_EXPECTED_GAP, MAX_OFFSET};
+use crate::error::Result;
+use crate::record::DELAY_TOPIC;
+use crate::segment::Segment;
+
+/// The range of offsets of a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bounds {
+    /// Offset of the first message that still exists; equal to `max` if there is none.
+    pub min: QueueOffset,
+    /// One past the offset of the last message that can be read.
+    pub max: QueueOffset,
+}
+
+/// Once a read-only store has this many bytes of entries in memory, it checks which of them the
+/// writer's files contain.
+const EVICT_BYTES: usize = 16_384 * INDEX_ENTRY_BYTES as usize;
+
+/// A consume queue. The index step adds entries in order, and readers see those below `max`.
+///
+/// Any thread may read. One thread at a time may add, truncate or delete.
+#[derive(Debug)]
+pub struct ConsumeQueue {
+    topic: Box<str>,
+    id: u32,
+    /// The queue's number within the store, assigned by the table.
+    pub(super) number: u32,
+    /// The next queue in the same hash chain of the table.
+    pub(super) next_in_chain: OnceLock<Arc<Self>>,
+    pub(super) files: EntryFiles,
+    min: AtomicU64,
+    max: AtomicU64,
+    /// Messages below this offset were deleted with their topic.
+    deleted_below: AtomicU64,
+    /// Offsets below this one are not assigned, even if the queue has no entries for them.
+    reserved: AtomicU64,
+    /// The offset of the next append. Changed under the log's append lock.
+    next: CachePadded<AtomicU64>,
+    /// Entries below this offset are in the files.
+    written: AtomicU64,
+    state: CachePadded<Mutex<PendingEntries>>,
+}
+
+/// Entries that are not in files yet, and files that are not durable yet.
+#[derive(Debug, Default)]
+struct PendingEntries {
+    /// Offset of the first pending entry.
+    first: u64,
+    entries: Vec<u8>,
+    /// The number of stale entries before `first` to overwrite, and the filler to write there.
+    overwrite: Option<(u64, IndexEntry)>,
+    /// The offset at which the queue is known to continue after lost messages.
+    gap_end: u64,
+    dirty: Vec<Arc<Segment>>,
+    /// The queue is listed for the next [`Queues::publish`](super::Queues::publish).
+    is_listed: bool,
+    /// Why the entries cannot be written to files, if an attempt failed.
+    failure: Option<String>,
+}
+
+impl ConsumeQueue {
+    /// Creates a queue whose files contain the entries below `max`. Later entries are replayed.
+    pub(super) fn new(topic: &str, id: u32, files: EntryFiles, bounds: Bounds) -> Self {
+        let pending = PendingEntries { first: bounds.max.get(), ..PendingEntries::default() };
+        Self {
+            topic: topic.into(),
+            id,
+            number: u32::MAX,
+            next_in_chain: OnceLock::new(),
+            files,
+            min: AtomicU64::new(bounds.min.get()),
+            max: AtomicU64::new(bounds.max.get()),
+            deleted_below: AtomicU64::new(0),
+            reserved: AtomicU64::new(0),
+            next: CachePadded(AtomicU64::new(bounds.max.get())),
+            written: AtomicU64::new(bounds.max.get()),
+            state: CachePadded(Mutex::new(pending)),
+        }
+    }
+
+    pub(super) fn empty(topic: &str, id: u32, storage: &QueueStorage, dir: PathBuf) -> Self {
+        let bounds = Bounds { min: QueueOffset::ZERO, max: QueueOffset::ZERO };
+        Self::new(topic, id, EntryFiles::empty(storage, dir), bounds)
+    }
+
+    /// Returns the queue's number within the store. It is stable while the store is open.
+    #[must_use]
+    pub fn number(&self) -> u32 {
+        self.number
+    }
+
+    /// Returns the topic.
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// Returns the queue's number within its topic.
+    #[must_use]
+    pub fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// Returns the offsets of the messages that can be read.
+    #[must_use]
+    pub fn bounds(&self) -> Bounds {
+        let Bounds { min, max } = self.entry_bounds();
+        Bounds { min: QueueOffset::new(self.deleted_below()).clamp(min, max), max }
+    }
+
+    /// Like [`ConsumeQueue::bounds`], but includes messages that were deleted with their topic.
+    pub(super) fn entry_bounds(&self) -> Bounds {
+        let max = self.max.load(Ordering::Acquire);
+        let min = self.min.load(Ordering::Acquire).min(max);
+        Bounds { min: QueueOffset::new(min), max: QueueOffset::new(max) }
+    }
+
+    /// Returns true if the queue has ever contained a message.
+    #[must_use]
+    pub fn had_messages(&self) -> bool {
+        self.next() > 0
+    }
+
+    /// Returns the offset of the next append. It is stable only while the append lock is held.
+    #[must_use]
+    pub fn next(&self) -> u64 {
+        self.next.0.load(Ordering::Relaxed)
+    }
+
+    /// Assigns the next `count` offsets. Requires: the append lock is held.
+    pub fn advance(&self, count: u64) {
+        self.next.0.store(self.next() + count, Ordering::Relaxed);
+    }
+
+    /// Raises the next offset to at least `floor`. The append lock is not required, so this is one
+    /// atomic operation that cannot undo a concurrent append.
+    fn raise_next(&self, floor: u64) {
+        self.next.0.fetch_max(floor, Ordering::Relaxed);
+    }
+
+    /// Adds the entries of consecutive messages, starting at offset `first`. Existing entries are
+    /// not changed, and gaps are filled with fillers. The new entries become visible with
+    /// [`ConsumeQueue::publish`].
+    ///
+    /// `has_checksum` is true if a checksum covers each whole record. Returns true if entries were
+    /// added and the queue must be listed for the next [`Queues::publish`](super::Queues::publish).
+    pub(super) fn add(
+        &self,
+        first: u64,
+        entries: &[IndexEntry],
+        has_checksum: bool,
+        gap_limit: &mut GapLimit,
+    ) -> bool {
+        let mut state = self.state.0.lock();
+        let before = state.entries.len();
+        for (number, entry) in entries.iter().enumerate() {
+            if self.accepts(&mut state, first + number as u64, entry, has_checksum, gap_limit) {
+                state.entries.extend_from_slice(&entry.encode());
+            }
+        }
+        state.entries.len() > before && !std::mem::replace(&mut state.is_listed, true)
+    }
+
+    /// Returns true if the entry for `offset` continues the queue and must be appended. Fills the
+    /// gap before it.
+    fn accepts(
+        &self,
+        state: &mut PendingEntries,
+        offset: u64,
+        entry: &IndexEntry,
+        has_checksum: bool,
+        gap_limit: &mut GapLimit,
+    ) -> bool {
+        let mut end = state.end();
+        if offset == end && (1..=MAX_OFFSET).contains(&offset) {
+            return true;
+        }
+        if offset < end && self.is_empty(state) {
+            // The end was read from the queue's files, but a crash had lost the files before them.
+            self.next.0.store(offset, Ordering::Relaxed);
+            end = 0;
+        }
+        if offset < end {
+            return false;
+        }
+        let is_expected = offset == state.gap_end && offset - end <= MAX_EXPECTED_GAP;
+        if !is_expected && !gap_limit.allows(end, offset, has_checksum) {
+            log::debug!(
+                "queue {}/{}: ignoring implausible offset {offset} after {end}",
+                self.topic,
+                self.id
+            );
+            return false;
+        }
+        let filler = IndexEntry::filler_before(*entry, self.files.segment_len());
+        if end == 0 {
+            self.start_at(state, offset);
+            self.fill_before(state, offset, filler);
+        } else if offset > end {
+            let last = if offset - end > 1 { format!(" to {}", offset - 1) } else { String::new() };
+            log::warn!("queue {}/{}: missing messages: {end}{last}", self.topic, self.id);
+            gap_limit.consume(offset - end);
+            for _ in end..offset {
+                state.entries.extend_from_slice(&filler.encode());
+            }
+        }
+        true
+    }
+
+    /// Returns true if the queue has no messages, neither visible nor pending.
+    fn is_empty(&self, state: &PendingEntries) -> bool {
+        let Bounds { min, max } = self.entry_bounds();
+        min == max && state.entries.is_empty()
+    }
+
+    /// Sets the first offset of an empty queue.
+    fn start_at(&self, state: &mut PendingEntries, offset: u64) {
+        state.first = offset;
+        self.min.store(offset, Ordering::Release);
+        self.written.store(offset, Ordering::Release);
+    }
+
+    /// If the first file contains stale entries from before a rebuild, schedules them to be
+    /// overwritten with `filler`: RocketMQ reads a file from its start.
+    fn fill_before(&self, state: &mut PendingEntries, offset: u64, filler: IndexEntry) {
+        let (first, end) = self.files.covered();
+        state.overwrite = (first < offset && offset < end).then(|| (offset - first, filler));
+    }
+
+    /// Calls `visit` for each entry of `from..to` that can be read, in order.
+    pub fn visit(
+        &self,
+        from: QueueOffset,
+        to: QueueOffset,
+        visit: &mut (impl FnMut(QueueOffset, Option<IndexEntry>) + ?Sized),
+    ) -> Result<()> {
+        let to = to.min(self.bounds().max).get();
+        let mut each = |offset, entry| visit(QueueOffset::new(offset), entry);
+        let rest = self.visit_persisted(from.get(), to, &mut |from, to| {
+            self.files.visit(from, to, &mut each)
+        })?;
+        rest.into_iter().for_each(|(offset, entry)| each(offset, entry));
+        Ok(())
+    }
+
+    /// Calls `visit_files` for the part of the range that is in files, and returns the entries
+    /// after it, which are in memory.
+    fn visit_persisted(
+        &self,
+        from: u64,
+        to: u64,
+        visit_files: &mut dyn FnMut(u64, u64) -> Result<()>,
+    ) -> Result<Vec<(u64, Option<IndexEntry>)>> {
+        let mut at = from;
+        loop {
+            let written = self.written.load(Ordering::Acquire).min(to);
+            visit_files(at, written)?;
+            at = at.max(written);
+            if let Some(entries) = self.pending_entries(at, to) {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// Returns the entries of `from..to` from memory, or `None` if they have been moved to files in
+    /// the meantime.
+    fn pending_entries(&self, from: u64, to: u64) -> Option<Vec<(u64, Option<IndexEntry>)>> {
+        let state = self.state.0.lock();
+        if from < to && from < state.first {
+            return None;
+        }
+        let entry = |offset: u64| {
+            let at = usize::try_from((offset - state.first) * INDEX_ENTRY_BYTES).ok()?;
+            IndexEntry::decode(state.entries.get(at..at + INDEX_ENTRY_BYTES as usize)?)
+        };
+        Some((from..to).map(|offset| (offset, entry(offset))).collect())
+    }
+
+    /// Evicts entries from memory that the files contain with the same bytes.
+    pub(super) fn evict_persisted(&self) -> Result<()> {
+        let (first, entries) = {
+            let state = self.state.0.lock();
+            if state.entries.len() < EVICT_BYTES {
+                return Ok(());
+            }
+            (state.first, state.entries.clone())
+        };
+        self.files.refresh()?;
+        let mut matching = 0;
+        let end = first + entries.len() as u64 / INDEX_ENTRY_BYTES;
+        self.files.visit(first, end, &mut |offset, entry| {
+            let at = ((offset - first) * INDEX_ENTRY_BYTES) as usize;
+            let bytes = &entries[at..at + INDEX_ENTRY_BYTES as usize];
+            if matching == at && entry.is_some_and(|entry| entry.encode() == bytes) {
+                matching += INDEX_ENTRY_BYTES as usize;
+            }
+        })?;
+        let mut state = self.state.0.lock();
+        state.entries.drain(..matching);
+        state.first += matching as u64 / INDEX_ENTRY_BYTES;
+        self.written.store(state.first, Ordering::Release);
+        Ok(())
+    }
+
+    /// Like [`ConsumeQueue::visit`], but skips entries whose message cannot have one of the tag
+    /// codes `codes`. In the delay topic, tag codes are delivery times, and no entry is skipped.
+    pub fn visit_tagged(
+        &self,
+        from: QueueOffset,
+        to: QueueOffset,
+        codes: &[i32],
+        visit: &mut dyn FnMut(QueueOffset, Option<IndexEntry>),
+    ) -> Result<()> {
+        if codes.is_empty() || &*self.topic == DELAY_TOPIC {
+            return self.visit(from, to, visit);
+        }
+        let to = to.min(self.bounds().max).get();
+        let mut each = |offset, entry| visit(QueueOffset::new(offset), entry);
+        let rest = self.visit_persisted(from.get(), to, &mut |from, to| {
+            self.files.visit_bytes(from, to, &mut |first, bytes| {
+                visit_tagged(bytes, codes, &mut |at, entry| {
+                    each(first + at, IndexEntry::decode(entry))
+                });
+            })
+        })?;
+        rest.into_iter().for_each(|(offset, entry)| each(offset, entry));
+        Ok(())
+    }
+
+    /// Returns the number of entries that are not in files yet.
+    pub fn in_memory(&self) -> usize {
+        self.state.0.lock().entries.len() / INDEX_ENTRY_BYTES as usize
+    }
+
+    /// Updates the list of files, which another process creates and deletes, and raises `min` to
+    /// the first message at or after `start`.
+    pub(super) fn refresh(&self, start: Position) -> Result<()> {
+        self.files.refresh()?;
+        self.raise_min(start)
+    }
+
+    /// Discards all messages. The next message may have any offset.
+    pub(super) fn reset(&self) {
+        let mut state = self.state.0.lock();
+        *state = PendingEntries::default();
+        let max = self.max.load(Ordering::Acquire);
+        self.min.store(max, Ordering::Release);
+    }
+
+    /// Like [`ConsumeQueue::raise_min`], and deletes the files wholly below `min`. Returns their
+    /// number.
+    ///
+    /// Offsets are never reused: if no message is left, `min` equals `max`.
+    pub(super) fn remove_before(&self, start: Position) -> Result<usize> {
+        self.raise_min(start)?;
+        self.files.remove_before(self.entry_bounds().min.get(), start)
+    }
+
+    /// Raises `min` to the first message at or after `start`, the start of the log.
+    pub(super) fn raise_min(&self, start: Position) -> Result<()> {
+        let min = self.first_at(start)?;
+        self.min.fetch_max(min, Ordering::AcqRel);
+        Ok(())
+    }
+
+    /// Returns the first offset whose record is at or after `start`. Uses a binary search that
+    /// skips fillers.
+    pub fn first_at(&self, start: Position) -> Result<u64> {
+        let bounds = self.entry_bounds();
+        let (mut low, mut high) = (bounds.min.get(), bounds.max.get());
+        let mut first = high;
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.next_entry(middle, high)? {
+                Some((offset, entry)) if entry.position < start => low = offset + 1,
+                Some((offset, _)) => (first, high) = (offset, middle),
+                None => high = middle,
+            }
+        }
+        Ok(first)
+    }
+
+    /// Returns the entry at `offset` if it is in a file. `file` caches the file that was used last,
+    /// for callers that read many single entries.
+    pub fn entry_in(
+        &self,
+        file: &mut Option<EntryFile>,
+        offset: u64,
+    ) -> Result<Option<IndexEntry>> {
+        match offset < self.written.load(Ordering::Acquire) {
+            true => self.files.get_cached(file, offset),
+            false => Ok(None),
+        }
+    }
+
+    /// Returns the first entry of `from..to` that is not a filler, with its offset.
+    pub fn next_entry(&self, mut from: u64, to: u64) -> Result<Option<(u64, IndexEntry)>> {
+        let mut step = 1;
+        let mut found = None;
+        while from < to && found.is_none() {
+            let end = to.min(from + step);
+            let mut check = |offset: QueueOffset, entry: Option<IndexEntry>| {
+                let entry = entry.filter(|entry| !entry.is_filler());
+                found = found.or(entry.map(|entry| (offset.get(), entry)));
+            };
+            self.visit(QueueOffset::new(from), QueueOffset::new(end), &mut check)?;
+            (from, step) = (end, (step * 2).min(4096));
+        }
+        Ok(found)
+    }
+
+    /// Returns the position of the first message at or after `from`, if there is one.
+    pub fn position_from(&self, from: QueueOffset) -> Result<Option<Position>> {
+        let Bounds { min, max } = self.bounds();
+        let found = self.next_entry(from.max(min).get(), max.get())?;
+        Ok(found.map(|(_, entry)| entry.position))
+    }
+}
+
+impl PendingEntries {
+    fn end(&self) -> u64 {
+        self.first + self.entries.len() as u64 / INDEX_ENTRY_BYTES
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+    use std::sync::atomic::AtomicBool;
+
+    use super::*;
+    use crate::disk::{Access, MemDisk};
+    use crate::segment::Budget;
+
+    const APPENDS: u64 = 3_000_000;
+
+    /// Returns the next offset after `APPENDS` appends, while another thread publishes
+    /// continuously.
+    fn append_while_publishing() -> u64 {
+        let (disk, budget) = (Arc::new(MemDisk::new()), Budget::new(2));
+        let (file_len, segment_len) = (400, 4096);
+        let storage = QueueStorage { disk, budget, file_len, segment_len, access: Access::Read };
+        let queue = ConsumeQueue::empty("orders", 0, &storage, "/queue".into());
+        let (ready, done) = (Barrier::new(2), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                ready.wait();
+                while !done.load(Ordering::Relaxed) {
+                    queue.raise_next(0);
+                }
+            });
+            ready.wait();
+            (0..APPENDS).for_each(|_| queue.advance(1));
+            done.store(true, Ordering::Relaxed);
+        });
+        queue.next()
+    }
+
+    /// The index step once wrote back an offset that it had read before a concurrent append. The
+    /// offset was assigned twice, and the second message never appeared in its queue.
+    #[test]
+    fn publish_never_lowers_the_next_offset() {
+        for _ in 0..8 {
+            assert_eq!(append_while_publishing(), APPENDS);
+        }
+    }
+}

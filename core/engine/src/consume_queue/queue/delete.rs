@@ -1,0 +1,45 @@
+//! Deleted topics. A queue hides its deleted messages but keeps their index entries, so that it
+//! still matches the log.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use crate::consume_queue::{ConsumeQueue, Queues};
+use crate::record::MessageView;
+
+impl ConsumeQueue {
+    /// Returns the offset below which all messages were deleted with their topic.
+    #[must_use]
+    pub fn deleted_below(&self) -> u64 {
+        self.deleted_below.load(Ordering::Acquire)
+    }
+
+    /// Returns true if the topic was deleted, and the queue has had no message since.
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
+        (1..=self.deleted_below()).contains(&self.bounds().max.get())
+    }
+}
+
+impl Queues {
+    /// Returns [`ConsumeQueue::deleted_below`] by topic and number, where it is not 0.
+    #[must_use]
+    pub fn deletions(&self) -> BTreeMap<(String, u32), u64> {
+        let deleted = self.iter().filter(|queue| queue.deleted_below() > 0);
+        deleted.map(|own| ((own.topic().to_owned(), own.id()), own.deleted_below())).collect()
+    }
+
+    /// Sets [`ConsumeQueue::deleted_below`] of the given queues.
+    pub fn set_deletions(&self, deletions: &BTreeMap<(String, u32), u64>) {
+        for ((topic, id), &end) in deletions {
+            self.find_or_create(topic, *id).deleted_below.store(end, Ordering::Release);
+        }
+    }
+
+    /// Returns true if the message was deleted with its topic.
+    #[must_use]
+    pub fn is_deleted(&self, view: &MessageView<'_>) -> bool {
+        let queue = self.find(view.topic(), view.queue()).filter(|_| view.has_index_entry());
+        queue.is_some_and(|queue| view.queue_offset() < queue.deleted_below())
+    }
+}

@@ -1,0 +1,32 @@
+//! The directories of a store. [`Directories`] owns them: it finds and identifies them, measures
+//! their disks, and creates the segment files in them.
+
+mod allocate;
+mod change;
+mod directories;
+mod inventory;
+mod probe;
+mod registry;
+mod reserve;
+mod resolve;
+pub mod root;
+mod space;
+#[cfg(test)]
+mod tests;
+mod watermarks;
+
+pub use crate::disk::PRIVATE_DIR;
+
+pub use allocate::ROCKETMQ_SEGMENT_BYTES;
+pub use directories::Directories;
+pub use inventory::{
+    Fault, Inventory, aside_dirs, files_aside, find_aside, remove_unnamed_files, set_aside,
+};
+pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, is_lost};
+pub use resolve::{current_directories, resolve, split_lists};
+pub use root::{
+    check_ownership, default_directory, read_registry, refuse_dledger_root,
+    refuse_segment_directory,
+};
+pub use space::SpaceSignal;
+pub use watermarks::SavedWatermarks;

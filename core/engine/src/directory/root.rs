@@ -1,0 +1,236 @@
+//! The root directory of a store: reads and writes the registry, rejects paths that are not a root,
+//! and prevents a copied store from changing directories of the original.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::registry::{parse_label, root_of_label};
+use super::{PRIVATE_DIR, Registry};
+use crate::base::offsets::Position;
+use crate::disk::{Access, Disk, EntryKind, ok_unless_exhausted};
+use crate::error::{Error, ErrorKind, Result};
+use crate::layout::REGISTRY;
+use crate::options::Role;
+use crate::record::{DLEDGER_PREFIX_BYTES, is_dledger_entry};
+use crate::retention::Directory;
+use crate::segment::name::parse_segment_name;
+
+/// Returns the default segment directory, which RocketMQ uses, too.
+#[must_use]
+pub fn default_directory(root: &Path) -> PathBuf {
+    root.join("commitlog")
+}
+
+/// Returns the path of a store's registry.
+#[must_use]
+pub fn registry_path(root: &Path) -> PathBuf {
+    root.join(PRIVATE_DIR).join(REGISTRY)
+}
+
+/// Reads the registry of the store at `root`, if it exists. Paths relative to the root are made
+/// absolute.
+///
+/// # Errors
+/// `Version` or `Corrupt` as [`Registry::decode`].
+pub fn read_registry(disk: &dyn Disk, root: &Path) -> Result<Option<Registry>> {
+    let path = registry_path(root);
+    let Some(bytes) = disk.read(&path)? else { return Ok(None) };
+    let mut registry = Registry::decode(&String::from_utf8_lossy(&bytes), &path)?;
+    resolve_paths(disk, root, &mut registry)?;
+    Ok(Some(registry))
+}
+
+/// Writes the registry atomically and durably if it changed. Paths of directories inside the root
+/// are stored relative to it, so that a copy of the store refers to its own directories.
+pub fn write_registry(disk: &dyn Disk, root: &Path, registry: &Registry) -> Result<()> {
+    let mut named = registry.clone();
+    for entry in &mut named.directories {
+        if let Ok(below) = entry.path.strip_prefix(root) {
+            entry.path = below.to_owned();
+        }
+    }
+    let (path, text) = (registry_path(root), named.encode());
+    if disk.read(&path)?.as_deref() == Some(text.as_bytes()) {
+        return Ok(());
+    }
+    disk.make_dir(&root.join(PRIVATE_DIR))?;
+    disk.replace(&path, text.as_bytes())
+}
+
+/// Sets the label of `dir`, directory `id` of the store at `root`, unless it is already set.
+pub fn put_label(
+    disk: &Arc<dyn Disk>,
+    root: &Path,
+    registry: &Registry,
+    id: u64,
+    dir: &Path,
+) -> Result<()> {
+    let label = match dir.starts_with(root) {
+        true => registry.label(id),
+        false => registry.label_outside(id, root),
+    };
+    if disk.label(dir)?.as_deref() != Some(&label) {
+        disk.set_label(dir, Some(&label))?;
+    }
+    Ok(())
+}
+
+/// Returns true if the directory contains segment files.
+pub fn holds_segments(disk: &dyn Disk, dir: &Path) -> Result<bool> {
+    let mut entries = disk.list(dir)?.into_iter();
+    Ok(entries
+        .any(|entry| entry.kind == EntryKind::File && parse_segment_name(&entry.name).is_some()))
+}
+
+/// Returns an error if `path` is a segment directory, because opening a store there would create a
+/// store inside another one.
+///
+/// # Errors
+/// `Invalid`, with the root of the store that contains the segments, if it is known.
+pub fn refuse_segment_directory(disk: &dyn Disk, path: &Path) -> Result<()> {
+    let is_directory = |stat: &crate::disk::Stat| stat.kind == EntryKind::Directory;
+    let Some(stat) = disk.stat(path)?.filter(is_directory) else { return Ok(()) };
+    let dir = stat.canonical;
+    if disk.stat(&registry_path(&dir))?.is_some() {
+        return Ok(());
+    }
+    let label = disk.label(&dir)?.filter(|label| parse_label(label).is_some());
+    if label.is_none() && !holds_segments(disk, &dir)? {
+        return Ok(());
+    }
+    let above = dir.parent().filter(|above| is_root(disk, above)).map(Path::to_owned);
+    let suggested = label.as_deref().and_then(root_of_label).or(above);
+    let suggested = suggested.map(|root| format!("; did you mean the store {}?", root.display()));
+    let text = format!("this is a segment directory, not a store{}", suggested.unwrap_or_default());
+    Err(Error::new(ErrorKind::Invalid, text).at(path))
+}
+
+/// Returns an error if `root` is the root of a RocketMQ broker that replicates its log with
+/// DLedger, because opening a store there would create a second log.
+///
+/// # Errors
+/// `Invalid`, with the path of the DLedger log.
+pub fn refuse_dledger_root(disk: &dyn Disk, root: &Path) -> Result<()> {
+    if disk.stat(root)?.is_none_or(|stat| stat.kind != EntryKind::Directory) {
+        return Ok(());
+    }
+    for entry in disk.list(root)? {
+        let data = root.join(&entry.name).join("data");
+        if entry.name.starts_with("dledger-") && disk.stat(&data)?.is_some() {
+            return Err(dledger(&data));
+        }
+    }
+    Ok(())
+}
+
+/// Returns an error if the segment is part of a DLedger log. Each of its records follows a header
+/// of 48 bytes, so it would be reported as corrupt.
+///
+/// # Errors
+/// `Invalid`. Files that cannot be read are ignored here.
+pub(super) fn refuse_dledger_segment(disk: &dyn Disk, path: &Path, base: Position) -> Result<()> {
+    let mut start = [0; DLEDGER_PREFIX_BYTES];
+    let read = disk.open(path, Access::Read).and_then(|file| file.read_at(0, &mut start));
+    let is_entry = read.is_ok() && is_dledger_entry(&start, base.get());
+    if is_entry { Err(dledger(path)) } else { Ok(()) }
+}
+
+fn dledger(path: &Path) -> Error {
+    let text = "logs that RocketMQ replicates with DLedger (enableDLegerCommitLog) are not \
+                supported";
+    Error::new(ErrorKind::Invalid, text).at(path)
+}
+
+/// Returns true if the directory is the root of a store, created by spanlog or RocketMQ.
+pub(super) fn is_root(disk: &dyn Disk, dir: &Path) -> bool {
+    let exists = |path: &Path| matches!(disk.stat(path), Ok(Some(_)));
+    exists(&registry_path(dir)) || exists(&default_directory(dir))
+}
+
+/// Returns an error if the store at `root` must not change the directory `dir`, for one of two
+/// reasons:
+///
+/// * `dir` is outside the root, and its label names another root, whose registry contains the same
+///   store: this store is a copy. If the other root no longer exists, this store was moved and may
+///   use the directory.
+/// * `dir` is outside the root and has no label of a store, and the caller did not pass it as an
+///   option (`named`). The registry of a store from another machine can contain the path of any
+///   directory on this one.
+///
+/// # Errors
+/// `Foreign`, in the first case with the other root.
+pub fn check_ownership(disk: &dyn Disk, root: &Path, dir: &Path, is_requested: bool) -> Result<()> {
+    let label = disk.label(dir)?.unwrap_or_default();
+    if parse_label(&label).is_none() && !is_requested && !dir.starts_with(root) {
+        let text = "the directory is registered but has no label of the store; if it belongs to \
+                    the store, pass it as one of the directories";
+        return Err(Error::new(ErrorKind::Foreign, text).at(dir));
+    }
+    let (Some((store, _)), Some(other)) = (parse_label(&label), root_of_label(&label)) else {
+        return Ok(());
+    };
+    let identity = |path: &Path| {
+        let stat = ok_unless_exhausted(disk.stat(path))?.flatten();
+        Ok::<_, Error>(stat.map(|stat| (stat.device, stat.inode)))
+    };
+    let has_same_store = ok_unless_exhausted(read_registry(disk, &other))?
+        .flatten()
+        .is_some_and(|known| known.store == store);
+    if dir.starts_with(root) || !has_same_store || identity(&other)? == identity(root)? {
+        return Ok(());
+    }
+    let text = format!(
+        "the directory belongs to the store {}, and this store is a copy of it; open the copy \
+         read-only, or take over the directory with the option `adopt`",
+        other.display()
+    );
+    Err(Error::new(ErrorKind::Foreign, text).at(dir))
+}
+
+/// Returns true if the store was copied without its labels. An empty directory inside the root is
+/// then really empty, and not a mount point whose disk is offline.
+pub(super) fn labels_are_lost(disk: &dyn Disk, root: &Path, registry: &Registry) -> Result<bool> {
+    let below = |entry: &&Directory| entry.path.starts_with(root) && entry.role != Role::ReadOnly;
+    for entry in registry.directories.iter().filter(below) {
+        if ok_unless_exhausted(disk.label(&entry.path))? == Some(None)
+            && ok_unless_exhausted(holds_segments(disk, &entry.path))? == Some(true)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Makes the paths in a registry absolute; those of directories inside the root are relative to it.
+/// Old registries contain only absolute paths: if the former root no longer exists or is another
+/// store, its directories are searched for in this root.
+pub(super) fn resolve_paths(disk: &dyn Disk, root: &Path, registry: &mut Registry) -> Result<()> {
+    for entry in &mut registry.directories {
+        entry.path = root.join(&entry.path);
+    }
+    for at in 0..registry.directories.len() {
+        let Directory { id, path, .. } = &registry.directories[at];
+        let (Some(old), Some(name)) = (path.parent(), path.file_name()) else { continue };
+        let own = root.join(name);
+        let is_abandoned = || {
+            matches!(disk.stat(old), Ok(None))
+                || matches!(disk.stat(&registry_path(old)), Ok(Some(_)))
+        };
+        let is_free = registry.directories.iter().all(|other| other.path != own);
+        let may_have_moved = !path.starts_with(root) && is_free && is_abandoned();
+        if may_have_moved && has_id(disk, registry, *id, &own)? {
+            registry.directories[at].path = own;
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if `dir` is directory `id` of the store. A directory without a label matches if it
+/// contains segments.
+fn has_id(disk: &dyn Disk, registry: &Registry, id: u64, dir: &Path) -> Result<bool> {
+    match ok_unless_exhausted(disk.label(dir))? {
+        Some(Some(label)) => Ok(parse_label(&label) == Some((registry.store, id))),
+        Some(None) => Ok(ok_unless_exhausted(holds_segments(disk, dir))? == Some(true)),
+        None => Ok(false),
+    }
+}

@@ -1,0 +1,104 @@
+//! The clock of a store or a record queue.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use super::os::{coarse_ms, local_hour, precise_ms};
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// The current time: that of the operating system, or one that only the caller changes, for tests
+/// and simulations.
+///
+/// ```
+/// use spanlog::Clock;
+/// let clock = Clock::system();
+/// assert!(clock.local_hour(clock.now_ms()) < 24);
+///
+/// let clock = Clock::manual(7_200_000);
+/// clock.advance(60_000);
+/// assert_eq!(clock.now_ms(), 7_260_000);
+/// assert_eq!(clock.local_hour(clock.now_ms()), 2);
+/// ```
+#[derive(Debug)]
+pub struct Clock {
+    /// The time of a manual clock, in ms.
+    manual_ms: Option<AtomicI64>,
+}
+
+impl Clock {
+    /// Returns the operating system's clock, read at tick resolution: up to a few milliseconds
+    /// late, but cheap.
+    #[must_use]
+    pub fn system() -> Self {
+        Self { manual_ms: None }
+    }
+
+    /// Creates a clock that stands still at `now_ms` until it is set. Its local time is UTC.
+    #[must_use]
+    pub fn manual(now_ms: i64) -> Self {
+        Self { manual_ms: Some(AtomicI64::new(now_ms)) }
+    }
+
+    /// Returns the milliseconds since 1970-01-01 UTC. The value may stand still or jump, even
+    /// backwards.
+    #[must_use]
+    pub fn now_ms(&self) -> i64 {
+        match &self.manual_ms {
+            None => coarse_ms(),
+            Some(time) => time.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Returns true if only the caller changes the time.
+    pub fn is_manual(&self) -> bool {
+        self.manual_ms.is_some()
+    }
+
+    /// Returns the time from which delays count. From [`Clock::now_ms`], they would end early.
+    pub fn delay_start_ms(&self) -> i64 {
+        if self.is_manual() { self.now_ms() } else { precise_ms() }
+    }
+
+    /// Returns the hour of the day in local time, 0 to 23, at `now_ms`.
+    #[must_use]
+    pub fn local_hour(&self, now_ms: i64) -> u32 {
+        match &self.manual_ms {
+            None => local_hour(now_ms.div_euclid(1000)).unwrap_or(0),
+            Some(_) => now_ms.div_euclid(HOUR_MS).rem_euclid(24) as u32,
+        }
+    }
+
+    /// Sets the time of a manual clock. It may go backwards.
+    ///
+    /// # Panics
+    /// If this is the operating system's clock.
+    pub fn set(&self, now_ms: i64) {
+        self.manual_time().store(now_ms, Ordering::Relaxed);
+    }
+
+    /// Advances a manual clock by `by_ms`, which may be negative.
+    ///
+    /// # Panics
+    /// If this is the operating system's clock.
+    pub fn advance(&self, by_ms: i64) {
+        self.manual_time().fetch_add(by_ms, Ordering::Relaxed);
+    }
+
+    fn manual_time(&self) -> &AtomicI64 {
+        self.manual_ms.as_ref().expect("only a manual clock can be set")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_hour_is_correct_before_1970() {
+        let clock = Clock::manual(0);
+        for (now_ms, hour) in [(0, 0), (-1, 23), (25 * HOUR_MS, 1), (24 * HOUR_MS - 1, 23)] {
+            clock.set(now_ms);
+            assert_eq!(clock.local_hour(clock.now_ms()), hour, "{now_ms}");
+        }
+    }
+}

@@ -1,0 +1,466 @@
+//! Memory mappings: the only type through which file contents are read and appended.
+//!
+//! # Why the unsafe code is sound
+//!
+//! - **No mutable slice is ever created.** Writes go through [`MapWriter`], which copies through a
+//!   raw pointer. A map has at most one writer at a time.
+//! - **Shared slices are created only below a [`Published`] token.** A token comes from loading a
+//!   watermark with acquire ordering, after the writer has stored it with release ordering. The
+//!   writer writes only at or above the watermark, so the bytes of a slice do not change while it
+//!   exists. [`Published::all`] is only for the single thread that runs while a store opens, and
+//!   for files that are no longer written.
+//! - **Callers of [`File::zero`](super::File::zero) and [`File::write_at`](super::File::write_at)**
+//!   follow the same rule: they change only bytes above every published watermark.
+//! - **Words** are loaded and stored as aligned atomics, in files of which no slices are taken.
+//! - **A slice keeps its map alive**, and a map keeps its memory alive. A removed file
+//!   stays usable until its last map is dropped.
+//! - **Other programs** that write to or truncate the files of an open store are outside the model.
+//!   The store is locked, and its files are preallocated, so that a store to a mapping cannot fail
+//!   for lack of disk space.
+#![allow(unsafe_code)]
+
+use std::fmt;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::ptr;
+use std::slice;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering, compiler_fence};
+
+use memmap2::{MmapMut, MmapRaw};
+
+use super::changes::Changes;
+use super::os::{detach_file, populate, prefer_huge_pages, release_pages, unmap};
+use super::resident::{PopulatedParts, populate_once};
+use super::{Access, File, Slice};
+use crate::base::sync::{Mutex, MutexGuard};
+use crate::base::watermark::Published;
+use crate::error::{Error, Result};
+
+/// Number of bytes at the start of a batch that are stored last.
+pub const HEAD_BYTES: usize = 8;
+
+/// Checks that a range is within `len` bytes and returns its start.
+///
+/// # Panics
+/// If it is not: callers clamp or reserve the range before.
+fn within(len: usize, at: u64, bytes: usize) -> usize {
+    let end = at.checked_add(bytes as u64).filter(|end| *end <= len as u64);
+    assert!(end.is_some(), "range out of bounds: {bytes} bytes at {at}, length {len}");
+    at as usize
+}
+
+/// The contents of one file in memory. Any number of threads may read; `Map::writer` returns the
+/// only writer. Writes become durable through [`File::sync`](super::File::sync), not through this
+/// type.
+pub struct Map {
+    /// Address of the first byte. It is atomic because threads cannot share a plain pointer.
+    base: AtomicPtr<u8>,
+    len: usize,
+    access: Access,
+    writing: AtomicBool,
+    prefers_huge_pages: AtomicBool,
+    populated: PopulatedParts,
+    /// Owns the memory. All maps of an in-memory file share it.
+    memory: Arc<MmapRaw>,
+    /// The path to report in errors. None if the map does not belong to a file of the operating
+    /// system.
+    path: Option<PathBuf>,
+    /// Tracks the changes to an in-memory file.
+    changes: Option<Arc<Mutex<Changes>>>,
+}
+
+impl Map {
+    /// Creates a map of a file. `path` is reported in errors.
+    pub(super) fn file(mapping: MmapRaw, access: Access, path: &Path) -> Arc<Self> {
+        Arc::new(Self { path: Some(path.to_owned()), ..Self::new(Arc::new(mapping), access) })
+    }
+
+    /// Creates a map of immutable bytes, for a record that was copied from several files.
+    ///
+    /// # Errors
+    /// `Io` if the process has no memory left.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Arc<Self>> {
+        let mut memory = allocate(bytes.len())?;
+        memory.copy_from_slice(bytes);
+        Ok(Arc::new(Self::new(Arc::new(memory.into()), Access::Read)))
+    }
+
+    fn new(memory: Arc<MmapRaw>, access: Access) -> Self {
+        let base = AtomicPtr::new(memory.as_mut_ptr());
+        let len = memory.len();
+        let (writing, prefers_huge_pages, populated, path, changes) = Default::default();
+        Self { base, len, access, writing, prefers_huge_pages, populated, memory, path, changes }
+    }
+
+    #[inline]
+    fn address(&self, offset: usize) -> *mut u8 {
+        self.base.load(Ordering::Relaxed).wrapping_add(offset)
+    }
+
+    /// Returns the length in bytes, which is that of the file when it was mapped.
+    #[must_use]
+    pub fn len_bytes(&self) -> u64 {
+        self.len as u64
+    }
+
+    /// Lets go of the file without freeing memory, if the caller has the only reference. For the
+    /// fork handler.
+    pub(crate) fn abandon(cached: &mut Option<Arc<Self>>) {
+        let Some(map) = cached.take_if(|map| map.path.is_some() && Arc::strong_count(map) == 1)
+        else {
+            return;
+        };
+        // SAFETY: the only reference is forgotten below, and the memory of a file is not shared.
+        unsafe { detach_file(&map.memory) };
+        std::mem::forget(map);
+    }
+
+    /// Returns true if the map may be written to.
+    #[must_use]
+    pub(crate) fn is_writable(&self) -> bool {
+        self.access == Access::Write
+    }
+
+    /// Returns the bytes of `range`, or `None` if the range is not entirely published or not within
+    /// the map. `range` and `published` count from the start of the file: see
+    /// [`Published::relative_to`].
+    #[must_use]
+    #[inline]
+    pub fn bytes(&self, range: Range<u64>, published: Published) -> Option<&[u8]> {
+        let readable = published.end().get().min(self.len as u64);
+        if range.start > range.end || range.end > readable {
+            return None;
+        }
+        let start = range.start as usize;
+        let len = (range.end - range.start) as usize;
+        // SAFETY: the range is within the memory that `self` keeps alive, and it is published, so
+        // it is not written while the slice exists (see the module docs).
+        Some(unsafe { slice::from_raw_parts(self.address(start), len) })
+    }
+
+    /// Returns the same bytes as [`Map::bytes`] in an owned slice that keeps the map alive.
+    #[must_use]
+    pub fn slice(self: &Arc<Self>, range: Range<u64>, published: Published) -> Option<Slice> {
+        self.bytes(range.clone(), published)?;
+        Some(Slice::mapped(Arc::clone(self), range))
+    }
+
+    /// Returns the writer of this map, or `None` if the map is read-only or another writer exists.
+    #[must_use]
+    pub fn writer(self: &Arc<Self>) -> Option<MapWriter> {
+        if !self.is_writable() || self.writing.swap(true, Ordering::Acquire) {
+            return None;
+        }
+        self.prefer_huge_pages();
+        Some(MapWriter { map: Arc::clone(self) })
+    }
+
+    /// Requests huge pages. A flush write-protects each page separately and sends a TLB shootdown
+    /// to all processors for each. With pages of 2 MiB, that takes a quarter of the time.
+    pub(crate) fn prefer_huge_pages(&self) {
+        if self.path.is_some() && !self.prefers_huge_pages.swap(true, Ordering::Relaxed) {
+            prefer_huge_pages(&self.memory);
+        }
+    }
+
+    /// Prefetches the cache lines of the `len` bytes at `at` without waiting for them. Bytes
+    /// outside of the map and beyond the first 2 KiB are ignored.
+    #[inline]
+    pub fn prefetch(&self, at: u64, len: u32) {
+        let end = at.saturating_add(u64::from(len.min(MAX_PREFETCH_BYTES))).min(self.len as u64);
+        // Maps are aligned to cache lines.
+        for line in (at - at % LINE_BYTES as u64..end).step_by(LINE_BYTES) {
+            prefetch_line(self.address(line as usize));
+        }
+    }
+
+    /// Locks and returns the change tracker of an in-memory file. Other maps have none.
+    pub(super) fn changes(&self) -> Option<MutexGuard<'_, Changes>> {
+        self.changes.as_ref().map(|changes| changes.lock())
+    }
+
+    /// Returns `count` consecutive words at byte `at`.
+    ///
+    /// # Panics
+    /// If they are not aligned or not within the map.
+    #[inline]
+    fn words(&self, at: u64, count: usize) -> &[AtomicU32] {
+        let len = count * size_of::<AtomicU32>();
+        let address = self.address(within(self.len, at, len)).cast::<AtomicU32>();
+        assert!(address.is_aligned(), "unaligned word at {at}");
+        // SAFETY: the words are aligned and within the memory that `self` keeps alive, and no other
+        // slices exist of a file of words (see the module docs).
+        unsafe { slice::from_raw_parts(address, count) }
+    }
+
+    /// Loads the big-endian word at byte `at`. A thread that loads a word also sees everything that
+    /// was stored before it.
+    ///
+    /// # Panics
+    /// As [`Map::words`].
+    #[inline]
+    pub(crate) fn load_word(&self, at: u64) -> u32 {
+        u32::from_be(self.words(at, 1)[0].load(Ordering::Acquire))
+    }
+
+    /// Loads the two words at byte `at` as one number. It is not atomic: another thread may store
+    /// between the two loads.
+    #[inline]
+    pub(crate) fn load_u64(&self, at: u64) -> u64 {
+        u64::from(self.load_word(at)) << 32 | u64::from(self.load_word(at + 4))
+    }
+
+    /// Stores consecutive words at byte `at` in ascending order, each with release ordering.
+    ///
+    /// # Panics
+    /// As [`Map::words`], and if the map is read-only.
+    #[inline]
+    pub(crate) fn store_words<const N: usize>(&self, at: u64, values: [u32; N]) {
+        assert!(self.is_writable(), "the map is read-only");
+        let mut changes = self.changes();
+        for (word, value) in self.words(at, N).iter().zip(values) {
+            word.store(value.to_be(), Ordering::Release);
+        }
+        if let Some(changes) = &mut changes {
+            changes.mark_written(at..at + size_of_val(&values) as u64);
+        }
+    }
+
+    /// Unmaps all maps that have no other owner, with as few system calls as possible: see
+    /// `os::pages::unmap`.
+    pub(crate) fn unmap_all(maps: Vec<Arc<Self>>) {
+        let unused = maps.into_iter().filter_map(Arc::into_inner);
+        unmap(unused.filter_map(|map| Arc::into_inner(map.memory)));
+    }
+
+    /// Like [`Map::populate`] for reading, but with one system call per part of the map instead of
+    /// one per call. For random access, where the system call would take longer than the access
+    /// itself.
+    ///
+    /// # Errors
+    /// As [`Map::populate`].
+    pub(crate) fn make_resident(&self, range: Range<u64>) -> Result<()> {
+        let populate = |part| self.populate(part, Access::Read);
+        populate_once(&self.populated, self.len as u64, range, populate)
+    }
+
+    /// Makes a range durable (msync).
+    pub(super) fn sync(&self, range: Range<u64>) -> io::Result<()> {
+        assert!(self.path.is_some(), "only a map of a file can be synced");
+        let len = (range.end - range.start) as usize;
+        let start = within(self.len, range.start, len);
+        release_pages(&self.memory, start, len);
+        self.memory.flush_range(start, len)
+    }
+
+    /// Brings the pages of a range into memory for reading or for writing (prefault), so that later
+    /// accesses neither block nor fail. The range is clamped to the map. Does nothing for in-memory
+    /// files, on macOS and before Linux 5.14.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Io`](crate::ErrorKind::Io) if the disk cannot read the bytes, or is full where
+    /// a sparse file needs a block. An access would raise SIGBUS instead and kill the process.
+    pub fn populate(&self, range: Range<u64>, access: Access) -> Result<()> {
+        let Some(path) = &self.path else { return Ok(()) };
+        let end = range.end.min(self.len as u64);
+        if range.start >= end {
+            return Ok(());
+        }
+        let start = range.start as usize;
+        let len = (end - range.start) as usize;
+        populate(&self.memory, access, start, len).map_err(|error| {
+            Error::io("load file pages into memory", path, error)
+                .with_offset(range.start)
+                .with_limit(end)
+        })
+    }
+}
+
+/// In-memory files. All writers of such a file lock its changes.
+impl Map {
+    /// Creates a writable map of a new in-memory file with `len` zero bytes.
+    ///
+    /// # Panics
+    /// If the process has no memory left.
+    pub(super) fn zeroed(len: u64) -> Arc<Self> {
+        let len = usize::try_from(len).expect("an in-memory file fits into the address space");
+        let memory = allocate(len).expect("there is memory for an in-memory file");
+        let changes = Some(Arc::default());
+        Arc::new(Self { changes, ..Self::new(Arc::new(memory.into()), Access::Write) })
+    }
+
+    /// Returns another map of the same in-memory file.
+    pub(super) fn share(&self, access: Access) -> Arc<Self> {
+        let changes = self.changes.clone();
+        Arc::new(Self { changes, ..Self::new(Arc::clone(&self.memory), access) })
+    }
+
+    /// Returns true if there are other maps of the same in-memory file.
+    pub(super) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.memory) > 1
+    }
+
+    /// Copies `bytes` to offset `at`. Requires: the range is above every published watermark.
+    pub(super) fn write(&self, at: u64, bytes: &[u8]) {
+        let target = self.address(within(self.len, at, bytes.len()));
+        let mut changes = self.changes();
+        // SAFETY: the range is within the map, and no slice of it exists (see the module docs).
+        unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), target, bytes.len()) };
+        if let Some(changes) = &mut changes {
+            changes.mark_written(at..at + bytes.len() as u64);
+        }
+    }
+
+    /// Zeroes a range. Blocks that are entirely within it count as unwritten again.
+    pub(super) fn clear(&self, range: Range<u64>) {
+        let len = usize::try_from(range.end - range.start).expect("the range is within the map");
+        let target = self.address(within(self.len, range.start, len));
+        let mut changes = self.changes();
+        // SAFETY: the range is within the map, and no slice of it exists (see the module docs).
+        unsafe { ptr::write_bytes(target, 0, len) };
+        if let Some(changes) = &mut changes {
+            changes.mark_zeroed(range);
+        }
+    }
+
+    /// Fills `bytes` from offset `at`.
+    pub(super) fn read(&self, at: u64, bytes: &mut [u8]) {
+        let _changes = self.changes();
+        self.copy_to(at, bytes);
+    }
+
+    /// Copies the bytes of `range` that changed since the last call into `durable`.
+    pub(super) fn sync_into(&self, durable: &mut [u8], range: Range<u64>) {
+        let Some(mut changes) = self.changes() else { return };
+        let dirty = changes.take_dirty(range);
+        self.copy_to(dirty.start, &mut durable[dirty.start as usize..dirty.end as usize]);
+    }
+
+    /// Fills `bytes` from offset `at`. Requires: the changes are locked.
+    fn copy_to(&self, at: u64, bytes: &mut [u8]) {
+        let source = self.address(within(self.len, at, bytes.len()));
+        // SAFETY: the range is within the map, and all writers of these bytes hold the same lock.
+        unsafe { ptr::copy_nonoverlapping(source, bytes.as_mut_ptr(), bytes.len()) };
+    }
+}
+
+/// Allocates `len` zero bytes.
+fn allocate(len: usize) -> Result<MmapMut> {
+    MmapMut::map_anon(len).map_err(|error| Error::io("allocate memory", Path::new("memory"), error))
+}
+
+impl fmt::Debug for Map {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Map")
+            .field("path", &self.path)
+            .field("len", &self.len)
+            .field("access", &self.access)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The only writer of a [`Map`]. The log protects it with the append lock.
+#[derive(Debug)]
+pub struct MapWriter {
+    map: Arc<Map>,
+}
+
+impl MapWriter {
+    /// Copies `bytes` to offset `at`. Requires: the range is above every published watermark.
+    ///
+    /// The first 8 bytes are stored last. If the process is killed during the copy, the first
+    /// record of the batch starts with zeros, and recovery stops there.
+    ///
+    /// # Panics
+    /// If the range is not within the map. The caller reserves it before.
+    #[inline]
+    pub fn put(&mut self, at: u64, bytes: &[u8]) {
+        let target = self.map.address(within(self.map.len, at, bytes.len()));
+        let mut changes = self.map.changes();
+        // SAFETY: the range is within the map and above every watermark (see the module docs).
+        unsafe { store(target, bytes) };
+        // Prefetch the destination of the next record. Otherwise releasing the append lock, which
+        // waits for all stores, stalls until each of these cache lines has arrived from memory.
+        self.map.prefetch(at + bytes.len() as u64, bytes.len() as u32);
+        if let Some(changes) = &mut changes {
+            changes.mark_written(at..at + bytes.len() as u64);
+        }
+    }
+
+    /// Like [`MapWriter::put`], but by a system call on the mapped `file`, so that only the changed
+    /// blocks become dirty: see [`WriteGauge`](super::WriteGauge).
+    ///
+    /// If that fails, the mapping is used. A slow writer thus needs no more resources than a fast
+    /// one, and a failing disk is handled in one place: by the next flush.
+    ///
+    /// # Errors
+    /// As [`Map::populate`].
+    pub fn put_sparingly(
+        &mut self,
+        file: Result<Arc<dyn File>>,
+        at: u64,
+        bytes: &[u8],
+    ) -> Result<()> {
+        if let Err(error) = file.and_then(|file| file.write_head_last(at, bytes, HEAD_BYTES)) {
+            log::debug!("writing through the mapping instead: {error}");
+            self.map.populate(at..at + bytes.len() as u64, Access::Write)?;
+            self.put(at, bytes);
+        }
+        Ok(())
+    }
+}
+
+/// Size of a cache line in bytes.
+const LINE_BYTES: usize = 64;
+
+/// Prefetches the cache lines of a `part` of `bytes` without waiting for them. Bytes out of bounds
+/// are ignored. Useful when the needed bytes are far apart: other work continues while they arrive.
+#[inline]
+pub fn prefetch(bytes: &[u8], part: Range<usize>) {
+    let end = part.end.min(bytes.len());
+    let into_line = bytes.as_ptr().addr().wrapping_add(part.start) % LINE_BYTES;
+    for line in (part.start.saturating_sub(into_line)..end).step_by(LINE_BYTES) {
+        prefetch_line(bytes.as_ptr().wrapping_add(line));
+    }
+}
+
+/// Maximum number of bytes to prefetch at once: a small part of the L1 cache.
+const MAX_PREFETCH_BYTES: u32 = 2048;
+
+/// Prefetches the cache line at `address`.
+fn prefetch_line(address: *const u8) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: a prefetch is a hint that is valid for any address.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(address.cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = address;
+}
+
+/// Copies `bytes` to `target`, the first 8 bytes last.
+///
+/// # Safety
+/// `target` must be valid for writes of `bytes.len()` bytes, and no slice of them may exist.
+#[inline]
+unsafe fn store(target: *mut u8, bytes: &[u8]) {
+    let (head, tail) = bytes.split_at(HEAD_BYTES.min(bytes.len()));
+    let rest = target.wrapping_add(head.len());
+    // SAFETY: `rest` is the end of the range that the caller guarantees.
+    unsafe { ptr::copy_nonoverlapping(tail.as_ptr(), rest, tail.len()) };
+    compiler_fence(Ordering::SeqCst);
+    // SAFETY: `target` is the start of that range.
+    unsafe { ptr::copy_nonoverlapping(head.as_ptr(), target, head.len()) };
+}
+
+impl Drop for MapWriter {
+    fn drop(&mut self) {
+        self.map.writing.store(false, Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+#[path = "map_tests.rs"]
+mod tests;

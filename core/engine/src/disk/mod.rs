@@ -1,0 +1,299 @@
+//! Layer 1: the interface to the operating system.
+//!
+//! [`Disk`] and [`File`] are a *control plane*: the engine calls them at most once per flush, per
+//! segment or per batch of index entries. They return a [`Map`], through which all appends and
+//! reads go. It is a concrete type, so these are plain memory accesses, compiled once for the real
+//! file system ([`OsDisk`]) and for the in-memory disk ([`MemDisk`]).
+//!
+//! # Fault contract
+//!
+//! The engine relies on the following guarantees and survives the following faults. An
+//! implementation of [`Disk`] must provide the guarantees.
+//!
+//! **File data.** A file is changed by stores to a map, by [`File::write_at`] and by
+//! [`File::zero`]. All changes are immediately visible in every map of the file. **Until
+//! [`File::sync`] (fsync) returns, each sector of 512 bytes that changed may contain the old or the
+//! new bytes after a crash, independently of the others** (torn write). After it has returned
+//! without error, everything that was written before the call is durable.
+//!
+//! **Directory entries.** A new name, created by [`File::link`], [`Disk::rename`] or
+//! [`Disk::make_dir_unsynced`], or the removal of a name is durable once [`Disk::sync_dir`]
+//! (directory fsync) has returned without error for the directory that contains it. Until then a
+//! crash may undo it. If a directory loses its name in a crash, its contents are lost too, even if
+//! they were durable. [`Disk::replace`] includes the necessary fsyncs: after a crash the file
+//! contains either all of the old bytes or all of the new ones.
+//!
+//! **Errors.** Any operation may fail, because the disk is full
+//! ([`ErrorKind::Full`](crate::ErrorKind::Full)) or for another reason. A failed operation has not
+//! changed anything that was durable. **A failed [`File::sync`] is final for that file:** the
+//! operating system may have marked the lost pages as clean in the page cache, so that a second
+//! fsync could succeed although the data is lost. The engine never retries it.
+//!
+//! **Corruption.** Durable bits may flip, and sectors may become unreadable. Recovery and
+//! verification detect this by checksum. `Map::populate` reports an unreadable sector as an error
+//! before a memory access to it kills the process.
+//!
+//! **Outside the contract:** another program that writes to or truncates the files of an open
+//! store.
+
+mod access;
+mod changes;
+mod clock;
+mod gauge;
+mod lock;
+mod map;
+mod mem;
+mod os;
+mod read_only;
+mod resident;
+mod slice;
+pub mod slots;
+mod store_dir;
+#[cfg(test)]
+mod tests;
+mod throttle;
+
+pub use access::{check_access, is_denied, is_inaccessible, open_or_take_over};
+pub use clock::Clock;
+pub use gauge::{GAUGE_PERIOD_MS, WriteGauge};
+pub use lock::Lock;
+pub use map::{HEAD_BYTES, Map, MapWriter, prefetch};
+pub use mem::MemDisk;
+pub use os::{
+    CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, OsDisk, PRIVATE_DIR, ReleaseOnFork,
+    UNNAMED_PREFIX, descriptor_limit, give_away_by_name, is_out_of_resources, none_if_missing,
+    ok_unless_exhausted, open_dir, parent_of, poll, process_number, random_number, release_on_fork,
+    timed, without_forks,
+};
+pub use read_only::ReadOnlyDisk;
+pub use slice::Slice;
+pub use store_dir::store_dir_exists;
+pub use throttle::{Pace, Throttle};
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::error::{Error, Result};
+
+/// The type of a directory entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EntryKind {
+    /// A regular file.
+    File,
+    /// A directory.
+    Directory,
+    /// Anything else, such as a symbolic link or a FIFO.
+    Other,
+}
+
+/// A directory entry. Bytes of a name that are not UTF-8 are replaced by U+FFFD, so that it never
+/// equals the name of a store's file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The name without its directory.
+    pub name: String,
+    /// The type. Symbolic links are not followed.
+    pub kind: EntryKind,
+    /// Length of a file in bytes.
+    pub len: u64,
+}
+
+/// Metadata of a path, with symbolic links followed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stat {
+    /// The absolute path without symbolic links, `.`, `..` and repeated separators.
+    pub canonical: PathBuf,
+    /// The type.
+    pub kind: EntryKind,
+    /// Length of a file in bytes.
+    pub len: u64,
+    /// The number of the file system. Directories with the same number share their free space.
+    pub device: u64,
+    /// The number of the file within its file system.
+    pub inode: u64,
+}
+
+/// The space of a file system, as `df` reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Space {
+    /// Used bytes.
+    pub used: u64,
+    /// Bytes that this process can still write.
+    pub available: u64,
+}
+
+/// The mode in which a file is opened or mapped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Read-only. Nothing on disk changes, not even the access time.
+    Read,
+    /// Reading and writing.
+    Write,
+}
+
+/// A file system: names, space and locks. Relative paths start at the working directory of the
+/// process. Methods access only paths that the caller passes, never paths that are read from files.
+pub trait Disk: Send + Sync + Debug {
+    /// Creates a directory and its parents durably. Succeeds if the directory exists.
+    fn make_dir(&self, dir: &Path) -> Result<()>;
+
+    /// Creates a directory and its parents. Unlike with [`Disk::make_dir`], each new name is
+    /// durable only after [`Disk::sync_dir`] of the directory that contains it.
+    fn make_dir_unsynced(&self, dir: &Path) -> Result<()>;
+
+    /// Returns the metadata of `path`, or `None` if it does not exist.
+    fn stat(&self, path: &Path) -> Result<Option<Stat>>;
+
+    /// Returns the entries of a directory in no particular order.
+    fn list(&self, dir: &Path) -> Result<Vec<Entry>>;
+
+    /// Makes the entries of a directory durable (directory fsync).
+    fn sync_dir(&self, dir: &Path) -> Result<()>;
+
+    /// Returns the space of the file system that contains `path`.
+    fn space(&self, path: &Path) -> Result<Space>;
+
+    /// Returns the label that was set by [`Disk::set_label`].
+    fn label(&self, dir: &Path) -> Result<Option<String>>;
+
+    /// Durably sets the label of a directory, a text that RocketMQ does not see. `None` removes it.
+    fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()>;
+
+    /// Locks a store without blocking. Fails with [`ErrorKind::Locked`](crate::ErrorKind::Locked)
+    /// if the lock is held, and names the holder if the operating system reports it.
+    ///
+    /// For a file, this locks its first byte exclusively, as RocketMQ's store does, and creates the
+    /// file if necessary. A directory is locked as a whole. RocketMQ has no lock for its log
+    /// directories, so only spanlog honors that one.
+    fn lock(&self, path: &Path) -> Result<Lock>;
+
+    /// Creates a file of `len` zero bytes on the file system of `dir`. Its blocks are allocated
+    /// when they are written. The file has no name until [`File::link`]. If it is dropped before,
+    /// nothing remains.
+    fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>>;
+
+    /// Creates a file like [`Disk::create`] and [reserves](File::reserve) its blocks.
+    fn create_reserved(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
+        let file = self.create(dir, len)?;
+        file.reserve()?;
+        Ok(file)
+    }
+
+    /// Opens an existing file. Fails for anything but a regular file, including a symbolic link to
+    /// one, because the contents of a store's directories are untrusted.
+    fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>>;
+
+    /// Reads a whole small file. Returns `None` if it does not exist. Fails with
+    /// [`ErrorKind::Corrupt`](crate::ErrorKind::Corrupt) if the file is too large to be read into
+    /// memory.
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>>;
+
+    /// Replaces the contents of a small file atomically and durably. Creates the file if necessary.
+    fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()>;
+
+    /// Renames a file within its file system. Fails if the target exists.
+    fn rename(&self, from: &Path, to: &Path) -> Result<()>;
+
+    /// Removes a file or an empty directory. Open handles and maps of the file stay usable.
+    fn remove(&self, path: &Path) -> Result<()>;
+}
+
+/// The smallest page size of all supported systems.
+const MIN_PAGE_BYTES: u64 = 4096;
+
+/// An open file. Its length is fixed.
+pub trait File: Send + Sync + Debug {
+    /// Returns the length in bytes. It never changes.
+    fn len_bytes(&self) -> u64;
+
+    /// Returns true if all blocks are allocated, so that stores to a map cannot run out of space.
+    fn is_reserved(&self) -> bool;
+
+    /// Returns true if overwriting a byte never needs a new block. A copy-on-write file system may
+    /// need one, and if the disk is full, the operating system kills a process that stores to a map
+    /// (SIGBUS). Such a file is never [reserved](File::is_reserved): write to it with
+    /// [`File::write_at`].
+    fn overwrites_in_place(&self) -> bool {
+        true
+    }
+
+    /// Allocates all missing blocks, so that later stores to a map cannot run out of space. Fails
+    /// with [`ErrorKind::Full`](crate::ErrorKind::Full) if the disk has too little space. If the
+    /// file system cannot allocate blocks in advance, the call succeeds and [`File::is_reserved`]
+    /// still returns false.
+    fn reserve(&self) -> Result<()> {
+        if self.len_bytes() == 0 {
+            Ok(())
+        } else {
+            self.reserve_range(0..self.len_bytes()).map(drop)
+        }
+    }
+
+    /// Like [`File::reserve`], but only for `range`, which must not be empty. Returns true if
+    /// stores to this range of a map cannot run out of space. May return false if there are holes
+    /// before it.
+    fn reserve_range(&self, range: Range<u64>) -> Result<bool>;
+
+    /// Gives an unnamed file its name. Fails if the name exists. The name is durable after
+    /// [`Disk::sync_dir`].
+    fn link(&self, path: &Path) -> Result<()>;
+
+    /// Maps the whole file into memory.
+    fn map(&self, access: Access) -> Result<Arc<Map>>;
+
+    /// Checks that the process may write files of this length (`ulimit -f`). This limit belongs to
+    /// the process, not to the disk.
+    fn check_size_limit(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Writes all of `bytes` at offset `at`.
+    fn write_at(&self, at: u64, bytes: &[u8]) -> Result<()>;
+
+    /// Writes like [`File::write_at`], but the first `head` bytes last, for data that is recognized
+    /// by them. If the process is killed during a write, the kernel may stop between two pages. A
+    /// range that contained zeros then has either all of the new bytes or no complete head.
+    fn write_head_last(&self, at: u64, bytes: &[u8], head: usize) -> Result<()> {
+        let writes = head_last(at, bytes, head).into_iter();
+        let mut writes = writes.filter(|(_, bytes)| !bytes.is_empty());
+        writes.try_for_each(|(at, bytes)| self.write_at(at, bytes))
+    }
+
+    /// Fills `bytes` from offset `at`.
+    fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()>;
+
+    /// Zeroes `from..to`. A reserved file stays reserved; others may lose the blocks.
+    fn zero(&self, from: u64, to: u64) -> Result<()>;
+
+    /// Makes everything that was written so far durable (fsync). A failure is final for this file.
+    fn sync(&self) -> Result<()>;
+
+    /// Makes the bytes of `range` durable that were written through `map`, which must be a map of
+    /// this file. Bytes outside of the range may stay in the page cache: pages that were prefaulted
+    /// for the appender need not be written. A failure is final for this file.
+    fn sync_range(&self, map: &Map, range: Range<u64>) -> Result<()>;
+
+    /// Returns the offset of the first data at or after `from`. Ranges that were never written may
+    /// be skipped; zeros that were written may count as data.
+    fn next_data(&self, from: u64) -> Result<Option<u64>>;
+}
+
+/// Returns the writes of [`File::write_head_last`] in order. The kernel does not interrupt a write
+/// within a page, so that one is not split.
+fn head_last(at: u64, bytes: &[u8], head: usize) -> [(u64, &[u8]); 2] {
+    let is_within_page = at % MIN_PAGE_BYTES + bytes.len() as u64 <= MIN_PAGE_BYTES;
+    let head = if is_within_page { bytes.len() } else { head.min(bytes.len()) };
+    let (head, rest) = bytes.split_at(head);
+    [(at + head.len() as u64, rest), (at, head)]
+}
+
+/// Returns a function that turns an I/O error of `operation` on `path` into an [`Error`].
+fn failed<'a>(operation: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> Error + 'a {
+    move |source| {
+        let error = Error::io(operation, path, source);
+        if is_denied(&error) { error.with_advice(access::GRANT_ACCESS) } else { error }
+    }
+}

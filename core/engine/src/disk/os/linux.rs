@@ -1,0 +1,153 @@
+//! System calls and flags that only Linux has. `fallbacks.rs` replaces them on other systems.
+#![allow(unsafe_code)]
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::atomic::AtomicU32;
+
+use libc::c_int;
+use memmap2::{Advice, MmapMut, MmapRaw};
+use rustix::event::{EventfdFlags, eventfd};
+use rustix::fs::{AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fallocate, linkat, seek};
+use rustix::io::{Errno, retry_on_intr};
+use rustix::rand::{GetRandomFlags, getrandom};
+use rustix::time::ClockId;
+
+use super::super::Access;
+use super::opening::above_standard_streams;
+
+/// The cheapest clock for the time of day.
+pub const COARSE_CLOCK: ClockId = ClockId::RealtimeCoarse;
+
+/// Flag of `open`: reads do not change the file's access time.
+pub const OPEN_NO_ACCESS_TIME: c_int = libc::O_NOATIME;
+
+/// Flag of `open` for a directory whose descriptor is only a placeholder.
+pub const OPEN_INERT: OFlags = OFlags::PATH;
+
+/// True if `msync` needs no additional fsync.
+pub const IS_MSYNC_DURABLE: bool = true;
+
+/// Number of descriptors of an event. The first one is read, and the last one is written.
+pub const EVENT_DESCRIPTORS: usize = 1;
+
+/// Allocates the missing blocks of `from..to` and keeps the contents.
+pub fn allocate_blocks(file: &File, from: u64, to: u64) -> io::Result<()> {
+    change_blocks(file, FallocateFlags::empty(), from, to)
+}
+
+/// Allocates the missing blocks of `from..to` and zeroes the range.
+pub fn zero_blocks(file: &File, from: u64, to: u64) -> io::Result<()> {
+    change_blocks(file, FallocateFlags::ZERO_RANGE | FallocateFlags::KEEP_SIZE, from, to)
+}
+
+/// Frees the blocks of `from..to` and zeroes the range.
+pub fn free_blocks(file: &File, from: u64, to: u64) -> io::Result<()> {
+    change_blocks(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, from, to)
+}
+
+/// Calls `fallocate` for `from..to`, which must not be empty.
+fn change_blocks(file: &File, mode: FallocateFlags, from: u64, to: u64) -> io::Result<()> {
+    Ok(retry_on_intr(|| fallocate(file, mode, from, to - from))?)
+}
+
+/// Returns true if overwriting a block of `file` never needs a free block. `len` is the length of
+/// the file.
+///
+/// File systems that can share blocks between files copy a shared block before it is overwritten,
+/// and some copy every block. To detect them, this tries to clone the empty range at the end of the
+/// file onto itself, which changes nothing. Any unexpected result counts as copy-on-write, except
+/// for `EBADF`, which means that the file is open read-only.
+pub fn overwrites_in_place(file: &File, len: u64) -> bool {
+    let range = libc::file_clone_range {
+        src_fd: file.as_raw_fd().into(),
+        src_offset: len,
+        src_length: 0,
+        dest_offset: len,
+    };
+    // SAFETY: `range` outlives the call, which only reads it.
+    let status = unsafe { libc::ioctl(file.as_raw_fd(), libc::FICLONERANGE, &raw const range) };
+    if status >= 0 {
+        return false;
+    }
+    let refusal = Errno::from_io_error(&io::Error::last_os_error());
+    matches!(refusal, Some(Errno::OPNOTSUPP | Errno::NOSYS | Errno::NOTTY | Errno::BADF))
+}
+
+/// Gives the unnamed `file` a name. Without `/proc`, this links the descriptor itself, which needs
+/// a capability.
+pub fn link(file: &File, path: &Path) -> io::Result<()> {
+    let by_proc = format!("/proc/self/fd/{}", file.as_raw_fd());
+    match linkat(CWD, by_proc, CWD, path, AtFlags::SYMLINK_FOLLOW) {
+        Err(Errno::NOENT) => Ok(linkat(file, c"", CWD, path, AtFlags::EMPTY_PATH)?),
+        outcome => Ok(outcome?),
+    }
+}
+
+/// Creates a file without a name in `dir`.
+pub fn open_unnamed(dir: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    let opened = options.read(true).write(true).custom_flags(libc::O_TMPFILE).open(dir);
+    opened.and_then(above_standard_streams)
+}
+
+/// Returns the offset of the first data at or after `from`, or `from` itself if the file system
+/// does not support this.
+pub fn seek_data(file: &File, from: u64) -> io::Result<Option<u64>> {
+    match seek(file, SeekFrom::Data(from)) {
+        Ok(found) => Ok(Some(found)),
+        Err(Errno::NXIO) => Ok(None),
+        Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(Some(from)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Brings a part of a mapping into memory. Retries after signals. Does nothing before Linux 5.14,
+/// which does not support the call.
+pub fn populate(mapping: &MmapRaw, access: Access, start: usize, len: usize) -> io::Result<()> {
+    let advice = match access {
+        Access::Read => Advice::PopulateRead,
+        Access::Write => Advice::PopulateWrite,
+    };
+    loop {
+        match mapping.advise_range(advice, start, len) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(()),
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Creates the nonblocking descriptors of an event.
+pub fn event() -> io::Result<Vec<OwnedFd>> {
+    Ok(vec![eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?])
+}
+
+/// Requests huge pages for a mapping.
+pub fn prefer_huge_pages(mapping: &MmapRaw) {
+    // Huge pages are only an optimization.
+    let _ = mapping.advise(Advice::HugePage);
+}
+
+/// Allocates a word that the kernel sets to 0 in every child process (`MADV_WIPEONFORK`, since
+/// Linux 4.14). It is never freed.
+pub fn word_cleared_by_fork() -> Option<&'static AtomicU32> {
+    let page = Box::leak(Box::new(MmapMut::map_anon(size_of::<AtomicU32>()).ok()?));
+    let address = page.as_mut_ptr();
+    // SAFETY: the advice applies to the new mapping, and changes nothing in this process.
+    let status = unsafe { libc::madvise(address.cast(), page.len(), libc::MADV_WIPEONFORK) };
+    if status != 0 {
+        return None;
+    }
+    // SAFETY: the page is aligned and never unmapped, and no other reference to it is used.
+    Some(unsafe { AtomicU32::from_ptr(address.cast()) })
+}
+
+/// Fills `bytes` with random bytes of the kernel.
+pub fn fill_random(bytes: &mut [u8; 8]) -> io::Result<()> {
+    getrandom(bytes, GetRandomFlags::NONBLOCK)?;
+    Ok(())
+}

@@ -1,0 +1,250 @@
+//! The table of all files. Verification, repair, copying, `destroy` and `spanlog dump` use it.
+
+use std::path::{Path, PathBuf};
+
+use super::{
+    ABORT, CATALOGUE, CHECKPOINT, CURSORS, DELETIONS, DESTROYING, FLOORS, KEYS, LOCK, OFFSET_TABLE,
+    PARKED, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, STATE, WATERMARKS,
+};
+use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible};
+use crate::error::Result;
+use crate::segment::name::parse_segment_name;
+
+/// The content of a file. Code that decodes files matches all kinds, so that none is forgotten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FileKind {
+    /// A segment of the log or of a record queue.
+    Segment,
+    /// Index entries of a consume queue.
+    ConsumeQueue,
+    /// A file of the key index.
+    KeyIndex,
+    /// Bytes that recovery or a repair removed.
+    Saved,
+    /// The file that is locked while the store is open for writing.
+    Lock,
+    /// The marker of an open store.
+    Abort,
+    /// RocketMQ's checkpoint.
+    Checkpoint,
+    /// The identity of the store, its file lengths and its directories.
+    Registry,
+    /// The saved watermarks.
+    Watermarks,
+    /// The offsets of all queues at the last checkpoint.
+    OffsetTable,
+    /// Queue offsets that were saved on a full disk.
+    Floors,
+    /// The list of the key index files.
+    Catalogue,
+    /// The snapshot of the pending delayed and prepared messages.
+    Parked,
+    /// The progress of all cursors.
+    Cursors,
+    /// The state of the host.
+    State,
+    /// The queue offsets at which topics were deleted.
+    Deletions,
+    /// The role of a replicated store.
+    Replication,
+    /// The meta page of a record queue.
+    QueueMeta,
+    /// Space that is reserved for metadata.
+    Reserve,
+    /// The label of a segment directory, on a file system without extended attributes.
+    Label,
+    /// The socket of a shared store.
+    Socket,
+    /// The marker of an unfinished deletion.
+    Destroying,
+}
+
+/// What happens if a file is corrupt or cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfBad {
+    /// The store discards the file and rebuilds it, or works without it.
+    Rebuilt,
+    /// Only calls that need the file fail. Their error contains this remedy.
+    Isolated(&'static str),
+    /// Opening may fail. The error contains this remedy.
+    Refused(&'static str),
+}
+
+/// The names of files within their directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Name {
+    OneOf(&'static [&'static str]),
+    /// A position in 20 digits.
+    Base,
+    /// A position, followed by anything.
+    AfterBase,
+    /// A time in 17 digits.
+    Time,
+}
+
+/// A row of the table: the files with one purpose.
+///
+/// ```
+/// use std::path::Path;
+/// use spanlog::{FileKind, IfBad, StoreFile};
+/// let file = StoreFile::of(Path::new("/data/log/.spanlog/marks")).unwrap();
+/// assert_eq!((file.kind, file.if_bad), (FileKind::Watermarks, IfBad::Rebuilt));
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreFile {
+    /// The content of the files.
+    pub kind: FileKind,
+    /// What happens if one of them is bad.
+    pub if_bad: IfBad,
+    /// The path from the root to their directory.
+    dir: &'static [&'static str],
+    /// Number of further directories, with any name, between that one and the files.
+    depth: usize,
+    name: Name,
+}
+
+const ROOT: &[&str] = &[];
+const OWN: &[&str] = &[PRIVATE_DIR];
+
+const fn row(kind: FileKind, dir: &'static [&'static str], name: Name, if_bad: IfBad) -> StoreFile {
+    StoreFile { kind, if_bad, dir, depth: 0, name }
+}
+
+const fn own(kind: FileKind, names: &'static [&'static str], if_bad: IfBad) -> StoreFile {
+    row(kind, OWN, Name::OneOf(names), if_bad)
+}
+
+/// Returns the row of the consume queues in `dir`, which has directories for topics and queues.
+const fn queues(dir: &'static [&'static str]) -> StoreFile {
+    StoreFile { depth: 2, ..row(FileKind::ConsumeQueue, dir, Name::Base, IfBad::Rebuilt) }
+}
+
+impl StoreFile {
+    /// The segments, which can be in any directory.
+    pub const SEGMENT: Self = row(
+        FileKind::Segment,
+        ROOT,
+        Name::Base,
+        IfBad::Refused("restore the file from a backup, or repair the store"),
+    );
+
+    /// Bytes that were removed from the log. Segments that were set aside have such names too.
+    pub const SAVED: Self =
+        row(FileKind::Saved, &[PRIVATE_DIR, SAVED], Name::AfterBase, IfBad::Isolated("remove it"));
+
+    /// All files except for segments, in the order in which a store is destroyed.
+    pub const ALL: &[Self] = &[
+        queues(&[QUEUES]),
+        queues(&[PRIVATE_DIR, QUEUES]),
+        row(FileKind::KeyIndex, &[KEYS], Name::Time, IfBad::Rebuilt),
+        Self::SAVED,
+        row(FileKind::Abort, ROOT, Name::OneOf(&[ABORT, "abort.bak"]), IfBad::Rebuilt),
+        row(FileKind::Checkpoint, ROOT, Name::OneOf(&[CHECKPOINT]), IfBad::Rebuilt),
+        row(
+            FileKind::Lock,
+            ROOT,
+            Name::OneOf(&[LOCK]),
+            IfBad::Refused("remove the file while no process has the store open"),
+        ),
+        own(FileKind::Watermarks, &[WATERMARKS], IfBad::Rebuilt),
+        own(FileKind::OffsetTable, &[OFFSET_TABLE], IfBad::Rebuilt),
+        own(FileKind::Floors, &[FLOORS], IfBad::Rebuilt),
+        own(FileKind::Catalogue, &[CATALOGUE], IfBad::Rebuilt),
+        own(FileKind::Parked, &[PARKED], IfBad::Rebuilt),
+        own(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
+        own(FileKind::Label, &["label"], IfBad::Refused("remove the file")),
+        own(FileKind::Socket, &[SOCKET], IfBad::Rebuilt),
+        own(
+            FileKind::Cursors,
+            &[CURSORS],
+            IfBad::Isolated("repair the store, or remove the file to delete all cursors"),
+        ),
+        own(
+            FileKind::State,
+            &[STATE],
+            IfBad::Isolated("restore the file from a backup, or remove it to empty the state"),
+        ),
+        own(
+            FileKind::Deletions,
+            &[DELETIONS],
+            IfBad::Refused("remove the file and delete the topics again"),
+        ),
+        own(
+            FileKind::Replication,
+            &[REPLICATION],
+            IfBad::Refused("remove the file to rejoin as a new follower"),
+        ),
+        own(
+            FileKind::QueueMeta,
+            &[QUEUE_META],
+            IfBad::Refused("remove the file to start all readers at the oldest record"),
+        ),
+        own(
+            FileKind::Registry,
+            &[REGISTRY],
+            IfBad::Refused(
+                "restore the file from a backup; or remove it, and open the store with all its \
+                 directories and the option adopt",
+            ),
+        ),
+        own(FileKind::Destroying, &[DESTROYING], IfBad::Refused("destroy the store again")),
+    ];
+
+    /// Returns the row of the file at `path`, in whichever store. Judges only by the path.
+    #[must_use]
+    pub fn of(path: &Path) -> Option<Self> {
+        let found = path.ancestors().find_map(|root| Self::below(root, path));
+        found.or(Self::SEGMENT.has_name(path.file_name()?.to_str()?).then_some(Self::SEGMENT))
+    }
+
+    /// Returns the row of [`StoreFile::ALL`] for `path`, in the store at `root`.
+    pub(crate) fn below(root: &Path, path: &Path) -> Option<Self> {
+        let name = path.file_name()?.to_str()?;
+        let is_match = |file: &&Self| {
+            file.has_name(name) && path.ancestors().nth(file.depth + 1) == Some(&file.dir(root))
+        };
+        Self::ALL.iter().find(is_match).copied()
+    }
+
+    /// Returns the directory below which the files are, in the store at `root`.
+    pub fn dir(&self, root: &Path) -> PathBuf {
+        self.dir.iter().fold(root.to_owned(), |dir, name| dir.join(name))
+    }
+
+    /// Returns the number of directories between [`StoreFile::dir`] and the files.
+    pub fn depth(&self) -> usize {
+        self.depth
+    }
+
+    /// Returns true if one of the files may have this name.
+    pub fn has_name(&self, name: &str) -> bool {
+        let is_base = |name| parse_segment_name(name).is_some();
+        match self.name {
+            Name::OneOf(names) => names.contains(&name),
+            Name::Base => is_base(name),
+            Name::AfterBase => name.split(['-', '.']).next().is_some_and(is_base),
+            Name::Time => name.len() == 17 && name.bytes().all(|byte| byte.is_ascii_digit()),
+        }
+    }
+
+    /// Returns the entries that have the name of such a file, in the store at `root`. Skips
+    /// directories that the process may not list.
+    pub fn find(&self, disk: &dyn Disk, root: &Path) -> Result<Vec<(PathBuf, EntryKind)>> {
+        let mut found = Vec::new();
+        let mut dirs = vec![(self.dir(root), self.depth)];
+        while let Some((dir, depth)) = dirs.pop() {
+            let entries = match disk.list(&dir) {
+                Err(error) if is_inaccessible(&error) || disk.stat(&dir)?.is_none() => continue,
+                entries => entries?,
+            };
+            for entry in entries {
+                if depth == 0 && self.has_name(&entry.name) {
+                    found.push((dir.join(entry.name), entry.kind));
+                } else if depth > 0 && entry.kind == EntryKind::Directory {
+                    dirs.push((dir.join(entry.name), depth - 1));
+                }
+            }
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,243 @@
+//! The commit log: its segments, watermarks and locks.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::base::counters::Counters;
+use crate::base::notifier::Notifier;
+use crate::base::offsets::Position;
+use crate::base::sync::{Mutex, RwLock};
+use crate::base::watermark::{Published, Watermark};
+use crate::directory::{Directories, SavedWatermarks};
+use crate::disk::slots::Slots;
+use crate::disk::{Throttle, WriteGauge};
+use crate::error::Result;
+use crate::log::append::Tail;
+use crate::log::{Poison, WritePath};
+use crate::segment::{Segment, SegmentList};
+
+/// The commit log of one store. Any thread may use it; appends are serialized.
+#[derive(Debug)]
+pub struct Log {
+    /// The directories in which the segments are created.
+    pub(super) directories: Arc<Directories>,
+    pub segments: RwLock<SegmentList>,
+    pub(super) start: Watermark,
+    pub(super) appended: Watermark,
+    pub(super) flushed: Watermark,
+    /// The end of the log. Its mutex is the append lock.
+    pub(super) tail: Mutex<Tail>,
+    /// The flush lock, held during a flush and during a failover. Taken before `tail`: both
+    /// flushing and failover take the append lock while they hold this one, so an appender releases
+    /// `tail` before it flushes.
+    pub(super) flushing: Mutex<()>,
+    pub(super) poison: Poison,
+    /// Bytes past `flushed` may be in the page cache but not on disk, because a flush failed in an
+    /// earlier process. The next flush rewrites them.
+    pub(super) suspect_tail: AtomicBool,
+    /// True if ranges without a segment were lost with their directory. Otherwise they are offline.
+    pub(super) gaps_are_lost: bool,
+    /// Appending has ended. Written with the append lock held.
+    pub(super) sealed: AtomicBool,
+    /// Only records of another log are accepted. Written with the append lock held.
+    pub(super) is_fenced: AtomicBool,
+    pub(super) path: WritePath,
+    /// Decides whether appends use the mapping.
+    pub gauge: WriteGauge,
+    /// Slows down appenders. `None` if they wait for their flushes anyway.
+    pub throttle: Option<Throttle>,
+    /// Wakes the step that prepares the next segment.
+    pub prepare_notifier: Arc<Notifier>,
+    /// The file of saved watermarks. `None` in a read-only or closed store. Taken before `saved`:
+    /// the watermarks are read with this lock held, so that older ones never replace newer ones in
+    /// the file.
+    pub(super) watermarks_file: Mutex<Option<Slots>>,
+    /// The watermarks that were saved last. Their list of failed segments is always current.
+    pub saved: Mutex<SavedWatermarks>,
+    /// The reason why nothing may be appended although the log is writable: its end may be offline.
+    /// The saved watermarks keep the old end then.
+    pub no_appends: Option<String>,
+    /// Counts flushes, reads and refusals.
+    pub counters: Box<Counters>,
+}
+
+impl Log {
+    /// Creates a log over `segments` whose last record ends at `end`. Everything in it counts as
+    /// durable.
+    #[must_use]
+    pub fn new(
+        directories: Arc<Directories>,
+        segments: SegmentList,
+        end: Position,
+        path: WritePath,
+    ) -> Self {
+        let start = segments.segments().first().map_or(end, |segment| segment.base());
+        Self {
+            directories,
+            segments: RwLock::new(segments),
+            start: Watermark::new(start),
+            appended: Watermark::new(end),
+            flushed: Watermark::new(end),
+            tail: Mutex::new(Tail::at(end)),
+            flushing: Mutex::new(()),
+            poison: Poison::default(),
+            suspect_tail: AtomicBool::new(false),
+            gaps_are_lost: false,
+            sealed: AtomicBool::new(false),
+            is_fenced: AtomicBool::new(false),
+            path,
+            gauge: WriteGauge::default(),
+            throttle: None,
+            prepare_notifier: Arc::default(),
+            watermarks_file: Mutex::default(),
+            saved: Mutex::default(),
+            no_appends: None,
+            counters: Box::default(),
+        }
+    }
+
+    /// Sets the start of the log, which may be in a segment that is offline.
+    #[must_use]
+    pub fn with_start(self, start: Position) -> Self {
+        self.start.reset(start);
+        self
+    }
+
+    /// Sets the position up to which the log is known to be durable.
+    #[must_use]
+    pub fn with_flushed(self, flushed: Position) -> Self {
+        self.flushed.reset(flushed.min(self.appended()));
+        self
+    }
+
+    /// Sets whether bytes past `flushed` may be in the page cache but not on disk. The next flush
+    /// then rewrites them, before anything is appended.
+    #[must_use]
+    pub fn suspect_tail(self, suspect_tail: bool) -> Self {
+        let suspect_tail = suspect_tail && self.flushed() < self.appended();
+        self.suspect_tail.store(suspect_tail, Ordering::Relaxed);
+        self
+    }
+
+    /// Sets whether ranges without a segment are lost (`Gone`) or offline (`Offline`).
+    #[must_use]
+    pub fn with_lost_gaps(self, gaps_are_lost: bool) -> Self {
+        Self { gaps_are_lost, ..self }
+    }
+
+    /// Sets the file in which the watermarks are saved, and the watermarks that it contains.
+    #[must_use]
+    pub fn with_watermarks(self, file: Option<Slots>, saved: SavedWatermarks) -> Self {
+        *self.watermarks_file.lock() = file;
+        *self.saved.lock() = saved;
+        self
+    }
+
+    /// Returns true until a flush has rewritten the bytes described at [`Log::suspect_tail`].
+    #[must_use]
+    pub fn has_suspect_tail(&self) -> bool {
+        self.suspect_tail.load(Ordering::Relaxed)
+    }
+
+    /// Returns the first position that is kept.
+    #[must_use]
+    pub fn start(&self) -> Position {
+        self.start.load()
+    }
+
+    /// Returns the position after the last record.
+    #[must_use]
+    pub fn appended(&self) -> Position {
+        self.appended.load()
+    }
+
+    /// Returns the position up to which everything is durable.
+    #[must_use]
+    pub fn flushed(&self) -> Position {
+        self.flushed.load()
+    }
+
+    /// Returns the number of bytes that wait for a flush.
+    #[must_use]
+    pub fn backlog(&self) -> u64 {
+        self.appended().since(self.flushed())
+    }
+
+    /// Returns true if appends are ahead of the disk, so that they may have to wait.
+    #[must_use]
+    pub fn is_throttled(&self) -> bool {
+        self.throttle.as_ref().is_some_and(Throttle::is_active)
+    }
+
+    /// Returns what readers may see: everything appended or, with [`WritePath::Staged`], everything
+    /// flushed.
+    #[must_use]
+    pub fn visible(&self) -> Published {
+        match self.path {
+            WritePath::Staged => self.flushed.published(),
+            WritePath::Mapped => self.appended.published(),
+        }
+    }
+
+    /// Returns how bytes reach the segment files.
+    #[must_use]
+    pub fn write_path(&self) -> WritePath {
+        self.path
+    }
+
+    /// Returns the current segments.
+    #[must_use]
+    pub fn snapshot(&self) -> SegmentList {
+        self.segments.read().clone()
+    }
+
+    /// Returns the error state of the log, which refuses appends and flushes once it is set.
+    #[must_use]
+    pub fn poison(&self) -> &Poison {
+        &self.poison
+    }
+
+    /// Removes the segments that end at or before `start` from the log and returns them; the last
+    /// segment always stays. The caller deletes the files.
+    pub fn remove_before(&self, start: Position) -> Vec<Arc<Segment>> {
+        let last = self.snapshot().last().map_or(start, |last| last.base());
+        let start = start.min(last).max(self.start());
+        self.start.publish(start);
+        self.segments.write().remove_before(start)
+    }
+
+    /// Advances a read-only log to `end`, which another process has written, and to `flushed`,
+    /// which that process has made durable.
+    pub fn follow(&self, end: Position, flushed: Position) {
+        self.appended.publish(end);
+        self.flushed.publish(flushed.min(end).max(self.flushed()));
+    }
+
+    /// Ends appending. No append is accepted once this returns.
+    pub fn seal(&self) {
+        let mut tail = self.tail.lock();
+        self.sealed.store(true, Ordering::Relaxed);
+        tail.try_erase_torn_write();
+    }
+
+    /// Closes the files. Requires: the log is sealed and no flush follows.
+    pub fn close_files(&self) {
+        *self.watermarks_file.lock() = None;
+        self.tail.lock().open = None;
+        self.snapshot().segments().iter().for_each(|segment| segment.close_file());
+    }
+
+    /// Blocks until all appends that began before the call have ended.
+    pub fn wait_for_appends(&self) {
+        drop(self.tail.lock());
+    }
+
+    /// Blocks until a flush that began before the call has ended.
+    pub fn wait_for_running_flush(&self) {
+        drop(self.flushing.lock());
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        self.poison.check()
+    }
+}

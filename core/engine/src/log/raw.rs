@@ -1,0 +1,129 @@
+//! The log as raw bytes, for copies: reads them, and appends those of another log.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use crate::base::bytes::read_i32;
+use crate::base::offsets::Position;
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::Log;
+use crate::log::append::Tail;
+use crate::record::PADDING_BYTES;
+
+impl Log {
+    /// Sets whether the log is *fenced*: it then refuses new records, and only accepts the bytes of
+    /// another log. No append of the earlier kind is running when this returns.
+    pub fn set_fenced(&self, is_fenced: bool) {
+        let _tail = self.tail.lock();
+        self.is_fenced.store(is_fenced, Ordering::Relaxed);
+    }
+
+    /// Fails with `NotLeader` if the log is fenced.
+    #[inline]
+    pub fn check_unfenced(&self) -> Result<()> {
+        match self.is_fenced.load(Ordering::Relaxed) {
+            false => Ok(()),
+            true => Err(Error::new(ErrorKind::NotLeader, "the store is not the leader")),
+        }
+    }
+
+    /// Returns the visible bytes of `range`, but none past the end of a segment.
+    ///
+    /// # Errors
+    /// See [`LogReader::span`](crate::log::LogReader::span).
+    pub fn read_raw(&self, range: Range<Position>) -> Result<Vec<u8>> {
+        let (reader, position) = (self.reader(), range.start);
+        if position == reader.end() {
+            return Ok(Vec::new());
+        }
+        if position > reader.end() {
+            let error = Error::new(ErrorKind::Invalid, "the position is past the end of the log");
+            return Err(error.with_offset(position.get()).with_limit(reader.end().get()));
+        }
+        let segment = reader.segment_at(position)?;
+        let mut bytes =
+            vec![0; range.end.min(reader.end()).min(segment.end()).since(position) as _];
+        // Not through the mapping: a padding may cover a hole, which a full tmpfs cannot map.
+        let file = segment.file_to_read()?;
+        if segment.end() <= self.flushed() {
+            segment.close_file();
+        }
+        file.read_at(position - segment.base(), &mut bytes).map(|()| bytes)
+    }
+
+    /// Returns the range of the record or padding that contains `position`, which is visible. The
+    /// search begins at `from`, where a record begins.
+    pub fn record_around(&self, mut from: Position, position: Position) -> Result<Range<Position>> {
+        loop {
+            let mut start = from;
+            let chunk = self.walk_chunk(from, &mut |view| {
+                let end = Position::new(view.position()) + u64::from(view.size());
+                start = if end <= position { end } else { start };
+            })?;
+            if position < chunk.end {
+                let head = self.read_raw(start..start + PADDING_BYTES)?;
+                let len = read_i32(&head, 0).map_or(0, i32::unsigned_abs);
+                return Ok(start..start + u64::from(len));
+            }
+            from = chunk.end;
+        }
+    }
+
+    /// Appends valid `records` of another log at `position`. They leave room for a padding in their
+    /// segment. Unlike [`Log::append`], this never ends a segment early.
+    ///
+    /// # Errors
+    /// `Invalid` if the log does not end at `position`; otherwise see [`Log::append`].
+    pub fn append_at(
+        &self,
+        position: Position,
+        records: &[u8],
+        index: &dyn Fn(Position) -> Result<()>,
+    ) -> Result<()> {
+        let (mut tail, size) = (self.lock_tail()?, records.len() as u64);
+        if !tail.has_room(size) {
+            tail = self.limit_unindexed(tail, index)?;
+        }
+        if tail.end != position {
+            return Err(not_the_end(position, tail.end));
+        }
+        if tail.open.is_none() {
+            self.open_tail(&mut tail)?;
+        }
+        if !tail.has_room(size) {
+            self.grow(&mut tail, size)?;
+        }
+        assert!(tail.has_room(size), "the caller has checked that the records fit their segment");
+        tail.put(records, &self.gauge)?;
+        tail.end += size;
+        self.appended.publish(tail.end);
+        drop(tail);
+        self.limit_unflushed();
+        Ok(())
+    }
+
+    /// Makes a log without segments begin at `base`, a multiple of the segment length.
+    ///
+    /// # Errors
+    /// `Invalid` if the log has segments; otherwise see [`Log::append`].
+    pub fn start_at(&self, base: Position) -> Result<()> {
+        let (_flushing, mut tail) = (self.flushing.lock(), self.lock_tail()?);
+        if self.snapshot().last().is_some() || base < tail.end {
+            return Err(not_the_end(base, tail.end));
+        }
+        let segment = self.directories.first_segment(base)?;
+        // The saved watermarks must not refer to a file that a power failure removes.
+        segment.sync_name().inspect_err(|_| drop(segment.remove()))?;
+        assert_eq!(segment.base(), base, "the first segment begins where the log does");
+        self.segments.write().push(segment);
+        *tail = Tail::at(base);
+        [&self.start, &self.appended, &self.flushed].iter().for_each(|own| own.publish(base));
+        Ok(())
+    }
+}
+
+/// Returns the error for bytes at `position` that do not continue a log.
+pub fn not_the_end(position: Position, end: Position) -> Error {
+    let error = Error::new(ErrorKind::Invalid, "the bytes do not begin at the end of the log");
+    error.with_offset(position.get()).with_limit(end.get())
+}

@@ -1,0 +1,171 @@
+//! The values of the options that control where segments are stored and when they are deleted.
+
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use crate::choices;
+use crate::error::{Error, ErrorKind, Result};
+
+/// How a directory is used.
+///
+/// ```
+/// use spanlog::Role;
+/// assert_eq!("draining".parse::<Role>()?, Role::Draining);
+/// # Ok::<(), spanlog::Error>(())
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Role {
+    /// Receives new segments.
+    #[default]
+    ReadWrite,
+    /// Receives no new segments; existing ones can be read until retention deletes them. RocketMQ
+    /// calls this a read-only path. Once empty, the directory can be removed from the store.
+    Draining,
+    /// The directory is never changed; for file systems that are mounted read-only. Its segments
+    /// are never deleted, and neither are any later ones, so use [`Role::Draining`] if the
+    /// directory is writable.
+    ReadOnly,
+}
+
+choices!(Role, "role": ReadWrite = "read-write", Draining = "draining", ReadOnly = "read-only");
+
+/// Whether a condition must hold for any disk or for all disks. Disks of unknown usage are not
+/// counted.
+///
+/// ```
+/// use spanlog::Quantifier;
+/// assert_eq!("any".parse::<Quantifier>()?, Quantifier::Any);
+/// # Ok::<(), spanlog::Error>(())
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Quantifier {
+    /// At least one disk.
+    Any,
+    /// Every disk, and there is at least one.
+    All,
+}
+
+choices!(Quantifier, "quantifier": Any = "any", All = "all");
+
+impl Quantifier {
+    /// Returns true if `condition` holds for any or all of `rows`. Returns false if there are no
+    /// rows.
+    pub fn holds<T>(self, rows: &[T], condition: impl Fn(&T) -> bool) -> bool {
+        match self {
+            Self::Any => rows.iter().any(condition),
+            Self::All => !rows.is_empty() && rows.iter().all(condition),
+        }
+    }
+}
+
+/// Strategy that selects the directory of each new segment.
+///
+/// ```
+/// use spanlog::Placement;
+/// assert_eq!("free-space".parse::<Placement>()?, Placement::FreeSpace);
+/// assert_eq!(Placement::default().to_string(), "rocketmq");
+/// # Ok::<(), spanlog::Error>(())
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Placement {
+    /// The rule of RocketMQ: the directories are sorted in Java's string order, and the segment
+    /// number modulo their count selects one. Each directory gets the same number of segments,
+    /// regardless of its size, until its disk usage exceeds the `force` threshold.
+    #[default]
+    Rocketmq,
+    /// In proportion to the free space, so that disks of different sizes fill up together.
+    FreeSpace,
+    /// By a hash of segment number and directory. Adding a directory to n others changes the choice
+    /// for one segment in n + 1, and only in favor of the new directory.
+    Hash,
+}
+
+choices!(
+    Placement, "placement":
+    Rocketmq = "rocketmq", FreeSpace = "free-space", Hash = "hash",
+);
+
+/// The disk usage thresholds of one directory, as ratios of used space.
+///
+/// Usage is *above* a threshold if it is strictly greater: a disk that is exactly 90% full is not
+/// above 0.90. Likewise, free space is below `floor_bytes` if it is strictly less.
+///
+/// The thresholds may be in any order. Above `refuse`, the other two are in effect too, and so is
+/// `clean` above `force`.
+///
+/// **Hysteresis:** once usage was above a threshold, the threshold remains in effect until usage is
+/// at or below the threshold minus `hysteresis`. For `floor_bytes`, free space must reach the floor
+/// plus the same share of the disk. This prevents the state from changing back and forth while
+/// usage is close to a threshold.
+///
+/// ```
+/// use spanlog::Thresholds;
+/// let thresholds = Thresholds { refuse: 0.88, ..Thresholds::default() };
+/// assert!(thresholds.validate().is_ok());
+/// assert!(Thresholds { refuse: 0.99, ..thresholds }.validate().is_err());
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Thresholds {
+    /// Used ratio above which expired segments are deleted at any hour, not only during
+    /// `delete_hours`. Default: 0.75; range: 0.10 to 0.95.
+    pub clean: f64,
+    /// Used ratio above which new segments go to other directories; if all disks are above it,
+    /// segments are deleted before they expire. Default: 0.85; range: 0.30 to 0.85.
+    pub force: f64,
+    /// Used ratio above which the directory receives no new segments; if all disks are above it,
+    /// appends are refused. Default: 0.90; range: 0.35 to 0.90.
+    pub refuse: f64,
+    /// Free space to keep on the disk, in bytes; with less, the disk counts as above `force`.
+    /// Default: 0 (no minimum); range: 0 to 2^64 - 1.
+    pub floor_bytes: u64,
+    /// How far usage must fall below a threshold before the threshold is no longer in effect, as a
+    /// ratio. Default: 0.01; range: 0 to 0.05.
+    pub hysteresis: f64,
+}
+
+impl Default for Thresholds {
+    fn default() -> Self {
+        Self { clean: 0.75, force: 0.85, refuse: 0.90, floor_bytes: 0, hysteresis: 0.01 }
+    }
+}
+
+impl Thresholds {
+    /// Checks that every value is in range.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`] for the first invalid value. The message contains its name, its value
+    /// and what is valid.
+    pub fn validate(&self) -> Result<()> {
+        check_range("clean", self.clean, 0.10..=0.95)?;
+        check_range("force", self.force, 0.30..=0.85)?;
+        check_range("refuse", self.refuse, 0.35..=0.90)?;
+        check_range("hysteresis", self.hysteresis, 0.0..=0.05)
+    }
+
+    /// Returns the stricter value of each threshold, for two directories on the same disk.
+    #[must_use]
+    pub fn strictest(self, other: Self) -> Self {
+        Self {
+            clean: self.clean.min(other.clean),
+            force: self.force.min(other.force),
+            refuse: self.refuse.min(other.refuse),
+            floor_bytes: self.floor_bytes.max(other.floor_bytes),
+            hysteresis: self.hysteresis.max(other.hysteresis),
+        }
+    }
+}
+
+/// Returns an error if `value` is not in `range`. NaN is in no range.
+pub fn check_range<T>(option: &str, value: T, range: RangeInclusive<T>) -> Result<()>
+where
+    T: PartialOrd + Display,
+{
+    if range.contains(&value) {
+        return Ok(());
+    }
+    let (low, high) = range.into_inner();
+    let message = format!("option {option} is {value}: it must be from {low} to {high}");
+    Err(Error::new(ErrorKind::Invalid, message))
+}

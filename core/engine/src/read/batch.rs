@@ -1,0 +1,318 @@
+//! [`Batch`], records that stay mapped for as long as it exists.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::base::bytes;
+use crate::base::offsets::{Position, QueueOffset};
+use crate::consume_queue::{Bounds, ConsumeQueue};
+use crate::disk::Slice;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::{LogReader, Span};
+use crate::record::MessageView;
+
+/// Limits for one read. The first message is returned regardless of its size.
+///
+/// ```
+/// use spanlog::ReadLimits;
+/// let limits = ReadLimits { max_messages: 10, ..ReadLimits::default() };
+/// assert_eq!(limits.max_bytes, 1 << 20);
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadLimits {
+    /// Maximum number of messages, at least 1. Default 256.
+    pub max_messages: usize,
+    /// Maximum total length of the records, in bytes. Default 1 MiB.
+    pub max_bytes: u64,
+}
+
+impl Default for ReadLimits {
+    fn default() -> Self {
+        Self { max_messages: 256, max_bytes: 1 << 20 }
+    }
+}
+
+/// Result of a read, with RocketMQ's name for it. [`Batch::next`] is the offset to continue at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadStatus {
+    /// Messages were found (FOUND).
+    Found,
+    /// The queue never had a message (NO_MATCHED_LOGIC_QUEUE). Continue at 0.
+    NoQueue,
+    /// No message in the queue has become readable yet (NO_MESSAGE_IN_QUEUE). Continue at 0.
+    Empty,
+    /// Retention deleted the message (OFFSET_TOO_SMALL). Continue at the first offset kept.
+    TooSmall,
+    /// The offset is the end of the queue (OFFSET_OVERFLOW_ONE). Try again later.
+    AtEnd,
+    /// The offset is past the end of the queue (OFFSET_OVERFLOW_BADLY). Continue at the end, never
+    /// at the start.
+    TooLarge,
+    /// The messages were deleted or lost (MESSAGE_WAS_REMOVING). Continue after them.
+    Removed,
+    /// No message matches the filter or query (NO_MATCHED_MESSAGE). Continue after those checked.
+    NoMatch,
+}
+
+/// The messages found by one read. They stay in memory even after the store is closed.
+#[derive(Debug)]
+pub struct Batch {
+    pub(super) reader: LogReader,
+    /// The queue offset and the bytes of each message.
+    pub(super) messages: Vec<(QueueOffset, Span)>,
+    /// Number of deliveries of each message. Empty if no cursor delivered them.
+    attempts: Vec<u32>,
+    /// Total length of the records.
+    pub(super) bytes: u64,
+    pub(super) status: ReadStatus,
+    pub(super) next: QueueOffset,
+    /// Retention has deleted the messages before this offset, though `bounds` may include them.
+    pub(super) kept_from: QueueOffset,
+    pub(super) bounds: Bounds,
+    /// The queue that was read, if it ever had a message.
+    pub(super) queue: Option<Arc<ConsumeQueue>>,
+    /// In a batch from another process, the bytes of each message, its queue and position, and the
+    /// path of its segment. Otherwise empty.
+    copies: Vec<(Slice, u32, Position, OsString)>,
+}
+
+/// A message in a batch, not yet decoded.
+#[derive(Clone, Copy, Debug)]
+pub struct Stored<'a> {
+    batch: &'a Batch,
+    at: usize,
+}
+
+impl Batch {
+    pub(super) fn empty(
+        engine: &Engine,
+        status: ReadStatus,
+        next: QueueOffset,
+        bounds: Bounds,
+    ) -> Self {
+        let (reader, messages, attempts) = (engine.log.reader(), Vec::new(), Vec::new());
+        let (bytes, kept_from, queue, copies) = (0, bounds.min, None, Vec::new());
+        Self { reader, messages, attempts, bytes, status, next, kept_from, bounds, queue, copies }
+    }
+
+    /// Adds a record that the reader has located.
+    pub(super) fn push(&mut self, span: Span) {
+        let offset = bytes::read_i64(self.reader.bytes(span), QUEUE_OFFSET).unwrap_or_default();
+        self.add(QueueOffset::new(offset.unsigned_abs()), span);
+        self.status = ReadStatus::Found;
+    }
+
+    pub(super) fn add(&mut self, offset: QueueOffset, span: Span) {
+        self.bytes += u64::from(span.len);
+        self.messages.push((offset, span));
+    }
+
+    /// Returns the result of the read.
+    #[must_use]
+    pub fn status(&self) -> ReadStatus {
+        self.status
+    }
+
+    /// Returns the offset at which to continue reading, or 0 after a lookup by key or id.
+    #[must_use]
+    pub fn next(&self) -> QueueOffset {
+        self.next
+    }
+
+    /// Returns the first offset kept and the end of the queue, as of this read. Both are 0 after a
+    /// lookup by key or id.
+    #[must_use]
+    pub fn bounds(&self) -> Bounds {
+        self.bounds
+    }
+
+    /// Returns an offset before which retention has deleted all messages.
+    pub fn kept_from(&self) -> QueueOffset {
+        self.kept_from
+    }
+
+    /// Returns the number of messages.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    /// Returns the total length of the records, in bytes.
+    #[must_use]
+    pub fn len_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns true if there are no messages.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    /// Returns the message at index `at`, starting at 0.
+    #[must_use]
+    pub fn get(&self, at: usize) -> Option<Stored<'_>> {
+        (at < self.len()).then_some(Stored { batch: self, at })
+    }
+
+    /// Returns the messages in queue order, or newest first after a lookup by key or id.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = Stored<'_>> {
+        (0..self.messages.len()).map(|at| Stored { batch: self, at })
+    }
+
+    /// Sets the number of deliveries of each message, and removes the messages without one.
+    pub fn set_attempts(&mut self, attempts: Vec<u32>) {
+        self.messages.truncate(attempts.len());
+        self.bytes = self.messages.iter().map(|(_, span)| u64::from(span.len)).sum();
+        self.attempts = attempts;
+    }
+}
+
+impl<'a> Stored<'a> {
+    fn span(&self) -> Span {
+        self.batch.messages[self.at].1
+    }
+
+    /// Returns the number of the message's queue.
+    #[must_use]
+    pub fn queue(&self) -> u32 {
+        if let Some((_, queue, ..)) = self.batch.copies.get(self.at) {
+            return *queue;
+        }
+        let stored = || bytes::read_i32(self.bytes(), QUEUE).unwrap_or_default().unsigned_abs();
+        self.batch.queue.as_ref().map_or_else(stored, |queue| queue.id())
+    }
+
+    /// Returns the message's offset in its queue.
+    #[must_use]
+    pub fn queue_offset(&self) -> QueueOffset {
+        self.batch.messages[self.at].0
+    }
+
+    /// Returns how many times the message has been delivered if it is from a
+    /// `Delivery`, starting at 1. All deliveries before the store was last
+    /// opened count as one. Returns 0 for other messages.
+    #[must_use]
+    pub fn attempt(&self) -> u32 {
+        self.batch.attempts.get(self.at).copied().unwrap_or(0)
+    }
+
+    /// Returns the position of the record in the log.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        if let Some((_, _, position, _)) = self.batch.copies.get(self.at) {
+            return *position;
+        }
+        self.batch.reader.segment(self.span()).base() + u64::from(self.span().at)
+    }
+
+    /// Returns the bytes of the whole record.
+    #[must_use]
+    pub fn bytes(&self) -> &'a [u8] {
+        if let Some((bytes, ..)) = self.batch.copies.get(self.at) {
+            return bytes;
+        }
+        self.batch.reader.bytes(self.span())
+    }
+
+    /// Returns the bytes of the whole record. They stay valid without the batch.
+    #[must_use]
+    pub fn slice(&self) -> Slice {
+        if let Some((bytes, ..)) = self.batch.copies.get(self.at) {
+            return bytes.clone();
+        }
+        self.batch.reader.slice(self.span())
+    }
+
+    /// Decodes the message without verifying its checksums.
+    ///
+    /// # Errors
+    /// `Corrupt` if the record is malformed. The error has its path and position.
+    pub fn decode(&self) -> Result<MessageView<'a>> {
+        MessageView::parse(self.bytes()).map_err(|damage| self.corrupt(&damage.to_string()))
+    }
+
+    /// Decodes the message and verifies all its checksums.
+    ///
+    /// # Errors
+    /// `Corrupt` if the record is malformed, has a wrong checksum or is in the wrong queue. The
+    /// error has its path and position.
+    pub fn decode_verified(&self) -> Result<MessageView<'a>> {
+        // Verifying reads the whole record. Meanwhile, prefetch the next one.
+        if let Some(next) = self.batch.get(self.at + 1) {
+            self.batch.reader.prefetch(next.position(), next.span().len.min(AHEAD_BYTES));
+        }
+        let view = self.decode()?;
+        view.verify().map_err(|damage| self.corrupt(&damage.to_string()))?;
+        let queue = self.batch.queue.as_ref().filter(|queue| has_own_records(queue.topic()));
+        if queue.is_some_and(|queue| queue.topic() != view.topic()) {
+            return Err(self.corrupt("its topic differs from that of the queue"));
+        }
+        Ok(view)
+    }
+
+    /// Returns the path of the record's segment.
+    fn path(&self) -> &'a Path {
+        match self.batch.copies.get(self.at) {
+            Some((.., path)) => Path::new(path),
+            None => self.batch.reader.segment(self.span()).path(),
+        }
+    }
+
+    fn corrupt(&self, damage: &str) -> Error {
+        Error::new(ErrorKind::Corrupt, format!("the record is corrupt: {damage}"))
+            .at(self.path())
+            .with_offset(self.position().get())
+    }
+}
+
+/// Number of bytes of a record that are prefetched before it is read. The processor prefetches the
+/// rest by itself; prefetching everything takes a sixth longer.
+const AHEAD_BYTES: u32 = 768;
+
+/// Where a record contains its queue and its queue offset.
+pub(super) const QUEUE: usize = 12;
+pub(super) const QUEUE_OFFSET: usize = 20;
+
+/// Returns false for RocketMQ's light queues, which refer to records of other topics.
+pub(super) fn has_own_records(topic: &str) -> bool {
+    !topic.starts_with("%LMQ%")
+}
+
+/// For the clients of a shared store.
+#[doc(hidden)]
+impl Serialize for Batch {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let copies = self
+            .iter()
+            .map(|one| (one.slice(), one.queue(), one.position(), one.path().as_os_str()));
+        let copies: Vec<_> = copies.collect();
+        let Self { messages, attempts, bytes, status, next, kept_from, bounds, .. } = self;
+        (messages, attempts, bytes, status, next, kept_from, bounds, copies).serialize(serializer)
+    }
+}
+
+#[doc(hidden)]
+impl<'de> Deserialize<'de> for Batch {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let (messages, attempts, bytes, status, next, kept_from, bounds, copies) =
+            Deserialize::deserialize(from)?;
+        let (reader, queue) = (LogReader::empty(), None);
+        Ok(Self {
+            reader,
+            messages,
+            attempts,
+            bytes,
+            status,
+            next,
+            kept_from,
+            bounds,
+            queue,
+            copies,
+        })
+    }
+}

@@ -1,0 +1,82 @@
+//! Reading with filters: by tags, and by any condition on the message.
+
+use crate::base::offsets::QueueOffset;
+use crate::consume_queue::{IndexEntry, TagFilter};
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::read::batch::{Batch, ReadLimits, ReadStatus};
+use crate::read::queue::{read_queue, read_with};
+use crate::record::MessageView;
+
+/// Index entries that one read checks at most. This takes some milliseconds.
+const MAX_ENTRIES: u64 = 1 << 20;
+
+/// Records that one read checks at most without a tag filter. This takes as long.
+const MAX_RECORDS: u64 = 1 << 15;
+
+/// Index entries that are checked before records are read: few at first, since all may match.
+const FIRST_STEP: u64 = 1 << 10;
+const MAX_STEP: u64 = 1 << 16;
+
+/// Reads the messages of a queue whose tags match `filter`.
+pub fn read_filtered(
+    engine: &Engine,
+    queue: (&str, u32),
+    from: QueueOffset,
+    filter: &TagFilter,
+    limits: ReadLimits,
+) -> Result<Batch> {
+    if filter.is_all() {
+        return read_queue(engine, queue, from, limits);
+    }
+    let is_wanted = |view: &MessageView<'_>| filter.matches(view.tags());
+    read_matching(engine, queue, from, limits, (filter, MAX_ENTRIES), is_wanted)
+}
+
+/// Reads the messages of a queue whose tags match `filter` and that meet `condition`.
+pub fn read_where(
+    engine: &Engine,
+    queue: (&str, u32),
+    from: QueueOffset,
+    filter: &TagFilter,
+    condition: impl Fn(&MessageView<'_>) -> bool,
+    limits: ReadLimits,
+) -> Result<Batch> {
+    let max_checked = if filter.is_all() { MAX_RECORDS } else { MAX_ENTRIES };
+    let is_wanted = |view: &MessageView<'_>| filter.matches(view.tags()) && condition(view);
+    read_matching(engine, queue, from, limits, (filter, max_checked), is_wanted)
+}
+
+/// Checks up to `max_checked` index entries, and returns the wanted messages among those whose tag
+/// codes match `filter`.
+fn read_matching(
+    engine: &Engine,
+    queue: (&str, u32),
+    from: QueueOffset,
+    limits: ReadLimits,
+    (filter, max_checked): (&TagFilter, u64),
+    is_wanted: impl Fn(&MessageView<'_>) -> bool,
+) -> Result<Batch> {
+    // The last message may be the only match.
+    if let Some(queue) = engine.queues.find(queue.0, queue.1) {
+        engine.index_queue(queue, u64::MAX);
+    }
+    let is_wanted = |record: &[u8]| MessageView::parse(record).ok().map(|view| is_wanted(&view));
+    read_with(engine, queue, from, limits, |batch, queue| {
+        let to = batch.bounds().max.min(batch.next() + max_checked);
+        let mut step = FIRST_STEP;
+        let mut entries: Vec<(QueueOffset, Option<IndexEntry>)> = Vec::new();
+        while batch.next() < to {
+            let end = to.min(batch.next() + step);
+            entries.clear();
+            let mut add = |offset, entry| entries.push((offset, entry));
+            queue.visit_tagged(batch.next(), end, filter.codes(), &mut add)?;
+            if !batch.add_all(engine, limits, &entries, &is_wanted)? {
+                break;
+            }
+            batch.advance_to(end);
+            step = (4 * step).min(MAX_STEP);
+        }
+        Ok(ReadStatus::NoMatch)
+    })
+}

@@ -1,0 +1,262 @@
+//! Finding messages by key, by unique id and by RocketMQ's message id.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::{Position, QueueOffset};
+use crate::consume_queue::Bounds;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::key_index::{IndexFile, KeyIndex, KeyKind, Source, hash_record};
+use crate::options::OnDamage;
+use crate::read::{Batch, ReadStatus};
+use crate::record::{MessageView, parse_offset_id};
+
+/// Options for `Store::query`.
+///
+/// ```
+/// use spanlog::{KeyKind, KeyQuery};
+/// let by_tag = KeyQuery { kind: KeyKind::Tag, ..KeyQuery::default() };
+/// assert_eq!(by_tag.max_messages, 32);
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyQuery {
+    /// Earliest store time, in milliseconds since 1970. Default: no limit.
+    pub from_ms: i64,
+    /// Latest store time, inclusive, in milliseconds since 1970. Default: no limit.
+    pub to_ms: i64,
+    /// Maximum number of messages, at least 1. Default 32.
+    pub max_messages: usize,
+    /// What the key is. Default [`KeyKind::Key`]: one of the message's keys.
+    pub kind: KeyKind,
+}
+
+impl Default for KeyQuery {
+    fn default() -> Self {
+        Self { from_ms: i64::MIN, to_ms: i64::MAX, max_messages: 32, kind: KeyKind::Key }
+    }
+}
+
+/// Finds the messages of `topic` with the given key, newest first. Rebuilds a corrupt key index.
+pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
+    query_from(engine, topic, key, query, Position::ZERO)
+}
+
+/// Like [`query`], but may omit the records before the one at `from`.
+pub fn query_from(
+    engine: &Engine,
+    topic: &str,
+    key: &str,
+    query: &KeyQuery,
+    from: Position,
+) -> Result<Batch> {
+    if query.max_messages == 0 {
+        let text = "max_messages is 0: it must be at least 1";
+        return Err(Error::new(ErrorKind::Invalid, text).with_offset(0));
+    }
+    if engine.indexed() < engine.log.visible().end() {
+        engine.index_appended();
+    }
+    engine.add_deferred_keys();
+    let mut finder = Finder::new(engine, topic, key, *query);
+    match finder.find(from) {
+        Err(error) if finder.is_index_damaged => {
+            log::warn!("rebuilding the key index: {error}");
+            engine.rebuild_keys()?;
+            finder = Finder::new(engine, topic, key, *query);
+            finder.find(from)?;
+        }
+        found => found?,
+    }
+    // Waking the index step costs as much as a lookup, so do it only if there is something to
+    // index.
+    if engine.keys.is_writable() && engine.keys.indexed() < engine.indexed() {
+        engine.notifiers.index.notify();
+    }
+    Ok(finder.batch)
+}
+
+/// Finds the messages of `topic` with the given unique id, or the one with this RocketMQ message
+/// id.
+pub fn find_by_id(engine: &Engine, topic: &str, id: &str) -> Result<Batch> {
+    let by_id = KeyQuery { kind: KeyKind::UniqueId, ..KeyQuery::default() };
+    let found = query(engine, topic, id, &by_id)?;
+    match parse_offset_id(id) {
+        Some((host, position)) if found.is_empty() => {
+            find_by_position(engine, topic, host, Position::new(position))
+        }
+        _ => Ok(found),
+    }
+}
+
+fn no_match(engine: &Engine) -> Batch {
+    Batch::empty(engine, ReadStatus::NoMatch, QueueOffset::ZERO, Bounds::default())
+}
+
+/// Finds the message at `position`, if it has this topic and store address.
+fn find_by_position(
+    engine: &Engine,
+    topic: &str,
+    host: SocketAddr,
+    position: Position,
+) -> Result<Batch> {
+    let mut none = no_match(engine);
+    let is_one = |view: MessageView<'_>| {
+        view.topic() == topic && view.store_host() == host && !engine.queues.is_deleted(&view)
+    };
+    match none.reader.record(position) {
+        Ok(Some(span)) if MessageView::parse(none.reader.bytes(span)).is_ok_and(is_one) => {
+            none.push(span);
+            Ok(none)
+        }
+        Err(error) if !matches!(error.kind(), ErrorKind::Gone | ErrorKind::Invalid) => Err(error),
+        _ => Ok(none),
+    }
+}
+
+/// A lookup.
+struct Finder<'a> {
+    engine: &'a Engine,
+    topic: &'a str,
+    key: &'a str,
+    query: KeyQuery,
+    batch: Batch,
+    /// The oldest record checked so far. Only older ones are still checked.
+    oldest: Position,
+    is_index_damaged: bool,
+}
+
+impl<'a> Finder<'a> {
+    fn new(engine: &'a Engine, topic: &'a str, key: &'a str, query: KeyQuery) -> Self {
+        let (batch, oldest) = (no_match(engine), Position::new(u64::MAX));
+        Self { engine, topic, key, query, batch, oldest, is_index_damaged: false }
+    }
+
+    fn find(&mut self, from: Position) -> Result<()> {
+        let reader = &self.batch.reader;
+        let end = self.engine.indexed().min(reader.end());
+        let start = reader.start().max(from);
+        for source in self.engine.keys.sources(start.min(end)..end, self.query.kind) {
+            match source {
+                Source::Log(range) => self.search_log(range)?,
+                Source::File(file) => self.search_file(&file, start)?,
+            }
+            if self.is_full() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_full(&self) -> bool {
+        self.batch.len() >= self.query.max_messages
+    }
+
+    fn is_found(&self, view: &MessageView<'_>) -> bool {
+        let KeyQuery { from_ms, to_ms, kind, .. } = self.query;
+        (from_ms..=to_ms).contains(&view.store_ms())
+            && view.topic() == self.topic
+            && kind.matches(view, self.key)
+            && !self.engine.queues.is_deleted(view)
+    }
+
+    /// Checks every record in a range, and adds the newest ones that match.
+    fn search_log(&mut self, range: Range<Position>) -> Result<()> {
+        let remaining = self.query.max_messages - self.batch.len();
+        let mut found = VecDeque::new();
+        let errors = self.engine.log.walk(range, &mut |view| {
+            if self.is_found(view) {
+                found.push_back(Position::new(view.position()));
+                if found.len() > remaining {
+                    found.pop_front();
+                }
+            }
+        })?;
+        errors.into_iter().try_for_each(|error| self.tolerate(error))?;
+        for position in found.into_iter().rev() {
+            self.check_record(position, |_| false)?;
+        }
+        Ok(())
+    }
+
+    fn search_file(&mut self, file: &Arc<IndexFile>, start: Position) -> Result<()> {
+        let hash = self.query.kind.hash(self.topic, self.key);
+        let chain = KeyIndex::chain(file, hash);
+        let Some(mut chain) = self.record_corruption(chain)? else { return Ok(()) };
+        let end = self.batch.reader.end();
+        while !self.is_full() {
+            let next = chain.next();
+            match self.record_corruption(next)? {
+                // The rest of the chain is older.
+                None => break,
+                Some(position) if position < start => break,
+                Some(position) if position >= end => {}
+                Some(position) => {
+                    let is_own = self.engine.keys.is_own();
+                    let is_wrong =
+                        |record: Option<&MessageView<'_>>| is_own && !has_hash(record, hash);
+                    if !self.check_record(position, is_wrong)? {
+                        self.record_corruption(Err(chain.mismatch_error(position)))?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets the flag `is_index_damaged` if the result is an error caused by a corrupt index.
+    fn record_corruption<T>(&mut self, outcome: Result<T>) -> Result<T> {
+        let is_damage = |error: &Error| error.kind() == ErrorKind::Corrupt;
+        self.is_index_damaged |= outcome.as_ref().err().is_some_and(is_damage);
+        outcome
+    }
+
+    /// Adds the record at `position` if it matches. Otherwise calls `is_wrong` with the record, or
+    /// with `None` if there is none, and returns false if the index entry is wrong.
+    fn check_record(
+        &mut self,
+        position: Position,
+        is_wrong: impl Fn(Option<&MessageView<'_>>) -> bool,
+    ) -> Result<bool> {
+        if position >= self.oldest {
+            return Ok(true);
+        }
+        self.oldest = position;
+        let span = match self.batch.reader.record(position) {
+            Ok(Some(span)) => span,
+            Ok(None) => return Ok(!is_wrong(None)),
+            // No record can be at this position.
+            Err(error) if error.kind() == ErrorKind::Invalid => return Ok(!is_wrong(None)),
+            Err(error) => return self.tolerate(error).map(|()| true),
+        };
+        let view =
+            MessageView::parse(self.batch.reader.bytes(span)).expect("the reader has parsed it");
+        if !self.is_found(&view) {
+            return Ok(!is_wrong(Some(&view)));
+        }
+        self.batch.push(span);
+        Ok(true)
+    }
+
+    /// Ignores an error if the options allow skipping what cannot be read.
+    fn tolerate(&self, error: Error) -> Result<()> {
+        let options = &self.engine.options;
+        match error.kind() {
+            ErrorKind::Gone => Ok(()),
+            ErrorKind::Offline if options.allow_offline => Ok(()),
+            ErrorKind::Corrupt if options.on_damage == OnDamage::Skip => Ok(()),
+            _ => Err(error),
+        }
+    }
+}
+
+/// Returns true if `hash` is the hash of one of the record's keys.
+fn has_hash(record: Option<&MessageView<'_>>, hash: u32) -> bool {
+    let mut hashes = Vec::new();
+    record.inspect(|view| hash_record(view, &mut hashes));
+    hashes.contains(&hash)
+}

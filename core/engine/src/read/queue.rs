@@ -1,0 +1,234 @@
+//! Reading a consume queue: checks each index entry against its record and adds it to a batch.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::base::bytes;
+use crate::base::offsets::QueueOffset;
+use crate::consume_queue::{Bounds, ConsumeQueue, IndexEntry};
+use crate::disk::is_out_of_resources;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::layout::QUEUES;
+use crate::options::OnDamage;
+use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, has_own_records};
+use crate::record::MIN_RECORD_BYTES;
+
+/// Reads a queue. The statuses are those of RocketMQ's `getMessage`.
+pub fn read_queue(
+    engine: &Engine,
+    queue: (&str, u32),
+    from: QueueOffset,
+    limits: ReadLimits,
+) -> Result<Batch> {
+    read_with(engine, queue, from, limits, |batch, queue| {
+        // Also limit the entries by the byte limit: a queue may have hundreds of millions.
+        let max_entries = (limits.max_messages as u64).min(limits.max_bytes / MIN_RECORD_BYTES + 1);
+        let count = max_entries.min(batch.bounds.max - from);
+        let to = from + count;
+        let mut index_entries =
+            Vec::with_capacity(usize::try_from(count).expect("a batch fits in memory"));
+        queue.visit(from, to, &mut |offset, entry| index_entries.push((offset, entry)))?;
+        if index_entries.is_empty() {
+            // Their files were deleted in the meantime.
+            batch.next = to;
+        }
+        batch.messages.reserve_exact(index_entries.len());
+        batch.add_all(engine, limits, &index_entries, &|_| Some(true))?;
+        Ok(ReadStatus::Removed)
+    })
+}
+
+/// Reads a queue. `fill` adds the messages, and is only called if there are any from `from` on. It
+/// returns the status of a batch that is still empty.
+pub(super) fn read_with(
+    engine: &Engine,
+    (topic, queue): (&str, u32),
+    from: QueueOffset,
+    limits: ReadLimits,
+    fill: impl FnOnce(&mut Batch, &ConsumeQueue) -> Result<ReadStatus>,
+) -> Result<Batch> {
+    if limits.max_messages == 0 {
+        return Err(Error::new(ErrorKind::Invalid, "max_messages is 0: it must be at least 1")
+            .with_offset(0));
+    }
+    let queue = engine.queues.find(topic, queue);
+    let Some(queue) = queue.filter(|queue| queue.had_messages()) else {
+        let (next, bounds) = (QueueOffset::ZERO, Bounds::default());
+        return Ok(Batch::empty(engine, ReadStatus::NoQueue, next, bounds));
+    };
+    engine.index_queue(queue, from.get().saturating_add(limits.max_messages as u64));
+    // Loaded before the reader is created, so that the reader covers all records of the queue.
+    let bounds = queue.bounds();
+    let (status, next) = match bounds {
+        Bounds { max: QueueOffset::ZERO, .. } => (ReadStatus::Empty, QueueOffset::ZERO),
+        Bounds { max, .. } if from > max => (ReadStatus::TooLarge, max),
+        Bounds { max, .. } if from == max => (ReadStatus::AtEnd, from),
+        Bounds { min, .. } if from < min => (ReadStatus::TooSmall, min),
+        _ => {
+            let mut batch = Batch::empty(engine, ReadStatus::Found, from, bounds);
+            batch.queue = Some(Arc::clone(queue));
+            match fill(&mut batch, queue) {
+                Ok(status) => {
+                    batch.status = if batch.is_empty() { status } else { ReadStatus::Found };
+                    return Ok(batch);
+                }
+                // Retention deleted the messages in the meantime: the queue starts later now.
+                Err(error) if error.kind() == ErrorKind::Gone => {
+                    (ReadStatus::TooSmall, queue.bounds().min)
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    };
+    Ok(Batch::empty(engine, status, next, bounds))
+}
+
+/// How many record headers are prefetched. The records of a queue are far apart, and a dozen
+/// headers can be checked in the time that it takes to load one from memory.
+const AHEAD_RECORDS: usize = 12;
+
+/// The part of each record that is checked while a batch is filled.
+const HEADER_BYTES: u32 = 36;
+
+impl Batch {
+    /// Continues at `to`. Requires: everything before it was checked.
+    pub(super) fn advance_to(&mut self, to: QueueOffset) {
+        self.next = to;
+    }
+
+    /// Adds the wanted records, as far as the limits allow. Returns true if all entries were
+    /// checked. `is_wanted` returns `None` for a record that it cannot parse.
+    pub(super) fn add_all(
+        &mut self,
+        engine: &Engine,
+        limits: ReadLimits,
+        index_entries: &[(QueueOffset, Option<IndexEntry>)],
+        is_wanted: &impl Fn(&[u8]) -> Option<bool>,
+    ) -> Result<bool> {
+        (0..AHEAD_RECORDS).for_each(|at| self.prefetch(index_entries.get(at)));
+        for (at, &(offset, entry)) in index_entries.iter().enumerate() {
+            self.prefetch(index_entries.get(at + AHEAD_RECORDS));
+            let added = match entry {
+                Some(entry) if entry.is_filler() => Ok(()),
+                Some(entry) if self.is_full(limits, entry) => return Ok(false),
+                Some(entry) => self.add_record(engine, offset, entry, is_wanted),
+                None => self.missing_entry(engine, offset),
+            };
+            match added {
+                Ok(()) => {}
+                // Return the messages found so far. The next read starts with the error.
+                Err(_) if !self.is_empty() => return Ok(false),
+                Err(error) => return Err(error),
+            }
+            self.next = offset + 1;
+        }
+        Ok(true)
+    }
+
+    /// Prefetches a record header that will be checked soon.
+    #[inline]
+    fn prefetch(&self, next: Option<&(QueueOffset, Option<IndexEntry>)>) {
+        if let Some((_, Some(entry))) = next {
+            self.reader.prefetch(entry.position, HEADER_BYTES);
+        }
+    }
+
+    fn is_full(&self, limits: ReadLimits, entry: IndexEntry) -> bool {
+        self.len() >= limits.max_messages
+            || (!self.is_empty() && self.bytes + u64::from(entry.size) > limits.max_bytes)
+    }
+
+    /// Adds the record of an index entry if it is wanted. Deleted records, and corrupt ones that
+    /// the options allow to skip, are omitted.
+    fn add_record(
+        &mut self,
+        engine: &Engine,
+        offset: QueueOffset,
+        entry: IndexEntry,
+        is_wanted: &impl Fn(&[u8]) -> Option<bool>,
+    ) -> Result<()> {
+        let span = match self.reader.span(entry.position, entry.size) {
+            Err(error) if error.kind() == ErrorKind::Gone => {
+                // The segment may have been deleted after the reader was created.
+                if entry.position < engine.log.start() {
+                    self.kept_from = offset + 1;
+                }
+                return Ok(());
+            }
+            // The entry points past the end of the log or across a segment boundary.
+            Err(error) if error.kind() == ErrorKind::Invalid => {
+                let path = error.path().unwrap_or(&engine.root);
+                let at = error.offset().unwrap_or_default();
+                return corrupt(engine, "the index entry points to an invalid position", path, at);
+            }
+            Err(error) if error.kind() == ErrorKind::Io && !is_out_of_resources(&error) => {
+                return self.unreadable(engine, entry, error);
+            }
+            other => other?,
+        };
+        let record = self.reader.bytes(span);
+        let is_match = matches_entry(record, entry) && self.has_offset(record, offset);
+        match is_match.then(|| is_wanted(record)).flatten() {
+            Some(true) => self.add(offset, span),
+            Some(false) => {}
+            None => {
+                let path = self.reader.segment(span).path();
+                let text = "the index entry does not match the record";
+                return corrupt(engine, text, path, entry.position.get());
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a disk error. With [`OnDamage::Skip`], only the first read reports the range.
+    fn unreadable(&self, engine: &Engine, entry: IndexEntry, error: Error) -> Result<()> {
+        let mut reported = engine.unreadable.lock();
+        if reported.iter().any(|range| range.contains(&entry.position)) {
+            return Ok(());
+        }
+        // If the batch already has messages, the next read reports the error.
+        if engine.options.on_damage != OnDamage::Skip || !self.is_empty() {
+            return Err(error);
+        }
+        let Some(range) = self.reader.unreadable(entry.position..entry.end()) else {
+            return Err(error);
+        };
+        reported.push(range.clone());
+        Err(error.with_range(range.start.get()..range.end.get()))
+    }
+
+    /// Handles a missing index entry. Gaps in a queue have filler entries, so this is corruption.
+    fn missing_entry(&self, engine: &Engine, offset: QueueOffset) -> Result<()> {
+        let queue = self.queue.as_ref().expect("the batch is read from a queue");
+        let dir = engine.root.join(QUEUES).join(queue.topic()).join(queue.id().to_string());
+        corrupt(engine, "the queue lacks an index entry", &dir, offset.get())
+    }
+
+    /// Returns true if the record contains the queue and the offset at which it was found.
+    fn has_offset(&self, record: &[u8], offset: QueueOffset) -> bool {
+        let Some(queue) = self.queue.as_ref().filter(|own| has_own_records(own.topic())) else {
+            return true;
+        };
+        let id = bytes::read_i32(record, QUEUE).and_then(|id| u32::try_from(id).ok());
+        let number =
+            bytes::read_i64(record, QUEUE_OFFSET).and_then(|number| u64::try_from(number).ok());
+        id == Some(queue.id()) && number == Some(offset.get())
+    }
+}
+
+/// Returns an error, unless the options allow to skip what is corrupt.
+#[cold]
+fn corrupt(engine: &Engine, text: &str, path: &Path, offset: u64) -> Result<()> {
+    match engine.options.on_damage {
+        OnDamage::Skip => Ok(()),
+        _ => Err(Error::new(ErrorKind::Corrupt, text).at(path).with_offset(offset)),
+    }
+}
+
+/// Returns true if the record has the size and position given in the index entry.
+pub(super) fn matches_entry(record: &[u8], entry: IndexEntry) -> bool {
+    let size = bytes::read_i32(record, 0).and_then(|size| u32::try_from(size).ok());
+    let position = bytes::read_i64(record, 28).and_then(|position| u64::try_from(position).ok());
+    size == Some(entry.size) && position == Some(entry.position.get())
+}

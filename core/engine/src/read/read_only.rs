@@ -1,0 +1,306 @@
+//! Reading a store while another process writes to it.
+//!
+//! The processes do not communicate. The reader finds new records by their checksums after the last
+//! known record, new segments by listing the directories, and deleted segments by the saved
+//! watermarks, which the writer updates before it deletes a file.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::background::{Next, Workers};
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::directory::{Directories, SavedWatermarks, read_registry};
+use crate::engine::Engine;
+use crate::error::{ErrorKind, Result};
+use crate::layout::{WATERMARKS, private_dir};
+use crate::log::{Scan, StopReason};
+use crate::record::MessageView;
+use crate::segment::{Segment, SegmentLocation};
+
+/// How often a store opened read-only polls the writer while a caller waits.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Number of attempts to read files while the writer is changing them.
+const MAX_ATTEMPTS: u32 = 8;
+
+/// Number of records after which new index entries are published, to bound memory.
+const PUBLISH_RECORDS: u64 = 16_384;
+
+/// Calls `read` until it succeeds, a few times at most: the writing process may delete or move
+/// segments while they are being listed, or create the store after its registry was not found.
+///
+/// # Errors
+/// The last error, or the first one that does not have this cause.
+pub fn retry_reading<T>(mut read: impl FnMut() -> Result<T>) -> Result<T> {
+    for _ in 1..MAX_ATTEMPTS {
+        match read() {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::Offline | ErrorKind::Gone | ErrorKind::Corrupt | ErrorKind::Foreign
+                ) => {}
+            outcome => return outcome,
+        }
+    }
+    read()
+}
+
+/// Follows the process that writes to the store. One thread at a time refreshes.
+#[derive(Debug)]
+pub struct ReadOnlyView {
+    engine: Arc<Engine>,
+    /// Positioned after the last record.
+    scan: Mutex<Scan>,
+    /// The last segment whose file was checked for a replacement: its start position and the inode
+    /// of the file.
+    last_file: Mutex<(Position, u64)>,
+    /// The content of the list of deleted topics when it was last loaded.
+    deletions: Mutex<Option<Vec<u8>>>,
+    /// Polls the writer for callers that wait with a descriptor. Started when needed.
+    worker: Mutex<Option<Workers>>,
+}
+
+impl ReadOnlyView {
+    /// Continues where opening the store ended.
+    pub fn new(engine: &Arc<Engine>) -> Self {
+        let log = &engine.log;
+        let scan = Scan::new(log.snapshot(), log.appended());
+        Self {
+            engine: Arc::clone(engine),
+            scan: Mutex::new(scan),
+            last_file: Mutex::default(),
+            deletions: Mutex::default(),
+            worker: Mutex::new(None),
+        }
+    }
+
+    /// Picks up the writer's changes. Returns true if there were any.
+    pub fn refresh(&self) -> Result<bool> {
+        let mut scan = self.scan.lock();
+        let before = self.extent();
+        let has_deletions = self.engine.load_deletions(&mut self.deletions.lock())?;
+        retry_reading(|| self.catch_up(&mut scan))?;
+        self.engine.notify_waiters();
+        Ok(has_deletions || self.extent() != before)
+    }
+
+    /// Starts a thread that polls the writer while any caller waits, until the store is closed.
+    pub(crate) fn start_polling(self: &Arc<Self>) -> Result<()> {
+        let mut worker = self.worker.lock();
+        let engine = &self.engine;
+        if worker.is_some() || !engine.options.background || engine.is_closed() {
+            return Ok(());
+        }
+        let mut started = Workers::new(&engine.root, &engine.clock, engine.log.poison());
+        let own = Arc::clone(self);
+        let poll = Box::new(move |now_ms| own.poll(now_ms));
+        started.spawn("follow", &engine.notifiers.index, poll)?;
+        *worker = Some(started);
+        Ok(())
+    }
+
+    /// Polls the writer while any caller waits.
+    fn poll(&self, now_ms: i64) -> Result<Next> {
+        if !self.engine.waiting.has_pending() {
+            return Ok(Next::Idle);
+        }
+        self.refresh()?;
+        Ok(Next::At(now_ms + POLL_INTERVAL.as_millis() as i64))
+    }
+
+    /// Stops the polling thread. Requires: the store is closed.
+    pub fn stop(&self) {
+        if let Some(mut worker) = self.worker.lock().take() {
+            worker.stop();
+        }
+    }
+
+    fn extent(&self) -> (Position, Position) {
+        (self.engine.log.start(), self.engine.log.appended())
+    }
+
+    /// A reader that has fallen behind continues at the start of the log, which is also what the
+    /// writer deletes next. It therefore starts over for as long as it loses that race.
+    fn catch_up(&self, scan: &mut Scan) -> Result<()> {
+        let saved = || self.saved_watermarks().map(Option::unwrap_or_default);
+        loop {
+            let SavedWatermarks { start, flushed, .. } = saved()?;
+            let outcome = self.advance(scan, start, flushed);
+            let has_arrived = outcome.is_ok() && self.engine.log.start() >= start;
+            if has_arrived || saved()?.start <= start {
+                return outcome;
+            }
+        }
+    }
+
+    fn advance(&self, scan: &mut Scan, start: Position, flushed: Position) -> Result<()> {
+        if start > scan.position() {
+            // The writer has deleted the records that come next.
+            let is_known = start < self.known_end(scan);
+            if is_known || self.find_segments(scan, start)? {
+                self.restart_at(scan, start);
+            }
+        }
+        self.read_new_records(scan, flushed)?;
+        self.follow_start(start)
+    }
+
+    fn saved_watermarks(&self) -> Result<Option<SavedWatermarks>> {
+        let path = private_dir(&self.engine.root).join(WATERMARKS);
+        SavedWatermarks::read(self.engine.disk.as_ref(), &path)
+    }
+
+    /// Returns the end of the last known segment.
+    fn known_end(&self, scan: &Scan) -> Position {
+        let snapshot = self.engine.log.snapshot();
+        snapshot.last().map_or(scan.position(), |last| last.end())
+    }
+
+    /// Reads all new records, also in new segments. The writer has `flushed` everything below that
+    /// position.
+    fn read_new_records(&self, scan: &mut Scan, flushed: Position) -> Result<()> {
+        let mut count = 0;
+        loop {
+            let stop = scan.run(&mut |view| {
+                self.engine.queues.apply(&view);
+                count += 1;
+                match count % PUBLISH_RECORDS {
+                    0 => self.publish(end_of(&view), flushed, None),
+                    _ => Ok(()),
+                }
+            })?;
+            self.publish(scan.position(), flushed, scan.last())?;
+            let start = self.engine.log.start();
+            // Durable records after the last one read are in another file: the segment was moved,
+            // or its file was replaced.
+            let continues = stop == StopReason::LastSegment || flushed > scan.position();
+            if !continues || !self.find_segments(scan, start)? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Makes everything before `end` visible to readers.
+    fn publish(
+        &self,
+        end: Position,
+        flushed: Position,
+        last: Option<(Position, i64)>,
+    ) -> Result<()> {
+        let engine = &self.engine;
+        if end > engine.log.appended() {
+            engine.log.follow(end, flushed);
+            engine.queues.publish();
+            engine.indexer.publish(end, last);
+            engine.queues.evict_persisted()?;
+        }
+        Ok(())
+    }
+
+    /// Adds new segments at the end of the log, or at its new start, and replaces those that were
+    /// moved. Returns true if anything changed.
+    fn find_segments(&self, scan: &mut Scan, start: Position) -> Result<bool> {
+        let engine = &self.engine;
+        let disk = engine.disk.as_ref();
+        // Read the registry again: the writer may have added a directory.
+        let registry = read_registry(disk, &engine.root)?;
+        let (budget, options) = (&engine.budget, &engine.options);
+        let directories = Directories::find(&engine.disk, budget, &engine.root, options, registry)?;
+        let watermarks = self.saved_watermarks()?;
+        let mut inventory = directories.inventory(watermarks.as_ref())?;
+        inventory.check_files()?;
+        let lacks_records = watermarks.is_some_and(|saved| saved.flushed > scan.position());
+        let mut end = self.known_end(scan).max(start);
+        let mut changed = false;
+        for found in inventory.segments {
+            let old = match lacks_records && self.is_replaced(&found)? {
+                true => engine.log.snapshot().last().cloned(),
+                false => self.moved(&found),
+            };
+            if let Some(old) = old {
+                let copy = directories.segment(found);
+                engine.log.segments.write().replace(&copy);
+                old.set_moved(&copy);
+                changed = true;
+            } else if found.base <= end && end < found.base + found.len {
+                end = found.base + found.len;
+                engine.log.segments.write().push(directories.segment(found));
+                changed = true;
+            }
+        }
+        if changed {
+            *scan = Scan::new(engine.log.snapshot(), scan.position());
+        }
+        Ok(changed)
+    }
+
+    /// Returns true if the file of the last segment may have been replaced by another one with the
+    /// same name. Programs that copy files do this, and so does the first change to a file of a
+    /// container image.
+    fn is_replaced(&self, found: &SegmentLocation) -> Result<bool> {
+        let snapshot = self.engine.log.snapshot();
+        if snapshot.last().is_none_or(|last| last.base() != found.base) {
+            return Ok(false);
+        }
+        let inode = self.engine.disk.stat(&found.path)?.map_or(0, |stat| stat.inode);
+        let before = std::mem::replace(&mut *self.last_file.lock(), (found.base, inode));
+        Ok(before != (found.base, inode))
+    }
+
+    /// Returns the known segment whose file is now in another place.
+    fn moved(&self, found: &SegmentLocation) -> Option<Arc<Segment>> {
+        let snapshot = self.engine.log.snapshot();
+        let own = snapshot.find(found.base).filter(|own| own.path() != found.path);
+        own.filter(|own| (own.base(), own.len_bytes()) == (found.base, found.len)).cloned()
+    }
+
+    /// Finds new segments without reading them: the first half of a refresh, for tests of races.
+    pub fn list_segments(&self) -> Result<bool> {
+        self.find_segments(&mut self.scan.lock(), Position::ZERO)
+    }
+
+    /// Continues the log at `start`, and each queue with the first message found after it.
+    fn restart_at(&self, scan: &mut Scan, start: Position) {
+        self.engine.queues.reset();
+        *scan = Scan::new(self.engine.log.snapshot(), start);
+    }
+
+    /// Removes the segments before `start`, which the writer has deleted.
+    fn follow_start(&self, start: Position) -> Result<()> {
+        let engine = &self.engine;
+        if start > engine.log.start() {
+            let removed = engine.log.remove_before(start);
+            removed.iter().for_each(|segment| segment.set_deleted());
+            engine.queues.refresh(engine.log.start())?;
+        }
+        Ok(())
+    }
+
+    /// Calls `read`. Refreshes and calls it again if a file is missing because the writer deleted
+    /// or moved it.
+    pub fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
+        let mut start = self.engine.log.start();
+        loop {
+            match read() {
+                Err(error) if error.kind() == ErrorKind::Offline => {
+                    self.refresh()?;
+                    let now = self.engine.log.start();
+                    // The error names a file, unless a range of the log is missing.
+                    let names_file = error.path().is_some();
+                    if now == start
+                        && !(names_file && self.find_segments(&mut self.scan.lock(), now)?)
+                    {
+                        return Err(error);
+                    }
+                    start = now;
+                }
+                other => return other,
+            }
+        }
+    }
+}
+
+fn end_of(view: &MessageView<'_>) -> Position {
+    Position::new(view.position()) + u64::from(view.size())
+}

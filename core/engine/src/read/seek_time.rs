@@ -1,0 +1,302 @@
+//! Finding a message by its store time.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::{Position, QueueOffset};
+use crate::consume_queue::{ConsumeQueue, EntryFile, IndexEntry, Queues, TimeRun, Times};
+use crate::disk::is_out_of_resources;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::LogReader;
+use crate::options::OnDamage;
+use crate::read::queue::matches_entry;
+use crate::record::{STORE_TIME_PREFIX_BYTES, Stamp, store_ms_of};
+
+/// Ranges of up to this many offsets are bisected without interpolating first.
+const BISECT_LEN: u64 = 64;
+
+/// Number of interpolation steps.
+const INTERPOLATIONS: usize = 3;
+
+/// First distance from the last interpolated offset at which to search, and its growth factor.
+const STRIDE: u64 = 32;
+const STRIDE_GROWTH: u64 = 4;
+
+/// Which message to find for a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Boundary {
+    /// The first message at or after the time, or the end of the queue if all are earlier.
+    Lower,
+    /// The last message at or before the time, or the first message if all are later.
+    Upper,
+}
+
+/// Returns the offset of the message that was stored at `time_ms`, or next to it on the side that
+/// `boundary` selects.
+pub fn offset_at(
+    engine: &Engine,
+    topic: &str,
+    queue: u32,
+    time_ms: i64,
+    boundary: Boundary,
+) -> Result<QueueOffset> {
+    loop {
+        match seek(engine, (topic, queue), time_ms, boundary) {
+            // Retention deleted index entries in the meantime: the queue starts later now.
+            Err(error) if error.kind() == ErrorKind::Gone => {}
+            found => return found,
+        }
+    }
+}
+
+fn seek(
+    engine: &Engine,
+    (topic, queue): (&str, u32),
+    time_ms: i64,
+    boundary: Boundary,
+) -> Result<QueueOffset> {
+    let Some(queue) = engine.queues.find(topic, queue) else {
+        return Ok(QueueOffset::ZERO);
+    };
+    let bounds = queue.bounds();
+    let mut seeker = Seeker {
+        queues: &engine.queues,
+        queue,
+        file: None,
+        // Created after the queue was looked up, so that it covers all its records.
+        reader: engine.log.reader(),
+        times: engine.queues.times().saved(),
+        skips_corrupt: engine.options.on_damage == OnDamage::Skip,
+        min: bounds.min.get(),
+        max: bounds.max.get(),
+    };
+    let found = match boundary {
+        Boundary::Lower => seeker.lower(time_ms)?,
+        Boundary::Upper => seeker.upper(time_ms)?,
+    };
+    Ok(QueueOffset::new(found))
+}
+
+/// A search by store time.
+struct Seeker<'a> {
+    queues: &'a Queues,
+    queue: &'a ConsumeQueue,
+    /// The file from which the last index entry was read.
+    file: Option<EntryFile>,
+    reader: LogReader,
+    times: Times,
+    skips_corrupt: bool,
+    min: u64,
+    max: u64,
+}
+
+/// Narrows the range of offsets to search, given whether the value is reached at offset `at`. It is
+/// not reached before the range, and reached after it.
+fn narrow(range: &mut Range<u64>, at: u64, is_reached: bool) {
+    match is_reached {
+        true => range.end = range.end.min(at),
+        false => range.start = range.start.max(at + 1),
+    }
+}
+
+/// Interpolates the offset of `value`, given the values at both ends of the range. For a time, this
+/// is the middle between the messages of the previous millisecond and its own.
+fn interpolate(range: &Range<u64>, low: i64, value: i64, high: i64) -> u64 {
+    let [low, value, high] = [low, value, high].map(i128::from);
+    let len = len(range);
+    let share = i128::from(len) * (2 * (value - low) - 1) / (2 * (high - low)).max(1);
+    range.start + u64::try_from(share).unwrap_or(0).min(len - 1)
+}
+
+fn len(range: &Range<u64>) -> u64 {
+    range.end.saturating_sub(range.start)
+}
+
+impl Seeker<'_> {
+    /// Returns the first offset whose message was stored at or after the time.
+    fn lower(&mut self, time_ms: i64) -> Result<u64> {
+        // All messages before `at` are too early. From there on, only messages in a run can be: a
+        // range of the log that was written after the clock had been set back.
+        let mut at = self.first_reached(time_ms)?;
+        while let Some(seen) = self.next_message(at)? {
+            if seen.store_ms >= time_ms {
+                return Ok(seen.queue_offset);
+            }
+            at = seen.queue_offset + 1;
+        }
+        Ok(self.max)
+    }
+
+    /// Returns the last offset whose message was stored at or before the time.
+    fn upper(&mut self, time_ms: i64) -> Result<u64> {
+        let end = match time_ms.checked_add(1) {
+            Some(later_ms) => self.first_reached(later_ms)?,
+            None => self.max,
+        };
+        // From `end` on, only messages in runs can be at or before the time.
+        let runs: Vec<TimeRun> =
+            self.times.runs.iter().filter(|run| run.low_ms <= time_ms).copied().collect();
+        for run in runs.into_iter().rev() {
+            if let Some(found) = self.last_in(&run, end, time_ms)? {
+                return Ok(found);
+            }
+        }
+        let mut at = end;
+        while at > self.min {
+            at -= 1;
+            if self.next_message(at)?.is_some_and(|seen| seen.queue_offset == at) {
+                return Ok(at);
+            }
+        }
+        Ok(self.min)
+    }
+
+    /// Returns the last message of a run at or before the time, searching from offset `from` on.
+    fn last_in(&mut self, run: &TimeRun, from: u64, time_ms: i64) -> Result<Option<u64>> {
+        let start = run.start.get().cast_signed();
+        let mut at = self.first(from..self.max, start, Self::position)?;
+        let mut found = None;
+        while let Some(seen) = self.next_message(at)?.filter(|seen| seen.position < run.end.get()) {
+            if seen.store_ms <= time_ms {
+                found = Some(seen.queue_offset);
+            }
+            at = seen.queue_offset + 1;
+        }
+        Ok(found)
+    }
+
+    /// Returns the first offset at which the latest store time so far, in the whole log, reaches
+    /// `time_ms`. Within a run, this is the latest time up to its end.
+    ///
+    /// Reading a record's time costs a cache miss, but an index entry contains the position. So the
+    /// search starts between the positions that are known to surround the time.
+    fn first_reached(&mut self, time_ms: i64) -> Result<u64> {
+        let mut range = self.min..self.max;
+        let (before, reached) = self.queues.times().around(time_ms);
+        if let Some(position) = reached {
+            range.end = self.first(range.clone(), position.get().cast_signed(), Self::position)?;
+            if len(&range) > 0 {
+                let last = range.end - 1;
+                narrow(&mut range, last, self.high_ms(last)? >= time_ms);
+            }
+        }
+        if let Some(position) = before.filter(|_| len(&range) > BISECT_LEN) {
+            range.start =
+                self.first(range.clone(), position.get().cast_signed(), Self::position)?;
+        }
+        self.first(range, time_ms, Self::high_ms)
+    }
+
+    /// Returns the first offset in the range at which `measure` reaches `value`. Requires: the
+    /// measure never decreases from one offset to the next.
+    ///
+    /// Stores fill at a fairly steady rate, so the offset is first interpolated, and then searched
+    /// for near the last interpolated one.
+    fn first(
+        &mut self,
+        mut range: Range<u64>,
+        value: i64,
+        measure: fn(&mut Self, u64) -> Result<i64>,
+    ) -> Result<u64> {
+        if len(&range) > BISECT_LEN {
+            self.interpolate_within(&mut range, value, measure)?;
+        }
+        while len(&range) > 0 {
+            let middle = range.start + len(&range) / 2;
+            narrow(&mut range, middle, measure(self, middle)? >= value);
+        }
+        Ok(range.start)
+    }
+
+    /// Narrows the range by interpolation, then by searching around the last interpolated offset.
+    fn interpolate_within(
+        &mut self,
+        range: &mut Range<u64>,
+        value: i64,
+        measure: fn(&mut Self, u64) -> Result<i64>,
+    ) -> Result<()> {
+        let (first, last) = (range.start, range.end - 1);
+        let (mut low, mut high) = (measure(self, first)?, measure(self, last)?);
+        narrow(range, first, low >= value);
+        narrow(range, last, high >= value);
+        let mut is_reached = false;
+        for _ in 0..INTERPOLATIONS {
+            if len(range) <= BISECT_LEN || high.saturating_sub(low) <= 1 {
+                break;
+            }
+            let at = interpolate(range, low, value, high);
+            let seen = measure(self, at)?;
+            is_reached = seen >= value;
+            *(if is_reached { &mut high } else { &mut low }) = seen;
+            narrow(range, at, is_reached);
+        }
+        let mut stride = STRIDE;
+        while len(range) > stride {
+            let at = if is_reached { range.end - stride } else { range.start + stride };
+            let reaches = measure(self, at)? >= value;
+            narrow(range, at, reaches);
+            if reaches != is_reached {
+                break;
+            }
+            stride *= STRIDE_GROWTH;
+        }
+        Ok(())
+    }
+
+    /// Returns the position of the first message at or after an offset.
+    fn position(&mut self, at: u64) -> Result<i64> {
+        let entry = self.next_entry(at)?;
+        Ok(entry.map_or(i64::MAX, |(_, entry)| entry.position.get().cast_signed()))
+    }
+
+    /// Returns the latest store time so far at an offset, or `i64::MAX` after the last message.
+    fn high_ms(&mut self, at: u64) -> Result<i64> {
+        let Some(seen) = self.next_message(at)? else { return Ok(i64::MAX) };
+        let run = self.times.run_at(Position::new(seen.position));
+        Ok(run.map_or(seen.store_ms, |run| run.high_ms))
+    }
+
+    /// Returns the first message at or after `offset`.
+    fn next_message(&mut self, mut offset: u64) -> Result<Option<Stamp>> {
+        while let Some((at, entry)) = self.next_entry(offset)? {
+            match self.store_ms(entry) {
+                Ok(store_ms) => {
+                    let position = entry.position.get();
+                    return Ok(Some(Stamp { position, queue_offset: at, store_ms }));
+                }
+                // Deleted in the meantime.
+                Err(error) if error.kind() == ErrorKind::Gone => offset = at + 1,
+                // A lack of resources in this process does not mean that the message is corrupt.
+                Err(error) if self.skips_corrupt && !is_out_of_resources(&error) => offset = at + 1,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    fn next_entry(&mut self, offset: u64) -> Result<Option<(u64, IndexEntry)>> {
+        if offset < self.max {
+            let entry = self.queue.entry_in(&mut self.file, offset)?;
+            if let Some(entry) = entry.filter(|entry| !entry.is_filler()) {
+                return Ok(Some((offset, entry)));
+            }
+        }
+        self.queue.next_entry(offset, self.max)
+    }
+
+    fn store_ms(&mut self, entry: IndexEntry) -> Result<i64> {
+        let mismatch = || {
+            let text = "the index entry does not match the record";
+            Error::new(ErrorKind::Corrupt, text).with_offset(entry.position.get())
+        };
+        let span = self
+            .reader
+            .span_at(entry.position, entry.size.min(STORE_TIME_PREFIX_BYTES))
+            .map_err(|error| if error.kind() == ErrorKind::Invalid { mismatch() } else { error })?;
+        let record = self.reader.bytes(span);
+        let store_ms = store_ms_of(record).filter(|_| matches_entry(record, entry));
+        store_ms.ok_or_else(|| mismatch().at(self.reader.segment(span).path()))
+    }
+}

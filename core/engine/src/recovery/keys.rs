@@ -1,0 +1,83 @@
+//! Opening the key index, and the file lengths of an existing store.
+
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::checkpoint::decode_catalogue;
+use crate::disk::Access;
+use crate::error::Result;
+use crate::key_index::{Catalogue, KeyIndex, KeyIndexStorage, Shape, index_files};
+use crate::layout::private_dir;
+use crate::options::Options;
+use crate::recovery::survey::Survey;
+
+impl Survey {
+    /// Opens the key index as far as its catalogue is valid. The index step adds the rest.
+    /// `is_table_valid` is true if the offset table matches a complete log, so that files derived
+    /// from the log up to its position are valid.
+    pub fn keys(&self, is_table_valid: bool, start: Position) -> Result<KeyIndex> {
+        let access = if self.options.read_only { Access::Read } else { Access::Write };
+        let path = self.catalogue_path();
+        let found = self.disk.read(&path)?;
+        let catalogue = found.as_deref().and_then(decode_catalogue);
+        let storage = KeyIndexStorage {
+            disk: Arc::clone(&self.disk),
+            budget: Arc::clone(&self.budget),
+            dir: self.keys_dir(),
+            shape: self.shape(catalogue.as_ref())?,
+            access,
+        };
+        if !self.options.key_index {
+            return Ok(KeyIndex::none(storage));
+        }
+        let offset_table = self.offset_table.as_ref().filter(|_| is_table_valid);
+        let fits = |catalogue: &Catalogue| {
+            let wanted = shape_or(&self.options, catalogue.shape);
+            catalogue.shape == wanted
+                && offset_table.is_some_and(|at| catalogue.position <= at.position)
+        };
+        let catalogue = catalogue.filter(fits);
+        let is_own = self.watermarks.is_some();
+        let index = KeyIndex::open(storage, catalogue.as_ref(), self.clean, start, is_own)?;
+        let is_stale = catalogue.is_none_or(|catalogue| !index.continues_from(&catalogue));
+        if found.is_some() && is_stale && access == Access::Write {
+            // Otherwise a later offset table or rebuilt index files could make it look valid again.
+            self.disk.remove(&path)?;
+            self.disk.sync_dir(&private_dir(&self.root))?;
+        }
+        Ok(index)
+    }
+
+    /// Returns the options with the file lengths of the existing store.
+    pub fn options_in_effect(&self, index: Shape) -> Options {
+        let registry = self.directories.registry();
+        Options {
+            segment_size: registry.segment_len,
+            queue_file_size: registry.queue_file_len,
+            index_slots: Some(index.slots),
+            index_entries: Some(index.entries),
+            ..self.options.clone()
+        }
+    }
+
+    /// Returns the shape of index files: from the options, else from existing files, else in
+    /// proportion to the segment length. A RocketMQ broker cannot find keys in files of another
+    /// shape.
+    pub fn shape(&self, catalogue: Option<&Catalogue>) -> Result<Shape> {
+        let found = match catalogue {
+            Some(catalogue) => Some(catalogue.shape),
+            None => {
+                let files = index_files(self.disk.as_ref(), &self.keys_dir())?;
+                files.first().and_then(|&(_, len)| Shape::of_len(len))
+            }
+        };
+        let usual = || Shape::for_segments(self.directories.registry().segment_len);
+        Ok(shape_or(&self.options, found.unwrap_or_else(usual)))
+    }
+}
+
+/// Returns `other` with the values that the options set.
+fn shape_or(options: &Options, other: Shape) -> Shape {
+    let slots = options.index_slots.unwrap_or(other.slots);
+    Shape { slots, entries: options.index_entries.unwrap_or(other.entries) }
+}

@@ -1,0 +1,386 @@
+//! Opening a store: lock it, find its directories, recover the log and save the result.
+//!
+//! Records are changed only after the whole log was checked, so a failed open changes none. Index
+//! entries and the offset table are derived from the log and may be rewritten earlier.
+
+use std::mem;
+use std::ops::{Range, RangeInclusive};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use crate::background::{Checkpoints, Indexer};
+use crate::base::offsets::Position;
+use crate::base::sync::Mutex;
+use crate::base::waiting::Waiters;
+use crate::checkpoint::Floors;
+use crate::directory::SavedWatermarks;
+use crate::disk::slots::Slots;
+use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
+use crate::engine::{Engine, Notifiers};
+use crate::error::{Error, ErrorKind, Result};
+use crate::key_index::KeyIndex;
+use crate::layout::{ABORT, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files};
+use crate::log::{Log, Scan, WritePath, salvage, truncate_log};
+use crate::options::{Durability, Options};
+use crate::read::retry_reading;
+use crate::record::{Encoding, PADDING_BYTES, UniqueIds};
+use crate::recovery::rewind::Rewind;
+use crate::recovery::scan::Recovery;
+use crate::recovery::survey::{Survey, find_root};
+use crate::segment::Segment;
+
+/// A store that was opened and recovered. No background step runs yet.
+pub struct Opened<T> {
+    pub engine: Arc<Engine>,
+    /// What the caller has loaded.
+    pub loaded: T,
+    pub recovery: Recovery,
+    /// The lock on the root directory. `None` in a read-only store.
+    pub lock: Option<Lock>,
+}
+
+/// Opens the store at `root`, or creates it. Applies `rewind` first.
+///
+/// `load` reads the caller's own files. It runs when the ends of the log and of the queues are
+/// known, and before anything can be appended. If it fails, opening fails like for any other file.
+pub fn open<T>(
+    disk: &Arc<dyn Disk>,
+    clock: &Arc<Clock>,
+    root: &Path,
+    options: &Options,
+    rewind: Option<Rewind>,
+    load: &dyn Fn(&Engine) -> Result<T>,
+) -> Result<Opened<T>> {
+    options.validate()?;
+    if options.read_only {
+        return open_read_only(&ReadOnlyDisk::new(disk), clock, root, options, load);
+    }
+    let root = find_root(disk.as_ref(), root, options)?;
+    // Lock first: a second process must not change anything.
+    let lock = disk.lock(&root.join(LOCK));
+    let lock = lock.map_err(|error| add_opener(disk.as_ref(), &root, error))?;
+    if let Some(rewind) = rewind {
+        Survey::checked(disk, &root, &options.clone().allow_offline(false))?.rewind(rewind)?;
+    }
+    let mut is_whole = false;
+    let open = || Survey::checked(disk, &root, options)?.recover(clock, &mut is_whole, load);
+    let opened = rebuilding_bad_files(disk.as_ref(), &root, open).inspect_err(|_| {
+        // If the file cannot be removed, the next open only runs a recovery that it does not need.
+        if is_whole {
+            let _ = disk.remove(&root.join(ABORT));
+        }
+    })?;
+    Ok(Opened { lock: Some(lock), ..opened })
+}
+
+fn open_read_only<T>(
+    view: &Arc<ReadOnlyDisk>,
+    clock: &Arc<Clock>,
+    root: &Path,
+    options: &Options,
+    load: &dyn Fn(&Engine) -> Result<T>,
+) -> Result<Opened<T>> {
+    let disk: Arc<dyn Disk> = view.clone();
+    let root = find_root(disk.as_ref(), root, options)?;
+    let open = || Survey::checked(&disk, &root, options)?.recover(clock, &mut false, load);
+    ignoring_bad_files(view, &root, || retry_reading(open))
+}
+
+/// Adds the process that opened the store last to a `Locked` error, from the `abort` file: the
+/// operating system does not report the owner of this kind of lock.
+fn add_opener(disk: &dyn Disk, root: &Path, error: Error) -> Error {
+    let holder = disk.read(&root.join(ABORT)).ok().flatten();
+    let pid = holder.and_then(|text| String::from_utf8(text).ok()?.trim().parse::<u32>().ok());
+    match pid.filter(|_| error.kind() == ErrorKind::Locked) {
+        Some(pid) => {
+            let text = format!("{}; last opened by process {pid}", error.message());
+            Error::new(ErrorKind::Locked, text).at(&root.join(LOCK))
+        }
+        None => error,
+    }
+}
+
+impl Survey {
+    /// Surveys the store at `root`, and checks that its files are valid and complete.
+    fn checked(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
+        let mut survey = Self::new(disk, root, options)?;
+        survey.inventory.check_files()?;
+        let is_complete = !options.allow_offline && survey.lost.is_empty();
+        if let Some(saved) = survey.watermarks.as_ref().filter(|_| is_complete) {
+            survey.inventory.check_not_emptied(saved.start..saved.flushed)?;
+        }
+        if let Some(gap) = survey.inventory.gaps.first().filter(|_| !options.allow_offline) {
+            let text = "segments are missing: check that all directories are listed";
+            return Err(Error::new(ErrorKind::Offline, text)
+                .at(root)
+                .with_range(gap.start.get()..gap.end.get()));
+        }
+        survey.queues.detect_case(disk.as_ref(), root)?;
+        Ok(survey)
+    }
+
+    /// Recovers the store. Sets `is_whole` if the store was closed cleanly and there is nothing to
+    /// truncate: after an error, it still needs no recovery.
+    fn recover<T>(
+        mut self,
+        clock: &Arc<Clock>,
+        is_whole: &mut bool,
+        load: &dyn Fn(&Engine) -> Result<T>,
+    ) -> Result<Opened<T>> {
+        let restored = self.restore_queues()?;
+        let built_with_gaps = self.builds_with_gaps(restored);
+        self.prepare_replay(restored.is_some(), built_with_gaps)?;
+        let mut scan =
+            Scan::new(self.snapshot.clone(), restored.unwrap_or_else(|| self.first_base()));
+        let mut report = Recovery::default();
+        let truncate = self.read_log(&mut scan, &mut report)?;
+        self.queues.claim_all()?;
+        report.rebuilt_queues = restored.is_none() && report.records > 0;
+        let table = self.offset_table.as_ref().filter(|_| restored.is_some());
+        let last = scan.last().or(table.and_then(|table| table.last));
+        // It keeps a segment mapped. If that is deleted below, its space must become free.
+        drop(scan);
+        let expected = self.expected_end(report.end)?;
+        report.ignored = mem::take(&mut self.inventory.ignored);
+        let start = self.start(report.end);
+        self.warn_if_removed(start);
+        report.offline = self.offline_in(start..expected);
+        let no_appends = self.why_no_appends(expected, &report);
+        *is_whole = self.clean && !truncate;
+        let is_changed = !*is_whole || report.records > 0 || restored.is_none();
+        let is_changed = is_changed || self.end_of_lost(report.end).is_some();
+        // Index entries after the last message are kept while their records may come back online.
+        let checks_files = is_changed && no_appends.is_none();
+        if !self.options.read_only {
+            self.save(*is_whole, &mut report)?;
+        }
+        self.follow_start(start, &report)?;
+        let mut log = self.log(start, *is_whole, &report);
+        log.no_appends = no_appends;
+        if let Durability::Async { interval_ms, .. } = self.options.durability {
+            log.throttle = Some(Throttle::new(clock, interval_ms, self.options.background));
+        }
+        let keys = self.keys(restored.is_some() && !built_with_gaps, start)?;
+        let (log, mut floors) = self.open_progress_files(log, expected)?;
+        self.reserve_offsets(report.end, checks_files, floors.as_mut())?;
+        let indexer = Indexer::new(log.appended(), last);
+        let checkpoints = Checkpoints::new(floors, built_with_gaps);
+        let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
+        let loaded = load(&engine)?;
+        prepare(&engine)?;
+        Ok(Opened { engine, loaded, recovery: report, lock: None })
+    }
+
+    fn into_engine(
+        self,
+        clock: &Arc<Clock>,
+        log: Log,
+        keys: KeyIndex,
+        indexer: Indexer,
+        checkpoints: Checkpoints,
+    ) -> Engine {
+        let options = self.options_in_effect(keys.shape());
+        let encoding = Encoding {
+            record_checksum: options.record_checksum,
+            max_body: u32::try_from(options.max_body).unwrap_or(u32::MAX),
+            max_record: options.segment_size - PADDING_BYTES,
+            store_host: options.store_host,
+        };
+        // The log wakes this step when it begins a segment.
+        let prepare = Arc::clone(&log.prepare_notifier);
+        Engine {
+            encoding,
+            ids: unique_ids(&options, clock),
+            indexer,
+            log,
+            options,
+            keys,
+            queues: self.queues,
+            directories: self.directories,
+            checkpoints,
+            unreadable: Mutex::default(),
+            waiting: Waiters::default(),
+            notifiers: Notifiers { prepare, ..Notifiers::default() },
+            closed: AtomicBool::new(false),
+            root: self.root,
+            disk: self.disk,
+            clock: Arc::clone(clock),
+            budget: self.budget,
+        }
+    }
+
+    /// Prepares the queues for the records of the log. `is_restored` is true if they continue from
+    /// the offset table.
+    fn prepare_replay(&self, is_restored: bool, built_with_gaps: bool) -> Result<()> {
+        // Rebuilt index entries are not durable until the next checkpoint.
+        let is_valid = self.offset_table.as_ref().is_some_and(|table| table.last.is_some());
+        if is_valid && !self.options.read_only && (built_with_gaps || !is_restored) {
+            self.directories.write_with_reserve(|| self.invalidate_offset_table())?;
+        }
+        if !is_restored {
+            self.queues.resume_below(self.first_base())?;
+        }
+        self.expect_gaps();
+        Ok(())
+    }
+
+    /// Logs a warning if the log starts later than the saved start. spanlog saves the start before
+    /// it deletes a segment, so RocketMQ cleaned the store in the meantime, or files were lost.
+    fn warn_if_removed(&self, start: Position) {
+        let before = self.watermarks.as_ref().map_or(start, |saved| saved.start);
+        let removed = before.get()..start.get();
+        if !removed.is_empty() && !self.is_lost(&removed) {
+            log::warn!("another program deleted the first segments of the log: {removed:?}");
+        }
+    }
+
+    /// Returns the parts of `range` that no directory holds and that were not abandoned.
+    fn offline_in(&self, range: Range<Position>) -> Vec<Range<u64>> {
+        let gaps = self.snapshot.gaps_in(range).into_iter();
+        gaps.map(|gap| gap.start.get()..gap.end.get()).filter(|gap| !self.is_lost(gap)).collect()
+    }
+
+    /// Creates the log, which ends where recovery ended. `is_whole` is true if it was closed
+    /// cleanly and nothing was truncated.
+    fn log(&self, start: Position, is_whole: bool, report: &Recovery) -> Log {
+        let path = match self.options.durability {
+            Durability::Group if !self.options.read_only => WritePath::Staged,
+            // Without a writer in this process, all records are visible.
+            _ => WritePath::Mapped,
+        };
+        // After a crash, records of the earlier process may not be durable: flush them again.
+        let flushed = if is_whole { report.end } else { self.flushed().max(start) };
+        let suspect_tail = !self.options.read_only && self.has_untrusted_pages();
+        Log::new(Arc::clone(&self.directories), self.snapshot.clone(), report.end, path)
+            .with_start(start)
+            .with_flushed(flushed)
+            .suspect_tail(suspect_tail)
+            .with_lost_gaps(report.offline.is_empty())
+    }
+
+    /// Returns true if unflushed pages may look written and not be durable: a flush of their file
+    /// failed, and no copy has replaced the file.
+    fn has_untrusted_pages(&self) -> bool {
+        let segments = self.snapshot.segments();
+        self.watermarks.as_ref().is_some_and(|saved| {
+            let is_failed = |own: &Arc<Segment>| saved.has_failed(own.directory(), own.base());
+            saved.poisoned || segments.iter().any(is_failed)
+        })
+    }
+
+    /// Opens the files of the watermarks and of the offset floors. A read-only store has none. If
+    /// no watermarks were saved, the log was durable up to its `expected` end.
+    fn open_progress_files(
+        &mut self,
+        log: Log,
+        expected: Position,
+    ) -> Result<(Log, Option<Floors>)> {
+        let mut saved = SavedWatermarks {
+            clean: self.clean_end().is_some(),
+            flushed: self.watermarks.as_ref().map_or(expected, |saved| saved.flushed),
+            ..SavedWatermarks::default()
+        };
+        if self.options.read_only {
+            return Ok((log.with_watermarks(None, saved), None));
+        }
+        let file = Slots::open_or_create(self.disk.as_ref(), &self.watermarks_path())?.0;
+        let floors = Floors::open(self.disk.as_ref(), private_dir(&self.root).join(FLOORS))?;
+        saved.failed_segments = self.remove_failed_segments();
+        Ok((log.with_watermarks(Some(file), saved), Some(floors)))
+    }
+
+    /// Deletes segment files that were replaced after a failed flush, and returns the entries to
+    /// keep. A failed disk may show a deleted file again after a restart, so an entry is kept until
+    /// retention has passed it. If there are too many, the oldest entries without a file are
+    /// removed.
+    fn remove_failed_segments(&mut self) -> Vec<(u64, RangeInclusive<Position>)> {
+        let mut entries =
+            self.watermarks.as_ref().map_or(Vec::new(), |saved| saved.failed_segments.clone());
+        let (inventory, directories) = (&mut self.inventory, &self.directories);
+        inventory.remove_failed_segments(self.disk.as_ref(), |id| directories.is_writable(id));
+        let is_partial = !directories.offline().is_empty();
+        let start = inventory.segments.first().map_or(Position::ZERO, |first| first.base);
+        let mut surplus = entries.len().saturating_sub(SavedWatermarks::MAX_FAILED / 2);
+        entries.retain(|(id, bases)| {
+            let mut files = inventory.failed_segments.iter().filter(|found| found.directory == *id);
+            if is_partial || files.any(|found| bases.contains(&found.base)) {
+                return true;
+            }
+            let is_removable = surplus > 0 || *bases.end() < start;
+            surplus = surplus.saturating_sub(1);
+            !is_removable
+        });
+        entries
+    }
+
+    /// Saves the result of recovery. After a crash at any point, the next open completes it.
+    /// `is_whole` is true if the store was closed cleanly and there is nothing to truncate.
+    fn save(&mut self, is_whole: bool, report: &mut Recovery) -> Result<()> {
+        self.check_end(report.end)?;
+        let (disk, directories) = (Arc::clone(&self.disk), Arc::clone(&self.directories));
+        directories.persist()?;
+        self.inventory.set_aside(disk.as_ref())?;
+        directories.remove_unnamed_files()?;
+        if !is_whole {
+            directories.write_with_reserve(|| self.truncate_tail(report))?;
+            // An earlier process may have created files without syncing their directories.
+            directories.sync();
+        }
+        let (abort, pid) = (self.abort_path(), std::process::id().to_string());
+        directories.write_with_reserve(|| disk.replace(&abort, pid.as_bytes()))?;
+        if let Some(base) = self.end_of_lost(report.end) {
+            self.continue_at(base, report)?;
+        }
+        Ok(())
+    }
+
+    /// Truncates the bytes that a crash left after the end of the log. Valid records among them are
+    /// saved first.
+    fn truncate_tail(&mut self, report: &mut Recovery) -> Result<()> {
+        let (disk, dir) = (self.disk.as_ref(), self.saved_dir());
+        if let Some((records, path)) = salvage(disk, &self.snapshot, report.end, &dir)? {
+            log::warn!(
+                "saved {records} records found after the end of the log: {}",
+                path.display()
+            );
+            (report.salvaged_records, report.salvaged_path) = (records, Some(path));
+        }
+        truncate_log(&mut self.snapshot, report.end)
+    }
+
+    /// Moves the queues' minimum offsets to the log's start.
+    fn follow_start(&self, start: Position, report: &Recovery) -> Result<()> {
+        // Retention saves only the watermarks, so the queues' offsets may be older.
+        let moved = !self.clean || self.watermarks.as_ref().is_none_or(|old| old.start != start);
+        if report.records > 0 || moved {
+            self.queues.raise_min(start)?;
+        }
+        Ok(())
+    }
+}
+
+/// Measures the disks, makes sure that the log can continue, and flushes records that may not be
+/// durable.
+fn prepare(engine: &Engine) -> Result<()> {
+    engine.recover_deletions()?;
+    engine.directories.probe();
+    // On a full disk this may fail until cleaning frees space; the next append tries again.
+    if !engine.options.read_only
+        && engine.log.no_appends.is_none()
+        && let Err(error) = engine.log.ensure_last_segment()
+    {
+        log::warn!("cannot create the next segment yet: {error}");
+    }
+    if engine.log.has_suspect_tail() || engine.log.write_path() == WritePath::Staged {
+        engine.log.flush_to(engine.log.appended())?;
+    }
+    Ok(())
+}
+
+/// Returns a source of message ids that differ from those of other processes and handles.
+pub fn unique_ids(options: &Options, clock: &Clock) -> UniqueIds {
+    let number = random_number();
+    let seed = u32::try_from(number >> 32).expect("32 bits fit");
+    UniqueIds::new(options.store_host.ip(), std::process::id(), seed, clock.now_ms())
+}

@@ -1,0 +1,78 @@
+//! Changes to the log that an open store cannot make, because its watermarks only increase.
+
+use std::collections::BTreeMap;
+
+use crate::base::offsets::Position;
+use crate::checkpoint::OffsetTable;
+use crate::consume_queue::{Bounds, Times};
+use crate::directory::SavedWatermarks;
+use crate::disk::slots::Slots;
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::{Scan, salvage, truncate_log};
+use crate::recovery::survey::Survey;
+
+/// A change that is made before the store is recovered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rewind {
+    /// Removes the records from this position on.
+    Truncate(Position),
+    /// Gives a store without segments this segment length.
+    SegmentLen(u64),
+}
+
+impl Survey {
+    /// Applies the change. Requires: the root is locked.
+    pub fn rewind(self, rewind: Rewind) -> Result<()> {
+        match rewind {
+            Rewind::Truncate(end) => self.truncate(end),
+            Rewind::SegmentLen(_) if self.snapshot.last().is_some() => Ok(()),
+            Rewind::SegmentLen(len) => {
+                self.directories.set_segment_len(len);
+                self.directories.persist()
+            }
+        }
+    }
+
+    /// Makes the store look as if it had crashed with only `end` flushed, and then removes the
+    /// rest. After an interruption, the log is therefore valid and ends at or after `end`.
+    fn truncate(mut self, end: Position) -> Result<()> {
+        self.check_boundary(end)?;
+        self.check_end(end)?;
+        self.directories.persist()?;
+        let (disk, directories) = (&*self.disk.clone(), self.directories.clone());
+        if let Some((records, path)) = salvage(disk, &self.snapshot, end, &self.saved_dir())? {
+            log::warn!("truncating the log at {end}; saved {records} records: {}", path.display());
+        }
+        directories.write_with_reserve(|| self.forget_after(end))?;
+        directories.write_with_reserve(|| truncate_log(&mut self.snapshot, end))
+    }
+
+    /// Checks that a record or padding begins at `end`, or that the log ends there.
+    fn check_boundary(&self, end: Position) -> Result<()> {
+        let mut before = self.snapshot.segments().iter().filter(|segment| segment.base() < end);
+        let from = before.next_back().map_or(self.first_base(), |segment| segment.base());
+        let mut scan = Scan::new(self.snapshot.clone(), from);
+        scan.step(end.since(from), &mut |_| Ok(()))?;
+        if scan.position() == end {
+            return Ok(());
+        }
+        let text = "cannot truncate the log: no record begins at the position";
+        let error = Error::new(ErrorKind::Invalid, text).at(&self.root);
+        Err(error.with_offset(end.get()).with_limit(scan.position().get()))
+    }
+
+    /// Removes everything from the saved state that describes the log after `end`.
+    fn forget_after(&self, end: Position) -> Result<()> {
+        let (disk, start) = (self.disk.as_ref(), self.first_base());
+        disk.replace(&self.abort_path(), b"")?;
+        // Only the offsets of expired messages stay reserved.
+        let queues = self.offset_table.iter().flat_map(|table| &table.queues);
+        let queues = queues.map(|(key, own)| (key.clone(), Bounds { min: own.min, max: own.min }));
+        let (queues, times) = (BTreeMap::from_iter(queues), Times::default());
+        let table = OffsetTable { position: Position::ZERO, last: None, queues, times };
+        disk.replace(&self.offset_table_path(), &table.encode())?;
+        let (flushed, saved) = (self.flushed().min(end), self.watermarks.clone());
+        let saved = SavedWatermarks { clean: false, flushed, start, ..saved.unwrap_or_default() };
+        Slots::open_or_create(disk, &self.watermarks_path())?.0.write(&saved.encode())
+    }
+}

@@ -1,0 +1,205 @@
+//! Recovery: finds the end of the log, distinguishes a torn tail from corruption, and completes the
+//! queues.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::Position;
+use crate::base::report::{optional_path_text, path_texts};
+use crate::checkpoint::OffsetTable;
+use crate::consume_queue::needs_rebuild;
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::{Damaged, Scan, StopReason};
+use crate::options::OnDamage;
+use crate::record::{Content, classify};
+use crate::recovery::survey::Survey;
+use crate::segment::resident_from;
+
+/// Number of records after which new index entries are published, to bound memory.
+const PUBLISH_RECORDS: u64 = 65_536;
+
+/// The result of recovery when a store was opened: what was found and repaired.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Recovery {
+    /// True if the store had been closed cleanly.
+    pub was_clean: bool,
+    /// Position from which the log was read. Everything before it was already indexed.
+    pub scanned_from: Position,
+    /// End of the log.
+    pub end: Position,
+    /// Number of records read.
+    pub records: u64,
+    /// True if the consume queues were rebuilt from the whole log.
+    pub rebuilt_queues: bool,
+    /// Invalid bytes that a crash left at the end of the log. They were truncated, unless the store
+    /// was opened read-only.
+    pub torn_tail: Option<Damaged>,
+    /// Number of valid records found after the end of the log. They were saved to a file before
+    /// truncating.
+    pub salvaged_records: u64,
+    /// The file that contains the salvaged records, one after the other, if there are any. Each
+    /// record contains its former position.
+    #[serde(serialize_with = "optional_path_text")]
+    pub salvaged_path: Option<PathBuf>,
+    /// Corrupt ranges that were skipped, with `on_damage=skip`.
+    pub skipped: Vec<Damaged>,
+    /// Ranges of the log that are in offline directories, as positions.
+    pub offline: Vec<Range<u64>>,
+    /// Files in the segment directories that do not belong to the store. They were not changed.
+    #[serde(serialize_with = "path_texts")]
+    pub ignored: Vec<PathBuf>,
+}
+
+impl Survey {
+    /// Restores the queues from the offset table. Returns the position from which to read the log,
+    /// or `None` if the table does not match the files.
+    pub fn restore_queues(&self) -> Result<Option<Position>> {
+        let Some(offset_table) = &self.offset_table else { return Ok(None) };
+        if !self.fits(offset_table)? {
+            return Ok(None);
+        }
+        match self.queues.resume(&offset_table.queues, self.first_base()) {
+            Err(error) if needs_rebuild(&error) => {
+                log::warn!("rebuilding the consume queues: {error}");
+                return Ok(None);
+            }
+            other => other?,
+        }
+        self.queues.resume_unlisted()?;
+        *self.queues.times() = offset_table.times.saved();
+        Ok(Some(offset_table.position))
+    }
+
+    /// Returns true if the last record in the offset table still ends where the table says. Another
+    /// program may have truncated the log and appended to it since. If the record may be offline or
+    /// was lost, the table is trusted.
+    fn fits(&self, offset_table: &OffsetTable) -> Result<bool> {
+        let start = self.first_base();
+        if offset_table.position == start {
+            return Ok(true);
+        }
+        let may_fit = self.partial || start < offset_table.position;
+        let Some((last, _)) = offset_table.last.filter(|_| may_fit) else { return Ok(false) };
+        let Some(segment) = self.snapshot.find(last) else {
+            return Ok(self.partial || self.is_lost(&(last.get()..last.get() + 1)));
+        };
+        let map = segment.map()?;
+        let mut position = last;
+        for _ in 0..2 {
+            let rest = resident_from(&map, position - segment.base())?;
+            position = match classify(rest, position.get()) {
+                Content::Record(view) => position + u64::from(view.size()),
+                Content::Padding => segment.end(),
+                _ => return Ok(false),
+            };
+            let between = position.get()..offset_table.position.get();
+            if position == offset_table.position || self.is_lost(&between) {
+                return Ok(true);
+            }
+            if position >= segment.end() {
+                break;
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns true if ranges of the log may be offline that the queues need, given the result of
+    /// [`Survey::restore_queues`]. They are rebuilt once the log is complete.
+    pub fn builds_with_gaps(&self, restored: Option<Position>) -> bool {
+        let start = self.first_base();
+        let from = restored.unwrap_or(start);
+        let has_gap = self.snapshot.gaps().last().is_some_and(|gap| from < gap.end);
+        let misses_start = || self.watermarks.as_ref().is_some_and(|saved| saved.start < start);
+        self.partial && (has_gap || restored.is_none() && misses_start())
+    }
+
+    /// Reads the log from the position of `scan` to its end, and completes the queues. Returns true
+    /// if there is something to truncate after the end.
+    ///
+    /// # Errors
+    /// `Corrupt` if the log is corrupt before its end and `on_damage` is `Refuse`.
+    pub fn read_log(&self, scan: &mut Scan, report: &mut Recovery) -> Result<bool> {
+        (report.was_clean, report.scanned_from) = (self.clean, scan.position());
+        let truncate = loop {
+            let stop = scan.run(&mut |view| {
+                self.queues.apply(&view);
+                report.records += 1;
+                if report.records.is_multiple_of(PUBLISH_RECORDS) {
+                    self.queues.publish();
+                }
+                Ok(())
+            })?;
+            let at = scan.position();
+            let was_closed_here = stop == StopReason::Unwritten && self.clean_end() == Some(at);
+            if stop == StopReason::LastSegment || was_closed_here {
+                break false;
+            }
+            let next = scan.next_record()?;
+            let damage = scan.damage(&stop, next);
+            if self.is_tail(at, next)? {
+                let is_torn = next.is_some() || stop != StopReason::Unwritten;
+                report.torn_tail = Some(damage).filter(|_| is_torn);
+                break is_torn || !self.clean;
+            }
+            match self.options.on_damage {
+                OnDamage::Refuse => return Err(refusal(damage)),
+                OnDamage::Truncate => break true,
+                OnDamage::Skip => report.skipped.push(damage),
+            }
+            let Some(next) = next else {
+                // Do not reuse flushed positions, even if none of their records is left.
+                scan.advance_to(self.flushed());
+                break true;
+            };
+            scan.continue_at(next);
+        };
+        self.queues.publish();
+        report.end = scan.position();
+        // Also recreate an empty preallocated segment after the end, as RocketMQ leaves it.
+        Ok(truncate || self.snapshot.last().is_some_and(|last| report.end < last.base()))
+    }
+
+    /// Returns true if the log ends at `at`, where a scan stopped, and the bytes there are the
+    /// remains of a crash. Returns false if it is corrupt there. `next` is the next valid record.
+    ///
+    /// After the flushed position, a crash may leave arbitrary bytes. RocketMQ does not save this
+    /// position, but it writes records in order and index entries after them. So the log is corrupt
+    /// at `at` if a queue refers to a valid record after it, or if the next valid record is older
+    /// than the store time up to which RocketMQ had flushed.
+    pub fn is_tail(&self, at: Position, next: Option<Position>) -> Result<bool> {
+        if at < self.flushed() {
+            return Ok(false);
+        }
+        if self.clean {
+            // Only the remains of a failed write may follow, and no queue may refer to a later
+            // record.
+            let is_end = next.is_none() || self.clean_end() == Some(at);
+            return Ok(is_end && self.records_end()? <= at);
+        }
+        let Some(next) = next.filter(|_| self.watermarks.is_none()) else { return Ok(true) };
+        if at.get() < self.rocketmq.queue_position.unsigned_abs() {
+            // RocketMQ 5.5 and later saves how far all queues were durable, and never reads before
+            // it.
+            return Ok(false);
+        }
+        if self.records_end()? > next {
+            return Ok(false);
+        }
+        let mut oldest = None;
+        Scan::new(self.snapshot.clone(), next).run(&mut |view| {
+            oldest.get_or_insert(view.store_ms());
+            Ok(())
+        })?;
+        Ok(oldest.is_none_or(|time| time >= self.rocketmq.log_time_ms))
+    }
+}
+
+fn refusal(damage: Damaged) -> Error {
+    let text = format!("the log is corrupt before its end: {}", damage.reason);
+    Error::new(ErrorKind::Corrupt, text)
+        .at(&damage.path)
+        .with_offset(damage.range.start)
+        .with_range(damage.range)
+}

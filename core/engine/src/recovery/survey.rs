@@ -1,0 +1,289 @@
+//! What is on disk before a store is opened or verified: its files, and its saved state.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use crate::base::offsets::Position;
+use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint};
+use crate::consume_queue::{QueueStorage, Queues};
+use crate::directory::{
+    Directories, Inventory, SavedWatermarks, default_directory, files_aside, is_lost,
+    read_registry, refuse_dledger_root, refuse_segment_directory,
+};
+use crate::disk::{Access, Disk, EntryKind, ReadOnlyDisk};
+use crate::error::{Error, ErrorKind, Result};
+use crate::layout::{
+    ABORT, BATCH_QUEUES, CATALOGUE, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, QUEUES, SAVED,
+    WATERMARKS, ignoring_bad_files, private_dir,
+};
+use crate::options::Options;
+use crate::segment::{Budget, SegmentList};
+
+/// The files of a store, and the state that was saved when it was last open. Creating a survey
+/// changes nothing on disk, except that missing directories are created for a new store.
+#[derive(Debug)]
+pub struct Survey {
+    pub disk: Arc<dyn Disk>,
+    pub root: PathBuf,
+    /// The options with which the caller opens the store.
+    pub options: Options,
+    pub budget: Arc<Budget>,
+    pub directories: Arc<Directories>,
+    pub inventory: Inventory,
+    /// The segments of the log.
+    pub snapshot: SegmentList,
+    pub queues: Queues,
+    /// True if neither spanlog nor RocketMQ was interrupted.
+    pub clean: bool,
+    pub watermarks: Option<SavedWatermarks>,
+    pub offset_table: Option<OffsetTable>,
+    /// Queue offsets that the log may not show. They must not be assigned again.
+    pub floors: Vec<OffsetTable>,
+    pub rocketmq: RocketmqCheckpoint,
+    /// True if parts of the log may be in offline directories.
+    pub partial: bool,
+    /// Ranges that were abandoned with their directories.
+    pub lost: Vec<Range<u64>>,
+    /// Caches [`Survey::records_end`].
+    records_end: OnceLock<Position>,
+}
+
+/// Returns an error if the deletion of the store was begun and not finished.
+fn refuse_partly_destroyed(disk: &dyn Disk, root: &Path) -> Result<()> {
+    let marker = private_dir(root).join(DESTROYING);
+    match disk.stat(&marker)? {
+        None => Ok(()),
+        Some(_) => {
+            let text = "destroying the store was interrupted; destroy it again to finish";
+            Err(Error::new(ErrorKind::Invalid, text).at(root))
+        }
+    }
+}
+
+/// Returns the canonical path of the store's root. Creates the directory if the options allow it.
+///
+/// # Errors
+/// `Invalid` if there is no store and none may be created, or if `root` is a segment directory or
+/// the root of a DLedger log.
+pub fn find_root(disk: &dyn Disk, root: &Path, options: &Options) -> Result<PathBuf> {
+    let not_found = || Error::new(ErrorKind::Invalid, "no store found").at(root);
+    let may_create = options.create && !options.read_only;
+    refuse_segment_directory(disk, root)?;
+    if disk.stat(root)?.is_none() {
+        if !may_create {
+            return Err(not_found());
+        }
+        disk.make_dir(root)?;
+    } else if !holds_store(disk, root)? {
+        refuse_dledger_root(disk, root)?;
+        // RocketMQ's log may be elsewhere, but then the root has other files.
+        let is_blank = !options.read_only && disk.list(root)?.is_empty();
+        if !may_create && (is_blank || options.directories.is_empty()) {
+            return Err(not_found());
+        }
+    }
+    let stat = disk.stat(root)?.expect("it exists or was created above");
+    Ok(stat.canonical)
+}
+
+/// Returns true if `root` has a registry of spanlog or a log directory of RocketMQ.
+fn holds_store(disk: &dyn Disk, root: &Path) -> Result<bool> {
+    Ok(disk.stat(&private_dir(root))?.is_some() || disk.stat(&default_directory(root))?.is_some())
+}
+
+fn read_watermarks(disk: &dyn Disk, root: &Path) -> Result<Option<SavedWatermarks>> {
+    SavedWatermarks::read(disk, &private_dir(root).join(WATERMARKS))
+}
+
+/// Returns the topics whose consume queues have RocketMQ's format for batches.
+fn batch_topics(disk: &dyn Disk, root: &Path) -> Result<BTreeSet<String>> {
+    let dir = root.join(BATCH_QUEUES);
+    if disk.stat(&dir)?.is_none() {
+        return Ok(BTreeSet::new());
+    }
+    let entries = disk.list(&dir)?.into_iter();
+    let topics = entries.filter(|entry| entry.kind == EntryKind::Directory);
+    Ok(topics.map(|entry| entry.name).collect())
+}
+
+impl Survey {
+    /// Finds the directories of the store at `root` and the segments in them, and reads the saved
+    /// state.
+    pub fn new(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
+        refuse_partly_destroyed(disk.as_ref(), root)?;
+        let registry = match read_registry(disk.as_ref(), root) {
+            Err(error) if error.kind() == ErrorKind::Corrupt && options.adopt => None,
+            registry => registry?,
+        };
+        let budget = Budget::new(options.max_maps);
+        let directories = Directories::find(disk, &budget, root, options, registry)?;
+        let watermarks = read_watermarks(disk.as_ref(), root)?;
+        let inventory = directories.inventory(watermarks.as_ref())?;
+        directories.detect_file_lengths(&inventory, &root.join(QUEUES))?;
+        let (own, registry) = (private_dir(root), directories.registry());
+        let storage = QueueStorage {
+            disk: Arc::clone(disk),
+            budget: Arc::clone(&budget),
+            file_len: registry.queue_file_len,
+            segment_len: registry.segment_len,
+            access: if options.read_only { Access::Read } else { Access::Write },
+        };
+        let queues = Queues::new(&root.join(QUEUES), storage);
+        let queues = queues.with_delay_levels(options.delay_levels.clone());
+        let offset_table = disk.read(&own.join(OFFSET_TABLE))?;
+        let mut survey = Self {
+            snapshot: directories.segments(&inventory),
+            queues: queues.with_batch_topics(batch_topics(disk.as_ref(), root)?, own.join(QUEUES)),
+            clean: disk.stat(&root.join(ABORT))?.is_none(),
+            watermarks,
+            offset_table: offset_table.and_then(|bytes| OffsetTable::decode(&bytes)),
+            floors: Floors::read(disk.as_ref(), &own.join(FLOORS))?,
+            rocketmq: RocketmqCheckpoint::read(disk.as_ref(), root)?,
+            partial: false,
+            lost: registry.lost,
+            records_end: OnceLock::new(),
+            disk: Arc::clone(disk),
+            root: root.to_owned(),
+            options: options.clone(),
+            budget,
+            directories: Arc::new(directories),
+            inventory,
+        };
+        survey.partial = options.allow_offline && survey.lacks_segments();
+        Ok(survey)
+    }
+
+    /// Surveys the store at `root` without changing anything on disk. Missing parts and invalid
+    /// files are not errors.
+    ///
+    /// # Errors
+    /// `Invalid` if no store exists; `Foreign` and `Version` as for [`Store::open`]; `Corrupt` if
+    /// the registry is corrupt and the options do not name the directories.
+    ///
+    /// [`Store::open`]: crate::Store::open
+    pub fn read_only(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
+        options.validate()?;
+        let reading = options.clone().read_only(true).create(false).allow_offline(true);
+        let view = ReadOnlyDisk::new(disk);
+        let root = find_root(view.as_ref(), root, &reading)?;
+        let survey = |options: &Options| {
+            let disk: Arc<dyn Disk> = view.clone();
+            ignoring_bad_files(&view, &root, || Self::new(&disk, &root, options))
+        };
+        let survey = survey(&reading).or_else(|error| match error.kind() {
+            // If the registry is corrupt, the options may name the directories.
+            ErrorKind::Corrupt => survey(&reading.adopt(true)).map_err(|_| error),
+            _ => Err(error),
+        });
+        // A repair needs the caller's disk and options.
+        Ok(Self { disk: Arc::clone(disk), options: options.clone(), ..survey? })
+    }
+
+    /// Returns true if the watermarks, a gap or an offline directory indicate that segments are
+    /// missing.
+    fn lacks_segments(&self) -> bool {
+        let end = self.snapshot.last().map_or(Position::ZERO, |last| last.end());
+        let missing = end.get()..self.flushed().get();
+        !missing.is_empty() && !self.is_lost(&missing)
+            || !self.inventory.gaps.is_empty()
+            || !self.directories.offline().is_empty()
+    }
+
+    /// Returns the start of the first segment.
+    pub fn first_base(&self) -> Position {
+        self.snapshot.segments().first().map_or(Position::ZERO, |first| first.base())
+    }
+
+    /// Returns the start of the log: the first segment's, or the saved one if segments may be
+    /// offline. A log without segments starts at its `end`.
+    pub fn start(&self, end: Position) -> Position {
+        let first = self.snapshot.segments().first().map_or(end, |first| first.base());
+        let saved = self.watermarks.as_ref().filter(|_| self.partial);
+        saved.map_or(first, |saved| saved.start.min(first))
+    }
+
+    /// Returns the position up to which the log was durable.
+    pub fn flushed(&self) -> Position {
+        self.watermarks.as_ref().map_or(Position::ZERO, |saved| saved.flushed)
+    }
+
+    /// Returns the end of the log if spanlog closed the store cleanly.
+    pub fn clean_end(&self) -> Option<Position> {
+        let is_clean = |saved: &&SavedWatermarks| self.clean && saved.clean;
+        self.watermarks.as_ref().filter(is_clean).map(|saved| saved.flushed)
+    }
+
+    /// Returns true if the range was abandoned with its directory.
+    pub fn is_lost(&self, range: &Range<u64>) -> bool {
+        is_lost(&self.lost, range)
+    }
+
+    /// Returns the end of the last record that any queue on disk refers to.
+    pub fn records_end(&self) -> Result<Position> {
+        match self.records_end.get() {
+            Some(&end) => Ok(end),
+            None => self.queues.records_end().map(|end| *self.records_end.get_or_init(|| end)),
+        }
+    }
+
+    /// Invalidates the saved offset table, because the queues have to be rebuilt. Keeps their
+    /// offsets, some of which the log no longer contains.
+    pub fn invalidate_offset_table(&self) -> Result<()> {
+        let Some(offset_table) = self.offset_table.clone() else { return Ok(()) };
+        let bytes = OffsetTable { last: None, ..offset_table }.encode();
+        self.disk.replace(&self.offset_table_path(), &bytes)
+    }
+
+    /// Returns true if all directories of the store are online. Missing segments are lost then.
+    pub fn is_complete(&self) -> bool {
+        let registry = read_registry(self.disk.as_ref(), &self.root).ok().flatten();
+        registry.is_some_and(|known| !known.directories.is_empty())
+            && self.directories.offline().is_empty()
+    }
+
+    /// Returns the segment files that a repair set aside, each with its start position and original
+    /// path.
+    pub fn files_aside(&self) -> Result<Vec<(Position, PathBuf)>> {
+        let mut files = Vec::new();
+        for own in self.directories.registry().directories.iter().filter(|own| own.is_online()) {
+            files.extend(files_aside(self.disk.as_ref(), &own.path)?);
+        }
+        Ok(files)
+    }
+
+    /// Reads the saved watermarks, which an open store may have changed since the survey.
+    pub fn read_watermarks(&self) -> Result<Option<SavedWatermarks>> {
+        match self.watermarks {
+            Some(_) => read_watermarks(self.disk.as_ref(), &self.root),
+            None => Ok(None),
+        }
+    }
+
+    pub fn watermarks_path(&self) -> PathBuf {
+        private_dir(&self.root).join(WATERMARKS)
+    }
+
+    pub fn offset_table_path(&self) -> PathBuf {
+        private_dir(&self.root).join(OFFSET_TABLE)
+    }
+
+    pub fn catalogue_path(&self) -> PathBuf {
+        private_dir(&self.root).join(CATALOGUE)
+    }
+
+    pub fn keys_dir(&self) -> PathBuf {
+        self.root.join(KEYS)
+    }
+
+    /// Returns the directory where bytes are saved before they are truncated or overwritten.
+    pub fn saved_dir(&self) -> PathBuf {
+        private_dir(&self.root).join(SAVED)
+    }
+
+    /// Returns the path of the file that exists while the store is open.
+    pub fn abort_path(&self) -> PathBuf {
+        self.root.join(ABORT)
+    }
+}

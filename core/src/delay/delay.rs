@@ -1,0 +1,89 @@
+//! [`Delay`]: what the rest of a store sees of its parked messages.
+
+use std::sync::Arc;
+
+use spanlog_engine::Engine;
+use spanlog_engine::append::Receipt;
+use spanlog_engine::background::Step;
+use spanlog_engine::base::notifier::Notifier;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::{Mutex, MutexGuard};
+use spanlog_engine::cleaner::Hold;
+use spanlog_engine::error::Result;
+use spanlog_engine::record::Message;
+use spanlog_engine::retention::Holder;
+
+use crate::delay::deliver::{deliver_step, move_before};
+use crate::delay::park::write_delayed;
+use crate::delay::state::Parking;
+
+/// The delayed and prepared messages of an open store. Thread-safe.
+#[derive(Debug)]
+pub struct Delay {
+    engine: Arc<Engine>,
+    /// The option `deliver`.
+    may_deliver: bool,
+    parking: Arc<Mutex<Parking>>,
+    /// Wakes the step that delivers.
+    notifier: Arc<Notifier>,
+}
+
+impl Delay {
+    /// Creates the state without reading anything.
+    pub fn new(engine: &Arc<Engine>, may_deliver: bool) -> Self {
+        Self {
+            engine: Arc::clone(engine),
+            may_deliver,
+            parking: Arc::new(Mutex::new(Parking::new(engine, may_deliver))),
+            notifier: Arc::default(),
+        }
+    }
+
+    /// Locks the parked messages. Appends do not take this lock.
+    pub fn lock(&self) -> MutexGuard<'_, Parking> {
+        self.parking.lock()
+    }
+
+    /// Like [`Engine::write`], for a batch in which a message has a delay.
+    #[cold]
+    pub fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let receipt = write_delayed(&self.engine, messages, durable)?;
+        self.notifier.notify();
+        Ok(receipt)
+    }
+
+    /// Fences the log, or lifts its fence, between two deliveries. The parked messages are then
+    /// read again, because another log may have ended some.
+    pub fn set_fenced(&self, is_fenced: bool) {
+        let mut parking = self.lock();
+        self.engine.log.set_fenced(is_fenced);
+        *parking = Parking::new(&self.engine, self.may_deliver);
+        self.notifier.notify_always();
+    }
+
+    /// Returns the background step that delivers messages.
+    pub fn step(&self) -> Step {
+        deliver_step(Arc::clone(&self.engine), Arc::clone(&self.parking))
+    }
+
+    /// Returns the notifier that wakes [`Delay::step`].
+    pub fn notifier(&self) -> &Arc<Notifier> {
+        &self.notifier
+    }
+}
+
+impl Hold for Delay {
+    fn holders(&self) -> Vec<Holder> {
+        Vec::from_iter(self.lock().holder())
+    }
+
+    fn can_move(&self) -> bool {
+        self.lock().holder().is_some()
+    }
+
+    fn move_before(&self, end: Position) {
+        if let Err(error) = move_before(&self.parking, end) {
+            log::warn!("cannot move pending messages out of old segments: {error}");
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Background work: delivers messages that are due, and moves pending ones out of old segments.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use spanlog_engine::Engine;
+use spanlog_engine::background::{Next, Step};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::record::MessageView;
+
+use crate::delay::pending::{HALF, TIMER};
+use crate::delay::record::{TIMER_TOPIC, parked_ms};
+use crate::delay::replay::read_parked;
+use crate::delay::state::{Parking, SAVE_BYTES, append_copy, append_moved, unparked};
+
+/// Blocks that one step reads.
+const STEP_BLOCKS: usize = 16;
+
+/// The longest sleep while messages are pending. It limits their lateness if the clock jumps, or if
+/// an appender did not notice that the thread was going to sleep.
+const POLL_MS: i64 = 50;
+
+/// Time until a message that could not be delivered is tried again.
+const RETRY_MS: i64 = 10_000;
+
+/// Minimum time between two snapshots.
+const SAVE_MS: u64 = 10_000;
+
+/// Returns the step that delivers messages and saves the snapshot.
+pub fn deliver_step(engine: Arc<Engine>, parking: Arc<Mutex<Parking>>) -> Step {
+    let mut saved_ms = engine.clock.now_ms();
+    Box::new(move |now_ms| {
+        let mut parking = parking.lock();
+        if !parking.delivers {
+            return Ok(Next::Idle);
+        }
+        parking.refresh()?;
+        let is_due = parking.next_run(now_ms) == Next::Again;
+        let before = engine.log.appended();
+        if is_due {
+            let outcome = (0..STEP_BLOCKS).try_for_each(|_| parking.deliver_block(now_ms));
+            engine.publish_appended().and(outcome)?;
+        }
+        let delivered = before..if is_due { engine.log.appended() } else { before };
+        parking.mark_ended()?;
+        if now_ms.abs_diff(saved_ms) >= SAVE_MS && parking.needs_saving() {
+            saved_ms = now_ms;
+            parking.save()?;
+        }
+        let next = parking.next_run(now_ms);
+        drop(parking);
+        engine.throttle(delivered);
+        Ok(match next {
+            Next::At(_) | Next::Idle if is_due => Next::Soon,
+            next => next,
+        })
+    })
+}
+
+/// Moves pending messages before `end` to the end of the log, so that retention can delete their
+/// segments. Stops after half a segment, because the copies need space before any is freed.
+pub fn move_before(parking: &Mutex<Parking>, end: Position) -> Result<()> {
+    let mut left = parking.lock().start_moving();
+    while left > 0 {
+        // Deliveries continue between two messages.
+        let mut parking = parking.lock();
+        left = match parking.move_oldest(end, append_moved) {
+            Err(error) if error.kind() == ErrorKind::Full => {
+                parking.vacate_segment().map(|()| 0)?
+            }
+            moved => moved?.map_or(0, |len| left.saturating_sub(len.max(1))),
+        };
+    }
+    parking.lock().finish_moving()
+}
+
+impl Parking {
+    /// Returns the number of bytes to move. If the log only has moved messages, moving them again
+    /// would free nothing.
+    fn start_moving(&mut self) -> u64 {
+        let (engine, appended) = (&self.engine, self.engine.log.appended());
+        if self.moved.end != appended || self.next_run(engine.clock.now_ms()) == Next::Again {
+            self.moved = appended..appended;
+        }
+        if self.moved.start <= engine.log.start() { 0 } else { engine.options.segment_size / 2 }
+    }
+
+    fn finish_moving(&mut self) -> Result<()> {
+        let outcome = if self.delivers { self.mark_ended() } else { Ok(()) };
+        self.moved.end = self.engine.log.appended();
+        outcome.and(self.engine.publish_appended())
+    }
+
+    fn move_oldest(
+        &mut self,
+        end: Position,
+        append: fn(&Engine, &MessageView<'_>) -> Result<()>,
+    ) -> Result<Option<u64>> {
+        if !self.delivers || self.engine.is_closed() {
+            return Ok(None);
+        }
+        self.refresh()?;
+        let oldest = self.pending.oldest(&self.engine)?.filter(|&(position, _)| position < end);
+        let first = oldest.and_then(|(_, lane)| self.pending.ids(lane..=lane).next());
+        let Some(id @ (lane, offset)) = first else { return Ok(None) };
+        if lane >= TIMER {
+            return self.end(id, append).map(Some);
+        }
+        // Moving a message with a delay level would postpone it.
+        let mut is_due = true;
+        read_parked(&self.engine, lane, &[offset], |stored| {
+            is_due =
+                parked_ms(&stored.decode()?, self.levels()) <= Some(self.engine.clock.now_ms());
+            Ok(())
+        })?;
+        is_due.then(|| self.end(id, append_delivered)).transpose()
+    }
+
+    /// Ends all pending messages of the oldest segment that has any, even if the copies need a new
+    /// segment above `refuse`. Retention then deletes the old one, so the log does not grow.
+    fn vacate_segment(&mut self) -> Result<()> {
+        let engine = Arc::clone(&self.engine);
+        let Some((first, _)) = self.pending.oldest(&engine)? else { return Ok(()) };
+        let len = engine.options.segment_size;
+        let end = first + (len - first.get() % len);
+        let mut outcome = Ok(Some(0));
+        engine.directories.may_exceed_refuse.store(true, Ordering::Relaxed);
+        while let Ok(Some(_)) = outcome {
+            outcome = self.move_oldest(end, append_delivered_or_moved);
+        }
+        engine.directories.may_exceed_refuse.store(false, Ordering::Relaxed);
+        outcome.and(engine.publish_appended())
+    }
+
+    fn needs_saving(&self) -> bool {
+        let growth = self.engine.log.appended().since(self.pending.position);
+        if self.pending.is_dirty {
+            // Replaying a short log is cheaper than wearing out the disk with snapshots.
+            return growth >= self.engine.options.checkpoint_bytes.max(self.saved_bytes);
+        }
+        growth >= SAVE_BYTES && self.pending.blocks(0..=HALF).next().is_some()
+    }
+
+    fn next_run(&self, now_ms: i64) -> Next {
+        match self.pending.by_time().next() {
+            None => Next::Idle,
+            Some((due_ms, _)) if due_ms <= now_ms => Next::Again,
+            Some((due_ms, _)) => Next::At(due_ms.min(now_ms.saturating_add(POLL_MS))),
+        }
+    }
+
+    /// Delivers the due messages of the earliest block, until another block has an earlier one.
+    fn deliver_block(&mut self, now_ms: i64) -> Result<()> {
+        let first = self.pending.by_time().next().filter(|&(due_ms, _)| due_ms <= now_ms);
+        let Some((_, block)) = first else { return Ok(()) };
+        let second = self.pending.by_time().nth(1);
+        let mut next_ms = i64::MAX;
+        for (due_ms, offset) in self.due_times(block) {
+            match due_ms {
+                Some(ms) if ms > now_ms || second.is_some_and(|other| other < (ms, block)) => {
+                    next_ms = next_ms.min(ms);
+                    break;
+                }
+                Some(_) if self.deliver((block.0, offset))? => {}
+                _ => next_ms = now_ms.saturating_add(RETRY_MS),
+            }
+        }
+        self.pending.set_time(block, next_ms);
+        Ok(())
+    }
+
+    /// Returns false if the message cannot be delivered, though others may.
+    fn deliver(&mut self, id: (u64, u64)) -> Result<bool> {
+        let Err(error) = self.end(id, append_delivered) else { return Ok(true) };
+        if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Invalid | ErrorKind::TooLarge) {
+            return Err(error);
+        }
+        log::warn!("cannot deliver a delayed message: {error}");
+        Ok(false)
+    }
+
+    /// Returns the delivery times and offsets of a block, earliest first. The time is `None` if the
+    /// record cannot be read. Cancellations and deleted records are due at once, which removes
+    /// them.
+    fn due_times(&self, block: (u64, u64)) -> Vec<(Option<i64>, u64)> {
+        let offsets: Vec<_> = self.pending.offsets(block).collect();
+        let mut times = [Some(i64::MIN); 64];
+        let read = |offsets: &[u64], times: &mut [_; 64]| {
+            read_parked(&self.engine, block.0, offsets, |stored| {
+                let due_ms = parked_ms(&stored.decode()?, self.levels()).unwrap_or(i64::MIN);
+                times[(stored.queue_offset().get() % 64) as usize] = Some(due_ms);
+                Ok(())
+            })
+        };
+        if let Err(error) = read(&offsets, &mut times) {
+            log::warn!("cannot read a delayed message: {error}");
+            for &offset in &offsets {
+                if read(&[offset], &mut times).is_err() {
+                    times[(offset % 64) as usize] = None;
+                }
+            }
+        }
+        let mut due: Vec<_> = offsets.iter().map(|&at| (times[(at % 64) as usize], at)).collect();
+        due.sort_unstable();
+        due
+    }
+}
+
+/// A full store may have no other room for the delivery.
+fn append_delivered_or_moved(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    match parked.topic() == TIMER_TOPIC && parked_ms(parked, &[]) <= Some(engine.clock.now_ms()) {
+        true => append_delivered(engine, parked),
+        false => append_moved(engine, parked),
+    }
+}
+
+fn append_delivered(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    append_copy(engine, parked, unparked(parked), |_| true)
+}

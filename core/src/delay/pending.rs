@@ -1,0 +1,221 @@
+//! The set of pending messages: a bit for each queue offset, and a time for each 64 of them. It
+//! uses no disk, clock or lock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Range, RangeInclusive};
+
+use spanlog_engine::base::crc::checksum;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::record::DELAY_TOPIC;
+
+use crate::delay::record::{HALF_TOPIC, TIMER_TOPIC};
+
+// A *lane* is the number of a queue with parked records. Those below `TIMER` are the queues of a
+// broker's delay levels.
+/// The lane of messages with a delivery time.
+pub const TIMER: u64 = 64;
+/// The lane of prepared messages.
+pub const HALF: u64 = 65;
+/// The offsets in [`HALF`] that were committed or moved, and have no end marker yet.
+pub const UNMARKED: u64 = 66;
+
+/// The time of a block whose records have to be read.
+pub const UNKNOWN_MS: i64 = i64::MIN;
+
+/// Magic and version of a snapshot.
+const MAGIC: u64 = u64::from_be_bytes(*b"SPLP\0\0\0\x01");
+
+/// Returns the topic and queue of a lane.
+pub fn queue_of(lane: u64) -> (&'static str, u32) {
+    match lane {
+        ..TIMER => (DELAY_TOPIC, lane as u32),
+        TIMER => (TIMER_TOPIC, 0),
+        _ => (HALF_TOPIC, 0),
+    }
+}
+
+/// Returns the lane of a queue, if it has parked records.
+pub fn lane_of(topic: &str, queue: u32) -> Option<u64> {
+    let lanes = [u64::from(queue), TIMER, HALF];
+    lanes.into_iter().find(|&lane| queue_of(lane) == (topic, queue))
+}
+
+/// The pending messages. A message is identified by its lane and offset, and a *block* of 64 by its
+/// lane and first offset.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PendingSet {
+    /// All records before this position were applied.
+    pub position: Position,
+    /// For each lane, the first offset that was not added yet.
+    next: BTreeMap<u64, u64>,
+    /// The bits of each block that has any, and a time before which none of its messages is due.
+    blocks: BTreeMap<(u64, u64), (u64, i64)>,
+    /// The blocks of delayed messages, by that time.
+    by_time: BTreeSet<(i64, (u64, u64))>,
+    /// Whether the set has changed since it was saved.
+    pub is_dirty: bool,
+}
+
+impl PendingSet {
+    /// Returns true if no record was ever added.
+    pub fn is_unused(&self) -> bool {
+        self.next.is_empty()
+    }
+
+    /// Returns the first offset that was not added yet.
+    pub fn next(&self, lane: u64) -> u64 {
+        self.next.get(&lane).copied().unwrap_or(0)
+    }
+
+    /// Returns the first offset that is pending or was not added yet.
+    pub fn first(&self, lane: u64) -> u64 {
+        self.ids(lane..=lane).next().map_or(self.next(lane), |(_, offset)| offset)
+    }
+
+    /// Adds those of `offsets` that were not added before.
+    pub fn extend(&mut self, lane: u64, offsets: Range<u64>) {
+        let next = self.next(lane);
+        if next < offsets.end {
+            (offsets.start.max(next)..offsets.end).for_each(|offset| self.insert((lane, offset)));
+            self.next.insert(lane, offsets.end);
+        }
+    }
+
+    fn insert(&mut self, id: (u64, u64)) {
+        let (block, bit) = locate(id);
+        self.set(block, self.get(block).0 | bit, UNKNOWN_MS);
+    }
+
+    pub fn remove(&mut self, id: (u64, u64)) {
+        let (block, bit) = locate(id);
+        let (bits, time_ms) = self.get(block);
+        self.set(block, bits & !bit, time_ms);
+    }
+
+    /// Removes a message that was ended by a record other than an end marker.
+    pub fn end(&mut self, id: (u64, u64)) {
+        self.remove(id);
+        if id.0 == HALF {
+            self.insert((UNMARKED, id.1));
+        }
+    }
+
+    /// Applies an end marker.
+    pub fn mark(&mut self, offset: u64) {
+        self.remove((HALF, offset));
+        self.remove((UNMARKED, offset));
+    }
+
+    pub fn contains(&self, id: (u64, u64)) -> bool {
+        let (block, bit) = locate(id);
+        self.get(block).0 & bit != 0
+    }
+
+    /// Sets the time before which no message of a block is due.
+    pub fn set_time(&mut self, block: (u64, u64), time_ms: i64) {
+        self.set(block, self.get(block).0, time_ms);
+    }
+
+    fn get(&self, block: (u64, u64)) -> (u64, i64) {
+        self.blocks.get(&block).copied().unwrap_or((0, UNKNOWN_MS))
+    }
+
+    fn set(&mut self, block: (u64, u64), bits: u64, time_ms: i64) {
+        let before = match bits {
+            0 => self.blocks.remove(&block),
+            _ => self.blocks.insert(block, (bits, time_ms)),
+        };
+        if let Some((_, time_ms)) = before {
+            self.by_time.remove(&(time_ms, block));
+        }
+        if bits != 0 && block.0 <= TIMER {
+            self.by_time.insert((time_ms, block));
+        }
+        self.is_dirty = true;
+    }
+
+    /// Returns the blocks of delayed messages with their times, earliest first.
+    pub fn by_time(&self) -> impl Iterator<Item = (i64, (u64, u64))> {
+        self.by_time.iter().copied()
+    }
+
+    /// Returns the blocks of some lanes, in order.
+    pub fn blocks(&self, lanes: RangeInclusive<u64>) -> impl Iterator<Item = (u64, u64)> {
+        self.blocks.range((*lanes.start(), 0)..=(*lanes.end(), u64::MAX)).map(|(block, _)| *block)
+    }
+
+    /// Returns the messages of some lanes, in order.
+    pub fn ids(&self, lanes: RangeInclusive<u64>) -> impl Iterator<Item = (u64, u64)> {
+        self.blocks(lanes).flat_map(|block| self.offsets(block).map(move |own| (block.0, own)))
+    }
+
+    /// Returns the offsets of the messages of a block, in order.
+    pub fn offsets(&self, block: (u64, u64)) -> impl Iterator<Item = u64> + use<> {
+        let bits = self.get(block).0;
+        (0..64).filter(move |bit| bits >> bit & 1 == 1).map(move |bit| block.1 + bit)
+    }
+
+    /// Returns the snapshot of the set.
+    pub fn encode(&self) -> Vec<u8> {
+        let next = (0..=HALF).map(|lane| self.next(lane));
+        let blocks = self.blocks.iter();
+        let blocks = blocks.flat_map(|(block, &(bits, ms))| [block.0, block.1, bits, ms as u64]);
+        let words = [MAGIC, self.position.get()].into_iter().chain(next).chain(blocks);
+        let mut bytes: Vec<_> = words.flat_map(u64::to_be_bytes).collect();
+        bytes.extend(checksum(&bytes).to_be_bytes());
+        bytes
+    }
+
+    /// Decodes a snapshot. Returns `None` if it is corrupt or has another version.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let is_intact = |(bytes, sum): &(&[u8], &[u8; 4])| checksum(bytes).to_be_bytes() == **sum;
+        let (bytes, _) = bytes.split_last_chunk().filter(is_intact)?;
+        let words: Vec<_> = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
+        let [MAGIC, position, rest @ ..] = &words[..] else { return None };
+        let (next, blocks) = rest.split_at_checked(HALF as usize + 1)?;
+        let next = (0..).zip(next.iter().copied()).filter(|&(_, next)| next > 0).collect();
+        let mut set = Self { position: Position::new(*position), next, ..Self::default() };
+        for &[lane, first, bits, time_ms] in blocks.as_chunks().0 {
+            let last = first.checked_add(bits.checked_ilog2()?.into())?;
+            if lane > UNMARKED || first % 64 != 0 || last >= set.next(lane.min(HALF)) {
+                return None;
+            }
+            set.set((lane, first), bits, time_ms as i64);
+        }
+        Some(Self { is_dirty: false, ..set })
+    }
+}
+
+/// Returns the block of a message, and its bit.
+fn locate((lane, offset): (u64, u64)) -> ((u64, u64), u64) {
+    ((lane, offset / 64 * 64), 1 << (offset % 64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_has_four_bits_per_message() {
+        let mut set = PendingSet::default();
+        set.extend(TIMER, 0..64_000);
+        assert!(set.encode().len() < 33_000);
+    }
+
+    #[test]
+    fn changed_and_truncated_snapshots_are_rejected() {
+        let mut set = PendingSet::default();
+        set.extend(TIMER, 60..70);
+        set.extend(HALF, 0..2);
+        set.end((HALF, 1));
+        set.set_time((TIMER, 64), -5);
+        let bytes = set.encode();
+        assert_eq!(PendingSet::decode(&bytes), Some(PendingSet { is_dirty: false, ..set }));
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert_eq!(PendingSet::decode(&changed), None);
+            assert_eq!(PendingSet::decode(&bytes[..at]), None);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Derives the pending messages from the log, starting at the last snapshot.
+
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustc_hash::FxBuildHasher;
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::consume_queue::ConsumeQueue;
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::layout::{PARKED, discard, is_unreadable, private_dir};
+use spanlog_engine::options::OnDamage;
+use spanlog_engine::read::{ReadLimits, Stored, read_queue};
+use spanlog_engine::record::MessageView;
+
+use crate::delay::pending::{HALF, PendingSet, lane_of, queue_of};
+use crate::delay::record::{END_TOPIC, canceled_id, ends, is_parked, may_end};
+
+/// Returns the lanes that exist, with their queues.
+pub fn lanes(engine: &Engine) -> impl Iterator<Item = (u64, &Arc<ConsumeQueue>)> {
+    (0..=HALF).filter_map(|lane| {
+        let (topic, id) = queue_of(lane);
+        Some((lane, engine.queues.find(topic, id)?))
+    })
+}
+
+/// Calls `visit` with the records at `offsets` of a lane, which must be sorted. Omits those that
+/// were deleted, and corrupt ones if the options allow it.
+pub fn read_parked(
+    engine: &Engine,
+    lane: u64,
+    mut offsets: &[u64],
+    mut visit: impl FnMut(Stored<'_>) -> Result<()>,
+) -> Result<()> {
+    while let Some(&first) = offsets.first() {
+        let max_messages = offsets.iter().zip(first..).take_while(|(a, b)| *a == b).count();
+        let limits = ReadLimits { max_messages, ..ReadLimits::default() };
+        let batch = read_queue(engine, queue_of(lane), QueueOffset::new(first), limits)?;
+        let skips = engine.options.on_damage == OnDamage::Skip;
+        batch.iter().filter(|own| !skips || own.decode().is_ok()).try_for_each(&mut visit)?;
+        let next = batch.next().get().max(first + 1);
+        offsets = &offsets[offsets.partition_point(|&offset| offset < next)..];
+    }
+    Ok(())
+}
+
+pub fn snapshot_path(engine: &Engine) -> PathBuf {
+    private_dir(&engine.root).join(PARKED)
+}
+
+/// Returns the snapshot, unless it is missing, bad or ahead of the log.
+pub fn read_snapshot(engine: &Engine) -> Result<Option<PendingSet>> {
+    let path = snapshot_path(engine);
+    let bytes = match engine.disk.read(&path) {
+        Err(_) if is_unreadable(engine.disk.as_ref(), &path) => None,
+        other => other?,
+    };
+    let end = |(topic, id)| engine.queues.find(topic, id).map_or(0, |queue| queue.next());
+    Ok(bytes.and_then(|bytes| PendingSet::decode(&bytes)).filter(|set| {
+        set.position <= engine.indexed()
+            && (0..=HALF).all(|lane| set.next(lane) <= end(queue_of(lane)))
+    }))
+}
+
+/// Removes a snapshot that is ahead of a truncated log, before appends make it look valid again.
+pub fn remove_stale_snapshot(engine: &Engine) -> Result<()> {
+    let (disk, path) = (&engine.disk, snapshot_path(engine));
+    if disk.stat(&path)?.is_some() && read_snapshot(engine)?.is_none() {
+        discard(disk.as_ref(), &path)?;
+    }
+    Ok(())
+}
+
+impl PendingSet {
+    /// Returns the position and lane of the first record that is pending or was not added yet.
+    pub fn oldest(&self, engine: &Engine) -> Result<Option<(Position, u64)>> {
+        let mut found = Vec::new();
+        for (lane, queue) in lanes(engine) {
+            found.extend(queue.position_from(QueueOffset::new(self.first(lane)))?.zip(Some(lane)));
+        }
+        Ok(found.into_iter().min())
+    }
+
+    /// Applies the indexed records after [`PendingSet::position`].
+    pub fn replay(mut self, engine: &Engine) -> Result<Self> {
+        let end = engine.indexed();
+        let mut from = self.oldest(engine)?.map_or(end, |(oldest, _)| oldest.max(self.position));
+        // The pending messages by a hash of their id. Built when the first record needs it.
+        let mut by_id = None;
+        // Closing interrupts a replay, except for the one that its hand-over needs.
+        let is_closing = engine.is_closed();
+        while from < end {
+            if !is_closing {
+                engine.check_open()?;
+            }
+            let len = engine.options.segment_size;
+            let (to, mut outcome) = (end.min(from + (len - from.get() % len)), Ok(()));
+            let skipped = engine.log.walk(from..to, &mut |view| {
+                if outcome.is_ok() {
+                    outcome = self.apply(engine, view, &mut by_id);
+                }
+            })?;
+            // An offline range may contain deliveries and cancellations.
+            let offline = skipped.into_iter().find(|error| error.kind() == ErrorKind::Offline);
+            offline.map_or(outcome, Err)?;
+            from = to;
+        }
+        self.position = end;
+        Ok(self)
+    }
+
+    fn apply(
+        &mut self,
+        engine: &Engine,
+        view: &MessageView<'_>,
+        by_id: &mut Option<BTreeSet<[u64; 3]>>,
+    ) -> Result<()> {
+        if view.topic() == END_TOPIC && view.verify().is_ok() {
+            let offsets = str::from_utf8(view.stored_body()).unwrap_or_default().split(',');
+            offsets.filter_map(|offset| offset.parse().ok()).for_each(|offset| self.mark(offset));
+        } else if may_end(view) {
+            let index = by_id.take().map_or_else(|| self.index(engine), Ok)?;
+            self.apply_end(engine, view, by_id.insert(index))?;
+        }
+        if let Some(lane) = lane_of(view.topic(), view.queue()).filter(|_| view.has_index_entry()) {
+            self.apply_parked(engine, lane, view);
+            if let Some(index) = by_id.as_mut().filter(|_| is_parked(view)) {
+                index.insert([hashes(view)[0], lane, view.queue_offset()]);
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_parked(&mut self, engine: &Engine, lane: u64, view: &MessageView<'_>) {
+        let Some(queue) = engine.queues.find(view.topic(), view.queue()) else { return };
+        let (bounds, offset) = (queue.bounds(), view.queue_offset());
+        // This also adds corrupt records that the walk has skipped.
+        self.extend(lane, bounds.min.get()..bounds.max.get().min(offset + 1));
+        if !is_parked(view) && view.verify().is_ok() {
+            self.remove((lane, offset));
+        }
+    }
+
+    /// Returns hash, lane and offset of each pending message.
+    fn index(&self, engine: &Engine) -> Result<BTreeSet<[u64; 3]>> {
+        let mut index = BTreeSet::new();
+        for id in self.ids(0..=HALF) {
+            visit_intact(engine, id, |view| index.extend([[hashes(view)[0], id.0, id.1]]))?;
+        }
+        Ok(index)
+    }
+
+    /// Removes the first pending message that `view` ends.
+    fn apply_end(
+        &mut self,
+        engine: &Engine,
+        view: &MessageView<'_>,
+        index: &mut BTreeSet<[u64; 3]>,
+    ) -> Result<()> {
+        let [first, second] = hashes(view).map(|hash| [hash, 0, 0]..=[hash, HALF, u64::MAX]);
+        for entry @ [_, lane, offset] in index.range(first).chain(index.range(second)).copied() {
+            let mut is_ended = false;
+            if self.contains((lane, offset)) {
+                visit_intact(engine, (lane, offset), |parked| {
+                    is_ended = parked.position() < view.position() && ends(view, parked);
+                })?;
+            }
+            if is_ended {
+                self.end((lane, offset));
+                index.remove(&entry);
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Visits a parked record unless it is corrupt: it cannot be delivered then.
+fn visit_intact(
+    engine: &Engine,
+    (lane, offset): (u64, u64),
+    mut visit: impl FnMut(&MessageView<'_>),
+) -> Result<()> {
+    match read_parked(engine, lane, &[offset], |stored| stored.decode().map(|view| visit(&view))) {
+        Err(error) if error.kind() == ErrorKind::Corrupt => Ok(()),
+        other => other,
+    }
+}
+
+/// Returns the hash of a record's id, and the hash that it would have without an id: a broker parks
+/// some messages without one, and delivering them adds it.
+fn hashes(view: &MessageView<'_>) -> [u64; 2] {
+    let without_id = FxBuildHasher.hash_one((view.born_ms(), view.body_checksum()));
+    let id = canceled_id(view).or_else(|| view.unique_id());
+    [id.map_or(without_id, |id| FxBuildHasher.hash_one(id)), without_id]
+}

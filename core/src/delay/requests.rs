@@ -1,0 +1,214 @@
+//! Listing, canceling and deciding pending messages.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::key_index::KeyKind;
+use spanlog_engine::read::{KeyQuery, query_from};
+use spanlog_engine::record::{Message, MessageView, sys_flag};
+
+use crate::delay::pending::{HALF, TIMER, queue_of};
+use crate::delay::record::{
+    CANCELS, DELIVER_MS, REAL_QUEUE, REAL_TOPIC, SLOT_MS, TIMER_TOPIC, destination, parked_ms,
+};
+use crate::delay::replay::read_parked;
+use crate::delay::state::{Parking, append_copy, unparked};
+
+/// Up to this number, reading all pending messages is faster than using the key index.
+const SCANNED_MESSAGES: usize = 8;
+
+/// A delayed or prepared message that is not in its topic yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ParkedMessage {
+    /// Its unique id. For a prepared message, this is the id of the transaction.
+    pub id: String,
+    /// The topic to which it will be appended.
+    pub topic: String,
+    /// The queue to which it will be appended.
+    pub queue: u32,
+    /// Its keys.
+    pub keys: Vec<String>,
+    /// When a delayed message is due, or when a prepared one was created, in milliseconds since
+    /// 1970.
+    pub time_ms: i64,
+    /// Current position of its record in the log, at which the whole message can be read.
+    pub position: Position,
+}
+
+impl ParkedMessage {
+    fn of(view: &MessageView<'_>, levels: &[Duration]) -> Option<Self> {
+        let (topic, queue) = destination(view)?;
+        Some(Self {
+            time_ms: parked_ms(view, levels)?,
+            id: view.unique_id().unwrap_or_default().to_owned(),
+            topic: topic.to_owned(),
+            queue,
+            keys: view.keys().map(str::to_owned).collect(),
+            position: Position::new(view.position()),
+        })
+    }
+}
+
+impl Parking {
+    /// Returns the `max` earliest messages that are wanted: prepared ones if `lane` is [`HALF`],
+    /// otherwise delayed ones.
+    pub fn list(
+        &mut self,
+        lane: u64,
+        max: usize,
+        is_wanted: impl Fn(&ParkedMessage) -> bool,
+    ) -> Result<Vec<ParkedMessage>> {
+        self.engine.check_open()?;
+        self.refresh()?;
+        let blocks: Vec<_> = match lane {
+            HALF => self.pending.blocks(HALF..=HALF).map(|block| (i64::MIN, block)).collect(),
+            _ => self.pending.by_time().collect(),
+        };
+        let mut found = BTreeMap::new();
+        for (time_ms, block) in blocks {
+            if found.len() == max && found.keys().next_back() < Some(&(time_ms, block)) {
+                break;
+            }
+            let offsets: Vec<_> = self.pending.offsets(block).collect();
+            read_parked(&self.engine, block.0, &offsets, |stored| {
+                let id = (block.0, stored.queue_offset().get());
+                let message =
+                    ParkedMessage::of(&stored.decode()?, self.levels()).filter(&is_wanted);
+                found.extend(message.map(|message| ((message.time_ms, id), message)));
+                if found.len() > max {
+                    found.pop_last();
+                }
+                Ok(())
+            })?;
+        }
+        Ok(found.into_values().collect())
+    }
+
+    /// See [`Store::cancel`](crate::Store::cancel).
+    pub fn cancel(&mut self, topic: &str, key: &str) -> Result<usize> {
+        let is_wanted = |own: &ParkedMessage| {
+            let has_key = own.id == key || own.keys.iter().any(|own| own == key);
+            own.topic == topic && has_key && !own.id.is_empty()
+        };
+        let offsets = self.find(TIMER, key, is_wanted)?;
+        for &offset in &offsets {
+            self.end((TIMER, offset), append_cancellation)?;
+        }
+        Ok(offsets.len())
+    }
+
+    /// See [`Store::commit`](crate::Store::commit).
+    pub fn commit(&mut self, id: &str) -> Result<()> {
+        let offset = self.find_transaction(id)?;
+        if self.end((HALF, offset), append_committed)? == 0 {
+            return Err(not_open(id));
+        }
+        // The transaction is committed. The background step retries a marker that fails here.
+        if let Err(error) = self.refresh().and_then(|()| self.mark(offset)) {
+            log::warn!("cannot append the end marker of a transaction yet: {error}");
+        }
+        Ok(())
+    }
+
+    /// See [`Store::rollback`](crate::Store::rollback).
+    pub fn rollback(&mut self, id: &str) -> Result<()> {
+        let offset = self.find_transaction(id)?;
+        self.mark(offset)
+    }
+
+    fn find_transaction(&mut self, id: &str) -> Result<u64> {
+        self.find(HALF, id, |own| own.id == id)?.first().copied().ok_or_else(|| not_open(id))
+    }
+
+    /// Returns the offsets of the wanted messages, which must have `key` as a key or as their id.
+    fn find(
+        &mut self,
+        lane: u64,
+        key: &str,
+        is_wanted: impl Fn(&ParkedMessage) -> bool,
+    ) -> Result<Vec<u64>> {
+        self.engine.check_writable()?;
+        self.refresh()?;
+        let scan = |offsets: &[u64]| {
+            let mut found = Vec::new();
+            read_parked(&self.engine, lane, offsets, |stored| {
+                let message =
+                    ParkedMessage::of(&stored.decode()?, self.levels()).filter(&is_wanted);
+                found.extend(message.map(|_| stored.queue_offset().get()));
+                Ok(())
+            })?;
+            Ok(found)
+        };
+        let all = || self.pending.ids(lane..=lane).map(|(_, offset)| offset);
+        let by_index = || scan(&self.look_up(lane, key)?);
+        let by_scan = || scan(&all().collect::<Vec<_>>());
+        // Each way can fail because of an unreadable record that the other one does not need.
+        let found = match self.engine.options.key_index && all().nth(SCANNED_MESSAGES).is_some() {
+            true => by_index().or_else(|_| by_scan()),
+            false => by_scan().or_else(|_| by_index()),
+        }?;
+        // The key index omits offline records, whose messages are still pending.
+        let is_offline = || self.engine.directories.all().iter().any(|own| !own.is_online());
+        if found.is_empty() && is_offline() { by_scan() } else { Ok(found) }
+    }
+
+    /// Returns the pending offsets that may have a key or id, in order.
+    fn look_up(&self, lane: u64, key: &str) -> Result<Vec<u64>> {
+        let mut offsets = Vec::new();
+        for kind in [KeyKind::Key, KeyKind::UniqueId] {
+            match self.candidates(lane, key, kind)? {
+                Some(found) => offsets.extend(found),
+                None => return Ok(self.pending.ids(lane..=lane).map(|id| id.1).collect()),
+            }
+        }
+        offsets.retain(|&offset| self.pending.contains((lane, offset)));
+        offsets.sort_unstable();
+        offsets.dedup();
+        Ok(offsets)
+    }
+
+    /// Returns the offsets with a key, from the first pending one on. Returns `None` if reading
+    /// all pending messages is faster: a reused key has many ended ones.
+    fn candidates(&self, lane: u64, key: &str, kind: KeyKind) -> Result<Option<Vec<u64>>> {
+        let ((topic, id), first) = (queue_of(lane), QueueOffset::new(self.pending.first(lane)));
+        let Some(queue) = self.engine.queues.find(topic, id) else { return Ok(None) };
+        let from = queue.position_from(first)?.unwrap_or_default();
+        let mut newest = KeyQuery { kind, ..KeyQuery::default() };
+        loop {
+            let batch = query_from(&self.engine, topic, key, &newest, from)?;
+            if batch.len() < newest.max_messages {
+                return Ok(Some(batch.iter().map(|stored| stored.queue_offset().get()).collect()));
+            }
+            newest.max_messages *= 4;
+            if self.pending.ids(lane..=lane).nth(newest.max_messages).is_none() {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+fn not_open(id: &str) -> Error {
+    let text = format!("transaction {id:?} is not open: it is unknown or was already decided");
+    Error::new(ErrorKind::Invalid, text)
+}
+
+fn append_cancellation(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    let id = parked.unique_id().unwrap_or_default();
+    // A replay removes this prefix once.
+    let prefix = format!("{}+", unparked(parked).topic);
+    let id = if id.starts_with(&prefix) { prefix + id } else { id.to_owned() };
+    let id = [(CANCELS, &*id)];
+    let keeps = |name: &str| matches!(name, REAL_TOPIC | REAL_QUEUE | DELIVER_MS | SLOT_MS);
+    append_copy(engine, parked, Message::new(TIMER_TOPIC, 0, b"0").properties(&id), keeps)
+}
+
+fn append_committed(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    let mut message = unparked(parked);
+    message.sys_flag |= sys_flag::COMMIT;
+    message.prepared_position = parked.position();
+    append_copy(engine, parked, message, |name| !matches!(name, REAL_TOPIC | REAL_QUEUE))
+}

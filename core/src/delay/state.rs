@@ -1,0 +1,236 @@
+//! [`Parking`]: keeps the set of pending messages and the log in agreement.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::rebuilding_bad_files;
+use spanlog_engine::options::OnDamage;
+use spanlog_engine::record::{Encoding, Message, MessageView, property};
+use spanlog_engine::retention::Holder;
+
+use crate::delay::pending::{PendingSet, TIMER, UNMARKED, queue_of};
+use crate::delay::record::{END_TOPIC, MOVES, destination, is_parked};
+use crate::delay::replay::{lanes, read_parked, read_snapshot, snapshot_path};
+
+/// Growth of the log after which an unchanged set is saved again, to shorten the next replay.
+pub(super) const SAVE_BYTES: u64 = 64 << 20;
+
+/// The parked messages of an open store. It is used under a lock, which appends do not take.
+#[derive(Debug)]
+pub struct Parking {
+    pub(super) engine: Arc<Engine>,
+    pub(super) pending: PendingSet,
+    /// Whether the snapshot was read and the log after it replayed.
+    is_loaded: bool,
+    /// Whether the store delivers messages. All records that end a pending message are then
+    /// appended here. Otherwise they may come from another process, a copy or an import, and
+    /// `pending` is only changed by replaying the log.
+    pub(super) delivers: bool,
+    /// No record after this position has ended a pending message.
+    changed_to: Position,
+    /// The position of the snapshot from which the log was replayed, or that a replay wrote.
+    replayed_from: Position,
+    /// What the last rounds of moves appended, with no other records between the rounds.
+    pub(super) moved: Range<Position>,
+    /// Length of the last snapshot that was written.
+    pub(super) saved_bytes: u64,
+}
+
+impl Parking {
+    /// Creates the state without reading anything.
+    pub fn new(engine: &Arc<Engine>, may_deliver: bool) -> Self {
+        let (options, log) = (&engine.options, &engine.log);
+        let may_append = log.no_appends.is_none() && log.check_unfenced().is_ok();
+        Self {
+            engine: Arc::clone(engine),
+            pending: PendingSet::default(),
+            is_loaded: false,
+            delivers: may_deliver && !options.read_only && may_append,
+            changed_to: Position::ZERO,
+            replayed_from: Position::ZERO,
+            moved: Range::default(),
+            saved_bytes: 0,
+        }
+    }
+
+    /// Returns the delay levels.
+    pub(super) fn levels(&self) -> &[Duration] {
+        &self.engine.options.delay_levels
+    }
+
+    /// Has the effect of `deliver=false` until the store is closed.
+    pub fn stop_delivering(&mut self) {
+        *self = Self::new(&self.engine, false);
+    }
+
+    /// Adds the messages that were parked since the last call.
+    pub(super) fn refresh(&mut self) -> Result<()> {
+        if !self.is_loaded || !self.delivers {
+            return self.replay();
+        }
+        for (lane, queue) in lanes(&self.engine) {
+            if self.pending.next(lane) < queue.next() {
+                self.engine.flush_and_index_to(self.engine.log.appended())?;
+                let bounds = queue.bounds();
+                self.pending.extend(lane, bounds.min.get()..bounds.max.get());
+            }
+        }
+        Ok(())
+    }
+
+    fn replay(&mut self) -> Result<()> {
+        let engine = &self.engine;
+        if lanes(engine).next().is_none() {
+            return Ok(());
+        }
+        if !engine.options.read_only {
+            engine.flush_and_index_to(engine.log.appended())?;
+        }
+        let known =
+            if self.is_loaded { Some(self.pending.clone()) } else { read_snapshot(engine)? };
+        let known = known.unwrap_or_default();
+        if !self.is_loaded {
+            self.replayed_from = known.position;
+        }
+        self.pending = known.replay(engine)?;
+        (self.is_loaded, self.changed_to) = (true, self.pending.position);
+        self.save_replayed();
+        Ok(())
+    }
+
+    /// Writes the snapshot after a long replay. Otherwise a store that does not deliver, such as a
+    /// follower, would read more of the log after every restart.
+    fn save_replayed(&mut self) {
+        let engine = &self.engine;
+        let position = self.pending.position;
+        let is_long =
+            position.since(self.replayed_from) >= SAVE_BYTES.min(engine.options.segment_size);
+        if !is_long || engine.options.read_only || engine.log.no_appends.is_some() {
+            return;
+        }
+        let write = |()| engine.disk.replace(&snapshot_path(engine), &self.pending.encode());
+        match engine.log.flush_to(position).and_then(write) {
+            Ok(()) => self.replayed_from = position,
+            Err(error) => log::debug!("cannot save the pending messages: {error}"),
+        }
+    }
+
+    /// Writes the snapshot. Requires: the store delivers messages.
+    pub(super) fn save(&mut self) -> Result<()> {
+        let position = self.engine.log.appended();
+        self.refresh()?;
+        self.engine.log.flush_to(self.engine.log.appended())?;
+        self.pending.position = position;
+        let snapshot = self.pending.encode();
+        let disk = self.engine.disk.as_ref();
+        let write = || disk.replace(&snapshot_path(&self.engine), &snapshot);
+        rebuilding_bad_files(disk, &self.engine.root, write)?;
+        self.saved_bytes = snapshot.len() as u64;
+        self.pending.is_dirty = false;
+        Ok(())
+    }
+
+    /// Returns what keeps the pending messages from being deleted. If they are unknown, it keeps
+    /// the whole log.
+    pub fn holder(&mut self) -> Option<Holder> {
+        let (from, lane) = self.first_needed().unwrap_or_else(|error| {
+            log::warn!("cannot determine the pending delayed and prepared messages: {error}");
+            Some((Position::ZERO, TIMER))
+        })?;
+        let (topic, cursor) = (queue_of(lane).0.into(), "pending".into());
+        Some(Holder { topic, cursor, from, max_age_ms: None, max_bytes: None })
+    }
+
+    fn first_needed(&mut self) -> Result<Option<(Position, u64)>> {
+        self.refresh()?;
+        // A parked record is needed until the record that ended it is durable.
+        if !self.engine.options.read_only && self.engine.log.flushed() < self.changed_to {
+            self.engine.log.flush_to(self.changed_to)?;
+        }
+        self.pending.oldest(&self.engine)
+    }
+
+    /// Ends a pending message with the record that `append` creates from it. Returns the length of
+    /// the parked record, or 0 if it no longer exists.
+    pub(super) fn end(
+        &mut self,
+        id: (u64, u64),
+        append: fn(&Engine, &MessageView<'_>) -> Result<()>,
+    ) -> Result<u64> {
+        let mut len = 0;
+        read_parked(&self.engine, id.0, &[id.1], |stored| {
+            let view = match stored.decode_verified() {
+                Err(error) if self.engine.options.on_damage == OnDamage::Skip => {
+                    log::warn!("skipping a delayed or prepared message: {error}");
+                    return Ok(());
+                }
+                other => other?,
+            };
+            len = view.size().into();
+            if is_parked(&view) { append(&self.engine, &view) } else { Ok(()) }
+        })?;
+        self.changed_to = self.engine.log.appended();
+        if self.delivers || len == 0 {
+            self.pending.end(id);
+        }
+        Ok(len)
+    }
+
+    /// Appends the end marker of a transaction, in the form that all releases of RocketMQ read.
+    pub(super) fn mark(&mut self, offset: u64) -> Result<()> {
+        let body = offset.to_string();
+        append(&self.engine, Message::new(END_TOPIC, 0, body.as_bytes()).tags("d"))?;
+        self.changed_to = self.engine.log.appended();
+        self.pending.mark(offset);
+        Ok(())
+    }
+
+    /// Appends the end markers that are missing. Only a broker needs them.
+    pub(super) fn mark_ended(&mut self) -> Result<()> {
+        let unmarked: Vec<_> = self.pending.ids(UNMARKED..=UNMARKED).collect();
+        unmarked.into_iter().try_for_each(|(_, offset)| self.mark(offset))
+    }
+}
+
+/// Appends a message without flushing it, so that an error means that it is not in the log. The
+/// threshold `refuse` does not apply: ending a pending message allows retention to free space.
+fn append(engine: &Engine, message: Message<'_>) -> Result<()> {
+    if let Some(why) = &engine.log.no_appends {
+        return Err(Error::new(ErrorKind::Offline, why.as_str()));
+    }
+    // The message may have been accepted with a higher limit.
+    let encoding = Encoding { max_body: u32::MAX, ..engine.encoding };
+    engine.write_accepted(&[message], &encoding, false).map(drop)
+}
+
+/// Appends `message` with the keys of a parked record and those of its properties that it keeps.
+pub fn append_copy(
+    engine: &Engine,
+    parked: &MessageView<'_>,
+    message: Message<'_>,
+    keeps: fn(&str) -> bool,
+) -> Result<()> {
+    let written = [property::KEYS, property::TAGS, property::RECORD_CHECKSUM];
+    let kept = parked.properties().filter(|(name, _)| keeps(name) && !written.contains(name));
+    let properties: Vec<_> = kept.chain(message.properties.iter().copied()).collect();
+    let keys: Vec<_> = parked.keys().collect();
+    append(engine, message.keys(&keys).properties(&properties))
+}
+
+/// Returns a parked message as it is appended to its own topic.
+pub fn unparked<'a>(parked: &MessageView<'a>) -> Message<'a> {
+    let (topic, queue) = destination(parked).unwrap_or_default();
+    parked.to_message(topic, queue)
+}
+
+/// Parks a message again, at the end of the log.
+pub fn append_moved(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    let moves: i32 = parked.property(MOVES).and_then(|moves| moves.parse().ok()).unwrap_or(0);
+    let moves = moves.wrapping_add(1).to_string();
+    let message = parked.to_message(parked.topic(), 0);
+    append_copy(engine, parked, message.properties(&[(MOVES, &moves)]), |name| name != MOVES)
+}

@@ -1,0 +1,5 @@
+//! Conditions on the properties of messages.
+
+mod condition;
+
+pub use condition::PropertyFilter;

@@ -1,9 +1,0 @@
-//! Blocking TCP connections between the nodes of a replication group, with optional mutual TLS.
-
-mod endpoint;
-mod stream;
-#[cfg_attr(not(feature = "tls"), path = "without_tls.rs")]
-mod tls;
-
-pub use endpoint::Network;
-pub use stream::Stream;

@@ -1,0 +1,261 @@
+//! The segments of a record queue. They have equal length and are identified by number, and their
+//! files are recycled under new names.
+//!
+//! A queue has thousands of segments but uses only a few at a time. For the others, only the index
+//! of the directory is kept here, instead of a [`Segment`].
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::disk::{Access, Disk};
+use spanlog_engine::error::Result;
+use spanlog_engine::segment::name::segment_name;
+use spanlog_engine::segment::{Budget, Segment, SegmentLocation};
+
+/// The segments of a record queue. Thread-safe.
+#[derive(Debug)]
+pub struct Ring {
+    disk: Arc<dyn Disk>,
+    budget: Arc<Budget>,
+    segment_len: u64,
+    /// Ids and paths of the directories.
+    directories: Vec<(u64, PathBuf)>,
+    files: Mutex<Files>,
+}
+
+#[derive(Debug, Default)]
+struct Files {
+    /// The index of each file's directory, by the number of the segment.
+    directories: BTreeMap<u64, u16>,
+    /// The segments that are in use or mapped, and some others.
+    active: FxHashMap<u64, Arc<Segment>>,
+}
+
+fn is_held(segment: &Arc<Segment>) -> bool {
+    Arc::strong_count(segment) > 1 || segment.is_held()
+}
+
+impl Files {
+    /// Adds a file after all others.
+    fn push(&mut self, number: u64, directory: u16) {
+        assert!(number >= self.end(), "segment {number} is already in the ring");
+        self.directories.insert(number, directory);
+    }
+
+    fn remove(&mut self, number: u64) {
+        self.directories.remove(&number);
+        self.active.remove(&number);
+    }
+
+    fn end(&self) -> u64 {
+        self.directories.last_key_value().map_or(0, |(last, _)| last + 1)
+    }
+
+    /// Adds a segment that is now in use. Removes unused ones before the table would grow.
+    fn activate(&mut self, number: u64, segment: &Arc<Segment>) {
+        if self.active.len() == self.active.capacity() {
+            self.active.retain(|_, segment| Arc::strong_count(segment) > 1 || segment.is_mapped());
+            // If most are in use, the next removal has to be worthwhile, too.
+            self.active.reserve(self.active.len().max(MIN_ACTIVE));
+        }
+        self.active.insert(number, Arc::clone(segment));
+    }
+
+    /// Returns the oldest unused segment before `below` that is mapped: creating a mapping takes
+    /// several times as long as the rest of recycling.
+    fn oldest_unused_mapped(&self, below: u64) -> Option<u64> {
+        let active = self.active.iter().filter(|(number, _)| **number < below);
+        let unused = active.filter(|(_, segment)| segment.is_mapped() && !is_held(segment));
+        unused.map(|(number, _)| *number).min()
+    }
+
+    /// Returns the oldest unused segment before `below`.
+    fn oldest_unused(&self, below: u64) -> Option<u64> {
+        let mut numbers = self.directories.range(..below).map(|(number, _)| *number);
+        numbers.find(|number| !self.active.get(number).is_some_and(is_held))
+    }
+}
+
+/// Minimum number of active segments that are added between two removals of unused ones.
+const MIN_ACTIVE: usize = 32;
+
+impl Ring {
+    /// Creates a ring without segments.
+    #[must_use]
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        budget: Arc<Budget>,
+        segment_len: u64,
+        directories: Vec<(u64, PathBuf)>,
+    ) -> Self {
+        assert!(directories.len() <= 1 << 16, "too many directories for a two-byte index");
+        Self { disk, budget, segment_len, directories, files: Mutex::default() }
+    }
+
+    /// Returns the number of the segment that contains `position`.
+    #[must_use]
+    pub fn number_of(&self, position: Position) -> u64 {
+        position.get() / self.segment_len
+    }
+
+    /// Returns the position of the first byte of a segment.
+    #[must_use]
+    pub fn base_of(&self, number: u64) -> Position {
+        Position::new(number * self.segment_len)
+    }
+
+    /// Returns the number of segments for which a [`Segment`] exists.
+    #[cfg(test)]
+    pub fn live_segments(&self) -> usize {
+        self.files.lock().active.len()
+    }
+
+    /// Returns the number of files.
+    #[must_use]
+    pub fn files(&self) -> usize {
+        self.files.lock().directories.len()
+    }
+
+    /// Returns true if the segment has a file.
+    #[must_use]
+    pub fn has(&self, number: u64) -> bool {
+        self.files.lock().directories.contains_key(&number)
+    }
+
+    /// Returns the number after the newest segment.
+    #[must_use]
+    pub fn end(&self) -> u64 {
+        self.files.lock().end()
+    }
+
+    /// Adds an existing file after all others.
+    pub fn add_existing(&self, base: Position, directory: u64) {
+        let directory = self.index_of(directory);
+        self.files.lock().push(self.number_of(base), directory);
+    }
+
+    /// Adds a new segment after all others.
+    pub fn add(&self, segment: &Arc<Segment>) {
+        let number = self.number_of(segment.base());
+        let directory = self.index_of(segment.directory());
+        let mut files = self.files.lock();
+        files.push(number, directory);
+        files.activate(number, segment);
+    }
+
+    fn index_of(&self, directory: u64) -> u16 {
+        let at = self.directories.iter().position(|(id, _)| *id == directory);
+        u16::try_from(at.expect("the directory belongs to the ring")).expect("checked in new()")
+    }
+
+    fn location(&self, number: u64, directory: u16) -> SegmentLocation {
+        let (directory, path) = &self.directories[usize::from(directory)];
+        let base = self.base_of(number);
+        SegmentLocation {
+            base,
+            len: self.segment_len,
+            path: path.join(segment_name(base)),
+            directory: *directory,
+        }
+    }
+
+    /// Returns a segment, or `None` if it has no file. The file is not recycled while the caller
+    /// holds the segment.
+    #[must_use]
+    pub fn get(&self, number: u64) -> Option<Arc<Segment>> {
+        self.segment(&mut self.files.lock(), number)
+    }
+
+    fn segment(&self, files: &mut Files, number: u64) -> Option<Arc<Segment>> {
+        if let Some(segment) = files.active.get(&number) {
+            return Some(Arc::clone(segment));
+        }
+        let location = self.location(number, *files.directories.get(&number)?);
+        let segment = Segment::existing(&self.disk, &self.budget, location, Access::Write);
+        let segment = Arc::new(segment);
+        files.activate(number, &segment);
+        Some(segment)
+    }
+
+    /// Recycles the oldest unused file before `below` that is still mapped, or if there is none,
+    /// the oldest unused file: renames it to segment `to`, after all others. Returns `None` if no
+    /// file can be recycled.
+    ///
+    /// # Errors
+    /// If the file cannot be renamed. It is unchanged then.
+    pub fn recycle(&self, below: u64, to: u64) -> Result<Option<Arc<Segment>>> {
+        let mut files = self.files.lock();
+        let found = files.oldest_unused_mapped(below).or_else(|| files.oldest_unused(below));
+        found.map(|number| self.rename(&mut files, number, to)).transpose()
+    }
+
+    /// Like [`Ring::recycle`], but only for files that are still mapped.
+    pub fn recycle_mapped(&self, below: u64, to: u64) -> Result<Option<Arc<Segment>>> {
+        let mut files = self.files.lock();
+        let found = files.oldest_unused_mapped(below);
+        found.map(|number| self.rename(&mut files, number, to)).transpose()
+    }
+
+    fn rename(&self, files: &mut Files, number: u64, to: u64) -> Result<Arc<Segment>> {
+        let directory = files.directories[&number];
+        let old = self.segment(files, number).expect("the segment has a file");
+        let location = self.location(to, directory);
+        old.close_file();
+        self.disk.rename(old.path(), &location.path)?;
+        let segment = old.recycled(location);
+        files.remove(number);
+        files.push(to, directory);
+        files.activate(to, &segment);
+        Ok(segment)
+    }
+
+    /// Removes the oldest unused file before `below`. Returns false if there is none.
+    pub fn remove_oldest(&self, below: u64) -> Result<bool> {
+        let mut files = self.files.lock();
+        let Some(number) = files.oldest_unused(below) else { return Ok(false) };
+        self.remove(&mut files, number)?;
+        Ok(true)
+    }
+
+    /// Removes the files of all segments starting at `from`, newest first.
+    pub fn remove_from(&self, from: u64) -> Result<()> {
+        let mut files = self.files.lock();
+        while files.end() > from {
+            let last = files.end() - 1;
+            self.remove(&mut files, last)?;
+        }
+        Ok(())
+    }
+
+    fn remove(&self, files: &mut Files, number: u64) -> Result<()> {
+        self.segment(files, number).expect("the segment has a file").remove()?;
+        files.remove(number);
+        Ok(())
+    }
+
+    /// Closes and unmaps all files. If a batch still uses a file, a copy takes over the file's
+    /// name: the next process that opens the queue does not know about the batch and may recycle
+    /// the file.
+    ///
+    /// # Errors
+    /// If a file cannot be copied. No file may be recycled then, since a batch may still use it.
+    pub fn close(&self) -> Result<()> {
+        let mut files = self.files.lock();
+        for segment in files.active.values().filter(|segment| segment.is_held()) {
+            let mut bytes = vec![0; usize::try_from(self.segment_len).expect("the file is mapped")];
+            segment.file()?.read_at(0, &mut bytes)?;
+            self.disk.replace(segment.path(), &bytes)?;
+        }
+        files.active.clear();
+        Ok(())
+    }
+
+    /// Makes the file names in all directories durable.
+    pub fn sync_names(&self) -> Result<()> {
+        self.directories.iter().try_for_each(|(_, path)| self.disk.sync_dir(path))
+    }
+}

@@ -1,0 +1,136 @@
+//! Appending the bytes of another log, which may be cut anywhere.
+
+use spanlog_engine::Engine;
+use spanlog_engine::background::PREPARE_STEP_BYTES;
+use spanlog_engine::base::bytes::read_i32;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::not_the_end;
+use spanlog_engine::record::{
+    Content, Damage, MAGIC_PADDING, MAGIC_V1, MAGIC_V2, MIN_RECORD_BYTES, PADDING_BYTES, classify,
+    is_padding,
+};
+
+/// The first part of a record or padding, which waits in memory for its rest.
+#[derive(Debug, Default)]
+pub struct Incoming {
+    /// Position of the first byte.
+    start: Position,
+    /// Of a padding, only the header is kept.
+    bytes: Vec<u8>,
+    /// Position of the next byte.
+    next: Position,
+}
+
+impl Incoming {
+    /// Appends the records that `bytes` complete. `position` is the end of the log, or follows the
+    /// bytes of the last call. After an error, only the end of the log is accepted.
+    pub fn append(&mut self, engine: &Engine, position: Position, bytes: &[u8]) -> Result<()> {
+        let before = engine.log.appended();
+        let outcome = self.try_append(engine, position, bytes);
+        if engine.log.appended().get() / PREPARE_STEP_BYTES != before.get() / PREPARE_STEP_BYTES {
+            engine.notifiers.prepare.notify_always();
+        }
+        outcome.inspect_err(|error| {
+            engine.count_refusal(error);
+            *self = Self::default();
+        })
+    }
+
+    fn try_append(&mut self, engine: &Engine, position: Position, bytes: &[u8]) -> Result<()> {
+        engine.check_appendable()?;
+        self.seek(engine, position)?;
+        self.next += bytes.len() as u64;
+        self.bytes.extend_from_slice(bytes);
+        loop {
+            let left = left_in_segment(engine, self.start);
+            if is_padding(&self.bytes, left) {
+                let end = self.start + left;
+                if self.next < end {
+                    self.bytes.truncate(PADDING_BYTES as usize);
+                    return Ok(());
+                }
+                self.advance(engine.log.end_segment()?);
+                continue;
+            }
+            let len = whole_records(&self.bytes, self.start, left)?;
+            if len == 0 {
+                return Ok(());
+            }
+            let index = |end| engine.flush_and_index_to(end);
+            engine.log.append_at(self.start, &self.bytes[..len], &index)?;
+            let written = self.start..self.start + len as u64;
+            self.advance(written.end);
+            engine.throttle(written);
+        }
+    }
+
+    /// Checks that `position` continues the log. An empty log may begin at any segment.
+    fn seek(&mut self, engine: &Engine, position: Position) -> Result<()> {
+        let end = engine.log.appended();
+        if (self.start, self.next) == (end, position) && position != end {
+            return Ok(());
+        }
+        if position != end {
+            let is_base = position.get().is_multiple_of(engine.options.segment_size);
+            if !is_base || position > Position::MAX_STORED {
+                return Err(not_the_end(position, end));
+            }
+            engine.log.start_at(position)?;
+        }
+        self.bytes.clear();
+        (self.start, self.next) = (position, position);
+        Ok(())
+    }
+
+    /// Discards the bytes before `end`.
+    fn advance(&mut self, end: Position) {
+        self.bytes.drain(..self.bytes.len() - (self.next - end) as usize);
+        self.start = end;
+    }
+}
+
+fn left_in_segment(engine: &Engine, position: Position) -> u64 {
+    engine.options.segment_size - position.get() % engine.options.segment_size
+}
+
+/// Returns the length of the whole, valid records at the start of `bytes`, which begin at
+/// `position` with `left` bytes of their segment. Fails if the first one is invalid.
+fn whole_records(bytes: &[u8], position: Position, left: u64) -> Result<usize> {
+    let mut len = 0;
+    loop {
+        match record_len(&bytes[len..], position + len as u64, left - len as u64) {
+            Ok(Some(size)) => len += size,
+            Err(error) if len == 0 => return Err(error),
+            _ => return Ok(len),
+        }
+    }
+}
+
+/// Returns the length of the record at the start of `bytes`, or `None` if it is incomplete.
+fn record_len(bytes: &[u8], position: Position, left: u64) -> Result<Option<usize>> {
+    let (Some(size), Some(magic)) = (read_i32(bytes, 0), read_i32(bytes, 4)) else {
+        return Ok(None);
+    };
+    let corrupt = |damage: Damage| {
+        let text = format!("cannot append an invalid record: {damage}");
+        Err(Error::new(ErrorKind::Corrupt, text).with_offset(position.get()))
+    };
+    let len = u64::try_from(size).unwrap_or(0);
+    match magic {
+        MAGIC_V1 | MAGIC_V2 if len < MIN_RECORD_BYTES => corrupt(Damage::BadSize(size.into())),
+        MAGIC_V1 | MAGIC_V2 if len + PADDING_BYTES <= left => {
+            let Some(record) = bytes.get(..len as usize) else { return Ok(None) };
+            match classify(record, position.get()) {
+                Content::Damaged(damage) => corrupt(damage),
+                _ => Ok(Some(record.len())),
+            }
+        }
+        MAGIC_V1 | MAGIC_V2 | MAGIC_PADDING => {
+            let text = "the other log has another segment length: see the option segment_size";
+            let error = Error::new(ErrorKind::Invalid, text).with_offset(position.get());
+            Err(error.with_limit(position.get() + left))
+        }
+        _ => corrupt(Damage::BadMagic(magic)),
+    }
+}

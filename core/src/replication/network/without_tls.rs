@@ -1,0 +1,43 @@
+//! Replaces `tls.rs` without the feature `tls`. Its types have no values.
+
+use std::io;
+use std::net::{IpAddr, TcpStream};
+
+use spanlog_engine::disk::Deadline;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
+use crate::options::Options;
+
+/// The certificates of a node.
+#[derive(Debug)]
+pub enum Tls {}
+
+/// The state of a TLS connection.
+#[derive(Debug)]
+pub enum Session {}
+
+impl Tls {
+    /// Fails if TLS is configured.
+    pub fn load(options: &Options) -> Result<Option<Self>> {
+        let text = "option peer_cert is not supported: spanlog was built without the feature tls";
+        options.tls_files()?.map_or(Ok(None), |_| Err(Error::new(ErrorKind::Invalid, text)))
+    }
+
+    pub fn allows_plain(&self, _: IpAddr) -> bool {
+        match *self {}
+    }
+
+    pub fn start(&self, _: Option<&str>, _: &TcpStream, _: Deadline) -> io::Result<Session> {
+        match *self {}
+    }
+}
+
+impl Session {
+    pub fn read_exact(&mut self, _: &TcpStream, _: &mut [u8]) -> io::Result<()> {
+        match *self {}
+    }
+
+    pub fn write_all(&mut self, _: &TcpStream, _: &[u8]) -> io::Result<()> {
+        match *self {}
+    }
+}

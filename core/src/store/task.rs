@@ -1,0 +1,27 @@
+//! The background work of a store.
+
+use spanlog_engine::choices;
+
+/// Background work of a store. A store opened with `background: false` leaves it to the caller: see
+/// [`Store::run`](crate::Store::run).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Task {
+    /// Flushes appended records if the flush interval has elapsed or enough bytes are waiting.
+    Flush,
+    /// Adds appended records to their consume queues and to the key index.
+    Index,
+    /// Saves the watermarks and the queues' offsets, so that the next open has less to recover.
+    /// The offsets wait until the log has grown by `checkpoint_bytes`.
+    Checkpoint,
+    /// Measures disk usage and compares it with the thresholds.
+    Probe,
+    /// Deletes segments that retention no longer keeps, one per run.
+    Clean,
+    /// Preallocates the next segment and prefaults the pages ahead of the writer.
+    Prepare,
+    /// Appends delayed messages that are due to their topics.
+    Deliver,
+}
+
+choices!(Task, "task": Flush = "flush", Index = "index", Checkpoint = "checkpoint",
+    Probe = "probe", Clean = "clean", Prepare = "prepare", Deliver = "deliver");

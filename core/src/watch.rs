@@ -1,0 +1,151 @@
+//! [`Watch`], the public handle for waiting.
+
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use spanlog_engine::disk::EventFd;
+use spanlog_engine::error::Result;
+use spanlog_engine::read::LocalWatch;
+
+use crate::ipc::{Backend, Client, Handle, PerProcess, Service, WaitTime, decode, encode, local};
+
+/// Waits for new messages.
+///
+/// A watch is ready while there is anything newer than its last [`Watch::clear`]; a new watch is
+/// ready if there is any message at all. To follow a queue, repeat: clear the watch, read until
+/// there are no more messages, wait. Messages that arrive between clearing and waiting are not
+/// missed.
+///
+/// A watch uses no thread of its own. It may be used from any thread and may outlive the store.
+///
+/// ```
+/// use std::time::Duration;
+/// use spanlog::{Message, Options, Store};
+/// let dir = tempfile::tempdir().unwrap();
+/// let store = Store::open(dir.path(), Options::new())?;
+/// let watch = store.watch("orders", None)?;
+/// assert!(!watch.wait(Duration::ZERO)?);
+/// store.append(&Message::new("orders", 3, b"tea"))?;
+/// assert!(watch.wait(Duration::from_secs(10))?);
+/// watch.clear()?;
+/// assert!(!watch.wait(Duration::ZERO)?);
+/// # Ok::<(), spanlog::Error>(())
+/// ```
+#[derive(Debug)]
+pub struct Watch(PerProcess<WatchBackend>);
+
+pub type WatchBackend = Backend<(LocalWatch, Arc<EventFd>), Arc<Handle>>;
+
+/// What a client of a shared store asks of its watch.
+#[derive(Serialize, Deserialize)]
+enum WatchRequest {
+    Wait(WaitTime),
+    Clear,
+}
+
+impl WatchBackend {
+    pub fn local(watch: LocalWatch) -> Result<Self> {
+        Ok(Self::Local((watch, Arc::new(EventFd::new()?))))
+    }
+
+    /// Creates a watch in the owner of a shared store.
+    pub fn remote(client: &Arc<Client>, request: &impl Serialize) -> Result<Self> {
+        Handle::with_event(client, request).map(Self::Remote)
+    }
+}
+
+impl Watch {
+    /// Creates a watch of a store or cursor.
+    pub(crate) fn open<T: Send + Sync + 'static>(
+        parent: &Arc<PerProcess<T>>,
+        open: impl Fn(&T) -> Result<WatchBackend> + Send + Sync + 'static,
+    ) -> Result<Self> {
+        parent.open_dependent(open).map(Self)
+    }
+
+    /// Waits until the watch is ready. Returns true if it is, false if `timeout` elapsed. A timeout
+    /// of zero checks without waiting.
+    ///
+    /// In a store without background threads, running [`Task::Index`](crate::Task::Index) wakes the
+    /// waiting threads. A store opened read-only polls the writer every few milliseconds: see
+    /// [`Store::refresh`](crate::Store::refresh).
+    ///
+    /// # Errors
+    /// `Closed` if the store was closed, or is closed during the wait. In a store opened read-only
+    /// also the errors of [`Store::refresh`](crate::Store::refresh).
+    pub fn wait(&self, timeout: Duration) -> Result<bool> {
+        let (watch, _) = local!(self.0.get(), |handle| handle.wait(timeout, WatchRequest::Wait));
+        watch.wait(timeout)
+    }
+
+    /// Returns a descriptor for `poll` or `epoll`. It is readable while the watch is
+    /// ready, and after the store was closed.
+    ///
+    /// The watch owns the descriptor. Only poll it: do not read, write or close it. In a forked
+    /// child, this returns another one.
+    ///
+    /// In a store opened read-only, the first call starts a thread that polls the writer every few
+    /// milliseconds. Without background threads, [`Store::refresh`](crate::Store::refresh) makes
+    /// the descriptor readable.
+    ///
+    /// # Errors
+    /// `Io` if the operating system cannot create the thread.
+    pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
+        let (watch, event) = local!(self.0.get(), |handle| handle.event_fd());
+        watch.signal(event).map(|()| event.descriptor())
+    }
+
+    /// Marks everything up to now as seen. The watch is ready again when there is more.
+    ///
+    /// # Errors
+    /// In a shared store, the errors of a call to the owner: see [`Store`](crate::Store).
+    pub fn clear(&self) -> Result<()> {
+        let (watch, _) = local!(self.0.get(), |handle| {
+            handle.send_event()?;
+            handle.call(&WatchRequest::Clear)
+        });
+        watch.clear();
+        Ok(())
+    }
+}
+
+impl Service for LocalWatch {
+    fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
+        match decode(request)? {
+            WatchRequest::Wait(timeout) => encode(&self.wait(timeout.granted())?),
+            WatchRequest::Clear => encode(&self.clear()),
+        }
+    }
+
+    fn set_event(&self, event: EventFd) -> Result<()> {
+        self.signal(&Arc::new(event))
+    }
+}
+
+/// The descriptor of [`Watch::event_fd`]. In a store opened read-only, call that method first: this
+/// one can only log that the thread could not be started.
+impl AsFd for Watch {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        let (watch, event) = match self.0.get() {
+            Ok(Backend::Local(local)) => local,
+            Ok(Backend::Remote(handle)) => return handle.as_fd(),
+            // The caller gets this error from its next call.
+            Err(_) => match self.0.first() {
+                Backend::Local((_, event)) => return event.descriptor(),
+                Backend::Remote(handle) => return handle.descriptor(),
+            },
+        };
+        if let Err(error) = watch.signal(event) {
+            log::error!("cannot follow the writing process: {error}");
+        }
+        event.descriptor()
+    }
+}
+
+impl AsRawFd for Watch {
+    fn as_raw_fd(&self) -> RawFd {
+        self.as_fd().as_raw_fd()
+    }
+}

@@ -13,6 +13,7 @@ mod append;
 mod c;
 mod device;
 mod harness;
+mod instructions;
 mod jobs;
 mod load;
 mod lookup;
@@ -129,7 +130,13 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let outcome = match args.as_slice() {
         [flag, task, dir] if flag == "--child" => reopen::child(task, Path::new(dir)),
-        [name] if name == "replication" => run_replication(),
+        [flag, name, dir] if flag == "--count" => instructions::child(name, Path::new(dir)),
+        [name] if name == "instructions" => {
+            run_table(name, &instructions::ROWS, instructions::measure)
+        }
+        [name] if name == "replication" => {
+            run_table(name, &replication::ROWS, replication::measure)
+        }
         names => run(names),
     };
     match outcome {
@@ -156,13 +163,13 @@ fn run(names: &[String]) -> Outcome<()> {
     publish(&ROWS, &figures)
 }
 
-/// Runs the benchmarks of replication, which have a table of their own.
-fn run_replication() -> Outcome<()> {
+/// Runs a group of benchmarks that has a table of its own.
+fn run_table(name: &str, rows: &[Row], measure: Measure) -> Outcome<()> {
     let setup = Setup::from_environment()?;
-    eprintln!("measuring replication");
-    let figures = replication::measure(&setup)?;
+    eprintln!("measuring {name}");
+    let figures = measure(&setup)?;
     setup.clear()?;
-    publish(&replication::ROWS, &figures)
+    publish(rows, &figures)
 }
 
 fn publish(rows: &[Row], figures: &[Figure]) -> Outcome<()> {

@@ -1,5 +1,12 @@
-//! A parser for Java property files, with the syntax of `java.util.Properties.load`. RocketMQ
-//! brokers are configured with such files.
+//! Reads Java property files like `java.util.Properties.load`. RocketMQ brokers are configured with
+//! such files.
+
+use java_properties::{LineContent, PropertiesIter};
+
+/// Replaces `\u` while java-properties parses the file. No byte of a file decodes to it.
+const UNICODE_ESCAPE: char = '\u{ffff}';
+
+const VERTICAL_TAB: u8 = 0x0B;
 
 /// A key and its value, not yet validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,110 +30,51 @@ pub type Fault = (usize, &'static str);
 /// # Errors
 /// An escape `\u` without four hexadecimal digits, or half of a surrogate pair.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, Fault> {
-    logical_lines(bytes).into_iter().map(|(line, text)| property(line, &text)).collect()
-}
-
-fn is_whitespace(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t' | 0x0C)
-}
-
-fn trim_start(bytes: &[u8]) -> &[u8] {
-    let start = bytes.iter().position(|&byte| !is_whitespace(byte)).unwrap_or(bytes.len());
-    bytes.get(start..).unwrap_or_default()
-}
-
-/// Joins continuation lines, and removes comments and blank lines.
-fn logical_lines(bytes: &[u8]) -> Vec<(usize, Vec<u8>)> {
-    let mut lines = Vec::new();
-    let mut open: Option<(usize, Vec<u8>)> = None;
-    for (at, natural) in natural_lines(bytes).into_iter().enumerate() {
-        let text = trim_start(natural);
-        if open.is_none() && matches!(text.first(), None | Some(b'#' | b'!')) {
-            continue;
-        }
-        let (number, mut line) = open.take().unwrap_or((at + 1, Vec::new()));
-        let slashes = text.iter().rev().take_while(|&&byte| byte == b'\\').count();
-        if slashes % 2 == 1 {
-            line.extend_from_slice(&text[..text.len() - 1]);
-            open = Some((number, line));
-        } else {
-            line.extend_from_slice(text);
-            lines.push((number, line));
-        }
+    let mut properties = Vec::new();
+    for entry in PropertiesIter::new(mask(bytes).as_bytes()) {
+        let entry = entry.expect("only invalid \\u escapes are errors, and there are none");
+        let line = entry.line_number();
+        let LineContent::KVPair(key, value) = entry.content() else { continue };
+        let has_non_ascii =
+            key.chars().chain(value.chars()).any(|c| !c.is_ascii() && c != UNICODE_ESCAPE);
+        let key = unmask(key).map_err(|description| (line, description))?;
+        let value = unmask(value).map_err(|description| (line, description))?;
+        properties.push(Property { key, value, line, has_non_ascii });
     }
-    lines.extend(open);
-    lines
+    Ok(properties)
 }
 
-/// Splits the file at `\n`, `\r` and `\r\n`.
-fn natural_lines(bytes: &[u8]) -> Vec<&[u8]> {
-    let mut lines = Vec::new();
-    let mut rest = bytes;
-    while let Some(end) = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r')) {
-        let line_end = if rest[end..].starts_with(b"\r\n") { 2 } else { 1 };
-        lines.push(&rest[..end]);
-        rest = &rest[end + line_end..];
-    }
-    lines.push(rest);
-    lines
-}
-
-fn property(line: usize, text: &[u8]) -> Result<Property, Fault> {
-    let (key, value) = split(text);
-    let has_non_ascii = !text.is_ascii();
-    let unescaped = |part| unescape(part).map_err(|fault| (line, fault));
-    Ok(Property { key: unescaped(key)?, value: unescaped(value)?, line, has_non_ascii })
-}
-
-/// Splits a line into key and value. The key ends at the first `=`, `:` or whitespace that is not
-/// escaped. One `=` or `:` and the whitespace around it are removed.
-fn split(text: &[u8]) -> (&[u8], &[u8]) {
+/// Hides from java-properties what it treats differently from Java. It rejects surrogate pairs and
+/// a `\u` in a comment, reads bytes as Windows-1252, trims more kinds of whitespace, and drops a
+/// last line that ends with a backslash.
+fn mask(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
     let mut is_escaped = false;
-    let ends = |&byte: &u8| {
-        let ends = !is_escaped && (matches!(byte, b'=' | b':') || is_whitespace(byte));
+    for &byte in bytes {
+        if is_escaped && byte == b'u' {
+            text += &format!("u{:04x}", u32::from(UNICODE_ESCAPE));
+        } else if !byte.is_ascii() || byte == VERTICAL_TAB {
+            let backslash = if is_escaped { "" } else { "\\" };
+            text += &format!("{backslash}u{byte:04x}");
+        } else {
+            text.push(char::from(byte));
+        }
         is_escaped = byte == b'\\' && !is_escaped;
-        ends
-    };
-    let end = text.iter().position(ends).unwrap_or(text.len());
-    let (key, rest) = text.split_at(end);
-    let rest = trim_start(rest);
-    match rest.split_first() {
-        Some((b'=' | b':', value)) => (key, trim_start(value)),
-        _ => (key, rest),
     }
+    text + "\n"
 }
 
-fn unescape(text: &[u8]) -> Result<String, &'static str> {
-    let mut units: Vec<u16> = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((&byte, tail)) = rest.split_first() {
-        rest = tail;
-        if byte != b'\\' {
-            units.push(u16::from(byte));
-            continue;
-        }
-        let Some((&escape, tail)) = rest.split_first() else { break };
-        rest = tail;
-        units.push(match escape {
-            b't' => 9,
-            b'n' => 10,
-            b'f' => 12,
-            b'r' => 13,
-            b'u' => hex(&mut rest)?,
-            other => u16::from(other),
-        });
+/// Decodes the `\u` escapes that [`mask`] has hidden.
+fn unmask(text: &str) -> Result<String, &'static str> {
+    let mut parts = text.split(UNICODE_ESCAPE);
+    let mut units: Vec<u16> = parts.next().unwrap_or_default().encode_utf16().collect();
+    for part in parts {
+        let digits = part.get(..4).filter(|digits| digits.bytes().all(|c| c.is_ascii_hexdigit()));
+        let digits = digits.ok_or("expected four hexadecimal digits after \\u")?;
+        units.push(u16::from_str_radix(digits, 16).expect("checked above"));
+        units.extend(part[4..].encode_utf16());
     }
     String::from_utf16(&units).map_err(|_| "a \\u escape is half of a surrogate pair")
-}
-
-/// Parses the four digits of a `\u` escape.
-fn hex(rest: &mut &[u8]) -> Result<u16, &'static str> {
-    let fault = "expected four hexadecimal digits after \\u";
-    let (digits, tail) = rest.split_at_checked(4).ok_or(fault)?;
-    *rest = tail;
-    let is_hex = digits.iter().all(u8::is_ascii_hexdigit);
-    let text = std::str::from_utf8(digits).ok().filter(|_| is_hex).ok_or(fault)?;
-    u16::from_str_radix(text, 16).map_err(|_| fault)
 }
 
 #[cfg(test)]
@@ -143,7 +91,7 @@ mod tests {
     /// Includes the examples in the documentation of `Properties.load`.
     #[test]
     fn parses_java_property_syntax() {
-        let rows: [(&str, &[Row]); 18] = [
+        let rows: [(&str, &[Row]); 21] = [
             ("", &[]),
             ("\n\r\n # c\n\t! c\n", &[]),
             ("a=1", &[("a", "1", 1)]),
@@ -161,6 +109,9 @@ mod tests {
             ("a=\\u00e9\\t\\q", &[("a", "\u{e9}\tq", 1)]),
             ("a=\\ud83d\\ude00", &[("a", "\u{1F600}", 1)]),
             ("a=1\\\n# more\n", &[("a", "1# more", 1)]),
+            ("# C:\\users\na=1", &[("a", "1", 2)]),
+            ("a=\\\\u0041\\uffff", &[("a", "\\u0041\u{ffff}", 1)]),
+            ("a=1\\\n\x0B2", &[("a", "1\x0B2", 1)]),
             ("a=1\\", &[("a", "1", 1)]),
         ];
         for (text, expected) in rows {
@@ -178,8 +129,15 @@ mod tests {
     }
 
     #[test]
+    fn bytes_are_read_as_latin_1() {
+        let properties = parse(b"\xff\xfe=\x80\\\xe9\\\n\xa0").unwrap();
+        assert_eq!(properties[0].key, "\u{ff}\u{fe}");
+        assert_eq!(properties[0].value, "\u{80}\u{e9}\u{a0}");
+    }
+
+    #[test]
     fn non_ascii_properties_are_marked() {
-        let properties = parse("a=caf\u{e9}\nb=1".as_bytes()).unwrap();
+        let properties = parse("a=caf\u{e9}\nb=\\u00e9".as_bytes()).unwrap();
         assert!(properties[0].has_non_ascii && !properties[1].has_non_ascii);
     }
 }

@@ -1,93 +1,23 @@
 //! Formats reports as OpenMetrics text. All functions are pure.
 
-use std::fmt::Display;
+use std::fmt;
 
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, NoLabelSet, text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
 use spanlog_engine::base::counters::FLUSH_LIMITS_US;
 
-use crate::cursor::{CursorReport, Lag};
-use crate::queue::{QueueStat, ReaderStat};
+use crate::cursor::Lag;
+use crate::queue::QueueStat;
 use crate::store::{DirectoryReport, Metrics, Watermarks};
-
-/// The last line of the text.
-const END: &str = "# EOF\n";
 
 impl Metrics {
     /// Returns the metrics as OpenMetrics 1.0 text, which Prometheus can scrape. It omits the
     /// counters of the open store unless they are [those of the writer](Metrics::is_writer).
     #[must_use]
     pub fn metrics_text(&self) -> String {
-        let counters = if self.is_writer { self.counters() } else { String::new() };
-        self.log() + &counters + &self.lags() + &self.disks() + END
-    }
-
-    fn log(&self) -> String {
-        let Watermarks { start, flushed, indexed, appended } = self.watermarks;
-        [
-            counter("appended_messages", "Messages ever appended.", self.appended_messages),
-            counter("appended_bytes", "Bytes ever appended, with padding.", self.appended_bytes),
-            gauge("log_bytes", "Length of the log.", appended.since(start)),
-            gauge("unflushed_bytes", "Bytes that are not durable.", appended.since(flushed)),
-            gauge("unindexed_bytes", "Bytes that are not indexed.", appended.since(indexed)),
-        ]
-        .concat()
-    }
-
-    fn counters(&self) -> String {
-        [
-            gauge("full", "1 if the disks are too full for appends.", self.is_full.into()),
-            gauge("poisoned", "1 if the store must be reopened.", self.is_poisoned.into()),
-            counter("refused_appends", "Appends that found no space.", self.refused_appends),
-            counter("read_messages", "Messages read or looked up.", self.read_messages),
-            counter("read_bytes", "Bytes read or looked up.", self.read_bytes),
-            counter("delivered_messages", "Deliveries by cursors.", self.delivered_messages),
-            counter("delivered_bytes", "Bytes delivered by cursors.", self.delivered_bytes),
-            counter("redelivered_messages", "Repeated deliveries.", self.redelivered_messages),
-            counter("dead_letters", "Messages moved to dead-letter topics.", self.dead_letters),
-            family("flush_seconds", "histogram", "Duration of flushes.", self.flush_samples()),
-        ]
-        .concat()
-    }
-
-    fn flush_samples(&self) -> Vec<(String, f64)> {
-        let (mut samples, mut total) = (Vec::new(), 0.0);
-        for (&limit_us, &count) in FLUSH_LIMITS_US.iter().zip(&self.flush_buckets) {
-            let limit = match limit_us {
-                u64::MAX => "+Inf".to_owned(),
-                _ => format!("{:?}", limit_us as f64 / 1e6),
-            };
-            total += count as f64;
-            samples.push((format!("_bucket{}", labels(&[("le", &limit)])), total));
-        }
-        samples.push(("_count".to_owned(), total));
-        samples.push(("_sum".to_owned(), self.flush_time_us as f64 / 1e6));
-        samples
-    }
-
-    fn lags(&self) -> String {
-        let each = |name, help, value: fn(Lag) -> f64| {
-            let sample = |own: &CursorReport| {
-                (labels(&[("topic", &own.topic), ("cursor", &own.name)]), value(own.lag))
-            };
-            family(name, "gauge", help, self.cursors.iter().map(sample))
-        };
-        let age = |lag: Lag| lag.age_ms.unwrap_or(0) as f64 / 1e3;
-        each("lag_messages", "Unacknowledged messages.", |lag| lag.messages as f64)
-            + &each("lag_bytes", "Length of unacknowledged messages.", |lag| lag.bytes as f64)
-            + &each("lag_seconds", "Age of the oldest unacknowledged message.", age)
-    }
-
-    fn disks(&self) -> String {
-        let each = |name, help, value: fn(&DirectoryReport) -> Option<u64>| {
-            let sample = |own: &DirectoryReport| {
-                Some((labels(&[("directory", &own.path.to_string_lossy())]), value(own)?))
-            };
-            family(name, "gauge", help, self.directories.iter().filter_map(sample))
-        };
-        let online = |own: &DirectoryReport| Some(own.offline.is_none().into());
-        each("disk_used_bytes", "Used space of the disk.", |own| own.used_bytes)
-            + &each("disk_available_bytes", "Free space of the disk.", |own| own.available_bytes)
-            + &each("directory_bytes", "Length of the segments.", |own| Some(own.segment_bytes))
-            + &each("directory_online", "1 if the directory is online.", online)
+        Report::Store(Box::new(self.clone())).into_text()
     }
 }
 
@@ -95,46 +25,168 @@ impl QueueStat {
     /// Returns the statistics as OpenMetrics 1.0 text, which Prometheus can scrape.
     #[must_use]
     pub fn metrics_text(&self) -> String {
-        let lag = |own: &ReaderStat| (labels(&[("reader", &own.name)]), own.records);
-        let (lags, unflushed) = (self.readers.iter().map(lag), self.end.since(self.flushed));
-        let capacity = self.capacity_segments.saturating_mul(self.segment_size);
-        [
-            counter("queue_pushed_records", "Records ever pushed.", self.pushed),
-            counter("queue_pushed_bytes", "Bytes ever pushed, with headers.", self.end.get()),
-            counter("queue_dropped_records", "Records dropped by a full queue.", self.dropped),
-            gauge("queue_records", "Records kept.", self.records),
-            gauge("queue_bytes", "Length of the records kept.", self.bytes),
-            gauge("queue_unflushed_bytes", "Bytes that are not durable.", unflushed),
-            gauge("queue_capacity_bytes", "Maximum length of the segment files.", capacity),
-            family("queue_lag_records", "gauge", "Uncommitted records.", lags),
-            END.to_owned(),
-        ]
-        .concat()
+        Report::Queue(Box::new(self.clone())).into_text()
     }
 }
 
-fn counter(name: &str, help: &str, value: u64) -> String {
-    family(name, "counter", help, [("_total".to_owned(), value)])
+/// Keeps the traits of prometheus-client out of the public API.
+#[derive(Debug)]
+enum Report {
+    Store(Box<Metrics>),
+    Queue(Box<QueueStat>),
 }
 
-fn gauge(name: &str, help: &str, value: u64) -> String {
-    family(name, "gauge", help, [(String::new(), value)])
+impl Report {
+    fn into_text(self) -> String {
+        let mut registry = Registry::with_prefix("spanlog");
+        registry.register_collector(Box::new(self));
+        let mut output = String::new();
+        text::encode(&mut output, &registry).expect("writing to a string does not fail");
+        output
+    }
 }
 
-/// Returns the lines of a metric. Each sample has the text that follows the name, and a value.
-fn family(
-    name: &str,
-    kind: &str,
-    help: &str,
-    samples: impl IntoIterator<Item = (String, impl Display)>,
-) -> String {
-    let mut text = format!("# TYPE spanlog_{name} {kind}\n# HELP spanlog_{name} {help}\n");
-    text.extend(samples.into_iter().map(|(rest, value)| format!("spanlog_{name}{rest} {value}\n")));
-    text
+impl Collector for Report {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut Output(encoder);
+        match self {
+            Self::Store(metrics) => {
+                write_log(out, metrics)?;
+                if metrics.is_writer {
+                    write_counters(out, metrics)?;
+                    write_flushes(out, metrics)?;
+                }
+                write_lags(out, metrics)?;
+                write_disks(out, metrics)
+            }
+            Self::Queue(stat) => write_queue(out, stat),
+        }
+    }
 }
 
-fn labels(pairs: &[(&str, &str)]) -> String {
-    let escape = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-    let pairs = pairs.iter().map(|(name, value)| format!("{name}=\"{}\"", escape(value)));
-    format!("{{{}}}", pairs.collect::<Vec<_>>().join(","))
+fn write_log(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    let Watermarks { start, flushed, indexed, appended } = metrics.watermarks;
+    out.counter("appended_messages", "Messages ever appended.", metrics.appended_messages)?;
+    out.counter("appended_bytes", "Bytes ever appended, with padding.", metrics.appended_bytes)?;
+    out.gauge("log_bytes", "Length of the log.", appended.since(start))?;
+    out.gauge("unflushed_bytes", "Bytes that are not durable.", appended.since(flushed))?;
+    out.gauge("unindexed_bytes", "Bytes that are not indexed.", appended.since(indexed))
+}
+
+fn write_counters(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    out.gauge("full", "1 if the disks are too full for appends.", metrics.is_full.into())?;
+    out.gauge("poisoned", "1 if the store must be reopened.", metrics.is_poisoned.into())?;
+    out.counter("refused_appends", "Appends that found no space.", metrics.refused_appends)?;
+    out.counter("read_messages", "Messages read or looked up.", metrics.read_messages)?;
+    out.counter("read_bytes", "Bytes read or looked up.", metrics.read_bytes)?;
+    out.counter("delivered_messages", "Deliveries by cursors.", metrics.delivered_messages)?;
+    out.counter("delivered_bytes", "Bytes delivered by cursors.", metrics.delivered_bytes)?;
+    out.counter("redelivered_messages", "Repeated deliveries.", metrics.redelivered_messages)?;
+    out.counter("dead_letters", "Messages moved to dead-letter topics.", metrics.dead_letters)
+}
+
+fn write_flushes(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    let mut buckets = Vec::new();
+    let mut total = 0_u64;
+    for (&limit_us, &count) in FLUSH_LIMITS_US.iter().zip(&metrics.flush_buckets) {
+        let limit = if limit_us == u64::MAX { f64::INFINITY } else { limit_us as f64 / 1e6 };
+        // The encoder adds up the counts, which must not overflow.
+        let count = count.min(u64::MAX - total);
+        buckets.push((limit, count));
+        total += count;
+    }
+    let seconds = metrics.flush_time_us as f64 / 1e6;
+    out.0
+        .encode_descriptor("flush_seconds", "Duration of flushes.", None, MetricType::Histogram)?
+        .encode_histogram::<NoLabelSet>(seconds, total, &buckets, None)
+}
+
+fn write_lags(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    let age = |lag: Lag| lag.age_ms.unwrap_or(0) as f64 / 1e3;
+    let messages = per_cursor(metrics, |lag| lag.messages);
+    let bytes = per_cursor(metrics, |lag| lag.bytes);
+    out.gauges("lag_messages", "Unacknowledged messages.", messages)?;
+    out.gauges("lag_bytes", "Length of unacknowledged messages.", bytes)?;
+    out.gauges("lag_seconds", "Age of the oldest unacknowledged message.", per_cursor(metrics, age))
+}
+
+fn per_cursor<T>(metrics: &Metrics, value: fn(Lag) -> T) -> Vec<Sample<T>> {
+    let samples = metrics.cursors.iter().map(|cursor| Sample {
+        labels: vec![("topic", cursor.topic.clone()), ("cursor", cursor.name.clone())],
+        value: value(cursor.lag),
+    });
+    samples.collect()
+}
+
+fn write_disks(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    let used = per_directory(metrics, |directory| directory.used_bytes);
+    let available = per_directory(metrics, |directory| directory.available_bytes);
+    let segments = per_directory(metrics, |directory| Some(directory.segment_bytes));
+    let online = per_directory(metrics, |directory| Some(directory.offline.is_none().into()));
+    out.gauges("disk_used_bytes", "Used space of the disk.", used)?;
+    out.gauges("disk_available_bytes", "Free space of the disk.", available)?;
+    out.gauges("directory_bytes", "Length of the segments.", segments)?;
+    out.gauges("directory_online", "1 if the directory is online.", online)
+}
+
+/// Omits the directories for which `value` returns `None`.
+fn per_directory(
+    metrics: &Metrics,
+    value: fn(&DirectoryReport) -> Option<u64>,
+) -> Vec<Sample<u64>> {
+    let samples = metrics.directories.iter().filter_map(|directory| {
+        let labels = vec![("directory", directory.path.to_string_lossy().into_owned())];
+        Some(Sample { labels, value: value(directory)? })
+    });
+    samples.collect()
+}
+
+fn write_queue(out: &mut Output<'_>, stat: &QueueStat) -> fmt::Result {
+    let unflushed = stat.end.since(stat.flushed);
+    let capacity = stat.capacity_segments.saturating_mul(stat.segment_size);
+    let lags = stat.readers.iter().map(|reader| Sample {
+        labels: vec![("reader", reader.name.clone())],
+        value: reader.records,
+    });
+    out.counter("queue_pushed_records", "Records ever pushed.", stat.pushed)?;
+    out.counter("queue_pushed_bytes", "Bytes ever pushed, with headers.", stat.end.get())?;
+    out.counter("queue_dropped_records", "Records dropped by a full queue.", stat.dropped)?;
+    out.gauge("queue_records", "Records kept.", stat.records)?;
+    out.gauge("queue_bytes", "Length of the records kept.", stat.bytes)?;
+    out.gauge("queue_unflushed_bytes", "Bytes that are not durable.", unflushed)?;
+    out.gauge("queue_capacity_bytes", "Maximum length of the segment files.", capacity)?;
+    out.gauges("queue_lag_records", "Uncommitted records.", lags.collect())
+}
+
+/// One value of a metric, and the names and values of its labels.
+struct Sample<T> {
+    labels: Vec<(&'static str, String)>,
+    value: T,
+}
+
+/// Writes a whole metric with each call.
+struct Output<'a>(DescriptorEncoder<'a>);
+
+impl Output<'_> {
+    fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
+        let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
+        metric.encode_counter::<NoLabelSet, _, u64>(&value, None)
+    }
+
+    fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
+        self.0.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
+    }
+
+    fn gauges<T: EncodeGaugeValue>(
+        &mut self,
+        name: &str,
+        help: &str,
+        samples: Vec<Sample<T>>,
+    ) -> fmt::Result {
+        let mut metric = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for sample in samples {
+            metric.encode_family(&sample.labels)?.encode_gauge(&sample.value)?;
+        }
+        Ok(())
+    }
 }

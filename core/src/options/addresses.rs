@@ -3,11 +3,15 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 /// The text format, for error messages.
 pub(super) const FORM: &str =
     "IP addresses or networks such as 10.0.0.0/8 separated by ',', or none";
+
+/// Length of the prefix `::ffff:0:0/96` of IPv4-mapped IPv6 addresses.
+const MAPPED_PREFIX_BITS: u8 = 96;
 
 /// A set of IP addresses. The text format is a list of addresses and CIDR networks separated by
 /// commas, or `none`. An IPv4-mapped IPv6 address is the same as its IPv4 address.
@@ -20,22 +24,15 @@ pub(super) const FORM: &str =
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressSet {
-    /// An address of each network, and the number of bits after the prefix.
-    networks: Vec<(IpAddr, u32)>,
+    networks: Vec<IpNet>,
 }
 
 impl AddressSet {
     /// Returns true if the set contains `address`.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.networks.iter().any(|&(network, host_bits)| {
-            let difference = match (network, address.to_canonical()) {
-                (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).into(),
-                (IpAddr::V6(one), IpAddr::V6(other)) => one.to_bits() ^ other.to_bits(),
-                _ => return false,
-            };
-            u128::BITS - difference.leading_zeros() <= host_bits
-        })
+        let address = address.to_canonical();
+        self.networks.iter().any(|network| network.contains(&address))
     }
 }
 
@@ -53,15 +50,17 @@ impl FromStr for AddressSet {
 }
 
 /// Parses `ADDRESS` or `ADDRESS/PREFIX`.
-fn network(text: &str) -> Option<(IpAddr, u32)> {
-    let Some((address, prefix)) = text.split_once('/') else {
-        return Some((text.parse::<IpAddr>().ok()?.to_canonical(), 0));
+fn network(text: &str) -> Option<IpNet> {
+    let network = match text.split_once('/') {
+        // Not the parser of `IpNet`: it accepts leading zeros, which other programs read as octal.
+        Some((address, prefix)) => IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok()?,
+        None => IpNet::from(text.parse::<IpAddr>().ok()?),
     };
-    let bits = |address: IpAddr| if address.is_ipv4() { u32::BITS } else { u128::BITS };
-    let address = address.parse().ok()?;
-    let host_bits = bits(address).checked_sub(prefix.parse().ok()?)?;
-    let address = address.to_canonical();
-    (host_bits <= bits(address)).then_some((address, host_bits))
+    let address = network.addr().to_canonical();
+    if address == network.addr() {
+        return Some(network);
+    }
+    IpNet::new(address, network.prefix_len().checked_sub(MAPPED_PREFIX_BITS)?).ok()
 }
 
 #[cfg(test)]
@@ -88,7 +87,9 @@ mod tests {
 
     #[test]
     fn invalid_networks_are_rejected() {
-        for text in ["", "host", "::1,", "10.0.0.0/", "10.0.0.0/33", "::/129", "::ffff:1.0.0.0/8"] {
+        let bad_addresses = ["", "host", "::1,", "010.0.0.0/8"];
+        let bad_prefixes = ["10.0.0.0/", "10.0.0.0/33", "::/129", "::ffff:1.0.0.0/8"];
+        for text in bad_addresses.into_iter().chain(bad_prefixes) {
             assert_eq!(
                 text.parse::<AddressSet>().unwrap_err().kind(),
                 ErrorKind::Invalid,

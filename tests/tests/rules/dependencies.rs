@@ -9,12 +9,14 @@ use spanlog_tests::workspace;
 /// is maintained, starts no thread or runtime, and returns errors for invalid input.
 const REVIEWED: &[(&str, &str)] = &[
     ("crc32fast", "checksums"),
+    ("ipnet", "the networks from which a store accepts connections"),
     ("libc", "the system calls that rustix lacks"),
     ("log", "log messages for the host"),
     ("lz4_flex", "bodies that RocketMQ compressed with LZ4"),
     ("memmap2", "mappings"),
     ("miniz_oxide", "bodies that RocketMQ compressed with zlib"),
     ("postcard", "the encoding of calls between processes and nodes"),
+    ("prometheus-client", "OpenMetrics text"),
     ("rustc-hash", "hash tables on the append path"),
     ("rustix", "system calls"),
     ("rustls", "the feature tls"),

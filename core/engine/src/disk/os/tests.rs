@@ -563,3 +563,25 @@ fn sync_updates_the_modification_time() {
     writer.put(0, b"and again");
     assert!(is_changed(&|| file.sync_range(&map, 0..4096)));
 }
+
+#[test]
+fn root_gives_away_a_socket_but_no_file_in_its_place() {
+    let dir = temporary();
+    if !calls::is_root() || std::os::unix::fs::chown(dir.path(), Some(1234), Some(5678)).is_err() {
+        println!("skipped: no permission to change the owner of a directory");
+        return;
+    }
+    let owner_of =
+        |path: &Path| fs::metadata(path).map(|found| (found.uid(), found.gid())).unwrap();
+    let socket = dir.path().join("socket");
+    let _listener = Listener::bind(&socket).unwrap();
+    assert_eq!(owner_of(&socket), (1234, 5678));
+
+    let elsewhere = temporary();
+    let secret = elsewhere.path().join("secret");
+    fs::write(&secret, b"").unwrap();
+    fs::remove_file(&socket).unwrap();
+    fs::hard_link(&secret, &socket).unwrap();
+    owner::give_away_socket(&socket);
+    assert_eq!(owner_of(&secret).0, 0);
+}

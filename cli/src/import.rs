@@ -1,13 +1,14 @@
 //! `spanlog import`: appends messages written by `spanlog export`, or saved records.
 
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::json;
-use spanlog::{Message, Store};
+use spanlog::{FileKind, Message, MessageView, OsDisk, Store, describe_file};
 
 use crate::export::Line;
 use crate::failure::{Failure, Outcome};
@@ -16,7 +17,6 @@ use crate::lines::{Event, Lines};
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
 use crate::progress::{self, Unit};
-use crate::saved;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -48,7 +48,7 @@ pub struct ImportArgs {
 /// store.
 pub fn run(args: &ImportArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
-    let lines = match saved::is_saved(&args.file) {
+    let lines = match is_saved(&args.file) {
         true => None,
         false => Some(Lines::open(&args.file, MAX_LINE_BYTES)?),
     };
@@ -62,7 +62,7 @@ pub fn run(args: &ImportArgs, output: &mut Output) -> Outcome<()> {
     };
     let outcome = match lines {
         Some(mut lines) => import_lines(&store, &mut lines, &interrupt, &mut done),
-        None => saved::visit(&args.file, &mut |view| {
+        None => visit_saved(&args.file, &mut |view| {
             check_interrupt(&interrupt)?;
             append(&store, &Line::new(view, view.stored_body(), view.sys_flag()))?;
             done(view.size().into());
@@ -144,4 +144,29 @@ fn body(line: &Line<'_>) -> Outcome<Vec<u8>> {
         (None, None) => Ok(Vec::new()),
         _ => Err(invalid("the message has both body and body_base64".into())),
     }
+}
+
+/// Returns true if the name is that of a file in `.spanlog/saved`: records that recovery truncated
+/// or a repair overwrote.
+fn is_saved(path: &Path) -> bool {
+    path.extension().is_some_and(|kind| kind == "records" || kind == "bytes")
+}
+
+/// Calls `visit` for each valid record of a saved file, in order.
+///
+/// `POSITION-N.records` contains consecutive records, and ends at an invalid one.
+/// `POSITION-N.bytes` is an unmodified range of the log, which may contain corrupt bytes.
+fn visit_saved(path: &Path, visit: &mut dyn FnMut(&MessageView<'_>) -> Outcome<()>) -> Outcome<()> {
+    let is_range = path.extension().is_some_and(|kind| kind == "bytes");
+    let path =
+        fs::canonicalize(path).map_err(|error| Failure::file("read the file", path, &error))?;
+    for element in describe_file(&OsDisk::new(), &path, FileKind::Saved, Default::default())? {
+        let element = element?;
+        match element.record.as_deref().map(MessageView::parse) {
+            Some(Ok(view)) if element.damage.is_none() => visit(&view)?,
+            _ if is_range => {}
+            _ => break,
+        }
+    }
+    Ok(())
 }

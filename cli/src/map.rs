@@ -8,15 +8,16 @@ mod page;
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use indicatif::BinaryBytes;
 use serde_json::json;
-use spanlog::record::{MAGIC_V1, MAGIC_V2, sys_flag};
-use spanlog::{CursorReport, Inspection, ReadLimits, SegmentDecision, SegmentReport, Store};
+use spanlog::{
+    CursorReport, Inspection, MessageView, Position, ReadLimits, SegmentDecision, SegmentReport,
+    Store,
+};
 
 use crate::failure::{Failure, Outcome};
 use crate::opening::StoreArgs;
@@ -98,7 +99,7 @@ impl MapData {
     fn of(store: &Store) -> Outcome<Self> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let inspection = store.inspect()?;
-        let first = |row: &SegmentReport| Some((row.base.get(), first_time(&row.path)?));
+        let first = |row: &SegmentReport| Some((row.base.get(), first_time(store, row.base)?));
         let decisions = store.plan_clean(false)?.decisions.into_iter();
         Ok(Self {
             root: store.root().to_owned(),
@@ -154,15 +155,7 @@ fn lag_text(cursor: &CursorReport) -> String {
     text
 }
 
-/// Returns the store time of the first record in a segment file, if there is one.
-fn first_time(path: &Path) -> Option<i64> {
-    let mut head = [0; 88];
-    fs::File::open(path).ok()?.read_exact_at(&mut head, 0).ok()?;
-    let word = |at: usize| head.get(at..at + 4)?.try_into().ok().map(i32::from_be_bytes);
-    if ![MAGIC_V1, MAGIC_V2].contains(&word(4)?) {
-        return None;
-    }
-    // The store time follows the born host, whose length depends on a flag.
-    let at = if word(36)? & sys_flag::BORN_V6 == 0 { 56 } else { 68 };
-    head.get(at..at + 8)?.try_into().ok().map(i64::from_be_bytes)
+/// Returns the store time of the first record in a segment, if there is one.
+fn first_time(store: &Store, base: Position) -> Option<i64> {
+    Some(MessageView::parse(&store.get(base).ok()?).ok()?.store_ms())
 }

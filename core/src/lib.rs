@@ -65,6 +65,7 @@
 
 mod cursor;
 mod delay;
+mod describe;
 pub mod disk;
 mod filter;
 mod ipc;
@@ -107,6 +108,7 @@ pub use cursor::{
     Seek,
 };
 pub use delay::ParkedMessage;
+pub use describe::{DescribeOptions, Element, Elements, describe_file};
 pub use disk::{Clock, Disk, MemDisk, OsDisk, Slice};
 pub use ipc::interruptible;
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! Tests for `verify`, `repair`, `dump`, `export`, `import`, `copy` and `map`.
+//! Tests for `verify`, `repair`, `export`, `import`, `copy` and `map`.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use crate::run::{Cli, CommandOutput, entries_below, run_with};
 
 /// Overwrites bytes of a file.
-fn overwrite(path: &str, at: u64, bytes: &[u8]) {
+pub fn overwrite(path: &str, at: u64, bytes: &[u8]) {
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     file.write_all_at(bytes, at).unwrap();
 }
 
 /// Returns the JSON objects on standard output, whatever the exit code is.
-fn lines(ran: &CommandOutput) -> Vec<Value> {
+pub fn lines(ran: &CommandOutput) -> Vec<Value> {
     let text = String::from_utf8(ran.stdout.clone()).unwrap();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
@@ -83,53 +83,6 @@ fn corrupt_registry_is_rebuilt_from_path_options() {
         cli.run("repair --apply --json --directory @/a --directory @/b").object_with_warnings();
     assert_eq!(named["actions"][0]["action"], "rewrite_registry");
     cli.run("verify").text();
-}
-
-#[test]
-fn dump_supports_all_file_types() {
-    let cli = Cli::filled(2000);
-    let records = cli.run("dump @/a/00000000000000000000 --json --root x");
-    assert_eq!(records.code, 2, "dump accepts no --root");
-    let dump = |line: &str| {
-        let words: Vec<_> = cli.words(&format!("dump {line} --root x"));
-        run_with(&words[..words.len() - 2], b"")
-    };
-    let rows = dump("@/a/00000000000000000000 --json").objects();
-    assert_eq!(rows.last().unwrap()["what"], "padding");
-    let sum: u64 = rows.iter().map(|row| row["len"].as_u64().unwrap()).sum();
-    assert_eq!(sum, 65_536, "the items cover the whole file");
-    let topic = rows[0]["fields"].as_array().unwrap();
-    let field = |name: &str| topic.iter().find(|field| field["name"] == name).unwrap();
-    assert_eq!(field("topic")["value"], "web");
-    assert_eq!(field("body")["value"], "INFO key-0 line 0");
-    let lens: u64 = topic.iter().map(|field| field["len"].as_u64().unwrap()).sum();
-    assert_eq!(rows[0]["len"], lens, "the fields cover the whole record");
-
-    let entries = dump("@/store/consumequeue/web/1/00000000000000000000 --json").objects();
-    assert_eq!((entries.len(), &entries[0]["what"]), (667, &json!("index entry")));
-    assert_eq!(dump("@/store/checkpoint --json").objects()[0]["what"], "checkpoint");
-    let slots = dump("@/store/.spanlog/marks --json").objects();
-    assert_eq!((slots.len(), &slots[0]["damage"]), (2, &json!(null)));
-    let offset_table = dump("@/store/.spanlog/queues --json").objects();
-    assert_eq!((offset_table.len(), &offset_table[1]["what"]), (5, &json!("queue")));
-    for row in &offset_table {
-        let fields = row["fields"].as_array().unwrap().iter();
-        let lens: u64 = fields.map(|field| field["len"].as_u64().unwrap()).sum();
-        assert_eq!(row["len"], lens, "the fields cover the whole element: {row}");
-    }
-    let text = br#"{"offsetTable":{"web@billing":{0:3,1:4}}}"#;
-    cli.run_with("cursors import", text).text();
-    let journal = dump("@/store/.spanlog/progress").text();
-    assert!(journal.contains("web/billing/1") && journal.contains("settings"), "{journal}");
-    assert_eq!(journal.matches("next offset").count(), 2, "{journal}");
-    assert!(dump("@/store/.spanlog/store").text().contains("segment_len 65536"));
-    let text = dump("@/a/00000000000000000000 --count 1").text();
-    assert!(text.contains("store time") && text.lines().count() > 10, "{text}");
-
-    overwrite(&cli.text("a/00000000000000000000"), 300, b"XXXX");
-    let rows = dump("@/a/00000000000000000000 --json").objects();
-    assert_eq!(rows.iter().filter(|row| !row["damage"].is_null()).count(), 1);
-    assert_eq!(rows.last().unwrap()["what"], "padding", "dump continues after corrupt records");
 }
 
 /// Appends messages with various bodies, and with special characters in topic, tags, keys and
@@ -262,8 +215,8 @@ fn compressed_bodies_are_decompressed() {
     assert_eq!(cli.run("get 0 --body").stdout, long.as_bytes());
     let segment = cli.text("store/commitlog/00000000000000000000");
     let dumped = run_with(&["dump", &segment, "--count", "1"], b"").text();
-    assert!(dumped.contains("compressed (zlib)"), "{dumped}");
-    assert!(dumped.contains("decompressed, 4096 bytes: xxx"), "{dumped}");
+    assert!(dumped.contains("decompressed"), "{dumped}");
+    assert!(dumped.contains("4096 bytes: xxx"), "{dumped}");
 
     let exported = cli.run("export").text();
     cli.run_with("import - --root @/other --segment-size 64KiB", exported.as_bytes()).text();

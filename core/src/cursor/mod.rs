@@ -26,7 +26,7 @@ pub use member::Member;
 pub use name::check_name;
 pub use options::CursorOptions;
 pub use progress::{MAX_PENDING, Progress};
-pub use registry::{CursorRegistry, Entry, read_cursors, replace_corrupt_journal};
+pub use registry::{CursorRegistry, Entry, decode_value, read_cursors, replace_corrupt_journal};
 pub use remote::{OpenRequest, RemoteCursor};
 pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
 pub use seek::{Seek, reset};

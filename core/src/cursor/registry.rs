@@ -340,7 +340,7 @@ pub fn replace_corrupt_journal(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Re
 
 /// Decodes one value, and returns its number of pending messages. The settings of a cursor are
 /// sorted before its queues.
-fn decode_value(
+pub fn decode_value(
     cursors: &mut BTreeMap<(String, String), CursorState>,
     key: &str,
     value: &[u8],

@@ -261,7 +261,8 @@ impl Meta {
         }
     }
 
-    fn decode(from: &[u8], readable: &Waiters<Reader>) -> Option<Self> {
+    /// Decodes the payload of a slot, and registers its readers at `readable`.
+    pub fn decode(from: &[u8], readable: &Waiters<Reader>) -> Option<Self> {
         let number = |at: usize| array(from, at).map(u64::from_be_bytes);
         let boundary = |at| {
             Some(RecordBoundary { position: Position::new(number(at)?), number: number(at + 8)? })

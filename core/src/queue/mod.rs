@@ -31,7 +31,7 @@ mod tests;
 
 pub use batch::{QueueBatch, QueueRecord};
 pub use handle::Queue;
-pub use meta::{MAX_READER_NAME_BYTES, MAX_READERS};
+pub use meta::{MAX_READER_NAME_BYTES, MAX_READERS, Meta};
 pub use open::QueueRecovery;
 pub use options::{OnFull, QueueDurability, QueueOptions};
 pub use reader::QueueReader;

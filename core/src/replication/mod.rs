@@ -25,7 +25,7 @@ mod simulation_tests;
 mod slave;
 
 pub use acks::Acks;
-pub use node::{Node, check_saved_role};
+pub use node::{Node, read_membership};
 pub use promote::promote;
 pub use replicator::Replicator;
 pub use report::{FollowerReport, Replication, ReplicationState};

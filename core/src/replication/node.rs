@@ -24,7 +24,7 @@ use crate::options::Options;
 const MAGIC: &[u8] = b"SPLR\0\0\0\x01";
 
 /// Reads the saved role. A store without the file has the default one.
-fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Membership> {
+pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Membership> {
     let Some(bytes) = disk.read(path)? else { return Ok(Membership::default()) };
     let intact = bytes
         .split_last_chunk()
@@ -36,11 +36,6 @@ fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Membership> {
         return Err(Error::new(ErrorKind::Version, text).at(path));
     };
     decode(fields).ok().filter(Membership::is_valid).ok_or_else(corrupt)
-}
-
-/// Fails as opening a store would if the saved role at `path` is invalid.
-pub fn check_saved_role(disk: &dyn Disk, path: &Path) -> Result<()> {
-    read_membership(disk, path).map(drop)
 }
 
 /// Fences the log or lifts its fence, and stops or starts whatever appends in the background.

@@ -18,7 +18,7 @@ use spanlog_engine::recovery::Survey;
 use crate::cursor::{CursorState, read_cursors};
 use crate::delay::PendingSet;
 use crate::journal::{Journal, is_intact};
-use crate::replication::check_saved_role;
+use crate::replication::read_membership;
 use crate::verify::{Finding, FindingKind};
 
 /// The end of the log, and the position and the store time of its last record.
@@ -57,7 +57,7 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Floors => return floors(path, survey),
         FileKind::Parked => return parked(path, survey),
         FileKind::Registry => drop(read_registry(disk, &survey.root)?),
-        FileKind::Replication => check_saved_role(disk, path)?,
+        FileKind::Replication => drop(read_membership(disk, path)?),
         FileKind::Deletions => {
             disk.read(path)?.map(|bytes| decode_deletions(&bytes, path)).transpose()?;
         }

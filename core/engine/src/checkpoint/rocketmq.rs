@@ -24,6 +24,10 @@ pub struct RocketmqCheckpoint {
     pub log_time_ms: i64,
     /// Records up to this time are in the consume queues.
     pub queue_time_ms: i64,
+    /// Full key index files are durable up to this time.
+    pub index_time_ms: i64,
+    /// Position of the last record that is durable in the log.
+    pub confirmed_position: i64,
     /// Position of the last record that is durable in all consume queues (RocketMQ 5.5 and later).
     pub queue_position: i64,
 }
@@ -31,13 +35,20 @@ pub struct RocketmqCheckpoint {
 impl RocketmqCheckpoint {
     /// Reads the file in `root`. Missing and invalid values are 0.
     pub fn read(disk: &dyn Disk, root: &Path) -> Result<Self> {
-        let found = disk.read(&root.join(CHECKPOINT))?.unwrap_or_default();
-        let slot = |at| bytes::read_i64(&found, at).filter(|&value| value > 0).unwrap_or(0);
-        Ok(Self {
+        Ok(Self::decode(&disk.read(&root.join(CHECKPOINT))?.unwrap_or_default()))
+    }
+
+    /// Decodes the content of the file. Missing and invalid values are 0.
+    #[must_use]
+    pub fn decode(page: &[u8]) -> Self {
+        let slot = |at| bytes::read_i64(page, at).filter(|&value| value > 0).unwrap_or(0);
+        Self {
             log_time_ms: slot(LOG_TIME),
             queue_time_ms: slot(QUEUE_TIME),
+            index_time_ms: slot(INDEX_TIME),
+            confirmed_position: slot(CONFIRMED),
             queue_position: slot(QUEUE_POSITION),
-        })
+        }
     }
 
     /// Writes the file in `root`. `last` is the position and the store time of the last record that

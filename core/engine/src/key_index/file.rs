@@ -65,6 +65,13 @@ impl Shape {
         (shape.file_len() == len).then_some(shape)
     }
 
+    /// Returns the shape of the complete entries in a file with this length and `slots` slots.
+    #[must_use]
+    pub fn with_slots(slots: u32, len: u64) -> Option<Self> {
+        let entries = len.checked_sub(Self { slots, entries: 0 }.file_len())? / ENTRY_BYTES;
+        Some(Self { slots, entries: entries.try_into().ok()? })
+    }
+
     /// Returns the length of a file in bytes.
     #[must_use]
     pub fn file_len(self) -> u64 {
@@ -91,6 +98,49 @@ impl Shape {
     #[must_use]
     pub fn entry_at(self, number: u32) -> u64 {
         self.slot_at(self.slots) + ENTRY_BYTES * u64::from(number)
+    }
+
+    /// Reads an entry. Requires: the file has room for an entry with this number.
+    pub fn read_entry(self, map: &Map, number: u32) -> Result<KeyEntry> {
+        assert!(number < self.entries, "index entry number out of range: {number}");
+        let at = self.entry_at(number);
+        map.make_resident(at..at + ENTRY_BYTES)?;
+        Ok(KeyEntry {
+            number,
+            hash: map.load_word(at + HASH),
+            position: map.load_u64(at + POSITION),
+            seconds: map.load_word(at + SECONDS),
+            previous: map.load_word(at + PREVIOUS),
+        })
+    }
+}
+
+/// The header of an index file, as it is stored.
+#[derive(Clone, Copy, Debug)]
+pub struct IndexHeader {
+    /// Store time of the first record with an entry, in milliseconds.
+    pub begin_ms: i64,
+    /// Store time of the last record with an entry, in milliseconds.
+    pub end_ms: i64,
+    /// Position of the first record with an entry.
+    pub begin: u64,
+    /// Position of the last record with an entry.
+    pub end: u64,
+    /// Number of the next entry.
+    pub count: u32,
+}
+
+impl IndexHeader {
+    /// Reads the header. Requires: the file is not shorter than a header.
+    pub fn read(map: &Map) -> Result<Self> {
+        map.make_resident(0..INDEX_HEADER_BYTES)?;
+        Ok(Self {
+            count: map.load_word(COUNT),
+            begin_ms: map.load_u64(BEGIN_MS).cast_signed(),
+            end_ms: map.load_u64(END_MS).cast_signed(),
+            begin: map.load_u64(BEGIN),
+            end: map.load_u64(END),
+        })
     }
 }
 
@@ -197,9 +247,7 @@ impl IndexFile {
     /// it. A file without entries has a count of 1.
     pub fn read_summary(&self) -> Result<Option<Summary>> {
         let map = self.segment.map()?;
-        map.make_resident(0..INDEX_HEADER_BYTES)?;
-        let count = map.load_word(COUNT);
-        let (begin, end) = (map.load_u64(BEGIN), map.load_u64(END));
+        let IndexHeader { count, begin, end, .. } = IndexHeader::read(&map)?;
         if count <= 1 && begin == 0 {
             return Ok(Some(Summary::empty(self.number)));
         }
@@ -214,16 +262,7 @@ impl IndexFile {
 
     /// Reads an entry. Requires: the file has room for an entry with this number.
     pub(super) fn entry(&self, map: &Map, number: u32) -> Result<KeyEntry> {
-        assert!(number < self.shape.entries, "index entry number out of range: {number}");
-        let at = self.shape.entry_at(number);
-        map.make_resident(at..at + ENTRY_BYTES)?;
-        Ok(KeyEntry {
-            number,
-            hash: map.load_word(at + HASH),
-            position: map.load_u64(at + POSITION),
-            seconds: map.load_word(at + SECONDS),
-            previous: map.load_word(at + PREVIOUS),
-        })
+        self.shape.read_entry(map, number)
     }
 
     /// Returns a `Corrupt` error for byte `at` of the file.

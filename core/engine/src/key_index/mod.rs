@@ -15,7 +15,7 @@ mod scan;
 mod tests;
 mod writer;
 
-pub use file::{INDEX_HEADER_BYTES, IndexFile, KeyEntry, Shape, Summary};
+pub use file::{INDEX_HEADER_BYTES, IndexFile, IndexHeader, KeyEntry, Shape, Summary};
 pub use hash::{KeyKind, hash_message, hash_record, hash_topic};
 pub use index::{Catalogue, KeyIndex, KeyIndexStorage, Source, index_files};
 pub use name::index_name;

@@ -1,0 +1,288 @@
+//! Selects the decoder of a file, and describes the files that are read at once.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use spanlog_engine::base::waiting::Waiters;
+use spanlog_engine::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue};
+use spanlog_engine::directory::SavedWatermarks;
+use spanlog_engine::disk::slots::{Slots, decode_slots};
+use spanlog_engine::disk::{Access, Disk};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::FileKind;
+
+use crate::cursor::{CursorState, decode_value};
+use crate::delay::{HALF, PendingSet};
+use crate::describe::element::{Element, Elements, hex};
+use crate::describe::entries;
+use crate::journal::{Journal, Values, salvage};
+use crate::queue::Meta;
+use crate::replication::read_membership;
+
+/// Which part of a file [`describe_file`] decodes, and how.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DescribeOptions {
+    /// Byte offset to start at, in a segment or a consume queue.
+    pub from: u64,
+    /// Number of slots of a key index file. The default is a quarter of its entries.
+    pub slots: Option<u32>,
+}
+
+/// Returns the elements of a file, without opening its store. Corrupt bytes are an element with
+/// [`Element::damage`], and decoding continues after them if the format allows it.
+///
+/// ```
+/// use std::path::Path;
+/// use spanlog::{DescribeOptions, Disk, FileKind, MemDisk, describe_file};
+/// let disk = MemDisk::new();
+/// let path = Path::new("/queues");
+/// disk.replace(path, b"not a table")?;
+/// let kind = FileKind::OffsetTable;
+/// let mut elements = describe_file(&disk, path, kind, DescribeOptions::default())?;
+/// assert_eq!(elements.next().unwrap()?.damage.unwrap().offset(), Some(0));
+/// # Ok::<(), spanlog::Error>(())
+/// ```
+///
+/// # Errors
+/// Any error of the disk, also from the iterator. `Invalid` if the number of slots of a key index
+/// file does not fit its length.
+pub fn describe_file(
+    disk: &dyn Disk,
+    path: &Path,
+    kind: FileKind,
+    options: DescribeOptions,
+) -> Result<Elements> {
+    let file = disk.open(path, Access::Read)?;
+    let read = || disk.read(path).map(Option::unwrap_or_default);
+    let whole = |what| Element::new(what, 0, file.len_bytes());
+    let elements = match kind {
+        FileKind::Segment | FileKind::Saved => return entries::segment(file, path, options.from),
+        FileKind::ConsumeQueue => return Ok(entries::consume_queue(file, path, options.from)),
+        FileKind::KeyIndex => return entries::key_index(file.as_ref(), path, options.slots),
+        FileKind::Checkpoint => vec![checkpoint(whole("checkpoint"), &read()?)],
+        FileKind::Watermarks => slots(path, &read()?, watermarks),
+        FileKind::QueueMeta => slots(path, &read()?, queue_meta),
+        FileKind::OffsetTable | FileKind::Deletions => {
+            let table =
+                |element, bytes: &[u8]| Some(offsets(element, &OffsetTable::decode(bytes)?));
+            vec![decode(whole("offset table"), path, &read()?, table)]
+        }
+        FileKind::Floors => {
+            let tables = Floors::read(disk, path)?;
+            if tables.is_empty() {
+                vec![whole("offset table").corrupt(path, "no half is valid", &read()?)]
+            } else {
+                tables.iter().map(|table| offsets(whole("offset table"), table)).collect()
+            }
+        }
+        FileKind::Catalogue => vec![decode(whole("catalogue"), path, &read()?, catalogue)],
+        FileKind::Parked => vec![decode(whole("pending set"), path, &read()?, pending_set)],
+        FileKind::Cursors => vec![journal(whole("cursors"), disk, path, cursors)?],
+        FileKind::State => vec![journal(whole("state"), disk, path, state)?],
+        FileKind::Replication => vec![membership(whole("replication"), disk, path)?],
+        FileKind::Lock | FileKind::Abort | FileKind::Registry | FileKind::Label => {
+            let mut element = whole("text");
+            String::from_utf8_lossy(&read()?).lines().for_each(|line| element.add("line", line));
+            vec![element]
+        }
+        FileKind::Reserve | FileKind::Socket | FileKind::Destroying => vec![whole("unwritten")],
+    };
+    Ok(Box::new(elements.into_iter().map(Ok)))
+}
+
+/// Adds the fields in the bytes to an element. Returns `None` if the bytes are corrupt.
+type Decoder = fn(Element, &[u8]) -> Option<Element>;
+
+fn decode(element: Element, path: &Path, bytes: &[u8], decoder: Decoder) -> Element {
+    let decoded = decoder(Element::new(element.what, element.at, element.len), bytes);
+    let text = format!("the {} is corrupt", element.what);
+    decoded.unwrap_or_else(|| element.corrupt(path, text, bytes))
+}
+
+fn is_damage(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Version)
+}
+
+fn checkpoint(mut element: Element, bytes: &[u8]) -> Element {
+    let checkpoint = RocketmqCheckpoint::decode(bytes);
+    element.add("log_time_ms", checkpoint.log_time_ms);
+    element.add("queue_time_ms", checkpoint.queue_time_ms);
+    element.add("index_time_ms", checkpoint.index_time_ms);
+    element.add("confirmed_position", checkpoint.confirmed_position);
+    element.add("queue_position", checkpoint.queue_position);
+    element
+}
+
+/// Describes the slots that were written. The one with the higher sequence number is current.
+fn slots(path: &Path, page: &[u8], decoder: Decoder) -> Vec<Element> {
+    let len = Slots::LEN / 2;
+    let mut elements = Vec::new();
+    for (at, slot) in [0, len].into_iter().zip(decode_slots(page)) {
+        let element = Element::new("slot", at, len);
+        match slot {
+            Ok(None) => {}
+            Ok(Some((sequence, payload))) => {
+                let mut element = decode(element, path, &payload, decoder);
+                element.add("sequence", sequence);
+                elements.push(element);
+            }
+            Err(error) => {
+                let bytes = page.get(at as usize..).unwrap_or_default();
+                elements.push(element.damaged(error.at(path), bytes));
+            }
+        }
+    }
+    elements
+}
+
+fn watermarks(mut element: Element, payload: &[u8]) -> Option<Element> {
+    let saved = SavedWatermarks::decode(payload)?;
+    element.add("clean", saved.clean);
+    element.add("poisoned", saved.poisoned);
+    element.add("start", saved.start);
+    element.add("flushed", saved.flushed);
+    for (directory, bases) in &saved.failed_segments {
+        let text = format!("directory {directory}: {} to {}", bases.start(), bases.end());
+        element.add("failed_segments", text);
+    }
+    Some(element)
+}
+
+fn queue_meta(mut element: Element, payload: &[u8]) -> Option<Element> {
+    let meta = Meta::decode(payload, &Waiters::default())?;
+    element.add("clean", meta.clean);
+    element.add("poisoned", meta.poisoned);
+    element.add("capacity_segments", meta.capacity_segments);
+    element.add("start", meta.start.position);
+    element.add("flushed", meta.flushed.position);
+    element.add("writing", meta.writing);
+    element.add("dropped", meta.dropped);
+    for reader in &meta.readers {
+        let committed = reader.committed.position;
+        element.add("reader", format!("{}: committed {committed}", reader.name()));
+    }
+    Some(element)
+}
+
+fn offsets(mut element: Element, table: &OffsetTable) -> Element {
+    element.add("position", table.position);
+    if let Some((position, stored_ms)) = table.last {
+        element.add("last_record", position);
+        element.add("last_stored_ms", stored_ms);
+        element.add("latest_stored_ms", table.times.high_ms);
+    }
+    for ((topic, queue), bounds) in &table.queues {
+        element.add("queue", format!("{topic}/{queue}: {}..{}", bounds.min, bounds.max));
+    }
+    for run in &table.times.runs {
+        let times = format!("{} to {} ms", run.low_ms, run.high_ms);
+        element.add("unordered_times", format!("{}..{}: {times}", run.start, run.end));
+    }
+    element
+}
+
+fn catalogue(mut element: Element, bytes: &[u8]) -> Option<Element> {
+    let catalogue = decode_catalogue(bytes)?;
+    element.add("position", catalogue.position);
+    element.add("slots", catalogue.shape.slots);
+    element.add("entries", catalogue.shape.entries);
+    element.add("last_full_ms", catalogue.full_ms);
+    for file in &catalogue.files {
+        let positions = format!("positions {} to {}", file.begin, file.end);
+        element.add("file", format!("{}: next entry {}, {positions}", file.number, file.count));
+    }
+    Some(element)
+}
+
+fn pending_set(mut element: Element, bytes: &[u8]) -> Option<Element> {
+    let set = PendingSet::decode(bytes)?;
+    element.add("position", set.position);
+    for lane in (0..=HALF).filter(|&lane| set.next(lane) > 0) {
+        element.add("lane", format!("{lane}: next offset {}", set.next(lane)));
+    }
+    for block in set.blocks(0..=u64::MAX) {
+        let offsets: Vec<_> = set.offsets(block).collect();
+        element.add("pending", format!("lane {}: offsets {offsets:?}", block.0));
+    }
+    Some(element)
+}
+
+/// Describes the current values of a journal. If it is corrupt, those of its intact frames.
+fn journal(
+    mut element: Element,
+    disk: &dyn Disk,
+    path: &Path,
+    add_values: fn(&mut Element, &Path, &Values),
+) -> Result<Element> {
+    let values = match Journal::read(disk, path) {
+        Err(error) if is_damage(&error) => {
+            let bytes = disk.read(path)?.unwrap_or_default();
+            element = element.damaged(error, &bytes);
+            salvage(&bytes)
+        }
+        values => values?,
+    };
+    add_values(&mut element, path, &values);
+    Ok(element)
+}
+
+fn state(element: &mut Element, _path: &Path, values: &Values) {
+    for (key, value) in values {
+        element.add("value", format!("{key}: {}", hex(value)));
+    }
+}
+
+fn cursors(element: &mut Element, path: &Path, values: &Values) {
+    // One value at a time, because a few bytes can stand for many pending messages.
+    for (key, value) in values {
+        let mut decoded = BTreeMap::new();
+        match decode_value(&mut decoded, key, value).and(decoded.values().next()) {
+            Some(cursor) => add_cursor(element, key, cursor),
+            None => {
+                element.add("invalid", format!("{key}: {}", hex(value)));
+                let text = format!("invalid progress of cursor {key:?}");
+                element.damage = Some(Error::new(ErrorKind::Corrupt, text).at(path).with_offset(0));
+            }
+        }
+    }
+}
+
+/// Adds what one value of the journal contains: the progress in a queue, or else the settings.
+fn add_cursor(element: &mut Element, key: &str, cursor: &CursorState) {
+    let Some(progress) = cursor.queues.values().next() else {
+        let limit = |limit: Option<u64>| limit.map_or("none".to_owned(), |limit| limit.to_string());
+        let text = format!(
+            "{key}: hold_age_ms {}, hold_bytes {}, fixed_queues {}",
+            limit(cursor.hold_age_ms),
+            limit(cursor.hold_bytes),
+            cursor.fixed_queues
+        );
+        return element.add("settings", text);
+    };
+    let text = format!(
+        "{key}: acknowledged below {}, next offset {}, {} pending",
+        progress.floor(),
+        progress.next(),
+        progress.pending().len()
+    );
+    element.add("progress", text);
+}
+
+fn membership(mut element: Element, disk: &dyn Disk, path: &Path) -> Result<Element> {
+    let member = match read_membership(disk, path) {
+        Err(error) if is_damage(&error) => {
+            return Ok(element.damaged(error, &disk.read(path)?.unwrap_or_default()));
+        }
+        member => member?,
+    };
+    element.add("node", member.node);
+    element.add("group", member.group);
+    element.add("promised", member.promised);
+    element.add("is_leader", member.is_leader);
+    element.add("is_complete", member.is_complete);
+    element.add("min_followers", member.min_followers);
+    for (epoch, position) in &member.epochs {
+        element.add("epoch", format!("{epoch}: from position {position}"));
+    }
+    Ok(element)
+}

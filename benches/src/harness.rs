@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use crate::load::Sizes;
+use crate::sizes::Sizes;
 
 /// More than a store preallocates for its writers.
 const PREALLOCATED_BYTES: u64 = 128 << 20;

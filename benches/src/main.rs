@@ -11,6 +11,7 @@
 
 mod append;
 mod c;
+mod child;
 mod device;
 mod harness;
 mod instructions;
@@ -24,6 +25,7 @@ mod rebuild;
 mod reopen;
 mod replication;
 mod shared;
+mod sizes;
 mod state;
 mod verify;
 mod wake;
@@ -129,7 +131,7 @@ const GROUPS: [(&[&str], Measure); 32] = [
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let outcome = match args.as_slice() {
-        [flag, task, dir] if flag == "--child" => reopen::child(task, Path::new(dir)),
+        [flag, task, dir] if flag == "--child" => run_child(task, Path::new(dir)),
         [flag, name, dir] if flag == "--count" => instructions::child(name, Path::new(dir)),
         [name] if name == "instructions" => {
             run_table(name, &instructions::ROWS, instructions::measure)
@@ -161,6 +163,19 @@ fn run(names: &[String]) -> Outcome<()> {
         }
     }
     publish(&ROWS, &figures)
+}
+
+/// Runs the task of a child process.
+fn run_child(task: &str, dir: &Path) -> Outcome<()> {
+    match task {
+        "build" => reopen::build(dir),
+        "read" => reopen::read(dir),
+        "shared-1" => shared::child(dir, 1),
+        "shared-16" => shared::child(dir, 16),
+        "queue-fill" => queue::fill_and_wait(dir),
+        "queue-resident" => queue::fill_and_measure(dir),
+        _ => Err(format!("unknown task {task}").into()),
+    }
 }
 
 /// Runs a group of benchmarks that has a table of its own.

@@ -15,9 +15,10 @@ use spanlog::record::FRAME_HEAD_BYTES;
 use spanlog::record::checksum;
 use spanlog::{Position, Queue, QueueBatch, QueueOptions, QueueReader};
 
+use crate::child::{first_line, start_child};
 use crate::harness::{Figure, Outcome, Setup, Variant, median, per_second};
-use crate::load::{Sizes, body};
-use crate::reopen::{first_line, start_child};
+use crate::load::body;
+use crate::sizes::Sizes;
 
 /// Records that a consumer pops at once.
 const BATCH: usize = 1000;

@@ -1,17 +1,16 @@
 //! Reopening a store of 4 GiB after a kill and after a clean close, and its memory usage.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use spanlog::{Options, Store, Stored};
 
+use crate::child::{first_line, start_child};
 use crate::harness::{Figure, Outcome, Setup, median};
-use crate::load::{QUEUES, Sizes, append, body, store};
-use crate::queue;
+use crate::load::{QUEUES, append, body, store};
 use crate::read::read_queue;
+use crate::sizes::Sizes;
 
 /// Messages that are appended between two checks of the log's size.
 const CHUNK: u64 = 10_000;
@@ -53,19 +52,6 @@ fn seconds_to_open(root: &Path, clean: bool) -> Outcome<f64> {
     Ok(seconds)
 }
 
-pub fn start_child(task: &str, dir: &Path) -> Outcome<Child> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(["--child", task]).arg(dir).stdout(Stdio::piped());
-    Ok(command.spawn()?)
-}
-
-pub fn first_line(child: &mut Child) -> Outcome<String> {
-    let mut line = String::new();
-    let out = child.stdout.take().expect("stdout is a pipe");
-    BufReader::new(out).read_line(&mut line)?;
-    Ok(line.trim().to_owned())
-}
-
 fn build_and_kill(root: &Path) -> Outcome<()> {
     let mut child = start_child("build", root)?;
     let line = first_line(&mut child)?;
@@ -81,21 +67,8 @@ fn read_in_child(root: &Path) -> Outcome<f64> {
     Ok(line.parse()?)
 }
 
-/// Runs the task of a child process.
-pub fn child(task: &str, dir: &Path) -> Outcome<()> {
-    match task {
-        "build" => build(dir),
-        "read" => read(dir),
-        "shared-1" => crate::shared::child(dir, 1),
-        "shared-16" => crate::shared::child(dir, 16),
-        "queue-fill" => queue::fill_and_wait(dir),
-        "queue-resident" => queue::fill_and_measure(dir),
-        _ => Err(format!("unknown task {task}").into()),
-    }
-}
-
 /// Appends until the log is large enough, prints a line, and continues until the process is killed.
-fn build(root: &Path) -> Outcome<()> {
+pub fn build(root: &Path) -> Outcome<()> {
     let sizes = Sizes::from_environment();
     let (store, body) = (store(root, sizes.options())?, body(1024));
     while store.watermarks()?.appended.get() < sizes.store_bytes {
@@ -108,7 +81,7 @@ fn build(root: &Path) -> Outcome<()> {
 }
 
 /// Reads every message, and prints the highest usage of anonymous memory in MiB.
-fn read(root: &Path) -> Outcome<()> {
+pub fn read(root: &Path) -> Outcome<()> {
     let store = Store::open(root, Options::new())?;
     let mut peak = anonymous_mib()?;
     for queue in 0..QUEUES {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use spanlog::{CursorOptions, Message, Options, ReadLimits, Store};
 
+use crate::child::start_child;
 use crate::harness::{Figure, Outcome, Setup, median, per_second};
-use crate::load::Sizes;
-use crate::reopen::start_child;
+use crate::sizes::Sizes;
 
 pub const NAMES: [&str; 3] =
     ["shared_job_alone", "shared_job_8_processes", "shared_job_batches_of_16"];

@@ -9,10 +9,9 @@ use spanlog::retention::{CleanPlan, Pressure};
 use spanlog::{DirectoryReport, Store};
 
 use crate::failure::Outcome;
-use crate::inspect::alarm;
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
-use crate::table::Table;
+use crate::table::{Cell, Table};
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -134,10 +133,10 @@ pub fn directory_table(rows: &[DirectoryReport]) -> Table {
         table.row([
             row.path.display().into(),
             row.role.into(),
-            alarm(used(row), is_high),
+            Cell::alarm(used(row), is_high),
             available(row).into(),
             thresholds.into(),
-            alarm(state(row), is_high || row.offline.is_some()),
+            Cell::alarm(state(row), is_high || row.offline.is_some()),
             if row.takes_segments { "yes" } else { "no" }.into(),
             row.segments.into(),
             HumanBytes(row.segment_bytes).into(),

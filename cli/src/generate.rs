@@ -4,11 +4,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Command, CommandFactory};
+use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
-use crate::args::Cli;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 
@@ -34,16 +33,16 @@ pub struct ManArgs {
     pub dir: Option<PathBuf>,
 }
 
-/// Runs `spanlog completions`.
-pub fn completions(args: &CompletionsArgs, output: &mut Output) -> Outcome<()> {
+/// Runs `spanlog completions`. `all` is the definition of the whole command.
+pub fn completions(args: &CompletionsArgs, mut all: Command, output: &mut Output) -> Outcome<()> {
     let mut text = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "spanlog", &mut text);
+    clap_complete::generate(args.shell, &mut all, "spanlog", &mut text);
     output.bytes(&text)
 }
 
-/// Runs `spanlog man`.
-pub fn man(args: &ManArgs, output: &mut Output) -> Outcome<()> {
-    let mut all = Cli::command().disable_help_subcommand(true);
+/// Runs `spanlog man`. `all` is the definition of the whole command.
+pub fn man(args: &ManArgs, all: Command, output: &mut Output) -> Outcome<()> {
+    let mut all = all.disable_help_subcommand(true);
     all.build();
     if let Some(dir) = &args.dir {
         return write_all(&all, dir);

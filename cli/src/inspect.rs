@@ -10,7 +10,7 @@ use crate::failure::Outcome;
 use crate::message::time_text;
 use crate::opening::StoreArgs;
 use crate::output::Output;
-use crate::table::{Cell, Table};
+use crate::table::Table;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -120,10 +120,4 @@ fn problems(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
         output.styled_line(if at == 0 { format!("\n{painted}") } else { painted })?;
     }
     Ok(())
-}
-
-/// Returns a table cell that is red if `is_wrong`.
-pub fn alarm(text: impl Into<String>, is_wrong: bool) -> Cell {
-    let red = Style::new().fg_color(Some(AnsiColor::Red.into()));
-    Cell::styled(text, if is_wrong { red } else { Style::new() })
 }

@@ -52,6 +52,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use args::{Cli, Command};
+use clap::CommandFactory;
 pub use cursors::rocketmq::parse as parse_consumer_offsets;
 pub use failure::{Failure, Outcome};
 pub use logger::start as start_logger;
@@ -111,7 +112,7 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Destroy(args) => destroy::run(args, output),
         Command::Bench(args) => bench::run(args, output),
         Command::Queue(args) => queue::run(args, output),
-        Command::Completions(args) => generate::completions(args, output),
-        Command::Man(args) => generate::man(args, output),
+        Command::Completions(args) => generate::completions(args, Cli::command(), output),
+        Command::Man(args) => generate::man(args, Cli::command(), output),
     }
 }

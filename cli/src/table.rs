@@ -1,6 +1,6 @@
 //! Tables with aligned columns.
 
-use anstyle::Style;
+use anstyle::{AnsiColor, Style};
 
 use crate::escape::visible;
 use crate::failure::Outcome;
@@ -24,6 +24,12 @@ impl Cell {
     /// Creates a cell, with control characters escaped.
     pub fn styled(text: impl Into<String>, style: Style) -> Self {
         Self { text: visible(&text.into()), style }
+    }
+
+    /// Creates a cell that is red if `is_wrong`.
+    pub fn alarm(text: impl Into<String>, is_wrong: bool) -> Self {
+        let red = Style::new().fg_color(Some(AnsiColor::Red.into()));
+        Self::styled(text, if is_wrong { red } else { Style::new() })
     }
 }
 

@@ -14,36 +14,17 @@
 //! `BENCH_DIR` is the directory for the data, `benches/peers/target` by default. `BENCH_QUICK=1`
 //! selects a short test run, which writes its pages to that default directory.
 
+mod comparison;
 mod report;
 mod stores;
 
-use std::error::Error;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
-
-/// The names of the processes and their labels in the results. Ratios are to the first one.
-const STORES: [(&str, &str); 8] = [
-    ("store", "spanlog store"),
-    ("store-without-keys", "spanlog store, no key index"),
-    ("queue", "spanlog queue"),
-    ("rocketmq", "RocketMQ store"),
-    ("chronicle", "Chronicle Queue"),
-    ("commitlog", "commitlog"),
-    ("lmdb", "LMDB, 1,000 per transaction"),
-    ("sqlite", "SQLite, 1,000 per transaction"),
-];
-
-/// What is measured: a label, the command to repeat, and the length of a body in bytes.
-const CASES: [(&str, &str, u64); 3] = [
-    ("append 128 B", "append", 128),
-    ("append 1 KiB", "append", 1024),
-    ("read 1 KiB", "read", 1024),
-];
+use comparison::{CASES, Outcome, STORES};
 
 /// Appending stops after this many bytes. Otherwise the disk would limit the fastest stores.
 const MAX_APPENDED_BYTES: u64 = 1 << 30;

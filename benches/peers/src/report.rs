@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::thread::available_parallelism;
 
-use crate::{CASES, Outcome, STORES};
+use crate::comparison::{CASES, Outcome, STORES};
 
 /// Enclose the section of a page that this program writes.
 const MARKERS: [&str; 2] = ["<!-- peers -->", "<!-- /peers -->"];

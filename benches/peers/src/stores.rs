@@ -13,7 +13,7 @@ use spanlog::{
     Message, Options, Queue, QueueBatch, QueueOffset, QueueOptions, ReadLimits, ReadStatus, Store,
 };
 
-use crate::Outcome;
+use crate::comparison::Outcome;
 
 const TOPIC: &str = "orders-of-europe";
 const QUEUES: u32 = 8;

@@ -14,9 +14,9 @@ use tokio_util::sync::CancellationToken;
 use crate::acl::{Acl, Permission, SUB, authorize_group, authorize_topic};
 use crate::args::Args;
 use crate::catalog::{self, DEAD_LETTER_PREFIX, Group, MAX_QUEUES, Settings, Topic};
+use crate::producers::Producers;
 use crate::status::{Refusal, Reply};
 use crate::subscription::{IDLE_TIMEOUT, Subscription};
-use crate::transactions::Producers;
 
 /// The name of the broker and of its cluster in routes.
 pub const NAME: &str = "spanlog";

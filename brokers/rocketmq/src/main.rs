@@ -16,6 +16,7 @@ mod grpc;
 mod message;
 mod offsets;
 mod produce;
+mod producers;
 mod proxy;
 mod request;
 mod server;

@@ -1,11 +1,10 @@
 //! Decides transactions, and asks producers about those that stay open.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt, stream};
-use parking_lot::Mutex;
 use rocketmq_proxy::ingress::grpc::adapter::pull_message_response_iter;
 use rocketmq_proxy::v2::pull_message_response::Content;
 use rocketmq_proxy::v2::settings::PubSub;
@@ -27,28 +26,6 @@ const MAX_QUEUED_CHECKS: usize = 1024;
 
 /// The topic in which prepared messages wait.
 const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
-
-/// The connected producers, by client id.
-#[derive(Default)]
-pub struct Producers(Mutex<HashMap<String, Producer>>);
-
-struct Producer {
-    /// The topics in its settings.
-    topics: HashSet<ResourceIdentity>,
-    /// The topics in which it has prepared messages.
-    prepared: HashSet<ResourceIdentity>,
-    /// Takes open transactions, each with the producer's name for its topic.
-    checks: mpsc::Sender<(ParkedMessage, ResourceIdentity)>,
-}
-
-impl Producers {
-    /// Records that a producer may be asked about a topic, even if its settings do not list it.
-    pub fn add_topic(&self, client: &str, topic: &ResourceIdentity) {
-        if let Some(producer) = self.0.lock().get_mut(client) {
-            producer.prepared.insert(topic.clone());
-        }
-    }
-}
 
 impl Broker {
     /// Commits or rolls back a transaction. Repeating a decision succeeds.
@@ -80,18 +57,7 @@ impl Broker {
 
     /// Asks a random producer of its topic about each transaction that has been open for too long.
     pub fn check_transactions(&self) -> Reply<()> {
-        let mut by_topic = HashMap::<_, Vec<_>>::new();
-        let mut producers = self.producers.0.lock();
-        producers.retain(|_, producer| !producer.checks.is_closed());
-        for Producer { topics, prepared, checks } in producers.values() {
-            for topic in topics.union(prepared) {
-                by_topic
-                    .entry(topic.to_string())
-                    .or_default()
-                    .push((topic.clone(), checks.clone()));
-            }
-        }
-        drop(producers);
+        let by_topic = self.producers.by_topic();
         let random = RandomState::new();
         let mut open = self.store.transactions(self.transaction_check, usize::MAX)?;
         // Transactions that are never decided must not fill the producers' queues in every round.
@@ -118,9 +84,7 @@ impl Broker {
             if let Some(account) = &account {
                 topics.retain(|topic| account.may_use_topic(&topic.to_string(), PUB));
             }
-            let mut producers = broker.producers.0.lock();
-            let prepared = producers.remove(&client).map(|old| old.prepared).unwrap_or_default();
-            producers.insert(client.clone(), Producer { topics, prepared, checks: sender.clone() });
+            broker.producers.register(&client, topics, sender.clone());
         };
         let broker = Arc::clone(self);
         let checks = stream::poll_fn(move |context| receiver.poll_recv(context));

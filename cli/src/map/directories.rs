@@ -5,8 +5,8 @@ use std::fmt::Write;
 use indicatif::{BinaryBytes, HumanCount};
 use spanlog::{DirectoryReport, SegmentReport};
 
-use super::MapData;
-use super::page::escape;
+use super::data::MapData;
+use super::html::escape;
 use crate::message::time_text;
 use crate::output::counted;
 

@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use indicatif::{BinaryBytes, HumanCount};
 
-use super::page::escape;
-use super::{MapData, Marker};
+use super::data::{MapData, Marker};
+use super::html::escape;
 
 // Lengths are in the coordinate system of the SVG drawing.
 const WIDTH: f64 = 1000.0;

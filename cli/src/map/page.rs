@@ -4,27 +4,12 @@ use std::fmt::Write;
 
 use indicatif::{BinaryBytes, HumanCount};
 
-use super::{MapData, directories, log_bar};
+use super::data::MapData;
+use super::html::escape;
+use super::{directories, log_bar};
 use crate::message::time_text;
 
 const STYLE: &str = include_str!("map.css");
-
-/// Escapes text for HTML.
-pub fn escape(text: &str) -> String {
-    let mut safe = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => safe.push_str("&amp;"),
-            '<' => safe.push_str("&lt;"),
-            '>' => safe.push_str("&gt;"),
-            '"' => safe.push_str("&quot;"),
-            '\n' => safe.push_str("&#10;"),
-            c if c.is_control() => safe.push(' '),
-            c => safe.push(c),
-        }
-    }
-    safe
-}
 
 /// Returns the HTML page.
 pub fn page(data: &MapData) -> String {

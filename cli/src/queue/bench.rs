@@ -8,7 +8,7 @@ use indicatif::{HumanBytes, HumanCount};
 use serde_json::json;
 use spanlog::{Queue, QueueBatch, quantity};
 
-use super::QueueOptionArgs;
+use super::opening::QueueOptionArgs;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
 

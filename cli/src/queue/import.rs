@@ -8,8 +8,8 @@ use indicatif::HumanBytes;
 use serde_json::json;
 use spanlog::{OsDisk, Queue};
 
+use super::opening::{QueueArgs, close_after};
 use super::satellite::SatelliteQueue;
-use super::{QueueArgs, close_after};
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::output::{Output, counted};

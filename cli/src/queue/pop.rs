@@ -1,12 +1,14 @@
 //! `spanlog queue pop` and `spanlog queue peek`: print records.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
+use serde_json::{Value, json};
 use spanlog::{Error, ErrorKind, Queue, QueueBatch, QueueReader, QueueRecord, quantity};
 
-use super::{QueueArgs, close_after, empty_queue, record_object};
-use crate::failure::Outcome;
+use super::opening::{QueueArgs, close_after};
+use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::output::Output;
 
@@ -166,4 +168,21 @@ pub fn peek(args: &PeekArgs, output: &mut Output) -> Outcome<()> {
         Err(error) => Err(error.into()),
     };
     close_after(&queue, outcome)
+}
+
+/// Returns a record in JSON: as text if it is valid UTF-8, otherwise in base64.
+fn record_object(record: &QueueRecord) -> Value {
+    let (text, base64) = crate::message::text_or_base64(&record.payload);
+    json!({
+        "number": record.number,
+        "position": record.position.get(),
+        "end": record.end.get(),
+        "payload": text,
+        "payload_base64": base64,
+    })
+}
+
+/// Returns the error for an empty queue.
+fn empty_queue(root: &Path) -> Failure {
+    Error::new(ErrorKind::Invalid, "the queue is empty").at(root).into()
 }

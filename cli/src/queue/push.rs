@@ -8,7 +8,7 @@ use clap::{Args, value_parser};
 use serde_json::json;
 use spanlog::{Position, Queue};
 
-use super::{QueueArgs, close_after};
+use super::opening::{QueueArgs, close_after};
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::lines::{Event, Lines};

@@ -4,7 +4,7 @@ use clap::Args;
 use indicatif::HumanBytes;
 use spanlog::{Error, ErrorKind, QueueStat, VerificationReport};
 
-use super::{QueueArgs, close_after};
+use super::opening::{QueueArgs, close_after};
 use crate::failure::Outcome;
 use crate::output::{Output, counted};
 use crate::table::{Cell, Table};

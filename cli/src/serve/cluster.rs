@@ -12,16 +12,21 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
 use spanlog::{Options, Replication, ReplicationState, Store};
 
 use super::remoting::{Connection, SUCCESS};
-use super::{POLL, RETRY};
 use crate::broker::topics::{TABLE, Topics};
 use crate::cursors::rocketmq::parse_object;
+
+/// Time between two checks for changes.
+const POLL: Duration = Duration::from_millis(200);
+
+/// Pause after a failure.
+const RETRY: Duration = Duration::from_secs(1);
 
 const GET_ALL_TOPIC_CONFIG: u32 = 21;
 const REGISTER_BROKER: u32 = 103;
@@ -96,7 +101,7 @@ fn repeat(what: &str, is_done: &AtomicBool, mut step: impl FnMut() -> io::Result
         if let Some(problem) = problem.as_ref().filter(|_| problem != last) {
             log::warn!("cannot {what}: {problem}");
         }
-        sleep(if problem.is_some() { RETRY } else { 4 * POLL });
+        sleep(if problem.is_some() { RETRY } else { POLL });
         last = problem;
     }
 }

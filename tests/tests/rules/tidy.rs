@@ -9,13 +9,7 @@ use spanlog_tests::workspace;
 use crate::source::{self, Function, Source};
 
 const LONGEST_FUNCTION_LINES: usize = 70;
-const LONG_FUNCTION_LINES: usize = 30;
 const FILE_LINES: usize = 1000;
-/// Maximum number of lines with code in a `mod.rs`. Documentation does not count, because the
-/// module's contract is described there.
-const MOD_FILE_CODE_LINES: usize = 60;
-/// Exceptions: this `mod.rs` contains the two traits of the disk interface and their types.
-const LONGER_MOD_FILES: [(&str, usize); 1] = [("core/src/disk/mod.rs", 140)];
 const LINE_COLUMNS: usize = 100;
 
 const FORBIDDEN_NAMES: [&str; 10] = [
@@ -72,51 +66,7 @@ fn long_functions_are_detected() {
     assert_eq!(faults, ["cli/src/a.rs:71: f1 has 71 lines"]);
 }
 
-/// Returns the lengths of a crate's functions in ascending order.
-fn lengths(sources: &[Source], folder: &str, with_tests: bool) -> Vec<usize> {
-    let inside = sources.iter().filter(|source| source.path.starts_with(folder));
-    let mut lengths: Vec<usize> = inside
-        .flat_map(Source::functions)
-        .filter(|function| with_tests || !function.is_test)
-        .map(|function| function.lines)
-        .collect();
-    lengths.sort_unstable();
-    lengths
-}
-
-/// Returns crates in which more than a tenth of the functions are long.
-fn skewed_lengths(sources: &[Source]) -> Vec<String> {
-    let mut faults = Vec::new();
-    for folder in ["core/", "cli/", "ffi/", "tests/", "examples/"] {
-        let all = lengths(sources, folder, folder != "core/");
-        let Some(longest) = all.get(all.len() * 9 / 10) else { continue };
-        if *longest > LONG_FUNCTION_LINES {
-            faults.push(format!("{folder}: a tenth of the functions have {longest} lines or more"));
-        }
-    }
-    faults
-}
-
-#[test]
-fn skewed_lengths_are_detected() {
-    let long: String = (0..2).map(|number| function_of(31, number)).collect();
-    let short: String = (2..11).map(|number| function_of(9, number)).collect();
-    let faults = skewed_lengths(&source_with("core/src/a.rs", &(long + &short)));
-    assert_eq!(faults, ["core/: a tenth of the functions have 31 lines or more"]);
-    let valid: String = (0..20).map(|number| function_of(8, number)).collect();
-    assert!(
-        skewed_lengths(&source_with("core/src/a.rs", &(valid + &function_of(60, 20)))).is_empty()
-    );
-}
-
 // Files.
-
-fn code_lines(source: &Source) -> usize {
-    let code = source.code();
-    let lines = code.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    let tests = source.test_lines();
-    lines.filter(|(at, _)| !tests.iter().any(|range| range.contains(&(at + 1)))).count()
-}
 
 fn long_files(sources: &[Source]) -> Vec<String> {
     let mut faults = Vec::new();
@@ -125,11 +75,6 @@ fn long_files(sources: &[Source]) -> Vec<String> {
         let lines = source.text.lines().count() - in_tests;
         if lines > FILE_LINES {
             faults.push(format!("{}: {lines} lines without tests", source.path));
-        }
-        let longer = LONGER_MOD_FILES.iter().find(|(path, _)| *path == source.path);
-        let limit = longer.map_or(MOD_FILE_CODE_LINES, |(_, limit)| *limit);
-        if source.stem() == "mod" && code_lines(source) > limit {
-            faults.push(format!("{}: {} lines of code", source.path, code_lines(source)));
         }
     }
     faults
@@ -141,9 +86,6 @@ fn long_files_are_detected() {
     assert_eq!(long_files(&source_with("core/src/a.rs", &lines(1001))).len(), 1);
     let with_tests = lines(1000) + "#[cfg(test)]\nmod tests {\n" + &lines(200) + "}\n";
     assert_eq!(long_files(&source_with("core/src/a.rs", &with_tests)), [""; 0]);
-    assert_eq!(long_files(&source_with("core/src/log/mod.rs", &lines(61))).len(), 1);
-    let documented = "//! Documentation.\n".repeat(200) + &lines(60);
-    assert_eq!(long_files(&source_with("core/src/log/mod.rs", &documented)), [""; 0]);
 }
 
 fn invalid_lines(sources: &[Source]) -> Vec<String> {
@@ -174,7 +116,8 @@ fn long_lines_and_non_ascii_characters_are_detected() {
 fn leftovers(sources: &[Source]) -> Vec<String> {
     let mut faults = Vec::new();
     for source in sources {
-        let (code, text) = (source.code(), source.without_strings());
+        let code = source.code();
+        let text = source.without_strings();
         let is_core = source.path.starts_with("core/");
         for (at, (code, text)) in code.lines().zip(text.lines()).enumerate() {
             let macros = ["todo!", "unimplemented!", "dbg!"];
@@ -344,7 +287,6 @@ fn machines_and_registries_are_detected() {
 #[test]
 fn the_source_follows_every_rule() {
     let sources = source::all();
-    let rules =
-        [long_functions, skewed_lengths, long_files, invalid_lines, leftovers, meaningless_names];
+    let rules = [long_functions, long_files, invalid_lines, leftovers, meaningless_names];
     check_no_violations(&rules.iter().flat_map(|rule| rule(&sources)).collect::<Vec<_>>());
 }

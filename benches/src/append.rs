@@ -25,11 +25,14 @@ const GROUP: u64 = 100;
 /// Measures encoding a message with a body of 128 bytes into a reused buffer; the record has 347
 /// bytes. The baseline copies the record and computes the checksum of its body.
 pub fn encodings(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.small, body(128));
+    let count = setup.sizes.small;
+    let body = body(128);
     let record = record(&body)?;
     let nanoseconds = |rate: f64| 1e9 / rate;
     let encode_all = || {
-        let (encoding, id, mut out) = (encoding(), unique_ids().next(1), Vec::new());
+        let encoding = encoding();
+        let id = unique_ids().next(1);
+        let mut out = Vec::new();
         per_second(count, || {
             for _ in 0..count {
                 out.clear();
@@ -89,7 +92,8 @@ fn compare_with_write(
 /// Measures two threads that append to one store. The baseline is one thread that appends as many
 /// messages.
 pub fn two_writers(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.large, body(1024));
+    let count = setup.sizes.large;
+    let body = body(1024);
     let bytes = count * record(&body)?.len() as u64;
     let mut variants: [Variant<'_>; 2] =
         [Box::new(|| doubles(setup, count, &body)), Box::new(|| singles(setup, count, &body))];
@@ -99,7 +103,8 @@ pub fn two_writers(setup: &Setup) -> Outcome<Vec<Figure>> {
 /// Measures appends of 128 bytes to 1,000 queues in turn, each of which already has a message. The
 /// baseline uses the default of eight queues.
 pub fn many_queues(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.small, body(128));
+    let count = setup.sizes.small;
+    let body = body(128);
     let bytes = count * record(&body)?.len() as u64;
     let to = |queues: u32| {
         let root = setup.dir.join("store");
@@ -121,7 +126,8 @@ pub fn many_queues(setup: &Setup) -> Outcome<Vec<Figure>> {
 /// Measures appends of 1 KiB with two keys. The baseline has no keys. Both have a unique ID and
 /// tags.
 pub fn two_keys(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.large, body(1024));
+    let count = setup.sizes.large;
+    let body = body(1024);
     let bytes = count * record(&body)?.len() as u64;
     let mut variants: [Variant<'_>; 2] =
         [Box::new(|| keyed(setup, count, &body, 2)), Box::new(|| keyed(setup, count, &body, 0))];
@@ -130,7 +136,8 @@ pub fn two_keys(setup: &Setup) -> Outcome<Vec<Figure>> {
 
 /// Measures batches of 16 messages of 128 bytes. The baseline is single appends.
 pub fn batches(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.small, body(128));
+    let count = setup.sizes.small;
+    let body = body(128);
     let bytes = count * record(&body)?.len() as u64;
     let mut variants: [Variant<'_>; 2] =
         [Box::new(|| in_batches(setup, count, &body)), Box::new(|| singles(setup, count, &body))];

@@ -19,7 +19,8 @@ pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
         eprintln!("  skipped: build spanlog-ffi first");
         return Ok(Vec::new());
     };
-    let (count, body) = (setup.sizes.small, body(BODY_BYTES));
+    let count = setup.sizes.small;
+    let body = body(BODY_BYTES);
     let program = compile(setup, &library)?;
     let bytes = count * record(&body)?.len() as u64;
     let mut variants: [Variant<'_>; 2] = [
@@ -42,7 +43,8 @@ fn library() -> Outcome<Option<PathBuf>> {
 fn compile(setup: &Setup, library: &Path) -> Outcome<PathBuf> {
     let program = setup.dir.join("append");
     let source = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (run_time, include) = (setup.dir.join("libspanlog.so.0"), source.join("../include"));
+    let run_time = setup.dir.join("libspanlog.so.0");
+    let include = source.join("../include");
     symlink(fs::canonicalize(library)?, run_time)?;
     let status = Command::new("cc")
         .args(["-std=gnu11", "-O2", "-o"])

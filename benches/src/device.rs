@@ -54,7 +54,8 @@ enum Counter {
 impl Counter {
     fn for_dir(dir: &Path) -> Outcome<Self> {
         let device = fs::metadata(dir)?.st_dev();
-        let (major, minor) = (device >> 8 & 0xFFF, device & 0xFF | device >> 12 & 0xFFF00);
+        let major = device >> 8 & 0xFFF;
+        let minor = device & 0xFF | device >> 12 & 0xFFF00;
         let path = PathBuf::from(format!("/sys/dev/block/{major}:{minor}/stat"));
         Ok(if path.exists() { Self::Device(path) } else { Self::Process })
     }

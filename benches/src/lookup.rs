@@ -33,7 +33,8 @@ pub fn tags(setup: &Setup) -> Outcome<Vec<Figure>> {
 }
 
 fn filter_all(store: &Store, filter: &TagFilter, count: u64) -> Outcome<()> {
-    let (mut from, mut found) = (QueueOffset::ZERO, 0);
+    let mut from = QueueOffset::ZERO;
+    let mut found = 0;
     loop {
         let batch = store.read_filtered(TOPIC, 0, from, filter, ReadLimits::default())?;
         if batch.status() == ReadStatus::AtEnd {
@@ -49,14 +50,16 @@ fn filter_all(store: &Store, filter: &TagFilter, count: u64) -> Outcome<()> {
 /// Measures microseconds per lookup of a message by one of its keys, and by its store time. Each
 /// message has a key and a unique ID.
 pub fn keys_and_times(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, lookups) = (setup.sizes.keyed, setup.sizes.lookups);
+    let count = setup.sizes.keyed;
+    let lookups = setup.sizes.lookups;
     let store =
         create_store(&setup.dir.join("store"), setup.sizes.options(), count, |number, key| {
             let queue = (number % u64::from(QUEUES)) as u32;
             Message::new(TOPIC, queue, b"x").keys(key)
         })?;
     store.wait_keys_indexed()?;
-    let (mut by_key, mut by_time) = (Vec::new(), Vec::new());
+    let mut by_key = Vec::new();
+    let mut by_time = Vec::new();
     for round in 0..=setup.sizes.rounds {
         let keys = per_second(lookups, || look_up_keys(&store, count, lookups))?;
         let times = per_second(lookups, || look_up_times(&store, lookups))?;
@@ -74,7 +77,8 @@ pub fn keys_and_times(setup: &Setup) -> Outcome<Vec<Figure>> {
 }
 
 fn look_up_keys(store: &Store, count: u64, lookups: u64) -> Outcome<()> {
-    let (mut state, mut key) = (1, String::new());
+    let mut state = 1;
+    let mut key = String::new();
     for _ in 0..lookups {
         write_key(next(&mut state) % count, &mut key);
         let batch =
@@ -90,7 +94,8 @@ fn look_up_times(store: &Store, lookups: u64) -> Outcome<()> {
         Ok(batch.get(0).ok_or("no message found")?.decode()?.store_ms())
     };
     let bounds = store.bounds(TOPIC, 0)?.ok_or("no such queue")?;
-    let (first, last) = (time(bounds.min)?, time(QueueOffset::new(bounds.max.get() - 1))?);
+    let first = time(bounds.min)?;
+    let last = time(QueueOffset::new(bounds.max.get() - 1))?;
     let span = last.abs_diff(first) + 1;
     let mut state = 2;
     for _ in 0..lookups {

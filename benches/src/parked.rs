@@ -21,7 +21,8 @@ fn wait_for(store: &Store, offset: u64) -> Outcome<()> {
 
 /// Returns the rates of parking and of delivering messages whose delays differ by `step_ms`.
 fn rates(setup: &Setup, step_ms: u64) -> Outcome<[f64; 2]> {
-    let (clock, count) = (Arc::new(Clock::manual(1_700_000_000_000)), setup.sizes.small);
+    let clock = Arc::new(Clock::manual(1_700_000_000_000));
+    let count = setup.sizes.small;
     let root = setup.dir.join(format!("delayed-{step_ms}"));
     let store = Store::open_on(Arc::new(OsDisk::new()), Arc::clone(&clock), root, Options::new())?;
     let park = |at| store.append(&Message { delay_ms: 1 + at * step_ms % count, ..MESSAGE });
@@ -34,7 +35,8 @@ fn rates(setup: &Setup, step_ms: u64) -> Outcome<[f64; 2]> {
 fn lateness_ms(store: &Store) -> Outcome<f64> {
     let mut longest = Duration::ZERO;
     for offset in 0..20 {
-        let (start, delay) = (Instant::now(), Duration::from_millis(10 + offset));
+        let start = Instant::now();
+        let delay = Duration::from_millis(10 + offset);
         store.append(&MESSAGE.delay(delay))?;
         wait_for(store, offset)?;
         longest = longest.max(start.elapsed().abs_diff(delay));
@@ -44,9 +46,11 @@ fn lateness_ms(store: &Store) -> Outcome<f64> {
 
 /// Measures the figures of [`NAMES`].
 pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let ([parked, in_order], [_, shuffled]) = (rates(setup, 1)?, rates(setup, 7919)?);
+    let [parked, in_order] = rates(setup, 1)?;
+    let [_, shuffled] = rates(setup, 7919)?;
     let store = Store::open(setup.dir.join("transactions"), Options::new())?;
-    let (lateness, count) = (lateness_ms(&store)?, setup.sizes.small);
+    let lateness = lateness_ms(&store)?;
+    let count = setup.sizes.small;
     let commit = |_| store.commit(&store.prepare(&MESSAGE)?);
     let committed = per_second(count, || Ok((0..count).try_for_each(commit)?))?;
     let rows = NAMES.into_iter().zip([parked, in_order, shuffled, lateness, committed]);

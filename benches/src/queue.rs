@@ -84,7 +84,8 @@ fn microseconds(rate: f64) -> f64 {
 
 /// Measures single pushes of 8 KiB. The baseline is `write`.
 pub fn push_8k(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.large / 8, body(8192));
+    let count = setup.sizes.large / 8;
+    let body = body(8192);
     let (queue, reader) = open(setup, "queue")?;
     let mut variants: [Variant<'_>; 2] = [
         Box::new(|| Ok(microseconds(pushes(&queue, &reader, count, &body)?))),
@@ -120,7 +121,8 @@ fn compare_with_write(
 /// Measures two threads that push records of 1 KiB. The baseline is one thread that pushes as many
 /// records.
 pub fn two_producers(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.large, body(1024));
+    let count = setup.sizes.large;
+    let body = body(1024);
     let (queue, reader) = open(setup, "queue")?;
     let half = || (0..count / 2).try_for_each(|_| queue.push(&body).map(drop_position));
     let doubles = || {
@@ -155,7 +157,8 @@ fn figure(
 /// Measures pairs of a push and a pop of 8 KiB, with a commit after every 100. The baseline is only
 /// the `write`.
 pub fn pair_8k(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.large / 8, body(8192));
+    let count = setup.sizes.large / 8;
+    let body = body(8192);
     let (queue, reader) = open(setup, "queue")?;
     let mut batch = QueueBatch::new();
     let pairs = || {
@@ -180,7 +183,8 @@ pub fn pair_8k(setup: &Setup) -> Outcome<Vec<Figure>> {
 
 /// Measures records of 128 bytes popped in batches, including the verification of their checksums.
 pub fn pop_128(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.small * 2, body(128));
+    let count = setup.sizes.small * 2;
+    let body = body(128);
     let (queue, reader) = open(setup, "queue")?;
     let mut batch = QueueBatch::new();
     let pops = || {
@@ -198,9 +202,12 @@ pub fn pop_128(setup: &Setup) -> Outcome<Vec<Figure>> {
 /// Measures a producer and a concurrent consumer of 1 KiB records: records per second, processor
 /// time of the process per record, and the 99.9th percentile of the push latency.
 pub fn end_to_end(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (count, body) = (setup.sizes.large * 2, body(1024));
+    let count = setup.sizes.large * 2;
+    let body = body(1024);
     let (queue, reader) = open(setup, "queue")?;
-    let (mut rates, mut processor, mut slow) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut processor = Vec::new();
+    let mut slow = Vec::new();
     for round in 0..=setup.sizes.rounds {
         setup.warm(count * 1048)?;
         let before = processor_seconds()?;
@@ -234,7 +241,8 @@ fn push_and_consume(queue: &Queue, reader: &QueueReader, count: u64, body: &[u8]
 }
 
 fn consume(reader: &QueueReader, count: u64) -> Outcome<()> {
-    let (mut batch, mut left) = (QueueBatch::new(), count);
+    let mut batch = QueueBatch::new();
+    let mut left = count;
     while left > 0 {
         left -= reader.pop_into(&mut batch, BATCH, 1 << 20, Duration::from_secs(10))? as u64;
         reader.commit(batch.end().ok_or("no record arrived within 10 seconds")?)?;

@@ -16,7 +16,8 @@ pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
     append(&store, setup.sizes.read, &body(1024))?;
     store.wait_indexed()?;
     read_all(&store, check)?;
-    let (mut slices, mut checked) = (Vec::new(), Vec::new());
+    let mut slices = Vec::new();
+    let mut checked = Vec::new();
     for round in 0..setup.sizes.rounds {
         slices.push(read_all(&store, access)?);
         checked.push(read_all(&store, check)?);
@@ -58,7 +59,8 @@ fn read_all(store: &Store, visit: Visit) -> Outcome<f64> {
 
 /// Reads a queue from its start to its end. Returns the number of messages.
 pub fn read_queue(store: &Store, queue: u32, visit: Visit) -> Outcome<u64> {
-    let (mut from, mut found) = (QueueOffset::ZERO, 0);
+    let mut from = QueueOffset::ZERO;
+    let mut found = 0;
     loop {
         let batch = store.read(TOPIC, queue, from, ReadLimits::default())?;
         if batch.status() != ReadStatus::Found {

@@ -18,8 +18,10 @@ const DERIVED_FILES: [&str; 4] = ["consumequeue", "index", ".spanlog/queues", ".
 /// Measures opening a store of 4 GiB whose derived files were deleted, until everything is indexed
 /// again. The log is in the page cache.
 pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let (root, options) = (setup.dir.join("store"), setup.sizes.options());
-    let (store_to_rebuild, body) = (store(&root, options.clone())?, body(1024));
+    let root = setup.dir.join("store");
+    let options = setup.sizes.options();
+    let store_to_rebuild = store(&root, options.clone())?;
+    let body = body(1024);
     while store_to_rebuild.watermarks()?.appended.get() < setup.sizes.store_bytes {
         append(&store_to_rebuild, CHUNK, &body)?;
         store_to_rebuild.wait_indexed()?;

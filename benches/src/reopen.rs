@@ -19,7 +19,9 @@ const CHUNK: u64 = 10_000;
 /// opened, closed and opened again. All files are in the page cache.
 pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
     let root = setup.dir.join("store");
-    let (mut killed, mut clean, mut anonymous) = (Vec::new(), Vec::new(), 0.0);
+    let mut killed = Vec::new();
+    let mut clean = Vec::new();
+    let mut anonymous = 0.0;
     for round in 0..setup.sizes.rounds {
         if root.exists() {
             fs::remove_dir_all(&root)?;
@@ -70,7 +72,8 @@ fn read_in_child(root: &Path) -> Outcome<f64> {
 /// Appends until the log is large enough, prints a line, and continues until the process is killed.
 pub fn build(root: &Path) -> Outcome<()> {
     let sizes = Sizes::from_environment();
-    let (store, body) = (store(root, sizes.options())?, body(1024));
+    let store = store(root, sizes.options())?;
+    let body = body(1024);
     while store.watermarks()?.appended.get() < sizes.store_bytes {
         append(&store, CHUNK, &body)?;
     }

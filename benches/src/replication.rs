@@ -61,7 +61,8 @@ impl Spanlog {
 
     /// Returns the duration of each append.
     fn write(&self, count: u64, start: Instant) -> spanlog::Result<Vec<Duration>> {
-        let (body, mut delays) = (body(1024), Vec::with_capacity(count as usize));
+        let body = body(1024);
+        let mut delays = Vec::with_capacity(count as usize);
         for queue in (0..QUEUES).cycle().take(count as usize) {
             let before = Instant::now();
             self.leader.append(&message(queue, &body))?;
@@ -86,7 +87,8 @@ impl Pair for Spanlog {
         while self.follower.watermarks()?.flushed < self.leader.watermarks()?.appended {
             thread::sleep(Duration::from_millis(1));
         }
-        let (elapsed, mut delays) = (start.elapsed(), delays?.concat());
+        let elapsed = start.elapsed();
+        let mut delays = delays?.concat();
         delays.sort_unstable();
         let percentile = |percent: usize| delays[delays.len() * percent / 100].as_secs_f64() * 1e6;
         Ok([delays.len() as f64 / elapsed.as_secs_f64(), percentile(50), percentile(99)])
@@ -117,7 +119,8 @@ impl RocketMq {
 
 impl Pair for RocketMq {
     fn sample(&mut self, writers: u64, count: u64) -> Outcome<Sample> {
-        let (commands, mut line) = (self.child.stdin.as_mut(), String::new());
+        let commands = self.child.stdin.as_mut();
+        let mut line = String::new();
         let limit_ns = LIMIT.as_nanos();
         writeln!(commands.expect("standard input is a pipe"), "{writers} {count} {limit_ns}")?;
         self.answers.read_line(&mut line)?;
@@ -169,20 +172,21 @@ fn open(
 
 /// Returns the medians of each pair.
 fn alternate(setup: &Setup, pairs: &mut [Box<dyn Pair>], writers: u64) -> Outcome<Vec<Sample>> {
-    let (total, mut samples) = (setup.sizes.large / 4, vec![Vec::new(); pairs.len()]);
+    let total = setup.sizes.large / 4;
+    let mut samples = vec![Vec::new(); pairs.len()];
     let mut variants: Vec<Variant<'_>> = Vec::new();
-    for (pair, own) in pairs.iter_mut().zip(&mut samples) {
+    for (pair, pair_samples) in pairs.iter_mut().zip(&mut samples) {
         variants.push(Box::new(move || {
             let sample = pair.sample(writers, total / writers)?;
-            own.push(sample);
+            pair_samples.push(sample);
             Ok(sample[0])
         }));
     }
     setup.measure_alternately(2 * total * 1024, &mut variants)?;
     drop(variants);
     // Every second run only warms up.
-    let column = |own: &[Sample], at: usize| {
-        median(&mut own.iter().skip(1).step_by(2).map(|sample| sample[at]).collect::<Vec<_>>())
+    let column = |rounds: &[Sample], at: usize| {
+        median(&mut rounds.iter().skip(1).step_by(2).map(|sample| sample[at]).collect::<Vec<_>>())
     };
-    Ok(samples.iter().map(|own| std::array::from_fn(|at| column(own, at))).collect())
+    Ok(samples.iter().map(|rounds| std::array::from_fn(|at| column(rounds, at))).collect())
 }

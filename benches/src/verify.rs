@@ -19,7 +19,8 @@ pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
         fs::remove_dir_all(&root)?;
     }
     setup.warm(setup.sizes.store_bytes)?;
-    let (new_store, body) = (store(&root, setup.sizes.options())?, body(1024));
+    let new_store = store(&root, setup.sizes.options())?;
+    let body = body(1024);
     while new_store.watermarks()?.appended.get() < setup.sizes.store_bytes {
         append(&new_store, CHUNK, &body)?;
     }

@@ -34,7 +34,8 @@ pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
 /// Measures microseconds from the call of a push until a waiting pop has returned the record.
 pub fn queue(setup: &Setup) -> Outcome<Vec<Figure>> {
     let queue = Queue::open(setup.dir.join("queue"), QueueOptions::new())?;
-    let (reader, body) = (queue.reader("bench")?, body(1024));
+    let reader = queue.reader("bench")?;
+    let body = body(1024);
     let wait = |_| {
         while reader.pop(TIMEOUT)?.is_none() {}
         Ok(())

@@ -105,7 +105,8 @@ fn pushes_and_pops_do_not_allocate() {
     let options = QueueOptions::new().background(false);
     let queue = Queue::open(dir.path(), options).expect("cannot create the queue");
     let reader = queue.reader("reader").expect("cannot create the reader");
-    let (mut batch, body) = (QueueBatch::new(), [7; 300]);
+    let mut batch = QueueBatch::new();
+    let body = [7; 300];
     let mut push_and_pop = |count: u32| {
         for _ in 0..count {
             queue.push(&body).expect("append failed");

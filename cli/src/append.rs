@@ -285,7 +285,8 @@ impl<'a> Appender<'a> {
     /// Creates an appender for an open store.
     fn new(store: &'a Store, args: &'a AppendArgs, output: &'a mut Output) -> Self {
         let properties = args.properties.iter().map(|(name, value)| (&**name, &**value)).collect();
-        let (tally, pending) = (Tally::start(), BTreeMap::new());
+        let tally = Tally::start();
+        let pending = BTreeMap::new();
         Self { args, output, tally, store, properties, next_queue: 0, pending }
     }
 
@@ -349,9 +350,10 @@ impl<'a> Appender<'a> {
                 ..message
             });
         }
-        match self.args.durable {
-            true => self.store.append_batch_durable(&messages),
-            false => self.store.append_batch(&messages),
+        if self.args.durable {
+            self.store.append_batch_durable(&messages)
+        } else {
+            self.store.append_batch(&messages)
         }
     }
 
@@ -371,11 +373,11 @@ impl<'a> Appender<'a> {
             let offset = receipt.queue_offset.get() + number;
             let stored_ms = receipt.store_ms;
             let ack = Ack { topic, queue, offset, position: position.get(), stored_ms };
-            match self.output.is_json() {
-                true => self.output.object(&ack)?,
-                false => self
-                    .output
-                    .line(format_args!("{topic}/{queue} #{offset} at position {position}"))?,
+            if self.output.is_json() {
+                self.output.object(&ack)?;
+            } else {
+                self.output
+                    .line(format_args!("{topic}/{queue} #{offset} at position {position}"))?;
             }
             if number + 1 < count as u64 {
                 position = self.record_end(position)?;
@@ -452,7 +454,8 @@ impl Tally {
     /// Returns the summary as text.
     fn to_text(&self) -> String {
         let seconds = self.began.elapsed().as_secs_f64().max(1e-6);
-        let (messages, bytes) = (counted(self.messages, "message"), HumanBytes(self.body_bytes));
+        let messages = counted(self.messages, "message");
+        let bytes = HumanBytes(self.body_bytes);
         let per_second = HumanCount((self.messages as f64 / seconds) as u64);
         let mut text = format!("appended {messages}, {bytes}, in {seconds:.2} s ({per_second}/s)");
         if let (Some(start), Some(end)) = (self.start, self.end) {

@@ -125,7 +125,8 @@ impl BenchArgs {
 /// Returns the end offsets of the queues.
 fn end_offsets(args: &BenchArgs, store: &Store) -> Outcome<Vec<QueueOffset>> {
     store.wait_indexed()?;
-    let end = |queue| Ok(store.bounds(TOPIC, queue)?.map_or(QueueOffset::ZERO, |own| own.max));
+    let end =
+        |queue| Ok(store.bounds(TOPIC, queue)?.map_or(QueueOffset::ZERO, |bounds| bounds.max));
     (0..args.threads).map(end).collect()
 }
 
@@ -179,9 +180,10 @@ fn append_share(
     while done < share && !stop() {
         let left = usize::try_from(share - done).unwrap_or(usize::MAX);
         let messages = &batch[..batch.len().min(left)];
-        match args.durable {
-            true => store.append_batch_durable(messages)?,
-            false => store.append_batch(messages)?,
+        if args.durable {
+            store.append_batch_durable(messages)?;
+        } else {
+            store.append_batch(messages)?;
         };
         done += messages.len() as u64;
         // The threads share the progress bar. Updating it for each message would distort the
@@ -202,7 +204,8 @@ fn read_all<'a>(
     starts: &[QueueOffset],
 ) -> Outcome<Figure<'a>> {
     let began = Instant::now();
-    let (mut messages, mut bytes) = (0, 0);
+    let mut messages = 0;
+    let mut bytes = 0;
     for (queue, &from) in (0..args.threads).zip(starts) {
         let (count, sum) = read_queue(store, queue, from, verified)?;
         messages += count;
@@ -221,16 +224,18 @@ fn read_queue(
     mut from: QueueOffset,
     verified: bool,
 ) -> Result<(u64, u64)> {
-    let (mut messages, mut bytes) = (0, 0);
+    let mut messages = 0;
+    let mut bytes = 0;
     loop {
         let batch = store.read(TOPIC, queue, from, ReadLimits::default())?;
         if batch.status() != ReadStatus::Found {
             return Ok((messages, bytes));
         }
         for stored in batch.iter() {
-            bytes += match verified {
-                true => u64::from(stored.decode_verified()?.size()),
-                false => stored.bytes().len() as u64,
+            bytes += if verified {
+                u64::from(stored.decode_verified()?.size())
+            } else {
+                stored.bytes().len() as u64
             };
             messages += 1;
         }
@@ -266,7 +271,8 @@ impl<'a> Figure<'a> {
 
     /// Prints the throughput.
     fn print(&self, output: &mut Output) -> Outcome<()> {
-        let (args, messages) = (self.args, self.messages);
+        let args = self.args;
+        let messages = self.messages;
         let rate = self.per_second(messages);
         let byte_rate = self.per_second(messages * self.size_bytes);
         if output.is_json() {
@@ -285,7 +291,8 @@ impl<'a> Figure<'a> {
         let size = HumanBytes(self.size_bytes).to_string();
         let rate = output
             .paint(Style::new().bold(), format_args!("{:>12}/s", HumanCount(rate).to_string()));
-        let (name, bytes) = (self.name, HumanBytes(byte_rate).to_string());
+        let name = self.name;
+        let bytes = HumanBytes(byte_rate).to_string();
         let settings = self.settings();
         output.styled_line(format_args!("{name:<14} {size:>10} {rate} {bytes:>12}/s{settings}"))
     }

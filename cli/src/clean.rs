@@ -133,7 +133,8 @@ impl Round {
 
     fn print(&self, is_dry: bool, output: &mut Output) -> Outcome<()> {
         self.table().write(output)?;
-        let (bytes, start) = (HumanBytes(self.bytes()), self.start);
+        let bytes = HumanBytes(self.bytes());
+        let start = self.start;
         let deleted = counted(self.deleted as u64, "segment");
         let verb = if is_dry { "would be deleted" } else { "deleted" };
         let then = if is_dry { "would start" } else { "starts" };

@@ -154,9 +154,11 @@ const KEYS: [(Key, Setter); 25] = [
         number(text, 1..=65_535, |port| host.set_port(port.try_into().expect("it was clamped")))
     }),
     // DLedger keeps its log in another place, so opening would create a second, empty store.
-    ("enableDLegerCommitLog", |_, text| match text.eq_ignore_ascii_case("true") {
-        true => Err(Problem::Refused("false: DLedger commit logs are not supported".into())),
-        false => boolean(text, &mut false),
+    ("enableDLegerCommitLog", |_, text| {
+        if text.eq_ignore_ascii_case("true") {
+            return Err(Problem::Refused("false: DLedger commit logs are not supported".into()));
+        }
+        boolean(text, &mut false)
     }),
     ("storeType", |values, text| match text.trim().to_ascii_lowercase().as_str() {
         "default" => Ok(()),
@@ -348,7 +350,8 @@ fn default_root(path: &Path) -> spanlog::Result<PathBuf> {
     let missing = || invalid(path, "storePathRootDir is missing".into());
     let root = std::env::home_dir().ok_or_else(missing)?.join("store");
     if !fs::read_dir(&root).is_ok_and(|mut entries| entries.next().is_some()) {
-        let (file, root) = (path.display(), root.display());
+        let file = path.display();
+        let root = root.display();
         log::warn!("{file}: storePathRootDir is not set, using RocketMQ's default {root}");
     }
     Ok(root)
@@ -370,10 +373,10 @@ fn number(text: &str, range: RangeInclusive<u32>, set: impl FnOnce(u32)) -> Resu
     let given: i32 = text.parse().map_err(|_| Problem::Ignored(expected))?;
     let number = given.max(0).unsigned_abs().clamp(*range.start(), *range.end());
     set(number);
-    match i64::from(number) == i64::from(given) {
-        true => Ok(()),
-        false => Err(Problem::Replaced(format!("{number}, the nearest valid value"))),
+    if i64::from(number) != i64::from(given) {
+        return Err(Problem::Replaced(format!("{number}, the nearest valid value")));
     }
+    Ok(())
 }
 
 fn percent(text: &str, range: RangeInclusive<u32>, ratio: &mut f64) -> Result<(), Problem> {
@@ -383,10 +386,10 @@ fn percent(text: &str, range: RangeInclusive<u32>, ratio: &mut f64) -> Result<()
 /// Java reads every other text than `true` as false.
 fn boolean(text: &str, flag: &mut bool) -> Result<(), Problem> {
     *flag = text.eq_ignore_ascii_case("true");
-    match *flag || text.trim().eq_ignore_ascii_case("false") {
-        true => Ok(()),
-        false => Err(Problem::Replaced("false, as a broker does".into())),
+    if !*flag && !text.trim().eq_ignore_ascii_case("false") {
+        return Err(Problem::Replaced("false, as a broker does".into()));
     }
+    Ok(())
 }
 
 /// Keeps the valid hours: a broker never deletes at the others.

@@ -228,7 +228,8 @@ fn rocksdb_store_is_opened_read_only() {
 /// Two paths to the same directory are the same entry.
 #[test]
 fn read_only_paths_are_resolved_before_comparison() {
-    let (old, link) = (std::env::current_dir().unwrap(), "/proc/self/cwd");
+    let old = std::env::current_dir().unwrap();
+    let link = "/proc/self/cwd";
     let old = old.display();
     let text = format!("storePathCommitLog=/a,{old}/\nreadOnlyCommitLogStorePaths={link}\n");
     let expected = [("/a".to_owned(), Role::ReadWrite), (link.to_owned(), Role::Draining)];

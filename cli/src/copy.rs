@@ -65,20 +65,21 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     run_steps(&mut verification, output)?;
     let is_whole = verification.report().records == records || !is_new;
     let is_sound = verification.is_sound() && is_whole;
-    match output.is_json() {
-        true => output.object(&json!({
+    if output.is_json() {
+        output.object(&json!({
             "root": args.to.to_string_lossy(),
             "records": records,
             "bytes": bytes,
             "segment_size": segment_size,
             "is_sound": is_sound,
-        }))?,
-        false => output.line(format_args!(
+        }))?;
+    } else {
+        output.line(format_args!(
             "copied {}, {}; the copy is {}",
             counted(records, "record"),
             HumanBytes(bytes),
             if is_sound { "valid" } else { "DAMAGED" }
-        ))?,
+        ))?;
     }
     if is_sound { Ok(()) } else { Err(Failure::damaged()) }
 }

@@ -195,11 +195,10 @@ impl Import {
         let text = read.map_err(|error| Failure::from(spanlog::Error::io("read", &name, error)))?;
         let cursors = rocketmq::parse(&text)?;
         modify(&self.store, output, &|store| store.set_cursors(&cursors))?;
-        match output.is_json() {
-            true => output.object(&json!({ "cursors": cursors.len() })),
-            false => {
-                output.line(format_args!("imported {}", counted(cursors.len() as u64, "cursor")))
-            }
+        if output.is_json() {
+            output.object(&json!({ "cursors": cursors.len() }))
+        } else {
+            output.line(format_args!("imported {}", counted(cursors.len() as u64, "cursor")))
         }
     }
 }
@@ -214,9 +213,10 @@ fn show(filter: &CursorFilter, output: &mut Output, text: &Show) -> Outcome<()> 
             && filter.name.as_ref().is_none_or(|name| *name == report.name)
     };
     let reports: Vec<_> = store.cursors()?.into_iter().filter(is_selected).collect();
-    match output.is_json() {
-        true => reports.iter().try_for_each(|report| output.object(report)),
-        false => text(&reports, output),
+    if output.is_json() {
+        reports.iter().try_for_each(|report| output.object(report))
+    } else {
+        text(&reports, output)
     }
 }
 

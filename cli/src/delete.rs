@@ -60,9 +60,10 @@ pub fn trim(args: &TrimArgs, output: &mut Output) -> Outcome<()> {
     let store = open(&args.store, output)?;
     let start = store.trim(Position::new(args.before))?;
     store.close()?;
-    match output.is_json() {
-        true => output.object(&json!({ "start": start })),
-        false => output.line(format_args!("the log starts at {start}")),
+    if output.is_json() {
+        output.object(&json!({ "start": start }))
+    } else {
+        output.line(format_args!("the log starts at {start}"))
     }
 }
 
@@ -71,8 +72,9 @@ pub fn topic(args: &DeleteTopicArgs, output: &mut Output) -> Outcome<()> {
     let store = open(&args.store, output)?;
     store.delete_topic(&args.topic)?;
     store.close()?;
-    match output.is_json() {
-        true => output.object(&json!({ "topic": args.topic })),
-        false => output.line(format_args!("deleted topic {}", args.topic)),
+    if output.is_json() {
+        output.object(&json!({ "topic": args.topic }))
+    } else {
+        output.line(format_args!("deleted topic {}", args.topic))
     }
 }

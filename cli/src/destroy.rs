@@ -48,7 +48,8 @@ pub fn run(args: &DestroyArgs, output: &mut Output) -> Outcome<()> {
         let root = target.root.to_string_lossy();
         return output.object(&json!({"destroyed": root, "segments": segments, "bytes": bytes}));
     }
-    let (root, bytes) = (target.root.display(), HumanBytes(bytes));
+    let root = target.root.display();
+    let bytes = HumanBytes(bytes);
     output.line(format_args!("destroyed {root}: {}, {bytes}", counted(segments as u64, "segment")))
 }
 
@@ -78,7 +79,8 @@ fn confirm(root: &Path, inspection: Option<&Inspection>) -> Outcome<()> {
     let directories = inspection.iter().flat_map(|inspection| &inspection.directories);
     let shown = |path: &Path| visible(&path.to_string_lossy());
     let paths: Vec<_> = directories.map(|row| format!("  {}\n", shown(&row.path))).collect();
-    let (paths, root) = (paths.concat(), shown(root));
+    let paths = paths.concat();
+    let root = shown(root);
     write!(stderr, "{root}: {what} in\n{paths}Type yes to destroy all of it: ").map_err(failed)?;
     stderr.flush().map_err(failed)?;
     let mut answer = String::new();

@@ -52,7 +52,8 @@ pub fn run(args: &DisksArgs, output: &mut Output) -> Outcome<()> {
         store.close()?;
     }
     let target = args.store.target()?;
-    let (retention, hours) = (target.options.retention, target.options.delete_hours);
+    let retention = target.options.retention;
+    let hours = target.options.delete_hours;
     let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
     let store = target.open_read_only(output)?;
     let inspection = store.inspect()?;

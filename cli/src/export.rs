@@ -212,13 +212,14 @@ impl Sink {
         let Self::File(path, mut file) = self else { return Ok(()) };
         let flushed = file.flush().and_then(|()| file.get_ref().sync_all());
         flushed.map_err(|error| Failure::file("write the file", &path, &error))?;
-        match output.is_json() {
-            true => output.object(&serde_json::json!({"messages": count})),
-            false => output.line(format_args!(
+        if output.is_json() {
+            output.object(&serde_json::json!({"messages": count}))
+        } else {
+            output.line(format_args!(
                 "exported {} to {}",
                 counted(count, "message"),
                 path.display()
-            )),
+            ))
         }
     }
 }

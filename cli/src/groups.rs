@@ -74,10 +74,7 @@ pub fn run(args: &GroupsArgs, output: &mut Output) -> Outcome<()> {
     let store = args.store.target()?.open_read_only(output)?;
     let queues = store.queues()?;
     let report = Report { topics: topics(&store, &queues)?, groups: groups(&store, &queues)? };
-    match output.is_json() {
-        true => output.object(&report),
-        false => print(report, output),
-    }
+    if output.is_json() { output.object(&report) } else { print(report, output) }
 }
 
 /// Requires: `queues` is ordered by topic.
@@ -91,7 +88,7 @@ fn topics(store: &Store, queues: &[QueueReport]) -> Result<Vec<Topic>> {
     let mut topics = Vec::new();
     for (topic, settings) in content[TABLE].as_object().into_iter().flatten() {
         let lengths =
-            of_topic(queues, topic).iter().map(|own| own.bounds.max.since(own.bounds.min));
+            of_topic(queues, topic).iter().map(|report| report.bounds.max.since(report.bounds.min));
         let queues = settings["readQueueNums"].as_u64().unwrap_or(0);
         topics.push(Topic { topic: topic.clone(), queues, messages: lengths.sum() });
     }
@@ -102,10 +99,11 @@ fn topics(store: &Store, queues: &[QueueReport]) -> Result<Vec<Topic>> {
 
 fn groups(store: &Store, queues: &[QueueReport]) -> Result<Vec<Group>> {
     let mut all = broker::read_live(store, offsets::FILE, rocketmq::parse)?.unwrap_or_default();
-    all.retain(|own| !is_system_topic(&own.topic));
+    all.retain(|report| !is_system_topic(&report.topic));
     all.sort_by(|a, b| a.name.cmp(&b.name));
     let group = |CursorOffsets { topic, name, offsets }| {
-        let progress = |own: &QueueReport| progress(store, own, offsets.get(&own.queue).copied());
+        let progress =
+            |report: &QueueReport| progress(store, report, offsets.get(&report.queue).copied());
         let queues: Vec<_> = of_topic(queues, &topic).iter().map(progress).collect();
         let lag = queues.iter().map(|queue| queue.lag).sum();
         let age_ms = queues.iter().filter_map(|queue| queue.age_ms).max();

@@ -47,7 +47,8 @@ pub struct HandOverArgs {
 pub fn run(args: &HandOverArgs, output: &mut Output) -> Outcome<()> {
     let mut target = args.store.target()?;
     // Without background threads, nothing is delivered or deleted.
-    (target.options.background, target.options.deliver) = (false, true);
+    target.options.background = false;
+    target.options.deliver = true;
     let conf = target.conf.take().map(with_index_size);
     if let Some(Conf { options, .. }) = &conf {
         target.options.index_slots = target.options.index_slots.or(options.index_slots);
@@ -65,7 +66,8 @@ pub fn run(args: &HandOverArgs, output: &mut Output) -> Outcome<()> {
             json!({"settings": settings, "changed_topics": topics, "changed_offsets": offsets});
         return output.object(&report);
     }
-    let (topics, offsets) = (counted(topics as u64, "topic"), counted(offsets as u64, "cursor"));
+    let topics = counted(topics as u64, "topic");
+    let offsets = counted(offsets as u64, "cursor");
     output
         .line(format_args!("# spanlog hand-over updated {topics} and the offsets of {offsets}"))?;
     output.bytes(settings::to_text(&settings).as_bytes())
@@ -97,7 +99,8 @@ fn check(store: &Store, conf: Option<Conf>) -> Outcome<Vec<Setting>> {
 /// Returns the numbers of changed topics and cursors. The lock of the store keeps a broker from
 /// starting in the meantime.
 fn write_files(store: &Store) -> Outcome<(usize, usize)> {
-    let (topics, offsets) = (Topics::of(store)?, Offsets::of(store)?);
+    let topics = Topics::of(store)?;
+    let offsets = Offsets::of(store)?;
     store.hand_over()?;
     store.wait_indexed()?;
     store.wait_keys_indexed()?;

@@ -48,10 +48,8 @@ pub struct ImportArgs {
 /// store.
 pub fn run(args: &ImportArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
-    let lines = match is_saved(&args.file) {
-        true => None,
-        false => Some(Lines::open(&args.file, MAX_LINE_BYTES)?),
-    };
+    let lines =
+        if is_saved(&args.file) { None } else { Some(Lines::open(&args.file, MAX_LINE_BYTES)?) };
     let store = args.store.target()?.open(output)?;
     let len = lines.as_ref().and_then(Lines::len_bytes);
     let bar = progress::bar(output.shows_progress(), Unit::Bytes, len, "importing");
@@ -72,9 +70,10 @@ pub fn run(args: &ImportArgs, output: &mut Output) -> Outcome<()> {
     bar.finish_and_clear();
     store.close()?;
     outcome.map_err(|failure| failure.during(format!("after {}", counted(count, "message"))))?;
-    match output.is_json() {
-        true => output.object(&json!({"messages": count})),
-        false => output.line(format_args!("imported {}", counted(count, "message"))),
+    if output.is_json() {
+        output.object(&json!({"messages": count}))
+    } else {
+        output.line(format_args!("imported {}", counted(count, "message")))
     }
 }
 

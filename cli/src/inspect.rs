@@ -49,9 +49,10 @@ pub fn run(args: &InspectArgs, output: &mut Output) -> Outcome<()> {
 
 fn positions(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
     let watermarks = inspection.watermarks;
-    let state = match inspection.was_clean {
-        true => "closed cleanly",
-        false => "in use by another process, or not closed cleanly",
+    let state = if inspection.was_clean {
+        "closed cleanly"
+    } else {
+        "in use by another process, or not closed cleanly"
     };
     output.heading(&format!("Store {}", inspection.root.display()))?;
     let len = HumanBytes(watermarks.appended.since(watermarks.start));
@@ -93,7 +94,8 @@ fn segments(inspection: &Inspection) -> Table {
 fn queues(inspection: &Inspection) -> Table {
     let mut table = Table::new(&["topic", ">queue", ">first", ">next", ">messages"]);
     for row in &inspection.queues {
-        let (min, max) = (row.bounds.min, row.bounds.max);
+        let min = row.bounds.min;
+        let max = row.bounds.max;
         let count = HumanCount(max.since(min));
         table.row([(&row.topic).into(), row.queue.into(), min.into(), max.into(), count.into()]);
     }

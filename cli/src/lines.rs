@@ -90,7 +90,9 @@ impl Lines {
             .spawn(move || read_chunks(source, &sender))
             .map_err(|error| Failure::other("start a thread", &error))?;
         let buffer = Vec::new();
-        let (start, searched, number) = (0, 0, 0);
+        let start = 0;
+        let searched = 0;
+        let number = 0;
         Ok(Self { name, chunks, buffer, start, searched, max_len, len, has_ended: false, number })
     }
 
@@ -115,7 +117,8 @@ impl Lines {
             }
             if self.has_ended {
                 let rest = self.buffer.split_off(self.start);
-                (self.start, self.searched) = (0, 0);
+                self.start = 0;
+                self.searched = 0;
                 self.buffer.clear();
                 return if rest.is_empty() { Ok(Event::End) } else { self.numbered(rest) };
             }
@@ -143,7 +146,8 @@ impl Lines {
         let error = spanlog::Error::new(spanlog::ErrorKind::TooLarge, text)
             .with_offset(len as u64)
             .with_limit(self.max_len);
-        let (line, name) = (self.number + 1, self.name.display());
+        let line = self.number + 1;
+        let name = self.name.display();
         Err(Failure::from(error).during(format!("line {line} of {name}")))
     }
 
@@ -155,7 +159,8 @@ impl Lines {
         };
         let end = self.searched + at;
         let line = self.buffer[self.start..end].to_vec();
-        (self.start, self.searched) = (end + 1, end + 1);
+        self.start = end + 1;
+        self.searched = end + 1;
         Some(line)
     }
 

@@ -48,16 +48,17 @@ pub fn run(args: &MapArgs, output: &mut Output) -> Outcome<()> {
     let Some(path) = &args.output else { return output.bytes(page.as_bytes()) };
     fs::write(path, &page).map_err(|error| Failure::file("write the map", path, &error))?;
     let segments = data.inspection.segments.len();
-    match output.is_json() {
-        true => output.object(&json!({
+    if output.is_json() {
+        output.object(&json!({
             "path": path.to_string_lossy(),
             "segments": segments,
             "bytes": page.len(),
-        })),
-        false => output.line(format_args!(
+        }))
+    } else {
+        output.line(format_args!(
             "wrote a map of {} to {}",
             counted(segments as u64, "segment"),
             path.display()
-        )),
+        ))
     }
 }

@@ -27,8 +27,9 @@ pub struct MetricsArgs {
 /// Runs `spanlog metrics`.
 pub fn run(args: &MetricsArgs, output: &mut Output) -> Outcome<()> {
     let metrics = args.store.target()?.open_read_only(output)?.metrics()?;
-    match output.is_json() {
-        true => output.object(&metrics),
-        false => metrics.metrics_text().lines().try_for_each(|line| output.line(line)),
+    if output.is_json() {
+        output.object(&metrics)
+    } else {
+        metrics.metrics_text().lines().try_for_each(|line| output.line(line))
     }
 }

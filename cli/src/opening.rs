@@ -107,7 +107,8 @@ impl Target {
         let store = store?;
         let len = store.options().segment_size;
         if self.has_segment_size && requested != 0 && len != requested {
-            let (requested, len) = (HumanBytes(requested), HumanBytes(len));
+            let requested = HumanBytes(requested);
+            let len = HumanBytes(len);
             log::warn!(
                 "--segment-size {requested} is ignored: the segments of this store have {len}"
             );

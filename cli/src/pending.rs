@@ -100,14 +100,19 @@ pub fn run(args: &PendingArgs, output: &mut Output) -> Outcome<()> {
         }
         Action::Cancel { topic, key, store } => {
             let count = change(store, output, |store| store.cancel(topic, key))?;
-            match output.is_json() {
-                true => output.object(&json!({ "canceled": count })),
-                false => output.line(format!("canceled {}", counted(count as u64, "message"))),
+            if output.is_json() {
+                output.object(&json!({ "canceled": count }))
+            } else {
+                output.line(format!("canceled {}", counted(count as u64, "message")))
             }
         }
         Action::Deliver(store) => change(store, output, deliver),
-        Action::Commit(own) => change(&own.store, output, |store| store.commit(&own.id)),
-        Action::Rollback(own) => change(&own.store, output, |store| store.rollback(&own.id)),
+        Action::Commit(decision) => {
+            change(&decision.store, output, |store| store.commit(&decision.id))
+        }
+        Action::Rollback(decision) => {
+            change(&decision.store, output, |store| store.rollback(&decision.id))
+        }
         Action::HandOver(store) => change(store, output, Store::hand_over),
     }
 }
@@ -119,7 +124,8 @@ fn change<T>(
 ) -> Outcome<T> {
     let mut target = args.target()?;
     // Without background threads, only `work` can deliver. Closing updates the files of a broker.
-    (target.options.background, target.options.deliver) = (target.options.shared, true);
+    target.options.background = target.options.shared;
+    target.options.deliver = true;
     let store = target.open_existing(output)?;
     let result = work(&store)?;
     store.close()?;
@@ -137,7 +143,8 @@ fn print(messages: Vec<ParkedMessage>, time: &'static str, output: &mut Output) 
     }
     let mut table = Table::new(&[time, "topic", "queue", "position", "id", "keys"]);
     for ParkedMessage { id, topic, queue, keys, time_ms, position } in messages {
-        let (queue, position) = (queue.to_string(), position.to_string());
+        let queue = queue.to_string();
+        let position = position.to_string();
         table.row([time_text(time_ms), topic, queue, position, id, keys.join(" ")].map(Cell::from));
     }
     table.write(output)

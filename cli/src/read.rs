@@ -130,7 +130,9 @@ pub fn run(args: &ReadArgs, output: &mut Output) -> Outcome<()> {
         (None, None) => Begin::First,
     };
     let ReadArgs { shown, verify, summary, tags, condition, .. } = args;
-    let (verify, summary, condition) = (*verify, *summary, condition.as_ref());
+    let verify = *verify;
+    let summary = *summary;
+    let condition = condition.as_ref();
     Reading { shown, begin, tags, condition, verify, summary }.run(output)
 }
 
@@ -285,7 +287,8 @@ impl Tally {
                 "elapsed_ms": u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
             }));
         }
-        let (messages, bytes) = (counted(self.messages, "message"), HumanBytes(self.body_bytes));
+        let messages = counted(self.messages, "message");
+        let bytes = HumanBytes(self.body_bytes);
         let queues = counted(queues as u64, "consume queue");
         let seconds = elapsed.as_secs_f64();
         let checked = match (is_verified, self.damaged + self.offline) {

@@ -82,6 +82,7 @@ fn lines(recovery: &Recovery, changes: bool) -> Vec<(&'static str, String)> {
 }
 
 fn damaged(row: &Damaged) -> String {
-    let (start, end) = (row.range.start, row.range.end);
+    let start = row.range.start;
+    let end = row.range.end;
     format!("positions {start} to {end} in {}: {}", row.path.display(), row.reason)
 }

@@ -79,9 +79,10 @@ pub fn run(args: &RepairArgs, output: &mut Output) -> Outcome<()> {
         done.saved.extend(repaired?);
         (verification, plan) = verify_and_plan(&target, output)?;
     }
-    match output.is_json() {
-        true => output.object(&to_json(args.apply, &done, &verification, &plan))?,
-        false => print_end(args.apply, &done, &verification, &plan, output)?,
+    if output.is_json() {
+        output.object(&to_json(args.apply, &done, &verification, &plan))?;
+    } else {
+        print_end(args.apply, &done, &verification, &plan, output)?;
     }
     let needs_repair = !plan.is_empty() || !verification.is_sound();
     if needs_repair { Err(Failure::damaged()) } else { Ok(()) }

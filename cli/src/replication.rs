@@ -103,7 +103,8 @@ pub fn summary(report: &Replication) -> String {
     };
     let address = report.address.as_ref().map(|address| format!(", listening on {address}"));
     let problem = report.problem.as_ref().map(|problem| format!(": {problem}"));
-    let (address, problem) = (address.unwrap_or_default(), problem.unwrap_or_default());
+    let address = address.unwrap_or_default();
+    let problem = problem.unwrap_or_default();
     format!("{role}, epoch {}{address}{problem}", report.epoch)
 }
 
@@ -128,8 +129,8 @@ fn print(report: &Replication, output: &mut Output) -> Outcome<()> {
     let mut table = Table::new(&["address", "kind", "counted", ">position", ">lag in bytes"]);
     for FollowerReport { address, position, is_rocketmq, is_counted } in &report.followers {
         let kind = if *is_rocketmq { "RocketMQ" } else { "spanlog" };
-        let (counts, lag) =
-            (if *is_counted { "yes" } else { "no" }, report.flushed.since(*position));
+        let counts = if *is_counted { "yes" } else { "no" };
+        let lag = report.flushed.since(*position);
         table.row([address.into(), kind.into(), counts.into(), position.into(), lag.into()]);
     }
     table.write(output)

@@ -62,7 +62,8 @@ struct Server<'a> {
 
 /// Runs `spanlog serve`.
 pub fn run(args: &ServeArgs, output: &mut Output) -> Outcome<()> {
-    let (interrupt, mut target) = (Interrupt::listen()?, args.store.target()?);
+    let interrupt = Interrupt::listen()?;
+    let mut target = args.store.target()?;
     target.options = target.options.shared(true).deliver(true);
     let mut server = Server { target, interrupt, output, printed: String::new() };
     let mut next = Some(server.open()?);
@@ -77,10 +78,11 @@ pub fn run(args: &ServeArgs, output: &mut Output) -> Outcome<()> {
 impl Server<'_> {
     fn open(&mut self) -> Outcome<Store> {
         let store = self.target.clone().open(self.output)?;
-        let (report, listen) = (store.replication()?, &mut self.target.options.peer_listen);
+        let report = store.replication()?;
+        let listen = &mut self.target.options.peer_listen;
         match (*listen, &report.address) {
             // The port that the system has chosen stays the same.
-            (Some(own), Some(bound)) if own.port() == 0 => *listen = bound.parse().ok(),
+            (Some(address), Some(bound)) if address.port() == 0 => *listen = bound.parse().ok(),
             (Some(_), None) => log::warn!("not listening until the owner of the store ends"),
             _ => {}
         }
@@ -119,7 +121,8 @@ impl Server<'_> {
     }
 
     fn print(&mut self, report: &Replication) -> Outcome<()> {
-        let (line, output) = (summary(report), &mut *self.output);
+        let line = summary(report);
+        let output = &mut *self.output;
         if line == self.printed {
             return Ok(());
         }

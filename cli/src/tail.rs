@@ -34,6 +34,7 @@ pub struct TailArgs {
 /// Runs `spanlog tail`.
 pub fn run(args: &TailArgs, output: &mut Output) -> Outcome<()> {
     let begin = Begin::Last(args.last);
-    let (shown, tags) = (&args.shown, &args.tags);
+    let shown = &args.shown;
+    let tags = &args.tags;
     Reading { shown, begin, tags, condition: None, verify: false, summary: false }.run(output)
 }

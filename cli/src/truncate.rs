@@ -39,7 +39,8 @@ pub struct TruncateArgs {
 
 /// Runs `spanlog truncate`.
 pub fn run(args: &TruncateArgs, output: &mut Output) -> Outcome<()> {
-    let (target, at) = (args.store.target()?, Position::new(args.at));
+    let target = args.store.target()?;
+    let at = Position::new(args.at);
     let store = target.clone().open_read_only(output)?;
     let end = store.watermarks()?.appended;
     let records = count_records(&store, at, end)?;
@@ -55,15 +56,17 @@ pub fn run(args: &TruncateArgs, output: &mut Output) -> Outcome<()> {
             .object(&json!({"applied": args.apply, "range": at..end, "records": records}));
     }
     let removed = format!("{} from position {at} to {end}", counted(records, "record"));
-    match args.apply {
-        true => output.line(format_args!("removed {removed}")),
-        false => output.line(format_args!("would remove {removed}: run the command with --apply")),
+    if args.apply {
+        output.line(format_args!("removed {removed}"))
+    } else {
+        output.line(format_args!("would remove {removed}: run the command with --apply"))
     }
 }
 
 /// Counts the records from `position` to `end`. Fails unless a record or padding begins there.
 fn count_records(store: &Store, mut position: Position, end: Position) -> Outcome<u64> {
-    let (len, mut records) = (store.options().segment_size, 0);
+    let len = store.options().segment_size;
+    let mut records = 0;
     while position != end {
         let rest = len - position.get() % len;
         if is_padding(&store.read_log(position, PADDING_BYTES as usize)?, rest) {

@@ -58,10 +58,10 @@ pub fn run(args: &VerifyArgs, output: &mut Output) -> Outcome<()> {
     if !output.is_json() {
         print_summary(verification.report(), began, output)?;
     }
-    match verification.is_sound() {
-        true => Ok(()),
-        false => Err(Failure::damaged()),
+    if !verification.is_sound() {
+        return Err(Failure::damaged());
     }
+    Ok(())
 }
 
 /// Returns the finding for a corrupt registry. Without the registry, the directories of the store
@@ -96,18 +96,17 @@ pub fn run_steps(verification: &mut Verification, output: &Output) -> Outcome<()
 
 /// Prints the findings, or everything in JSON.
 fn print(report: &VerificationReport, output: &mut Output) -> Outcome<()> {
-    match output.is_json() {
-        true => output.object(report),
-        false => report.findings.iter().try_for_each(|finding| print_finding(finding, output)),
+    if output.is_json() {
+        output.object(report)
+    } else {
+        report.findings.iter().try_for_each(|finding| print_finding(finding, output))
     }
 }
 
 /// Prints a finding as text.
 pub fn print_finding(finding: &Finding, output: &mut Output) -> Outcome<()> {
-    let (word, color) = match finding.is_damage {
-        true => ("damage", AnsiColor::Red),
-        false => ("note", AnsiColor::Yellow),
-    };
+    let (word, color) =
+        if finding.is_damage { ("damage", AnsiColor::Red) } else { ("note", AnsiColor::Yellow) };
     let style = Style::new().bold().fg_color(Some(color.into()));
     let word = output.paint(style, format!("{word:<6}"));
     output.styled_line(format_args!("{word}  {}", visible(&finding.to_string())))

@@ -74,7 +74,8 @@ fn report(what: &str, queue: &Queue) -> spanlog::Result<()> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or("?");
     let files = stat.segments * stat.segment_size / MIB;
-    let (pushed, committed) = (stat.pushed, stat.pushed - stat.records);
+    let pushed = stat.pushed;
+    let committed = stat.pushed - stat.records;
     print!("{what}: pushed {pushed}, committed {committed}, {} MiB pending", stat.bytes / MIB);
     println!(" in {files} MiB of files; resident {}", resident.trim());
     Ok(())

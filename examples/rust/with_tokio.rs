@@ -29,7 +29,8 @@ async fn produce(queue: &Queue) -> Result {
 async fn forward(queue: &Queue, store: &Store) -> Result {
     // SAFETY: the descriptor stays open and the same for as long as its owner exists.
     let ready = unsafe { AsyncFd::register(queue.reader("forward")?) }.map_err(io::Error::from)?;
-    let (reader, mut count) = (ready.get_ref(), 0);
+    let reader = ready.get_ref();
+    let mut count = 0;
     while count < COUNT {
         ready.readable().await?.clear_ready();
         while let Some(record) = reader.pop(Duration::ZERO)? {

@@ -209,7 +209,8 @@ pub fn properties(data: &[u8]) {
 pub fn slots(data: &[u8]) {
     let mut page = data.to_vec();
     page.resize(Slots::LEN as usize, 0);
-    let (disk, path) = (MemDisk::new(), Path::new("/page"));
+    let disk = MemDisk::new();
+    let path = Path::new("/page");
     disk.write(path, &page);
     let Ok((mut slots, newest)) = Slots::open_or_create(&disk, path) else { return };
     let valid = decode_slots(data).into_iter().flatten().flatten();
@@ -225,7 +226,8 @@ pub fn slots(data: &[u8]) {
 /// Opens a store whose cursors have arbitrary progress. A consumer must be able to continue, or get
 /// an error.
 pub fn cursors(data: &[u8]) {
-    let (disk, path) = (Arc::new(MemDisk::new()), Path::new("/store/.spanlog/progress"));
+    let disk = Arc::new(MemDisk::new());
+    let path = Path::new("/store/.spanlog/progress");
     let open = || {
         let clock = Arc::new(Clock::manual(1_700_000_000_000));
         Store::open_on(Arc::clone(&disk) as Arc<dyn Disk>, clock, "/store", options())

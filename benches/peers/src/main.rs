@@ -89,7 +89,8 @@ impl Process {
             }
             assert_eq!(self.run("read")?, 5 * sizes.count, "{} lost messages", self.name);
         }
-        let (start, mut count) = (Instant::now(), 0);
+        let start = Instant::now();
+        let mut count = 0;
         while start.elapsed() < sizes.sample {
             if command == "read" {
                 count += self.run("read")?;
@@ -125,7 +126,8 @@ fn measure(dir: &Path, sizes: &Sizes) -> Outcome<Vec<Vec<f64>>> {
         fs::remove_dir_all(dir)?;
     }
     let processes: Outcome<Vec<_>> = STORES.iter().map(|(name, _)| Process::start(name)).collect();
-    let (mut processes, mut medians) = (processes?, Vec::new());
+    let mut processes = processes?;
+    let mut medians = Vec::new();
     for (case, (label, command, _)) in CASES.iter().enumerate() {
         let mut samples = vec![Vec::new(); STORES.len()];
         // The first round warms up.

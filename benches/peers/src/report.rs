@@ -91,7 +91,8 @@ fn replace_section(page: &str, section: &str) -> String {
 
 /// Returns an SVG image with a horizontal bar for each store and case.
 fn chart(rates: &[Vec<f64>]) -> String {
-    let (mut y, mut bars) = (0, String::new());
+    let mut y = 0;
+    let mut bars = String::new();
     for ((case, ..), rates) in CASES.iter().zip(rates) {
         let max = rates.iter().copied().fold(0.0, f64::max);
         y += 40;
@@ -99,7 +100,9 @@ fn chart(rates: &[Vec<f64>]) -> String {
         for ((_, label), rate) in STORES.iter().zip(rates) {
             y += 22;
             let class = if label.starts_with("spanlog") { "spanlog" } else { "peer" };
-            let (top, width, value) = (y - 13, 1.0 + rate / max * 400.0, rate / 1e6);
+            let top = y - 13;
+            let width = 1.0 + rate / max * 400.0;
+            let value = rate / 1e6;
             bars += &format!(
                 "<text x=\"32\" y=\"{y}\">{label}</text>\
                  <rect class=\"{class}\" x=\"250\" y=\"{top}\" width=\"{width:.0}\" height=\"16\"/>\

@@ -37,7 +37,8 @@ trait Peer {
 
 /// Executes commands from standard input.
 pub fn serve(name: &str) -> Outcome<()> {
-    let (mut body, mut peer): (Vec<u8>, Option<Box<dyn Peer>>) = (Vec::new(), None);
+    let mut body: Vec<u8> = Vec::new();
+    let mut peer: Option<Box<dyn Peer>> = None;
     for line in stdin().lines() {
         let line = line?;
         let (command, rest) = line.split_once(' ').unwrap_or((&line, ""));
@@ -115,7 +116,8 @@ impl Peer for Queue {
     fn read(&mut self, copy: &mut [u8]) -> Outcome<u64> {
         // A new reader starts at the oldest record.
         let reader = self.reader("peers")?;
-        let (mut batch, mut count) = (QueueBatch::new(), 0);
+        let mut batch = QueueBatch::new();
+        let mut count = 0;
         while reader.pop_into(&mut batch, 1000, u64::MAX, Duration::ZERO)? > 0 {
             batch.iter().for_each(|record| copy.copy_from_slice(record.payload));
             count += batch.len() as u64;
@@ -170,7 +172,8 @@ impl Peer for Lmdb {
     }
 
     fn read(&mut self, copy: &mut [u8]) -> Outcome<u64> {
-        let (transaction, mut count) = (self.0.read_txn()?, 0);
+        let transaction = self.0.read_txn()?;
+        let mut count = 0;
         for entry in self.1.iter(&transaction)? {
             copy.copy_from_slice(entry?.1);
             count += 1;
@@ -205,7 +208,8 @@ impl Peer for Connection {
 
     fn read(&mut self, copy: &mut [u8]) -> Outcome<u64> {
         let mut select = self.prepare("SELECT body FROM messages ORDER BY id")?;
-        let (mut rows, mut count) = (select.query([])?, 0);
+        let mut rows = select.query([])?;
+        let mut count = 0;
         while let Some(row) = rows.next()? {
             copy.copy_from_slice(row.get_ref(0)?.as_blob()?);
             count += 1;

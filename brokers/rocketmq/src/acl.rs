@@ -115,14 +115,16 @@ pub fn authorize_topic(name: &str, wanted: Permission) -> Reply<()> {
 
 /// Checks that the current request may consume as a member of a group.
 pub fn authorize_group(name: &str) -> Reply<()> {
-    authorize("group", name, |own| is_allowed(&own.group_perms, own.default_group_perm, name, SUB))
+    authorize("group", name, |account| {
+        is_allowed(&account.group_perms, account.default_group_perm, name, SUB)
+    })
 }
 
 fn authorize(kind: &str, name: &str, is_allowed: impl Fn(&Account) -> bool) -> Reply<()> {
-    match ACCOUNT.with(|account| account.as_deref().is_none_or(is_allowed)) {
-        true => Ok(()),
-        false => Err(Refusal::new(Code::Forbidden, format!("no permission for {kind} {name}"))),
+    if !ACCOUNT.with(|account| account.as_deref().is_none_or(is_allowed)) {
+        return Err(Refusal::new(Code::Forbidden, format!("no permission for {kind} {name}")));
     }
+    Ok(())
 }
 
 impl TryFrom<String> for Permission {

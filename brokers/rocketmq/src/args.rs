@@ -82,7 +82,8 @@ fn parse_settings<T: Settings>(
     set: impl Fn(&mut T, (&str, Option<&str>)) -> Parsed<()>,
 ) -> Parsed<(String, T)> {
     let mut parts = text.split(',');
-    let (name, mut settings) = (parts.next().unwrap_or_default(), T::default());
+    let name = parts.next().unwrap_or_default();
+    let mut settings = T::default();
     T::check_name(name).map_err(|refusal| refusal.text)?;
     for part in parts {
         let setting = part.split_once('=').map_or((part, None), |(key, value)| (key, Some(value)));

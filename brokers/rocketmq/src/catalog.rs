@@ -56,10 +56,10 @@ impl Settings for Topic {
 
     fn check_name(name: &str) -> Reply<()> {
         check_topic(name).map_err(Refusal::invalid_as(Code::IllegalTopic))?;
-        match is_system_topic(name) || name.starts_with(RETRY_PREFIX) {
-            true => Err(Refusal::new(Code::IllegalTopic, format!("{name} is a system topic"))),
-            false => Ok(()),
+        if is_system_topic(name) || name.starts_with(RETRY_PREFIX) {
+            return Err(Refusal::new(Code::IllegalTopic, format!("{name} is a system topic")));
         }
+        Ok(())
     }
 }
 

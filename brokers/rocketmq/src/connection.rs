@@ -39,7 +39,7 @@ pub struct Connection {
 
 /// Bytes that count towards a total until this is dropped.
 pub struct Charge {
-    own: usize,
+    bytes: usize,
     total: Arc<AtomicUsize>,
 }
 
@@ -51,8 +51,14 @@ struct Counted {
 
 impl Connection {
     pub fn new(peer: SocketAddr) -> Self {
-        let (closed, authenticated, unsent, unanswered, reading) = Default::default();
-        Self { peer, closed, authenticated, unsent, unanswered, reading }
+        Self {
+            peer,
+            closed: CancellationToken::new(),
+            authenticated: Notify::new(),
+            unsent: Arc::default(),
+            unanswered: Arc::default(),
+            reading: Arc::default(),
+        }
     }
 
     /// Counts a part of a response until it is written to the socket or discarded.
@@ -81,27 +87,27 @@ impl Connection {
 
     /// Fails if there is no room for any response. Until then, a consumer can still acknowledge.
     pub fn check_unsent(&self) -> Result<(), Status> {
-        match self.unsent.load(Relaxed) < 4 * MAX_UNSENT_BYTES {
-            true => Ok(()),
-            false => Err(Status::resource_exhausted("too many responses are unread")),
+        if self.unsent.load(Relaxed) >= 4 * MAX_UNSENT_BYTES {
+            return Err(Status::resource_exhausted("too many responses are unread"));
         }
+        Ok(())
     }
 }
 
 impl Charge {
     fn new(total: &Arc<AtomicUsize>) -> Self {
-        Self { own: 0, total: Arc::clone(total) }
+        Self { bytes: 0, total: Arc::clone(total) }
     }
 
     /// Returns the new total.
     fn add(&mut self, len: usize) -> usize {
-        self.own += len;
+        self.bytes += len;
         self.total.fetch_add(len, Relaxed) + len
     }
 
     /// Counts a part of a request. Fails if the other requests have used up the limit.
     pub fn receive(&mut self, len: usize) -> Result<(), Status> {
-        if self.add(len) - self.own > MAX_UNANSWERED_BYTES {
+        if self.add(len) - self.bytes > MAX_UNANSWERED_BYTES {
             let text = format!("the unanswered requests exceed {MAX_UNANSWERED_BYTES} bytes");
             return Err(Status::resource_exhausted(text));
         }
@@ -111,7 +117,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.total.fetch_sub(self.own, Relaxed);
+        self.total.fetch_sub(self.bytes, Relaxed);
     }
 }
 

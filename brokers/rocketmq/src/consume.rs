@@ -89,9 +89,11 @@ impl Broker {
         subscription: &Arc<Subscription>,
         request: &ReceiveMessageRequest,
     ) -> Reply<(Vec<ProxyMessageExt>, Option<i64>)> {
-        let (subscription, connection) = (Arc::clone(subscription), CONNECTION.get());
+        let subscription = Arc::clone(subscription);
+        let connection = CONNECTION.get();
         let terms = (request.filter_expression.clone(), invisible_time(request)?);
-        let (limits, permit) = (read_limits(request.batch_size), connection.begin_read().await?);
+        let limits = read_limits(request.batch_size);
+        let permit = connection.begin_read().await?;
         let polling = Arc::clone(&subscription.polling).write_owned().await;
         self.blocking(move |broker| {
             let _permit = permit;
@@ -114,7 +116,8 @@ fn copy_valid(
     delivery: &Delivery,
     connection: &Connection,
 ) -> Vec<ProxyMessageExt> {
-    let (mut copies, mut blocked) = (Vec::new(), None);
+    let mut copies = Vec::new();
+    let mut blocked = None;
     for stored in delivery.iter() {
         if blocked == Some(stored.queue()) {
             continue;
@@ -145,9 +148,11 @@ fn time_until(due_ms: i64) -> Duration {
 
 /// Logs what the protocol cannot report to a consumer.
 fn report_losses(cursor: &Cursor, delivery: &Delivery) {
-    let (group, topic) = (cursor.name(), cursor.topic());
+    let group = cursor.name();
+    let topic = cursor.topic();
     for MissedRange { queue, offsets, .. } in delivery.missed() {
-        let (start, end) = (offsets.start, offsets.end);
+        let start = offsets.start;
+        let end = offsets.end;
         log::warn!("group {group} missed the deleted offsets {start}..{end} of {topic}/{queue}");
     }
     for (queue, error) in delivery.failures() {

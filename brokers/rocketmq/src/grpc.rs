@@ -149,8 +149,8 @@ impl Grpc {
             let status = Some(status(&Ok(())).into());
             return Ok(Response::new(v2::EndTransactionResponse { status }));
         }
-        let (client, id) =
-            (client_id(&request), request.get_ref().transaction_id.trim().to_owned());
+        let client = client_id(&request);
+        let id = request.get_ref().transaction_id.trim().to_owned();
         // The proxy requires this field, which older clients do not set.
         request.get_mut().set_source(v2::TransactionSource::SourceClient);
         self.broker.sessions.track_prepared_transaction(registration(&client, &id));

@@ -95,7 +95,8 @@ fn open_store(args: &Args) -> Outcome<Store> {
 
 fn stop_on_signal(broker: &Broker) -> io::Result<()> {
     for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
-        let (mut signal, shutdown) = (signal(kind)?, broker.shutdown.clone());
+        let mut signal = signal(kind)?;
+        let shutdown = broker.shutdown.clone();
         tokio::spawn(async move {
             signal.recv().await;
             shutdown.cancel();

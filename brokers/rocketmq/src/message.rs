@@ -53,7 +53,10 @@ pub fn for_consumer(stored: &Stored<'_>, connection: &Connection) -> Result<Prox
 
 /// Returns true if a producer has compressed the body.
 pub fn is_compressed(message: &v2::Message) -> bool {
-    message.system_properties.as_ref().is_some_and(|own| own.body_encoding() == v2::Encoding::Gzip)
+    message
+        .system_properties
+        .as_ref()
+        .is_some_and(|system| system.body_encoding() == v2::Encoding::Gzip)
 }
 
 /// Decompresses bodies, to at most `max_bytes` in total.

@@ -31,11 +31,13 @@ impl Broker {
         let subscription = self.subscription(&request.group, &request.target.topic).await?;
         let deadline = Instant::now() + request.long_polling_timeout.min(MAX_WAIT);
         loop {
-            let (changed, connection) = (subscription.changed(), CONNECTION.get());
-            let (own, permit) = (request.clone(), connection.begin_read().await?);
+            let changed = subscription.changed();
+            let connection = CONNECTION.get();
+            let pull = request.clone();
+            let permit = connection.begin_read().await?;
             let read = move |broker: &Self| {
                 let _permit = permit;
-                broker.read(&own, &connection)
+                broker.read(&pull, &connection)
             };
             let (messages, next) = self.blocking(read).await?;
             if next != request.offset || self.wait_until(deadline, changed).await.is_none() {
@@ -45,7 +47,8 @@ impl Broker {
     }
 
     fn read(&self, request: &PullMessageRequest, connection: &Connection) -> Reply<Pulled> {
-        let ((topic, queue), store) = (queue_of(&request.target), &self.store);
+        let (topic, queue) = queue_of(&request.target);
+        let store = &self.store;
         let from = QueueOffset::new(request.offset.cast_unsigned());
         let limits = read_limits(request.batch_size);
         let batch = match parse_filter(&request.filter_expression)? {
@@ -62,7 +65,8 @@ impl Broker {
         request: &QueryOffsetRequest,
     ) -> Reply<QueueOffset> {
         let (topic, queue) = queue_of(&request.target);
-        let (policy, time_ms) = (request.policy, request.timestamp_ms.unwrap_or(0));
+        let policy = request.policy;
+        let time_ms = request.timestamp_ms.unwrap_or(0);
         self.use_topic(&topic, SUB).await?;
         self.blocking(move |Self { store, .. }| {
             store.wait_indexed()?;

@@ -33,7 +33,8 @@ impl Broker {
         client: &str,
         entry: &SendMessageEntry,
     ) -> Reply<SendResult> {
-        let (message, peer) = (&entry.message, CONNECTION.with(|connection| connection.peer));
+        let message = &entry.message;
+        let peer = CONNECTION.with(|connection| connection.peer);
         if UNSUPPORTED.iter().any(|name| message.property(name).is_some()) {
             let text = "lite and priority messages are not supported";
             return Err(Refusal::new(Code::Unsupported, text));
@@ -89,7 +90,8 @@ impl Broker {
 
     /// Cancels a delayed message. Its recall handle is its id.
     pub async fn recall(self: &Arc<Self>, request: &RecallMessageRequest) -> Reply<()> {
-        let (topic, id) = (request.topic.to_string(), request.recall_handle.clone());
+        let topic = request.topic.to_string();
+        let id = request.recall_handle.clone();
         self.use_topic(&topic, PUB).await?;
         match self.blocking(move |broker| Ok(broker.store.cancel(&topic, &id)?)).await? {
             0 => Err(Refusal::new(Code::BadRequest, "the message was delivered or recalled")),
@@ -101,7 +103,8 @@ impl Broker {
 /// Jump consistent hash (Lamping and Veach, 2014). RocketMQ's proxy uses it too, so a message group
 /// stays in its queue when a store moves from one to the other.
 fn jump_hash(key: i64, buckets: u32) -> u32 {
-    let (mut state, mut bucket) = (key.cast_unsigned(), 0);
+    let mut state = key.cast_unsigned();
+    let mut bucket = 0;
     loop {
         state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
         let fraction = ((state >> 33) + 1) as f64 / f64::from(1u32 << 31);

@@ -127,7 +127,8 @@ fn body_bytes(frame: &[u8]) -> usize {
 fn fields(mut bytes: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     std::iter::from_fn(move || {
         let mut number = || prost::decode_length_delimiter(&mut bytes).ok();
-        let (key, len) = (number().filter(|key| key & 7 == 2)?, number()?);
+        let key = number().filter(|key| key & 7 == 2)?;
+        let len = number()?;
         Some((key, bytes.split_off(..len)?))
     })
 }

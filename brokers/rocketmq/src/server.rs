@@ -34,7 +34,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves clients until the broker shuts down, then answers the requests that have begun.
 pub async fn serve(listener: TcpListener, tls: Tls, grpc: Grpc, max_connections: NonZeroUsize) {
-    let (grpc, tasks) = (Arc::new(grpc), TaskTracker::new());
+    let grpc = Arc::new(grpc);
+    let tasks = TaskTracker::new();
     while let Some(accepted) = grpc.broker.shutdown.run_until_cancelled(listener.accept()).await {
         match accepted {
             Ok((_, peer)) if tasks.len() >= max_connections.get() => {
@@ -66,7 +67,8 @@ async fn serve_connection(
     socket.set_nodelay(true)?;
     let connection = Arc::new(Connection::new(socket.peer_addr()?));
     let _closed = connection.closed.drop_guard_ref();
-    let (shutdown, authenticated) = (&grpc.broker.shutdown, connection.authenticated.notified());
+    let shutdown = &grpc.broker.shutdown;
+    let authenticated = connection.authenticated.notified();
     let handshake = timeout(CLIENT_TIMEOUT, tls.accept(socket));
     let Some(stream) = shutdown.run_until_cancelled(handshake).await else { return Ok(()) };
     let service = service_fn(|request| {

@@ -129,7 +129,8 @@ impl SettingsPolicyProvider for Services {
 }
 
 fn producer_settings(max_body: u64) -> SettingsPolicyValues {
-    let (initial, max) = (Duration::from_millis(10), Duration::from_secs(1));
+    let initial = Duration::from_millis(10);
+    let max = Duration::from_secs(1);
     SettingsPolicyValues {
         max_body_size: max_body.try_into().unwrap_or(i32::MAX),
         retry_max_attempts: 3,
@@ -155,7 +156,8 @@ impl MessageService for Services {
         request: &'a proxy::SendMessageRequest,
     ) -> ProxyServiceFuture<'a, Vec<proxy::SendMessageResultEntry>> {
         Box::pin(async {
-            let (client, mut results) = (context.require_client_id()?, Vec::new());
+            let client = context.require_client_id()?;
+            let mut results = Vec::new();
             for entry in &request.messages {
                 let reply = self.0.send(client, entry).await;
                 let result = proxy::SendMessageResultEntry {
@@ -270,7 +272,8 @@ impl ConsumerService for Services {
             let status = status(&reply);
             let (messages, next_offset) = reply.unwrap_or((Vec::new(), request.offset));
             // Only the classic protocol has the bounds in its response.
-            let (min_offset, max_offset) = (0, 0);
+            let min_offset = 0;
+            let max_offset = 0;
             Ok(proxy::PullMessagePlan { status, messages, next_offset, min_offset, max_offset })
         })
     }

@@ -84,18 +84,18 @@ impl Subscription {
         // SAFETY: the descriptor stays open and the same for as long as the watch exists.
         let watch = unsafe { AsyncFd::register(cursor.watch()?) }
             .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
-        let (turn, polling, handles, cleared, leases) = Default::default();
-        let (is_fifo, last_used) = (group.fifo, Mutex::new(Instant::now()));
+        let is_fifo = group.fifo;
+        let last_used = Mutex::new(Instant::now());
         Ok(Self {
             cursor,
-            turn,
-            polling,
+            turn: tokio::sync::Mutex::default(),
+            polling: Arc::default(),
             is_fifo,
             options,
-            handles,
+            handles: Mutex::default(),
             watch,
-            cleared,
-            leases,
+            cleared: Notify::new(),
+            leases: Mutex::default(),
             last_used,
         })
     }
@@ -103,7 +103,7 @@ impl Subscription {
     /// Returns a handle that polls on these terms. May wait for the disk.
     pub fn handle(&self, store: &Store, terms: &Terms) -> Reply<Arc<Cursor>> {
         let mut handles = self.handles.lock();
-        if let Some((_, handle)) = handles.iter().find(|(own, _)| key(own) == key(terms)) {
+        if let Some((_, handle)) = handles.iter().find(|(known, _)| key(known) == key(terms)) {
             return Ok(Arc::clone(handle));
         }
         let (tags, condition) = parse_filter(&terms.0)?;
@@ -175,8 +175,10 @@ impl Subscription {
             lease.is_held(sessions)
         });
         if !due.is_empty() {
-            let own = Arc::clone(self);
-            tokio::task::spawn_blocking(move || due.into_iter().for_each(|one| own.renew(one)));
+            let subscription = Arc::clone(self);
+            tokio::task::spawn_blocking(move || {
+                due.into_iter().for_each(|one| subscription.renew(one))
+            });
         }
     }
 
@@ -193,7 +195,8 @@ impl Subscription {
 impl Lease {
     pub fn new(client: &str, attempt: Option<&str>, connection: Arc<Connection>) -> Self {
         let now = Instant::now();
-        let (client, attempt) = (client.into(), attempt.map(Arc::from));
+        let client = client.into();
+        let attempt = attempt.map(Arc::from);
         Self { client, attempt, connection, delivered: now, renewed: now }
     }
 

@@ -123,7 +123,9 @@ fn redeliver(
     let end = offsets[&queue];
     let first = wanted.range((queue, bounds.min)..(queue, bounds.max)).next();
     let Some(&(_, offset)) = first.filter(|first| first.1.get() < end) else { return Ok(()) };
-    let (queues, visibility_ms, max_pending) = (Some(vec![queue]), u32::MAX.into(), 1 << 16);
+    let queues = Some(vec![queue]);
+    let visibility_ms = u32::MAX.into();
+    let max_pending = 1 << 16;
     let options = CursorOptions { queues, visibility_ms, max_pending, ..CursorOptions::default() };
     let cursor = store.cursor(name, topic, options)?;
     cursor.seek(Seek::Offset { queue, offset })?;

@@ -47,9 +47,10 @@ impl Tls {
     ) -> io::Result<Either<TlsStream<TcpStream>, TcpStream>> {
         let mut first = [0];
         socket.peek(&mut first).await?;
-        match self.is_required || first == [HANDSHAKE] {
-            true => self.acceptor.accept(socket).await.map(Either::Left),
-            false => Ok(Either::Right(socket)),
+        if self.is_required || first == [HANDSHAKE] {
+            self.acceptor.accept(socket).await.map(Either::Left)
+        } else {
+            Ok(Either::Right(socket))
         }
     }
 }

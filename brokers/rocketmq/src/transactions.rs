@@ -30,7 +30,8 @@ const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 impl Broker {
     /// Commits or rolls back a transaction. Repeating a decision succeeds.
     pub fn decide(&self, request: &EndTransactionRequest) -> Reply<()> {
-        let (topic, id) = (request.topic.to_string(), &request.transaction_id);
+        let topic = request.topic.to_string();
+        let id = &request.transaction_id;
         let is_commit = request.resolution == TransactionResolution::Commit;
         if self.acl.is_some() {
             self.check_topic_of(id, &topic)?;
@@ -78,7 +79,8 @@ impl Broker {
         client: String,
     ) -> (impl Fn(&TelemetryCommand) + use<>, impl Stream<Item = TelemetryCommand> + use<>) {
         let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_CHECKS);
-        let (broker, account) = (Arc::clone(self), ACCOUNT.get());
+        let broker = Arc::clone(self);
+        let account = ACCOUNT.get();
         let observe = move |reply: &TelemetryCommand| {
             let Some(mut topics) = published_topics(reply) else { return };
             if let Some(account) = &account {
@@ -88,11 +90,14 @@ impl Broker {
         };
         let broker = Arc::clone(self);
         let checks = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let checks = checks.filter_map(move |(transaction, topic)| {
-            let broker = Arc::clone(&broker);
-            // If retention has just moved the message, it is checked in the next round.
-            async move { broker.blocking(move |own| own.check(transaction, &topic)).await.ok() }
-        });
+        let checks =
+            checks.filter_map(move |(transaction, topic)| {
+                let broker = Arc::clone(&broker);
+                // If retention has just moved the message, it is checked in the next round.
+                async move {
+                    broker.blocking(move |broker| broker.check(transaction, &topic)).await.ok()
+                }
+            });
         (observe, checks)
     }
 
@@ -102,9 +107,11 @@ impl Broker {
         let view = MessageView::parse(&record)
             .map_err(|damage| Refusal::new(Code::MessageCorrupted, damage.to_string()))?;
         let mut message = to_protocol(&view)?;
-        let (resource_namespace, name) = (topic.namespace().into(), topic.name().into());
+        let resource_namespace = topic.namespace().into();
+        let name = topic.name().into();
         complete(&mut message, Some(v2::Resource { resource_namespace, name }));
-        let (message, transaction_id) = (Some(message), open.id);
+        let message = Some(message);
+        let transaction_id = open.id;
         let check = v2::RecoverOrphanedTransactionCommand { message, transaction_id };
         Ok(TelemetryCommand {
             status: Some(status(&Ok(())).into()),
@@ -129,7 +136,8 @@ fn published_topics(reply: &TelemetryCommand) -> Option<HashSet<ResourceIdentity
 
 /// The proxy exports this conversion only as a part of a response.
 fn to_protocol(view: &MessageView<'_>) -> Reply<v2::Message> {
-    let (status, messages) = (status(&Ok(())), vec![convert(view)?]);
+    let status = status(&Ok(()));
+    let messages = vec![convert(view)?];
     let plan = PullMessagePlan { status, messages, next_offset: 0, min_offset: 0, max_offset: 0 };
     match pull_message_response_iter(plan).next().and_then(|item| item.content) {
         Some(Content::Message(message)) => Ok(message),

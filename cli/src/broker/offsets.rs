@@ -47,7 +47,8 @@ impl Offsets {
 fn advance(offsets: &mut Object, cursor: &CursorReport) -> bool {
     let mut is_changed = false;
     for queue in &cursor.queues {
-        let (key, offset) = (queue.queue.to_string(), queue.acknowledged.get());
+        let key = queue.queue.to_string();
+        let offset = queue.acknowledged.get();
         if offsets.get(&key).and_then(Value::as_u64) < Some(offset) {
             offsets.insert(key, offset.into());
             is_changed = true;

@@ -19,7 +19,8 @@ pub type Setting = (&'static str, String);
 
 /// Returns the settings with which a broker loads the store.
 pub fn required(store: &Store, directories: &[DirectoryReport]) -> Outcome<Vec<Setting>> {
-    let (mut all, mut closed) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut closed = Vec::new();
     for directory in directories {
         all.push(absolute(&directory.path)?);
         if directory.role != Role::ReadWrite {

@@ -70,7 +70,9 @@ fn deserialize<T: DeserializeOwned>(text: &[u8]) -> Result<T> {
 /// Quotes all keys that are not quoted. Also returns the positions of the added quotes.
 fn quote_keys(text: &str) -> (String, Vec<usize>) {
     let is_word = |c: char| c.is_ascii_alphanumeric() || "+-._".contains(c);
-    let (mut json, mut quotes, mut rest) = (String::with_capacity(text.len()), Vec::new(), text);
+    let mut json = String::with_capacity(text.len());
+    let mut quotes = Vec::new();
+    let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let len = match first {
             '"' => string_len(rest),

@@ -91,7 +91,8 @@ fn lag_text(cursor: &CursorReport) -> String {
         let _ = write!(text, ", oldest {} s old", age / 1000);
     }
     for queue in cursor.queues.iter().take(MAX_QUEUES) {
-        let (at, end) = (queue.acknowledged, queue.bounds.max);
+        let at = queue.acknowledged;
+        let end = queue.bounds.max;
         let _ = write!(text, "\nqueue {}: offset {at} of {end}", queue.queue);
     }
     if cursor.queues.len() > MAX_QUEUES {

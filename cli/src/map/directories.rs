@@ -57,8 +57,8 @@ pub fn draw(data: &MapData) -> String {
     let mut out = "<div class=\"directories\">\n".to_owned();
     for directory in &data.inspection.directories {
         let segments = &data.inspection.segments;
-        let own = segments.iter().filter(|row| row.path.parent() == Some(&*directory.path));
-        draw_directory(data, directory, &own.collect::<Vec<_>>(), &mut out);
+        let contained = segments.iter().filter(|row| row.path.parent() == Some(&*directory.path));
+        draw_directory(data, directory, &contained.collect::<Vec<_>>(), &mut out);
     }
     out + "</div>\n"
 }
@@ -158,7 +158,8 @@ fn blocks(data: &MapData, segments: &[&SegmentReport], out: &mut String) {
     );
     let span = times(data);
     for (number, segment) in segments.iter().enumerate() {
-        let (x, y) = (number % columns * step, number / columns * step);
+        let x = number % columns * step;
+        let y = number / columns * step;
         let class = class(data, segment, span);
         let _ = writeln!(
             out,
@@ -199,7 +200,8 @@ fn shade(time: i64, first: i64, last: i64) -> i64 {
 }
 
 fn hover(data: &MapData, segment: &SegmentReport) -> String {
-    let (base, end) = (segment.base.get(), segment.base.get() + segment.len_bytes);
+    let base = segment.base.get();
+    let end = segment.base.get() + segment.len_bytes;
     let name = segment.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut text = format!("{name}\npositions {} to {}", HumanCount(base), HumanCount(end));
     if let Some(&time) = data.times.get(&base) {

@@ -151,7 +151,8 @@ fn name(label: &Label, y: f64, class: &str, out: &mut String) {
 fn bar(data: &MapData, scale: &Scale, y: f64, out: &mut String) {
     let watermarks = data.inspection.watermarks;
     let mut draw_range = |from: u64, to: u64, class: &str, name: &str| {
-        let (left, right) = (scale.x(from), scale.x(to));
+        let left = scale.x(from);
+        let right = scale.x(to);
         if from < to {
             let _ = writeln!(
                 out,
@@ -164,7 +165,8 @@ fn bar(data: &MapData, scale: &Scale, y: f64, out: &mut String) {
             );
         }
     };
-    let (start, flushed) = (watermarks.start.get(), watermarks.flushed.get());
+    let start = watermarks.start.get();
+    let flushed = watermarks.flushed.get();
     draw_range(start, flushed.max(start), "flushed", "flushed");
     draw_range(flushed.max(start), watermarks.appended.get(), "unflushed", "not yet flushed");
     for range in &data.inspection.offline {

@@ -85,7 +85,8 @@ fn queues(data: &MapData, out: &mut String) {
     *out += "<section>\n<h2>Consume queues</h2>\n<table>\n<tr><th>topic</th><th>queue</th>\
              <th>first</th><th>next</th><th>messages</th></tr>\n";
     for row in queues.iter().take(MAX_QUEUES) {
-        let (min, max) = (row.bounds.min, row.bounds.max);
+        let min = row.bounds.min;
+        let max = row.bounds.max;
         let _ = writeln!(
             out,
             "<tr><td>{}</td><td>{}</td><td>{min}</td><td>{max}</td><td>{}</td></tr>",

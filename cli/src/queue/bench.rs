@@ -61,7 +61,8 @@ fn measure(args: &BenchArgs, dir: &Path, output: &mut Output) -> Outcome<()> {
 }
 
 fn drain(queue: &Queue) -> Outcome<()> {
-    let (reader, mut batch) = (queue.reader("bench")?, QueueBatch::new());
+    let reader = queue.reader("bench")?;
+    let mut batch = QueueBatch::new();
     while reader.pop_into(&mut batch, 1000, 1 << 20, Duration::ZERO)? > 0 {
         batch.end().map_or(Ok(()), |end| reader.commit(end))?;
     }
@@ -85,7 +86,8 @@ fn print(
             "records_per_s": rate,
         }));
     }
-    let (count, bytes) = (HumanCount(rate).to_string(), HumanBytes(rate.saturating_mul(size)));
+    let count = HumanCount(rate).to_string();
+    let bytes = HumanBytes(rate.saturating_mul(size));
     let size = HumanBytes(size).to_string();
     output.line(format_args!("{name:<5} {size:>10} {count:>14}/s {bytes:>14}/s"))
 }

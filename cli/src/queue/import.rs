@@ -57,7 +57,8 @@ fn import(
     queue: &Queue,
     interrupt: &Interrupt,
 ) -> Outcome<(u64, u64)> {
-    let (mut records, mut bytes) = (0, 0);
+    let mut records = 0;
+    let mut bytes = 0;
     let mut batch = Vec::with_capacity(BATCH_RECORDS);
     loop {
         let record = source.next_record()?;

@@ -60,9 +60,10 @@ pub struct PeekArgs {
 /// Runs `spanlog queue pop`.
 pub fn run(args: &PopArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
-    let queue = match args.no_commit && args.wait.is_none() {
-        true => args.queue.open_read_only()?,
-        false => args.queue.open_existing()?,
+    let queue = if args.no_commit && args.wait.is_none() {
+        args.queue.open_read_only()?
+    } else {
+        args.queue.open_existing()?
     };
     let outcome = pop_all(args, &queue, &interrupt, output);
     close_after(&queue, outcome)
@@ -82,7 +83,8 @@ fn pop_all(
     }
     let reader = queue.reader(&args.reader)?;
     let mut left = args.count.unwrap_or(u64::MAX);
-    let (mut batch, mut flushed) = (QueueBatch::new(), Instant::now());
+    let mut batch = QueueBatch::new();
+    let mut flushed = Instant::now();
     while left > 0 && !interrupt.is_set() {
         let max = usize::try_from(left).unwrap_or(usize::MAX).min(BATCH_RECORDS);
         if !pop_batch(args, &reader, interrupt, &mut batch, max)? {
@@ -113,7 +115,8 @@ fn pop_batch(
     batch: &mut QueueBatch,
     max: usize,
 ) -> Outcome<bool> {
-    let (start, timeout) = (Instant::now(), Duration::from_millis(args.wait.unwrap_or(0)));
+    let start = Instant::now();
+    let timeout = Duration::from_millis(args.wait.unwrap_or(0));
     loop {
         let left = timeout.saturating_sub(start.elapsed());
         match retry_after_drop(|| {

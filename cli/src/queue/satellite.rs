@@ -90,7 +90,8 @@ impl SatelliteQueue {
     fn locate_records(&mut self, words: &[u64; 10], path: &Path) -> Result<()> {
         let corrupt = |text| Error::new(ErrorKind::Corrupt, text).at(path);
         let position = |at: usize| {
-            let (segment, offset) = (words[at], words[at + 1]);
+            let segment = words[at];
+            let offset = words[at + 1];
             let base = segment.checked_mul(self.segment_len.max(1))?;
             (offset <= self.segment_len).then(|| base.checked_add(offset)).flatten()
         };
@@ -107,7 +108,8 @@ impl SatelliteQueue {
         }
         // If more was committed than flushed, everything up to the commit is done, even if it is
         // invalid.
-        (self.at, self.end) = (committed, watermark.max(committed));
+        self.at = committed;
+        self.end = watermark.max(committed);
         let unflushed = writing - self.end;
         if self.parses(self.end, writing)? {
             self.past_watermark = (unflushed, 0);
@@ -146,7 +148,8 @@ impl SatelliteQueue {
     /// missing.
     fn read(&mut self, mut at: u64, mut bytes: &mut [u8]) -> Result<bool> {
         while !bytes.is_empty() {
-            let (number, offset) = (at / self.segment_len, at % self.segment_len);
+            let number = at / self.segment_len;
+            let offset = at % self.segment_len;
             let Some(file) = self.file(number)? else { return Ok(false) };
             let now = bytes.len().min((self.segment_len - offset) as usize);
             let (head, rest) = bytes.split_at_mut(now);
@@ -386,7 +389,8 @@ mod tests {
         (0..8).for_each(|number| source.push(&payload(number)));
         source.watermark = source.writing;
         source.open().unwrap();
-        let (dir, meta) = (Path::new("/pipe"), source.meta());
+        let dir = Path::new("/pipe");
+        let meta = source.meta();
         for bit in 0..meta.len() * 8 {
             let mut flipped = meta.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);

@@ -27,10 +27,7 @@ pub struct VerifyArgs {
 pub fn run(args: &StatArgs, output: &mut Output) -> Outcome<()> {
     let queue = args.queue.open_read_only()?;
     let stat = queue.stat()?;
-    let outcome = match output.is_json() {
-        true => output.object(&stat),
-        false => text(&stat, output),
-    };
+    let outcome = if output.is_json() { output.object(&stat) } else { text(&stat, output) };
     close_after(&queue, outcome)
 }
 

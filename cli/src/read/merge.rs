@@ -133,7 +133,9 @@ impl<'a> Merge<'a> {
     /// Creates a stream without queues. With `verify`, checksums are verified, and a message that
     /// cannot be read becomes [`Step::Failed`] instead of ending the stream.
     pub fn new(store: &'a Store, filter: &'a TagFilter, verify: bool) -> Self {
-        let (cursors, heads, empty) = (Vec::new(), BinaryHeap::new(), Vec::new());
+        let cursors = Vec::new();
+        let heads = BinaryHeap::new();
+        let empty = Vec::new();
         Self { store, filter, cursors, heads, empty, verify }
     }
 
@@ -165,7 +167,8 @@ impl<'a> Merge<'a> {
     }
 
     fn add(&mut self, row: &QueueReport, next: QueueOffset) {
-        let (topic, queue) = (row.topic.clone(), row.queue);
+        let topic = row.topic.clone();
+        let queue = row.queue;
         self.empty.push(self.cursors.len());
         self.cursors.push(Cursor { topic, queue, next, batch: None, returned: 0 });
     }
@@ -226,7 +229,8 @@ impl Cursor {
     fn fetch(&mut self, store: &Store, filter: &TagFilter) -> Result<Option<Position>> {
         loop {
             self.batch = None;
-            let (topic, queue) = (&self.topic, self.queue);
+            let topic = &self.topic;
+            let queue = self.queue;
             let limits = ReadLimits::default();
             let batch = store.read_filtered(topic, queue, self.next, filter, limits)?;
             let requested = std::mem::replace(&mut self.next, batch.next());

@@ -75,11 +75,18 @@ impl ClusterArgs {
     /// Keeps the store registered while `run` runs.
     pub fn while_registered<T>(&self, store: &Store, run: impl FnOnce() -> T) -> T {
         let Some(name) = &self.broker_name else { return run() };
-        let (cluster, is_done) = (&self.cluster, &AtomicBool::new(false));
+        let cluster = &self.cluster;
+        let is_done = &AtomicBool::new(false);
         thread::scope(|scope| {
             for name_server in &self.name_servers {
-                let (held, last) = Default::default();
-                let mut registrar = Registrar { store, name_server, cluster, name, held, last };
+                let mut registrar = Registrar {
+                    store,
+                    name_server,
+                    cluster,
+                    name,
+                    held: Default::default(),
+                    last: Default::default(),
+                };
                 let what = format!("register with {name_server}");
                 scope.spawn(move || repeat(&what, is_done, || registrar.step()));
             }

@@ -52,7 +52,8 @@ impl Connection {
     }
 
     fn send(&mut self, mut header: Value, body: &[u8]) -> io::Result<()> {
-        (header["language"], header["version"]) = ("OTHER".into(), VERSION.into());
+        header["language"] = "OTHER".into();
+        header["version"] = VERSION.into();
         let header = header.to_string();
         let lengths = [4 + header.len() + body.len(), header.len()];
         let [frame_len, header_len] = lengths.map(|len| (len as u32).to_be_bytes());
@@ -62,7 +63,8 @@ impl Connection {
     /// Returns the header and the body of the next frame.
     pub fn receive(&mut self) -> io::Result<(Value, Vec<u8>)> {
         // The top byte of the header's length is not 0 if the header is binary.
-        let (frame_len, header_len) = (self.read_len()?, self.read_len()?);
+        let frame_len = self.read_len()?;
+        let header_len = self.read_len()?;
         if frame_len > MAX_FRAME_BYTES || header_len.saturating_add(4) > frame_len {
             let text = "the frame is too long, or has no JSON header";
             return Err(io::Error::new(ErrorKind::InvalidData, text));

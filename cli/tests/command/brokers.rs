@@ -65,7 +65,8 @@ fn files_of_a_broker_are_extended_and_never_set_back() {
                 .map(|name| cli.path("store/config").join(name))
                 .map(|path| fs::read(path).unwrap())
         };
-        let (before, topics) = (files(), config(&cli, "topics.json"));
+        let before = files();
+        let topics = config(&cli, "topics.json");
         cli.run("hand-over --conf @/broker.conf").text_with_warnings();
         assert_eq!(files(), before);
 
@@ -77,8 +78,8 @@ fn files_of_a_broker_are_extended_and_never_set_back() {
         assert_eq!(offsets["offsetTable"]["Orders@billing"], billing);
         assert_eq!(offsets["offsetTable"]["Bulk@audit"]["3"], 30);
         assert_eq!(offsets["groupTopicMap"].is_object(), version == "v5");
-        let (mut expected, found) =
-            (topics["topicConfigTable"].clone(), config(&cli, "topics.json"));
+        let mut expected = topics["topicConfigTable"].clone();
+        let found = config(&cli, "topics.json");
         expected["Orders"]["readQueueNums"] = 6.into();
         assert_eq!(found["topicConfigTable"], expected);
         assert!(
@@ -181,7 +182,8 @@ fn groups_of_a_broker_are_shown_with_their_lag() {
         let mut groups = report["groups"].as_array().unwrap().iter();
         let billing =
             groups.find(|row| row["group"] == "billing" && row["topic"] == "Orders").unwrap();
-        let (done, behind) = (&billing["queues"][0], &billing["queues"][3]);
+        let done = &billing["queues"][0];
+        let behind = &billing["queues"][3];
         assert_eq!(
             [&billing["lag"], &done["lag"], &behind["offset"], &behind["lag"]],
             [16, 0, 2, 7]

@@ -76,7 +76,8 @@ fn query_finds_messages_by_key_id_and_tag() {
     let id = all[2]["properties"]["UNIQ_KEY"].as_str().unwrap();
     let by_id = cli.run(&format!("query --topic t --by id {id} --json")).objects();
     assert_eq!(by_id, [all[2].clone()]);
-    let (from, to) = (&all[3]["stored_ms"], &all[5]["stored_ms"]);
+    let from = &all[3]["stored_ms"];
+    let to = &all[5]["stored_ms"];
     let line = format!("query --topic t all --from-time {from} --to-time {to} --json");
     assert_eq!(bodies(&cli.run(&line).objects()), expected([5, 4, 3]));
     assert!(cli.run("query --topic t n4").text().contains("body 4"));

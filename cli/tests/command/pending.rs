@@ -10,7 +10,8 @@ use crate::run::Cli;
 fn filled() -> Cli {
     let cli = Cli::new();
     let root = cli.path("store");
-    let (disk, clock) = (Arc::new(OsDisk::new()), Arc::new(Clock::manual(1_700_000_000_000)));
+    let disk = Arc::new(OsDisk::new());
+    let clock = Arc::new(Clock::manual(1_700_000_000_000));
     let store = Store::open_on(disk, clock, root, Options::new().segment_size(1 << 16)).unwrap();
     store.append(&Message { delay_ms: 1, ..Message::new("t", 0, b"overdue") }).unwrap();
     for id in ["a", "b"] {

@@ -81,7 +81,8 @@ fn import_does_not_change_satellite_queue() {
     let cli = Cli::new();
     let dir = cli.path("satellite");
     fs::create_dir(&dir).unwrap();
-    let (mut segment, mut ends) = (Vec::new(), vec![0]);
+    let mut segment = Vec::new();
+    let mut ends = vec![0];
     for text in ["acknowledged", "flushed", "only written"] {
         segment.extend_from_slice(&word(text.len() as u64));
         segment.extend_from_slice(text.as_bytes());
@@ -111,7 +112,8 @@ fn inspecting_a_queue_respects_its_capacity() {
     cli.run_with("queue push --lines --segment-size 4KiB --capacity 16KiB", &lines(100)).text();
     assert!(segment_files(&cli) <= 4);
     for action in ["stat", "peek", "verify", "pop --count 1", "pop --no-commit"] {
-        let (ran, files) = (cli.run(&format!("queue {action}")), segment_files(&cli));
+        let ran = cli.run(&format!("queue {action}"));
+        let files = segment_files(&cli);
         assert!(ran.code == 0 && files <= 4, "{action}: {files} files, {ran:?}");
     }
 }

@@ -66,7 +66,7 @@ fn report(cli: &Cli) -> Value {
 }
 
 fn bodies(cli: &Cli) -> Vec<Value> {
-    cli.run("read --topic t --json").objects().iter().map(|own| own["body"].clone()).collect()
+    cli.run("read --topic t --json").objects().iter().map(|line| line["body"].clone()).collect()
 }
 
 /// Returns a store with three segments of 4096 bytes, each with one record.
@@ -80,7 +80,8 @@ fn three_segments() -> Cli {
 
 #[test]
 fn a_follower_copies_the_log_and_is_promoted() {
-    let (one, two) = (Cli::new(), Cli::new());
+    let one = Cli::new();
+    let two = Cli::new();
     let options = "--segment-size 64KiB --min-followers 1 --replication-timeout 10m";
     let leader = Server::start(&one, options);
     let follower = Server::start(&two, &format!("--peers {}", leader.address));
@@ -103,7 +104,8 @@ fn a_follower_copies_the_log_and_is_promoted() {
 
 #[test]
 fn serve_reopens_the_store_to_adopt_the_segment_length() {
-    let (one, two) = (Cli::new(), Cli::new());
+    let one = Cli::new();
+    let two = Cli::new();
     // Nothing listens on port 1, so the first node has no leader until it is promoted.
     let first = Server::start(&one, "--segment-size 4096 --peers 127.0.0.1:1");
     let second = Server::start(&two, &format!("--segment-size 64KiB --peers {}", first.address));
@@ -126,7 +128,8 @@ fn an_append_without_a_follower_is_unreplicated() {
 
 #[test]
 fn a_store_that_is_not_open_is_promoted_only_by_force() {
-    let (cli, leader) = (Cli::new(), three_segments());
+    let cli = Cli::new();
+    let leader = three_segments();
     let server = Server::start(&leader, "");
     Server::start(&cli, &format!("--peers {}", server.address)).stop("TERM");
     assert_eq!(cli.run("promote --json").error(3)["kind"], "invalid");

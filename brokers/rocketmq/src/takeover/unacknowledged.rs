@@ -83,7 +83,8 @@ impl<'a> Unacknowledged<'a> {
     }
 
     fn read_in_flight(&self) -> Result<Vec<(Pop, u64)>> {
-        let (mut delivered, mut acknowledged) = (HashSet::new(), HashSet::new());
+        let mut delivered = HashSet::new();
+        let mut acknowledged = HashSet::new();
         let is_revive = |topic: &str| topic.starts_with(REVIVE_PREFIX);
         self.visit_unconsumed(REVIVE_GROUP, is_revive, |view| {
             let revive: Revive = serde_json::from_slice(&view.body()?)
@@ -170,7 +171,8 @@ impl<'a> Unacknowledged<'a> {
     }
 
     fn first_unconsumed(&self, group: &str, topic: &str, queue: u32) -> QueueOffset {
-        let cursor = self.offsets.iter().find(|own| own.name == group && own.topic == topic);
+        let cursor =
+            self.offsets.iter().find(|cursor| cursor.name == group && cursor.topic == topic);
         let saved = cursor.and_then(|cursor| cursor.offsets.get(&queue));
         // The revive service saves the last offset that it processed, not the next one.
         let processed = u64::from(group == REVIVE_GROUP);

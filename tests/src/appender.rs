@@ -35,9 +35,10 @@ impl Plan {
     /// Returns options with three directories and small segments.
     #[must_use]
     pub fn options(&self) -> Options {
-        let durability = match self.group {
-            true => Durability::Group,
-            false => Durability::Async { interval_ms: 5, bytes: 50_000 },
+        let durability = if self.group {
+            Durability::Group
+        } else {
+            Durability::Async { interval_ms: 5, bytes: 50_000 }
         };
         let options = Options::new()
             .segment_size(32 * 1024)
@@ -163,7 +164,8 @@ impl Drop for Appender {
 #[must_use]
 pub fn stored_batches(store: &Store) -> (Acknowledged, Vec<u64>) {
     store.wait_indexed().unwrap();
-    let (mut stored_batches, mut incomplete) = (Acknowledged::new(), Vec::new());
+    let mut stored_batches = Acknowledged::new();
+    let mut incomplete = Vec::new();
     for queue in 0..QUEUES {
         let members = stored_batches_of(store, queue, &mut stored_batches);
         let is_incomplete =

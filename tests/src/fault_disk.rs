@@ -423,7 +423,8 @@ impl FaultDisk {
     }
 
     fn wrap(&self, inner: Arc<dyn File>, path: &Path) -> Arc<dyn File> {
-        let (disk, path) = (self.clone(), path.to_owned());
+        let disk = self.clone();
+        let path = path.to_owned();
         Arc::new(FaultFile { inner, disk, path, failed: AtomicBool::new(false) })
     }
 }

@@ -56,7 +56,8 @@ impl Golden {
         };
         let expected = json(&source.join("expected.json"));
         let size = |name: &str| config["set"][name].as_u64().map(|size| size as u32);
-        let (slots, entries) = (size("maxHashSlotNum"), size("maxIndexNum"));
+        let slots = size("maxHashSlotNum");
+        let entries = size("maxIndexNum");
         Self { root, paths, expected, slots, entries, _folder: folder }
     }
 

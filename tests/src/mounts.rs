@@ -39,10 +39,10 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     let output =
         Command::new(program).args(arguments).env("PATH", path).env("LC_ALL", "C").output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim())),
+    if !output.status.success() {
+        return Err(format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim()));
     }
+    Ok(())
 }
 
 fn utf8(path: &Path) -> &str {
@@ -75,7 +75,8 @@ impl Mount {
 
     /// Copies the device of a mounted image atomically. Requires: the image is on btrfs.
     pub fn copy_device(&self, number: u64) -> Result<(), String> {
-        let (device, copy) = (self.dir.with_extension("image"), self.copy(number));
+        let device = self.dir.with_extension("image");
+        let copy = self.copy(number);
         run("cp", &["--reflink=always", utf8(&device), utf8(&copy)])
     }
 
@@ -115,7 +116,8 @@ impl Mount {
     /// Remounts with other options, such as `ro`, or `abort`, which makes ext4 behave as after an
     /// I/O error.
     pub fn remount(&self, options: &str) -> Result<(), String> {
-        let (began, options) = (Instant::now(), format!("remount,{options}"));
+        let began = Instant::now();
+        let options = format!("remount,{options}");
         loop {
             match run("mount", &["-o", &options, utf8(&self.dir)]) {
                 // A child process of another test may hold this test's files until it calls exec.

@@ -50,7 +50,8 @@ impl Layout {
     pub fn new(root: &Path, paths: &[PathBuf], segment_len: u64, queue_file_len: u64) -> Self {
         let small = [("maxHashSlotNum", "50"), ("maxIndexNum", "200")];
         let settings = small.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let (root, paths) = (root.to_owned(), paths.to_vec());
+        let root = root.to_owned();
+        let paths = paths.to_vec();
         Self { root, paths, segment_len, queue_file_len, settings: settings.to_vec() }
     }
 

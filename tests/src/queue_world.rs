@@ -212,10 +212,7 @@ impl QueueWorld {
         }
         let odds = [0, 10, 128, 245, 255][self.rng.usize(..5)];
         let rng = &mut self.rng;
-        let mem = match power {
-            true => self.mem.crash(&mut || rng.u8(..) < odds),
-            false => self.mem.kill(),
-        };
+        let mem = if power { self.mem.crash(&mut || rng.u8(..) < odds) } else { self.mem.kill() };
         self.mem = Arc::new(mem);
         let sparse = self.rng.u8(..) < 25;
         self.disk = wrap_disk(&self.mem, self.silent_fault);

@@ -43,7 +43,8 @@ fn write(
     mut write_one: impl FnMut(u32) -> Result<(), Error>,
     others: impl Fn() -> Vec<Result<(), Error>>,
 ) -> (u32, u32) {
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     let mut write_many = |count: u32, shortage: Option<&dyn Shortage>| {
         for _ in 0..count {
             match write_one(accepted) {
@@ -77,13 +78,15 @@ fn write(
 /// Returns the number of messages that can be read.
 fn count(store: &Store) -> u32 {
     let limits = ReadLimits { max_messages: 10_000, max_bytes: 1 << 30 };
-    let (mut count, mut from) = (0, QueueOffset::ZERO);
+    let mut count = 0;
+    let mut from = QueueOffset::ZERO;
     loop {
         let batch = store.read("orders", 0, from, limits).unwrap();
         if batch.is_empty() {
             return count;
         }
-        (count, from) = (count + batch.len() as u32, batch.next());
+        count = count + batch.len() as u32;
+        from = batch.next();
     }
 }
 
@@ -94,7 +97,8 @@ fn check_store(home: &Path, durability: Durability, shortage: &mut dyn Shortage)
     let options = options.directory(home.join("a")).directory(home.join("b")).max_maps(8);
     let limits = ReadLimits { max_messages: 10_000, max_bytes: 1 << 30 };
     let one = ReadLimits { max_messages: 1, ..limits };
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     // The second round continues an existing log, and starts with the shortage.
     for before in [100, 0] {
         let store = Store::open(home.join("root"), options.clone()).unwrap();
@@ -120,7 +124,8 @@ fn check_store(home: &Path, durability: Durability, shortage: &mut dyn Shortage)
             ]
         };
         let (ok, errors) = write(shortage, before, write_one, others);
-        (accepted, refused) = (accepted + ok, refused + errors);
+        accepted = accepted + ok;
+        refused = refused + errors;
         store.flush().unwrap();
         store.wait_indexed().unwrap();
         let rows = store.disks().unwrap();
@@ -137,13 +142,15 @@ fn check_store(home: &Path, durability: Durability, shortage: &mut dyn Shortage)
 fn check_queue(home: &Path, durability: QueueDurability, shortage: &mut dyn Shortage) -> u32 {
     let options = QueueOptions::new().segment_size(SEGMENT_BYTES).durability(durability);
     let options = options.directory(home.join("a")).directory(home.join("b"));
-    let (mut accepted, mut refused) = (0, 0);
+    let mut accepted = 0;
+    let mut refused = 0;
     for before in [100, 0] {
         let queue = Queue::open(home.join("queue"), options.clone()).unwrap();
         let write_one = |number: u32| queue.push(&[number as u8; 5000]).map(drop);
         let others = || vec![queue.peek().map(drop), queue.flush()];
         let (ok, errors) = write(shortage, before, write_one, others);
-        (accepted, refused) = (accepted + ok, refused + errors);
+        accepted = accepted + ok;
+        refused = refused + errors;
         queue.flush().unwrap();
         queue.close().unwrap();
     }
@@ -174,13 +181,15 @@ pub fn check_all(shortage: &mut dyn Shortage) {
 /// explains, leave all files in place, and leave no thread or descriptor behind. After a clean
 /// close, the next successful open must report a clean close.
 pub fn check_openings(home: &Path, shortage: &dyn Shortage, set_limit: &dyn Fn(Option<u64>)) {
-    let (home, queue_home) = (home.join("store"), home.join("queue"));
+    let queue_home = home.join("queue");
+    let home = home.join("store");
     let options = Options::new().segment_size(SEGMENT_BYTES);
     let options = options.directory(home.join("a")).directory(home.join("b"));
     let queue_options = QueueOptions::new().segment_size(SEGMENT_BYTES);
     // Closing may also fail because of the shortage. Then the next open may not report a clean
     // close.
-    let (store_is_closed, queue_is_closed) = (Cell::new(false), Cell::new(false));
+    let store_is_closed = Cell::new(false);
+    let queue_is_closed = Cell::new(false);
     let with_store = |then: &dyn Fn(&Store)| {
         let store = Store::open(home.join("root"), options.clone())?;
         let was_closed = store_is_closed.replace(false);
@@ -225,7 +234,8 @@ fn check_opening(
 ) {
     let files = || small_store::files(&OsDisk::new(), home);
     wait_for_threads();
-    let (open_before, before) = (count_descriptors(), files());
+    let open_before = count_descriptors();
+    let before = files();
     for limit in 0.. {
         set_limit(Some(limit));
         let outcome = open();

@@ -87,8 +87,8 @@ pub fn numbers(store: &Store, queue: u32) -> Result<Vec<u32>, Error> {
 pub fn check(store: &Store, expected: std::ops::Range<u32>) {
     store.wait_indexed().expect("wait_indexed failed");
     for queue in 0..QUEUES {
-        let own: Vec<_> = expected.clone().filter(|number| number % QUEUES == queue).collect();
-        assert_eq!(numbers(store, queue).expect("read failed"), own, "queue {queue}");
+        let in_queue: Vec<_> = expected.clone().filter(|number| number % QUEUES == queue).collect();
+        assert_eq!(numbers(store, queue).expect("read failed"), in_queue, "queue {queue}");
     }
 }
 

@@ -28,8 +28,9 @@ fn write(store: &Store) -> Result<()> {
     for number in 0..8_usize {
         let body: Vec<u8> =
             (0..40 * number * number).map(|at| ((7 * at + number) % 256) as u8).collect();
-        let (tags, key, region) =
-            (format!("t{number}"), format!("k{number}"), format!("north-{number}"));
+        let tags = format!("t{number}");
+        let key = format!("k{number}");
+        let region = format!("north-{number}");
         let message = Message {
             tags: (number % 2 == 0).then_some(&*tags),
             keys: &[&key, "all"],

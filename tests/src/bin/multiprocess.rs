@@ -73,11 +73,11 @@ fn write(dir: &Path, segments: &str) -> Outcome {
 /// Returns a flag that is set when standard input is closed.
 fn watch_stdin() -> Arc<AtomicBool> {
     let flag = Arc::new(AtomicBool::new(false));
-    let own = Arc::clone(&flag);
+    let thread_flag = Arc::clone(&flag);
     thread::spawn(move || {
         // A read error also ends the wait.
         let _ = std::io::stdin().read_to_end(&mut Vec::new());
-        own.store(true, Ordering::Release);
+        thread_flag.store(true, Ordering::Release);
     });
     flag
 }
@@ -126,9 +126,11 @@ struct Reader {
 }
 
 fn read(dir: &Path, pause: &str) -> Outcome {
-    let (began, pause) = (Instant::now(), Duration::from_millis(pause.parse()?));
+    let began = Instant::now();
+    let pause = Duration::from_millis(pause.parse()?);
     let next = [QueueOffset::ZERO; QUEUES as usize];
-    let (store, ended) = (open(dir)?, [false; QUEUES as usize]);
+    let store = open(dir)?;
+    let ended = [false; QUEUES as usize];
     println!("open");
     let mut reader = Reader { store, next, ended, seen: 0, expired: 0, positions: Vec::new() };
     while !reader.ended.iter().all(|&ended| ended) {

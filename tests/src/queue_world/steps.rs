@@ -104,7 +104,8 @@ impl QueueWorld {
     }
 
     pub(super) fn pop(&mut self, at: usize) -> Checked {
-        let (max, bytes) = (self.rng.usize(1..8), self.rng.u64(1..20_000));
+        let max = self.rng.usize(1..8);
+        let bytes = self.rng.u64(1..20_000);
         let outcome = self.reader(at).and_then(|reader| reader.pop_many(max, bytes, NO_WAIT));
         let what = outcome.as_ref().map_or_else(ToString::to_string, |b| format!("{}", b.len()));
         self.note(format!("pop by {at}: {what}"));

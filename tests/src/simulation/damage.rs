@@ -80,7 +80,8 @@ impl World {
 
     /// Replaces a file or a directory by its copy in a snapshot.
     fn copy_back(&self, snapshot: &Snapshot, path: &Path) -> Checked {
-        let mut paths: Vec<_> = files(&snapshot.disk, path).into_iter().map(|own| own.0).collect();
+        let mut paths: Vec<_> =
+            files(&snapshot.disk, path).into_iter().map(|file| file.0).collect();
         if paths.is_empty() && snapshot.disk.read(path).is_ok_and(|bytes| bytes.is_some()) {
             paths.push(path.to_owned());
         }
@@ -112,9 +113,9 @@ pub fn replace_disk(world: &mut World) -> Checked<bool> {
     let is_reported = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Offline);
     ensure!(Damage, is_reported, "opening without a directory: {}", describe(&outcome));
     let removed =
-        world.open_on(&world.healthy_disk(), options.allow_offline(true)).and_then(|own| {
-            own.remove_directory(&dir)?;
-            own.close()
+        world.open_on(&world.healthy_disk(), options.allow_offline(true)).and_then(|store| {
+            store.remove_directory(&dir)?;
+            store.close()
         });
     Liveness.require("remove the lost directory", removed)?;
     world.open().map(|()| true)
@@ -194,8 +195,9 @@ fn corrupt_record(world: &mut World, segments: &[SegmentReport]) -> Checked {
         Damage.require("verify", verify(&world.healthy_disk(), &world.root, None))?;
     let findings = verification.findings();
     let covers = |range: &std::ops::Range<u64>| range.contains(&at);
-    let mut located = findings.iter().filter(|own| own.is_damage && own.path == segment.path);
-    let is_found = located.any(|own| own.range.as_ref().is_some_and(covers));
+    let mut located =
+        findings.iter().filter(|finding| finding.is_damage && finding.path == segment.path);
+    let is_found = located.any(|finding| finding.range.as_ref().is_some_and(covers));
     ensure!(Damage, is_found, "byte {at} is corrupt, but verification finds {findings:?}");
     let options = world.options.clone();
     repair_and_open(world, &options)
@@ -260,7 +262,9 @@ fn check_bad_file_is_named(world: &mut World, path: &Path) -> Checked {
     ensure!(BadFile, !is_derived, "a file that can be rebuilt prevents opening: {error}");
     ensure!(BadFile, error.path() == Some(path), "the error does not name the file: {error}");
     let is_named = match verify(&world.healthy_disk(), &world.root, None) {
-        Ok(own) => own.findings().iter().any(|found| found.is_damage && found.path == path),
+        Ok(verification) => {
+            verification.findings().iter().any(|found| found.is_damage && found.path == path)
+        }
         Err(Stop::Failed(error)) => error.path() == Some(path),
         Err(violation) => return Err(violation),
     };
@@ -289,7 +293,7 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
             world.model.state.values_mut().for_each(|values| *values = vec![None]);
         } else if path.ends_with("deleted") {
             let deleted =
-                world.model.messages.iter_mut().filter(|own| own.state() == State::Absent);
+                world.model.messages.iter_mut().filter(|sent| sent.state() == State::Absent);
             deleted.for_each(|message| message.is_abandoned = true);
         }
     }

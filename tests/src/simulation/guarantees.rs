@@ -73,7 +73,9 @@ impl fmt::Display for Stop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Failed(error) => write!(f, "unexpected error: {error}"),
-            Self::Violated(own, text) => write!(f, "guarantee {} ({own:?}): {text}", *own as u32),
+            Self::Violated(guarantee, text) => {
+                write!(f, "guarantee {} ({guarantee:?}): {text}", *guarantee as u32)
+            }
         }
     }
 }
@@ -94,7 +96,7 @@ impl Guarantee {
     pub(super) fn require<T, E: Into<Stop>>(self, what: &str, outcome: Result<T, E>) -> Checked<T> {
         outcome.map_err(|stop| match stop.into() {
             Stop::Failed(error) => Stop::Violated(self, format!("cannot {what}: {error}")),
-            Stop::Violated(own, text) => Stop::Violated(own, format!("{what}: {text}")),
+            Stop::Violated(guarantee, text) => Stop::Violated(guarantee, format!("{what}: {text}")),
         })
     }
 }
@@ -166,7 +168,7 @@ impl World {
         let model = &self.model;
         let cursors = reader.cursors()?;
         let is_job =
-            |own: &&Sent| model.queues[own.queue].0 == JOBS && own.place(model.start).is_some();
+            |sent: &&Sent| model.queues[sent.queue].0 == JOBS && sent.place(model.start).is_some();
         let jobs = || model.messages.iter().filter(is_job);
         let Some(cursor) = cursors.iter().find(|cursor| cursor.name == CURSOR) else {
             ensure!(Jobs, jobs().all(|job| job.ack < Ack::Saved), "the cursor was lost");
@@ -266,7 +268,7 @@ impl Model {
             return Ok(());
         }
         for (topic, key) in TOPICS.iter().flat_map(|topic| KEYS.map(|key| (*topic, key))) {
-            let matches = |own: &Sent| self.queues[own.queue].0 == topic && own.key == Some(key);
+            let matches = |sent: &Sent| self.queues[sent.queue].0 == topic && sent.key == Some(key);
             let expected = all.iter().filter(|(message, _)| matches(message));
             let mut expected: Vec<_> = expected.map(|&(_, position)| position).collect();
             expected.sort_unstable_by(|a, b| b.cmp(a));

@@ -73,7 +73,8 @@ pub fn time_until_due(world: &mut World) -> Checked<Option<i64>> {
 
 /// Closes the cursor in all processes.
 pub fn close_cursors(world: &mut World) -> Checked {
-    let workers: Vec<_> = world.processes.iter_mut().filter_map(|own| own.worker.take()).collect();
+    let workers: Vec<_> =
+        world.processes.iter_mut().filter_map(|process| process.worker.take()).collect();
     Ok(workers.into_iter().try_for_each(|worker| worker.cursor.close())?)
 }
 
@@ -83,15 +84,15 @@ fn worker(world: &mut World, process: usize) -> &mut Worker {
 
 /// Takes jobs. Returns false if the poll had nothing to report.
 fn poll(world: &mut World, process: usize) -> Checked<bool> {
-    let own = &mut world.processes[process];
-    if own.worker.is_none() {
-        let cursor = own.store.cursor(CURSOR, JOBS, world.cursor_options.clone())?;
-        own.worker = Some(Worker { cursor, taken: Vec::new() });
+    let participant = &mut world.processes[process];
+    if participant.worker.is_none() {
+        let cursor = participant.store.cursor(CURSOR, JOBS, world.cursor_options.clone())?;
+        participant.worker = Some(Worker { cursor, taken: Vec::new() });
     }
     let outcome = worker(world, process).cursor.poll(LIMITS, Duration::ZERO);
     if outcome.as_ref().map_or(true, |delivery| !delivery.failures().is_empty()) {
         // A poll that fails can use up an attempt.
-        world.model.of_topic(JOBS).for_each(|own| own.attempts = own.attempts.saturating_add(1));
+        world.model.of_topic(JOBS).for_each(|sent| sent.attempts = sent.attempts.saturating_add(1));
     }
     let delivery = outcome?;
     for stored in delivery.iter() {

@@ -109,7 +109,7 @@ fn check_answers_without_owner(world: &World) -> Checked {
             ensure!(Answers, is_true, "a client without an owner reports {bounds:?}");
         }
     }
-    let has_messages = model.messages.iter().any(|own| own.place(model.start).is_some());
+    let has_messages = model.messages.iter().any(|sent| sent.place(model.start).is_some());
     let is_empty = store.queues().is_ok_and(|queues| queues.is_empty())
         || store.segments().is_ok_and(|segments| segments.is_empty());
     ensure!(Answers, !(has_messages && is_empty), "a client without an owner reports no messages");
@@ -178,18 +178,18 @@ fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
     for (number, message) in world.model.messages.iter().enumerate() {
         let pair = (original.messages[number], copied.messages[number]);
         let is_same = match pair {
-            (State::Stored(own), State::Stored(copy)) => own.offset == copy.offset,
+            (State::Stored(stored), State::Stored(copy)) => stored.offset == copy.offset,
             (State::Absent, State::Stored(_)) => message.may_expire,
-            (own, copy) => own == copy,
+            (state, copy) => state == copy,
         };
         let is_right = is_same || message.is_abandoned;
         let guarantee =
             if message.kind == Kind::Plain { Guarantee::Backup } else { Guarantee::Parked };
         ensure!(guarantee, is_right, "message {number} and its copy are {pair:?}");
     }
-    for (own, copy) in original.bounds.iter().zip(&copied.bounds) {
-        let is_right = copy.max >= own.max || world.model.has_lost_records;
-        ensure!(Guarantee::Offsets, is_right, "a copy has {copy:?}, expected {own:?}");
+    for (bounds, copy) in original.bounds.iter().zip(&copied.bounds) {
+        let is_right = copy.max >= bounds.max || world.model.has_lost_records;
+        ensure!(Guarantee::Offsets, is_right, "a copy has {copy:?}, expected {bounds:?}");
     }
     ensure!(Guarantee::Backup, original.state == copied.state, "a copy has another state");
     Ok(())
@@ -212,7 +212,7 @@ pub fn restore(world: &mut World) -> Checked {
         Liveness.require("restore without faults", copy_into_new_store(world, &source))?;
     }
     let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true));
-    let restored = reader.map_err(Stop::from).and_then(|own| View::of(&own, &world.model));
+    let restored = reader.map_err(Stop::from).and_then(|store| View::of(&store, &world.model));
     let restored = Guarantee::Backup.require("read the restored store", restored)?;
     check_copy(world, &View::of(&source, &world.model)?, &restored)?;
     world.model.adopt(&restored, &backup.next);

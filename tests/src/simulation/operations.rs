@@ -111,8 +111,8 @@ fn send<T>(
     let sent = &world.model.messages[first..];
     let ids: Vec<_> = (first..first + count).map(|number| number.to_string()).collect();
     let properties: Vec<_> = ids.iter().map(|id| [("UNIQ_KEY", id.as_str())]).collect();
-    let messages = sent.iter().zip(&properties).map(|(own, properties)| {
-        let message = Message::new(topic, number, &own.body).keys(own.key.as_slice());
+    let messages = sent.iter().zip(&properties).map(|(sent, properties)| {
+        let message = Message::new(topic, number, &sent.body).keys(sent.key.as_slice());
         let due_ms = if let Kind::Delayed(due_ms) = kind { due_ms } else { 0 };
         message.properties(properties).deliver_at_ms(due_ms)
     });
@@ -129,9 +129,8 @@ pub fn append(world: &mut World, is_durable: bool) -> Checked {
     let count = if world.rng.u32(..3) == 0 { world.rng.usize(2..7) } else { 1 };
     let first = world.model.messages.len();
     let stalls = world.processes[0].disk.stalls();
-    let outcome = send(world, count, Kind::Plain, |store, messages| match is_durable {
-        true => store.append_batch_durable(messages),
-        false => store.append_batch(messages),
+    let outcome = send(world, count, Kind::Plain, |store, messages| {
+        if is_durable { store.append_batch_durable(messages) } else { store.append_batch(messages) }
     });
     let flushes = is_durable || world.options.durability == Durability::Group;
     if world.processes[0].disk.stalls() > stalls && !is_frozen_disk_needed(world)? {
@@ -150,7 +149,7 @@ pub fn append(world: &mut World, is_durable: bool) -> Checked {
 /// Returns true if the frozen disk has the root or one of the last two segments.
 fn is_frozen_disk_needed(world: &World) -> Checked<bool> {
     let segments = world.owner().segments()?;
-    let mut paths = segments.iter().rev().take(2).map(|own| &own.path).chain([&world.root]);
+    let mut paths = segments.iter().rev().take(2).map(|segment| &segment.path).chain([&world.root]);
     Ok(paths.any(|path| world.conditions.is_frozen(path)))
 }
 
@@ -172,11 +171,11 @@ fn check_receipt(world: &mut World, first: usize, receipt: &Receipt, flushes: bo
 fn check_refusal(world: &mut World, first: usize, error: &Error, flushes: bool) -> Checked {
     if !flushes {
         world.check_guarantees()?;
-        let is_absent = world.model.messages[first..].iter().all(|own| own.place(0).is_none());
+        let is_absent = world.model.messages[first..].iter().all(|sent| sent.place(0).is_none());
         ensure!(FullDisk, is_absent, "message {first} is stored after {error}");
-        world.model.messages[first..].iter_mut().for_each(|own| own.settle(State::Absent));
+        world.model.messages[first..].iter_mut().for_each(|sent| sent.settle(State::Absent));
     }
-    let only = |fault| world.past_faults.iter().all(|own| *own == fault || own.is_of_clock());
+    let only = |fault| world.past_faults.iter().all(|past| *past == fault || past.is_of_clock());
     if only(Fault::FullDisk) || only(Fault::FilledByOthers) {
         ensure!(FullDisk, error.kind() == ErrorKind::Full, "a lack of space caused {error}");
     }
@@ -190,8 +189,8 @@ fn check_refusal(world: &mut World, first: usize, error: &Error, flushes: bool) 
 fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
     let disks = world.owner().disks()?;
     let is_healthy = |path| !world.conditions.is_failing(path);
-    let mut writable = disks.iter().filter(|own| own.takes_segments);
-    let has_room = is_healthy(&world.root) && writable.any(|own| is_healthy(&own.path));
+    let mut writable = disks.iter().filter(|directory| directory.takes_segments);
+    let has_room = is_healthy(&world.root) && writable.any(|directory| is_healthy(&directory.path));
     // The file of the active segment is opened by the first append, and closed to save mappings.
     let may_be_closed = world.model.end == world.opened_end || world.has_few_maps();
     ensure!(FailingDisk, !has_room || may_be_closed, "another directory has space, but: {error}");
@@ -258,8 +257,8 @@ fn prepare(world: &mut World) -> Checked {
 /// Returns the number of a random message that is pending. Sends one if there is none.
 fn any_pending(world: &mut World, is_prepared: bool) -> Checked<usize> {
     let messages = world.model.messages.iter().enumerate();
-    let pending = messages.filter(|(_, own)| {
-        own.state() == State::Pending && (own.kind == Kind::Prepared) == is_prepared
+    let pending = messages.filter(|(_, sent)| {
+        sent.state() == State::Pending && (sent.kind == Kind::Prepared) == is_prepared
     });
     if let Some(number) = world.rng.choice(pending.map(|(number, _)| number).collect::<Vec<_>>()) {
         return Ok(number);

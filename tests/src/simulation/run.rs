@@ -106,7 +106,9 @@ fn step(world: &mut World, operation: Operation, fault: Option<Fault>) -> Checke
     }
     world.check_guarantees()?;
     let has_struck = fault.map_or(Ok(false), |fault| fault.finish(world))?;
-    for fault in active.into_iter().filter(|own| own.lasts()).chain(fault.filter(|_| has_struck)) {
+    for fault in
+        active.into_iter().filter(|fault| fault.lasts()).chain(fault.filter(|_| has_struck))
+    {
         world.coverage.count_pair(operation, fault);
     }
     Ok(())

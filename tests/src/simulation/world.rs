@@ -146,9 +146,10 @@ impl World {
 
     /// Returns the mount points.
     pub fn mounts(&self) -> Vec<PathBuf> {
-        match self.has_many_disks {
-            true => (0..MAX_DIRS).map(dir_path).chain([self.root.clone()]).collect(),
-            false => vec![PathBuf::from("/")],
+        if self.has_many_disks {
+            (0..MAX_DIRS).map(dir_path).chain([self.root.clone()]).collect()
+        } else {
+            vec![PathBuf::from("/")]
         }
     }
 
@@ -179,7 +180,8 @@ impl World {
 
     /// Returns true if the store has a reason to return `Full`.
     pub fn may_be_full(&self) -> bool {
-        let lacks_space = [Fault::FullDisk, Fault::FilledByOthers].iter().any(|own| self.has(*own));
+        let lacks_space =
+            [Fault::FullDisk, Fault::FilledByOthers].iter().any(|fault| self.has(*fault));
         lacks_space || self.may_fail() || self.has_few_maps() || !self.has_writable_role()
     }
 
@@ -349,9 +351,10 @@ impl World {
         self.note(if loses_power { "  power failure" } else { "  kill" });
         let odds = [0, 10, 128, 245, 255][self.rng.usize(..5)];
         let mut rng = self.rng.fork();
-        self.mem = Arc::new(match loses_power {
-            true => self.mem.crash(&mut || rng.u8(..) < odds),
-            false => self.mem.kill(),
+        self.mem = Arc::new(if loses_power {
+            self.mem.crash(&mut || rng.u8(..) < odds)
+        } else {
+            self.mem.kill()
         });
         self.lost_power |= loses_power;
     }

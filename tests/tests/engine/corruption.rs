@@ -99,7 +99,7 @@ fn check_rest(store: &Store, message: Option<u32>, context: &str) {
     let found = survivors(store);
     let missing: Vec<u32> =
         (0..MESSAGES).filter(|number| !found.numbers.contains(number)).collect();
-    let allowed = missing.is_empty() || message.is_some_and(|own| missing == [own]);
+    let allowed = missing.is_empty() || message.is_some_and(|number| missing == [number]);
     assert!(allowed, "{context}: {missing:?} are missing, {:?} is corrupt", message);
     assert!(
         missing.is_empty() || !found.errors.is_empty(),

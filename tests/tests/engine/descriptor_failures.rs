@@ -79,15 +79,17 @@ fn a_store_survives_any_descriptor_failure() {
     for (durability, is_durable) in
         [(Durability::Group, false), (interval, false), (interval, true)]
     {
-        let append_one = |store: &Store, number| match is_durable {
-            false => try_append(store, number),
-            true => {
+        let append_one = |store: &Store, number| {
+            if is_durable {
                 let body = body(number);
                 store.append_durable(&Message::new(TOPIC, number % QUEUES, body.as_bytes()))
+            } else {
+                try_append(store, number)
             }
         };
         with_every_failure(|start_failures| {
-            let (mem, options) = (Arc::new(MemDisk::new()), small_store::options());
+            let mem = Arc::new(MemDisk::new());
+            let options = small_store::options();
             let store = small_store::open(&mem, options.clone().durability(interval)).unwrap();
             append(&store, 0..40);
             let disk = fault_disk(mem.kill());
@@ -108,8 +110,8 @@ fn a_store_survives_any_descriptor_failure() {
             let store = small_store::open(&disk, options).unwrap();
             store.wait_indexed().unwrap();
             for queue in 0..QUEUES {
-                let own: Vec<_> = (0..90).filter(|number| number % QUEUES == queue).collect();
-                assert_eq!(numbers(&store, queue).unwrap(), own);
+                let in_queue: Vec<_> = (0..90).filter(|number| number % QUEUES == queue).collect();
+                assert_eq!(numbers(&store, queue).unwrap(), in_queue);
             }
             disk
         });

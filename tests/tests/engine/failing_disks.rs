@@ -224,9 +224,11 @@ fn concurrent_appends_succeed_during_failover() {
         thread::scope(|scope| {
             let appenders: Vec<_> = (0..QUEUES)
                 .map(|queue| {
-                    let own = (0..end).filter(move |number| number % QUEUES == queue);
+                    let in_queue = (0..end).filter(move |number| number % QUEUES == queue);
                     let store = &store;
-                    scope.spawn(move || own.for_each(|number| append(store, number..number + 1)))
+                    scope.spawn(move || {
+                        in_queue.for_each(|number| append(store, number..number + 1))
+                    })
                 })
                 .collect();
             for part in [1, 2] {
@@ -344,9 +346,10 @@ fn a_read_only_store_follows_a_failover() {
             if has_read {
                 check(&reader, 0..5);
             }
-            match is_removed {
-                true => faults.fail_nth(Operation::Sync, 1, Failure::Io),
-                false => mem.set_read_only(&active(&store), true),
+            if is_removed {
+                faults.fail_nth(Operation::Sync, 1, Failure::Io);
+            } else {
+                mem.set_read_only(&active(&store), true);
             }
             append(&store, 5..8);
             store.flush().unwrap();

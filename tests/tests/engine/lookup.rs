@@ -61,7 +61,9 @@ impl Machine {
 /// its parity.
 fn append(store: &Store, numbers: std::ops::Range<u64>) {
     for n in numbers {
-        let (own_key, digit, body) = (format!("n{n}"), format!("d{}", n % 10), format!("body {n}"));
+        let own_key = format!("n{n}");
+        let digit = format!("d{}", n % 10);
+        let body = format!("body {n}");
         let keys = [own_key.as_str(), digit.as_str()];
         let tag = if n % 2 == 0 { "even" } else { "odd" };
         let message = Message::new("t", (n % 3) as u32, body.as_bytes()).keys(&keys).tags(tag);
@@ -462,7 +464,8 @@ fn ids_identify_a_single_message() {
     store.wait_indexed().unwrap();
     store.wait_keys_indexed().unwrap();
     assert_eq!(numbers(&store.find_by_id("t", "my own id").unwrap()), [1]);
-    let (host, position) = ("127.0.0.1:10911".parse().unwrap(), receipt.position.get());
+    let host = "127.0.0.1:10911".parse().unwrap();
+    let position = receipt.position.get();
     assert_eq!(numbers(&store.find_by_id("t", &offset_id(host, position)).unwrap()), [2]);
     for (topic, id) in [
         ("u", offset_id(host, position)),
@@ -491,7 +494,8 @@ fn filtered_reads_skip_other_messages() {
     store.wait_keys_indexed().unwrap();
     let filter = TagFilter::parse("Aa").unwrap();
     let limits = ReadLimits { max_messages: 4, max_bytes: 1 << 20 };
-    let (mut from, mut seen) = (QueueOffset::ZERO, Vec::new());
+    let mut from = QueueOffset::ZERO;
+    let mut seen = Vec::new();
     loop {
         let batch = store.read_filtered("t", 0, from, &filter, limits).unwrap();
         if batch.status() == ReadStatus::AtEnd {
@@ -542,7 +546,8 @@ fn reads_with_a_condition_examine_a_bounded_number_of_records() {
     let large = options().segment_size(1 << 24).queue_file_size(20 << 16);
     let store = machine.try_open(large).unwrap();
     for n in 0..COUNT {
-        let (body, price) = (format!("body {n}"), n.to_string());
+        let body = format!("body {n}");
+        let price = n.to_string();
         let properties = [("price", price.as_str())];
         let message = Message::new("t", 0, body.as_bytes()).properties(&properties);
         store.append(&message.tags(if n % 2 == 0 { "even" } else { "odd" })).unwrap();

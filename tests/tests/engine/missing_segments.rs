@@ -135,7 +135,8 @@ fn a_missing_last_segment_is_detected_and_can_be_abandoned() {
 fn an_offline_directory_can_be_removed() {
     for (is_closed, dir) in [true, false].into_iter().flat_map(|c| DIRS.map(|dir| (c, dir))) {
         println!("closed: {is_closed}, without {dir}");
-        let (original, dir) = (TestStore::new(is_closed), Path::new(dir));
+        let original = TestStore::new(is_closed);
+        let dir = Path::new(dir);
         let readable = readable_without(&original, dir);
         assert!(!readable.is_empty() && readable.len() < MESSAGES as usize);
         let remaining = original.without(dir);

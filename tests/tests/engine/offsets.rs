@@ -46,7 +46,8 @@ fn reads_respect_their_limits() {
 fn a_failed_append_leaves_no_gap() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
-    let (small, large) = (vec![1; 50], vec![2; 5000]);
+    let small = vec![1; 50];
+    let large = vec![2; 5000];
     let small = Message::new("t", 0, &small);
     let large = Message::new("t", 0, &large);
     // Enough messages for several segments, so that some appends fail just before the end of a
@@ -74,7 +75,8 @@ fn reads_outside_of_the_bounds_return_the_next_valid_offset() {
     store.clean_now().unwrap();
     store.run(Task::Clean).unwrap();
     let bounds = store.bounds(TOPIC, 0).unwrap().unwrap();
-    let (min, max) = (bounds.min.get(), bounds.max.get());
+    let min = bounds.min.get();
+    let max = bounds.max.get();
     assert!(0 < min && min < max, "{bounds:?}");
     let rows = [
         (0, ReadStatus::TooSmall, min),

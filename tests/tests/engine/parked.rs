@@ -28,7 +28,8 @@ impl Machine {
     }
 
     fn boot(disk: MemDisk, now_ms: i64, options: Options) -> Self {
-        let (disk, clock) = (Arc::new(disk), Arc::new(Clock::manual(now_ms)));
+        let disk = Arc::new(disk);
+        let clock = Arc::new(Clock::manual(now_ms));
         let store = Store::open_on(Arc::clone(&disk) as _, Arc::clone(&clock), ROOT, options);
         Self { disk, clock, store: store.unwrap() }
     }
@@ -69,7 +70,8 @@ fn bodies(store: &Store) -> BTreeMap<QueueOffset, String> {
     let from = store.bounds(TOPIC, 0).unwrap().unwrap_or_default().min;
     let all = ReadLimits { max_messages: usize::MAX, max_bytes: 1 << 30 };
     let batch = store.read(TOPIC, 0, from, all).unwrap();
-    let rows = batch.iter().map(|own| (own.queue_offset(), own.decode_verified().unwrap()));
+    let rows =
+        batch.iter().map(|stored| (stored.queue_offset(), stored.decode_verified().unwrap()));
     rows.map(|(at, view)| (at, String::from_utf8_lossy(view.stored_body()).into())).collect()
 }
 
@@ -82,14 +84,15 @@ fn pending(store: &Store) -> Vec<String> {
 
 #[test]
 fn messages_are_delivered_on_time_and_in_order() {
-    let (machine, mut rng) = (Machine::new(bare_options()), Rng::with_seed(1));
+    let machine = Machine::new(bare_options());
+    let mut rng = Rng::with_seed(1);
     let mut all: Vec<_> = (0..300).map(|at| (rng.i64(1..=40), at.to_string())).collect();
     for (delay_ms, name) in &all {
         machine.delay(name, *delay_ms).unwrap();
     }
-    all.sort_by_key(|own| own.0);
+    all.sort_by_key(|row| row.0);
     for now_ms in (4..=40).step_by(4) {
-        let (due, later) = all.split_at(all.partition_point(|own| own.0 <= now_ms));
+        let (due, later) = all.split_at(all.partition_point(|row| row.0 <= now_ms));
         assert!(machine.after(4).iter().eq(due.iter().map(|own| &own.1)));
         let next = machine.store.delayed(Some(TOPIC), 5).unwrap();
         assert!(next.iter().map(|own| &own.keys[0]).eq(later.iter().take(5).map(|own| &own.1)));
@@ -221,8 +224,8 @@ fn full_store_recovers_despite_pending_messages() {
         let machine = Machine::new(bare_options());
         let names: Vec<_> = (0..40).map(|at| at.to_string()).collect();
         names.iter().try_for_each(|name| machine.delay(name, delay_ms).map(drop)).unwrap();
-        let (end, count) =
-            (machine.fill().unwrap().position, machine.store.segments().unwrap().len());
+        let end = machine.fill().unwrap().position;
+        let count = machine.store.segments().unwrap().len();
         machine.store.set_usage("/store/commitlog", Usage::new(95 << 20, 5 << 20)).unwrap();
         machine.clock.advance(1);
         while machine.store.watermarks().unwrap().start < end {
@@ -285,7 +288,8 @@ fn offline_message_is_not_reported_as_ended() {
 
 #[test]
 fn cancellation_of_an_id_that_begins_with_the_topic_survives_a_kill() {
-    let (machine, id) = (Machine::new(bare_options()), format!("{TOPIC}+7"));
+    let machine = Machine::new(bare_options());
+    let id = format!("{TOPIC}+7");
     let delayed = Message { delay_ms: 1, ..message("a") };
     machine.store.append(&delayed.properties(&[("UNIQ_KEY", &id)])).unwrap();
     assert_eq!(machine.store.cancel(TOPIC, &id).unwrap(), 1);

@@ -331,7 +331,8 @@ fn other_queue() -> Arc<MemDisk> {
 /// records.
 #[test]
 fn the_meta_page_of_another_queue_is_ignored() {
-    let (disk, other) = (small_queue(true), other_queue());
+    let disk = small_queue(true);
+    let other = other_queue();
     let meta = Path::new("/queue/.spanlog/queue");
     disk.write(meta, &other.read(meta).unwrap().unwrap());
     assert!(open(&Arc::new(disk.kill())).unwrap().recovery().meta_lost);
@@ -386,7 +387,8 @@ fn a_queue_of_the_first_format_version_can_be_used() {
 fn opening_an_empty_directory_without_create_changes_nothing() {
     let disk = Arc::new(MemDisk::new());
     disk.make_dir(Path::new("/queue")).unwrap();
-    let (shared, clock) = (Arc::clone(&disk) as Arc<dyn Disk>, Arc::new(Clock::manual(0)));
+    let shared = Arc::clone(&disk) as Arc<dyn Disk>;
+    let clock = Arc::new(Clock::manual(0));
     let error = Queue::open_on(shared, clock, "/queue", options().create(false)).unwrap_err();
     assert_eq!((error.kind(), error.path()), (ErrorKind::Invalid, Some(Path::new("/queue"))));
     assert!(disk.list(Path::new("/queue")).unwrap().is_empty());

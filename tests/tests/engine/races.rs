@@ -18,7 +18,8 @@ fn interleave(
     count: u32,
     action: impl Fn(bool) + Send + 'static,
 ) {
-    let (mut next, disk) = (Some(disk.pause(operation)), disk.clone());
+    let mut next = Some(disk.pause(operation));
+    let disk = disk.clone();
     thread::spawn(move || {
         for left in (0..count).rev() {
             let paused = next.take().unwrap();
@@ -39,9 +40,10 @@ fn check_catching_up(operation: Operation, count: u32) {
     append(&writer, 0..10);
     let reader = open(&disk, options().read_only(true)).unwrap();
     append(&writer, 10..1000);
-    let own = Arc::clone(&writer);
-    let delete_segment =
-        move || own.trim(own.watermarks().unwrap().start + 4096).map(drop).unwrap();
+    let thread_writer = Arc::clone(&writer);
+    let delete_segment = move || {
+        thread_writer.trim(thread_writer.watermarks().unwrap().start + 4096).map(drop).unwrap()
+    };
     delete_segment();
     interleave(&disk, operation, count, move |_| delete_segment());
     reader.refresh().unwrap();

@@ -124,7 +124,8 @@ fn offsets_of_messages_expired_on_a_full_disk_are_not_reused() {
         store.run(Task::Clean).unwrap();
     }
     assert!(store.watermarks().unwrap().start.get() >= 2 * 4096, "no segment was deleted");
-    let (killed, crashed) = (mem.kill(), mem.crash(&mut lose_all_changes()));
+    let killed = mem.kill();
+    let crashed = mem.crash(&mut lose_all_changes());
     mem.set_capacity(Path::new("/"), 1 << 30);
     store.wait_indexed().unwrap();
     let retained = store.bounds(TOPIC, 0).unwrap().unwrap();
@@ -332,7 +333,8 @@ fn a_batch_with_an_interrupted_write_is_not_stored_in_part() {
 fn a_descriptor_shortage_does_not_end_a_cursors_hold() {
     // If no descriptor was free, the cursors counted as corrupt, and cleaning deleted the messages
     // that they held.
-    let (mem, options) = (Arc::new(MemDisk::new()), options().retention(Duration::ZERO));
+    let mem = Arc::new(MemDisk::new());
+    let options = options().retention(Duration::ZERO);
     let store = open(&mem, options.clone()).unwrap();
     append(&store, 0..100);
     store.wait_indexed().unwrap();

@@ -146,8 +146,10 @@ fn any_flipped_byte_can_be_repaired() {
 fn any_truncated_file_can_be_repaired() {
     let original = TestStore::closed();
     for (path, len) in original.files() {
-        let own = path.strip_prefix(ROOT).unwrap_or(&path).to_string_lossy().into_owned();
-        if ["lock", ".spanlog/floors"].contains(&&*own) || own.starts_with(".spanlog/reserve") {
+        let relative = path.strip_prefix(ROOT).unwrap_or(&path).to_string_lossy().into_owned();
+        if ["lock", ".spanlog/floors"].contains(&&*relative)
+            || relative.starts_with(".spanlog/reserve")
+        {
             continue;
         }
         let step = if len > 1000 { 331 } else { 7 };
@@ -209,7 +211,7 @@ fn a_repaired_store_stays_valid_when_the_gap_expires() {
     let original = TestStore::closed();
     let disk = original.copy();
     let (first, _) =
-        original.files().into_iter().find(|own| own.0.ends_with("0".repeat(20))).unwrap();
+        original.files().into_iter().find(|file| file.0.ends_with("0".repeat(20))).unwrap();
     disk.flip(&first, original.records[4].start + 90, 1).unwrap();
     repair(&disk, "a record of the first segment");
     let store = open(&disk, options()).unwrap();

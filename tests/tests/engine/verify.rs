@@ -22,7 +22,8 @@ fn closed() -> MemDisk {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     for number in 0..MESSAGES {
-        let (body, key) = (body(number), format!("order-{}", number % 7));
+        let body = body(number);
+        let key = format!("order-{}", number % 7);
         let keys = [&*key, "every"];
         let message = Message::new(TOPIC, number % QUEUES, body.as_bytes()).keys(&keys);
         store.append(&message.tags(if number % 2 == 0 { "even" } else { "odd" })).unwrap();
@@ -127,7 +128,8 @@ fn step(len: u64) -> usize {
 #[test]
 fn flipped_bytes_of_a_closed_store_are_detected() {
     let original = closed();
-    let (mut detected, mut irrelevant) = (0, 0);
+    let mut detected = 0;
+    let mut irrelevant = 0;
     for (path, len) in all_files(&original) {
         for at in (0..len).step_by(step(len)) {
             let disk = Arc::new(original.kill());
@@ -155,7 +157,8 @@ fn flipped_bytes_of_a_closed_store_are_detected() {
             }
         }
     }
-    let (detected, irrelevant) = (detected * stride(7), irrelevant * stride(7));
+    let detected = detected * stride(7);
+    let irrelevant = irrelevant * stride(7);
     assert!(
         detected > 10_000 && irrelevant > 1000,
         "about {detected} detected, {irrelevant} irrelevant"
@@ -212,7 +215,8 @@ fn missing_files_are_detected() {
         disk.lose(&path);
         let verification = verify(&disk);
         // Without `.spanlog/keys`, the index is rebuilt. Nothing else refers to cursors.
-        let (keys, cursors) = (".spanlog/keys", ".spanlog/progress");
+        let keys = ".spanlog/keys";
+        let cursors = ".spanlog/progress";
         let is_free = ["lock", "checkpoint", ".spanlog/marks", ".spanlog/store", keys, cursors];
         let is_free = is_reserve(&path) || is_free.contains(&&*name);
         let is_sound = verification.as_ref().is_ok_and(|verification| verification.is_sound());

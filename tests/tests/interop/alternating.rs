@@ -104,7 +104,8 @@ fn spanlog_turn(world: &World, number: usize, killed: Option<usize>, expected: &
 
 fn run_turns(turns: &[Turn]) {
     let Some(oracle) = Oracle::find() else { return };
-    let (world, mut expected) = (World::new(), Expected::default());
+    let world = World::new();
+    let mut expected = Expected::default();
     for (number, &turn) in turns.iter().enumerate() {
         println!("{number}: {turn:?}");
         run_turn(&world, &oracle, number, turn, &mut expected);
@@ -121,7 +122,8 @@ fn run_turns(turns: &[Turn]) {
 
 #[test]
 fn clean_turns_with_4_9_and_5_5() {
-    let (v49, v55) = (Version::V49, Version::V55);
+    let v49 = Version::V49;
+    let v55 = Version::V55;
     run_turns(&[
         Rocketmq(v55, SHUTDOWN),
         Closed,
@@ -135,7 +137,8 @@ fn clean_turns_with_4_9_and_5_5() {
 
 #[test]
 fn turns_with_crashes() {
-    let (v49, v55) = (Version::V49, Version::V55);
+    let v49 = Version::V49;
+    let v55 = Version::V55;
     run_turns(&[
         Closed,
         Rocketmq(v55, HALT),

@@ -83,7 +83,8 @@ pub fn count(answer: &Value) -> usize {
 }
 
 fn queue_of(store: &Store, queue: &QueueReport) -> Value {
-    let (mut units, mut messages) = (Vec::new(), Vec::new());
+    let mut units = Vec::new();
+    let mut messages = Vec::new();
     let mut from = queue.bounds.min;
     loop {
         let batch = store.read(&queue.topic, queue.queue, from, ReadLimits::default());

@@ -10,7 +10,8 @@ use spanlog_tests::oracle::{Layout, Oracle, Version};
 fn rocketmq_reads_a_copy_from_its_first_message() {
     let Some(oracle) = Oracle::find() else { return };
     let golden = Golden::unpack("v5-expired");
-    let (root, source) = (golden.root.with_extension("copy"), golden.open());
+    let root = golden.root.with_extension("copy");
+    let source = golden.open();
     let options = source.options().clone();
     let target = Options::new()
         .background(false)

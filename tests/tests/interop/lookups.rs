@@ -162,9 +162,11 @@ fn spanlog_turn(world: &World, turn: usize, killed: Option<usize>) {
                 store.run(task).expect("the task failed");
             }
         }
-        let (body, own, id) =
-            (body(turn, number), key(turn, number), format!("id-{turn}-{number}"));
-        let (keys, ids) = ([own.as_str(), "all"], [("UNIQ_KEY", id.as_str())]);
+        let body = body(turn, number);
+        let wanted = key(turn, number);
+        let id = format!("id-{turn}-{number}");
+        let keys = [wanted.as_str(), "all"];
+        let ids = [("UNIQ_KEY", id.as_str())];
         let tag = if number % 2 == 0 { "T0" } else { "T1" };
         let message = Message::new("Keyed", number % 3, body.as_bytes());
         let message = message.keys(&keys).properties(&ids).tags(tag);

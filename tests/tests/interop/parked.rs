@@ -10,20 +10,26 @@ use crate::world::World;
 fn deliver(store: &Store) -> Vec<String> {
     while store.run(Task::Deliver).unwrap() == Next::Again {}
     let batch = store.read("Later", 1, QueueOffset::ZERO, ReadLimits::default()).unwrap();
-    batch.iter().flat_map(|own| own.decode_verified().unwrap().keys()).map(str::to_owned).collect()
+    batch
+        .iter()
+        .flat_map(|stored| stored.decode_verified().unwrap().keys())
+        .map(str::to_owned)
+        .collect()
 }
 
 #[test]
 fn rocketmq_delivers_only_pending_messages() {
     let Some(oracle) = Oracle::find() else { return };
-    let (world, start_ms) = (World::new(), Clock::system().now_ms() - 60_000);
+    let world = World::new();
+    let start_ms = Clock::system().now_ms() - 60_000;
     let clock = Arc::new(Clock::manual(start_ms));
     let open = || {
         clock.set(start_ms);
         let options = world.options(Placement::Rocketmq);
         Store::open_on(Arc::new(OsDisk::new()), Arc::clone(&clock), &world.root, options).unwrap()
     };
-    let (mut store, mut expected) = (open(), Vec::new());
+    let mut store = open();
+    let mut expected = Vec::new();
     let rows = [("far", 86_400_000), ("java", 5000), ("rust", 1000), ("canceled", 6000)];
     for round in 1..=2 {
         for (key, delay_ms) in rows {

@@ -39,7 +39,8 @@ fn rocketmq_reads_a_store_with_default_options() {
     let open = || Store::open(&world.root, Options::new().background(false)).unwrap();
     let store = open();
     write(&store, 0..10);
-    let (answer, len) = (read_contents(&store), store.options().segment_size);
+    let answer = read_contents(&store);
+    let len = store.options().segment_size;
     store.close().expect("close failed");
     let mut layout = Layout::new(&world.root, &[world.root.join("commitlog")], len, 6_000_000);
     let scaled = |(name, count): (&str, u64)| (name.to_owned(), ((count * len) >> 30).to_string());
@@ -80,7 +81,8 @@ fn rocketmq_recovers_a_killed_store_of_many_segments() {
         let store = world.open(Placement::Rocketmq);
         write(&store, 0..120);
         assert!(store.segments().unwrap().len() > 20);
-        let (snapshot, answer) = (world.snapshot(), read_contents(&store));
+        let snapshot = world.snapshot();
+        let answer = read_contents(&store);
         drop(store);
         world.restore(&snapshot);
         world.check_recovered(&oracle, version, &answer);

@@ -133,7 +133,8 @@ pub fn write(store: &Store, rounds: std::ops::Range<u32>) {
 }
 
 fn append_order(store: &Store, round: u32) {
-    let (tags, key) = (format!("Tag{}", round % 5), format!("order-{round}"));
+    let tags = format!("Tag{}", round % 5);
+    let key = format!("order-{round}");
     let body = format!("order {round} {}", "x".repeat(usize::try_from(round % 7).unwrap() * 60));
     let keys = [key.as_str(), "all"];
     let message = Message::new("Orders", round % 3, body.as_bytes())

@@ -71,9 +71,10 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap()) {
         let name = PathBuf::from(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => found.extend(files_below(&entry.path()).iter().map(|below| name.join(below))),
-            false => found.push(name),
+        if entry.file_type().unwrap().is_dir() {
+            found.extend(files_below(&entry.path()).iter().map(|below| name.join(below)))
+        } else {
+            found.push(name)
         }
     }
     found.sort();
@@ -263,7 +264,8 @@ fn check_opening(subject: &mut Subject, name: &Path, file: StoreFile, defect: De
         failed.is_empty() || is_reported || matches!(defect, Unwritable | Foreign),
         "{failed:?}"
     );
-    let named = ["open", "cursors", "state"].iter().find_map(|own| failed.get(own)?.as_ref().err());
+    let named =
+        ["open", "cursors", "state"].iter().find_map(|call| failed.get(call)?.as_ref().err());
     match named.filter(|_| file.if_bad != IfBad::Rebuilt || is_vital) {
         Some(error) => subject.apply_remedy(name, file, error),
         None if file.kind == FileKind::Segment => return,

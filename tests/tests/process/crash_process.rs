@@ -33,7 +33,8 @@ fn acknowledged_messages_survive_sigkill() {
         for placement in Placement::ALL {
             let dir = tempfile::tempdir().unwrap();
             let plan = plan(group, placement, dir.path());
-            let (mut all, mut first) = (Acknowledged::new(), 0);
+            let mut all = Acknowledged::new();
+            let mut first = 0;
             for kill in 0..rounds(KILLS) {
                 let count = rng.u64(1..if group { 60 } else { 400 });
                 let context = format!("{plan:?}, kill {kill} after {count}");

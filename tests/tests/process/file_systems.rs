@@ -56,7 +56,8 @@ fn append_until_error(store: &Store, first: u64) -> (u64, Error) {
 /// Asserts that the store contains exactly the `expected` messages.
 fn check(store: &Store, expected: std::ops::Range<u64>) {
     store.wait_indexed().unwrap();
-    let (mut from, mut number) = (QueueOffset::new(expected.start), expected.start);
+    let mut from = QueueOffset::new(expected.start);
+    let mut number = expected.start;
     loop {
         let batch = store.read(TOPIC, 0, from, ReadLimits::default()).unwrap();
         if batch.status() != ReadStatus::Found {
@@ -210,7 +211,8 @@ fn a_store_on_a_full_copy_on_write_disk_can_be_reopened() {
     let dir = tempfile::tempdir().unwrap();
     let mount = Mount::image(&dir.path().join("disk"), Kind::Btrfs, 128 * MIB);
     let Some(disk) = mounted("a store on a full btrfs", mount) else { return };
-    let (root, options) = (disk.dir().join("store"), options(&[]));
+    let root = disk.dir().join("store");
+    let options = options(&[]);
     let append = |store: &Store, number| {
         store.append(&Message::new(TOPIC, 0, &body(number)).keys(&[&number.to_string()]))
     };
@@ -346,7 +348,9 @@ fn the_store_is_poisoned_if_its_only_disk_becomes_read_only() {
 /// Reads like a consumer that continues after errors. Returns the numbers of the messages and the
 /// errors.
 fn read_past_errors(store: &Store) -> (Vec<u64>, Vec<Error>) {
-    let (mut from, mut numbers, mut errors) = (QueueOffset::ZERO, Vec::new(), Vec::new());
+    let mut from = QueueOffset::ZERO;
+    let mut numbers = Vec::new();
+    let mut errors = Vec::new();
     while errors.len() < 10 {
         match store.read(TOPIC, 0, from, ReadLimits::default()) {
             Err(error) => errors.push(error),
@@ -384,7 +388,8 @@ fn messages_around_an_unreadable_range_are_readable() {
     assert!((380 * 1024..=384 * 1024).contains(&range.start), "{range:?}");
     assert_eq!(range.end, 512 * 1024);
     let missing: Vec<u64> = (0..600).filter(|number| !numbers.contains(number)).collect();
-    let (first, last) = (missing[0], missing[missing.len() - 1]);
+    let first = missing[0];
+    let last = missing[missing.len() - 1];
     assert_eq!(missing, (first..=last).collect::<Vec<_>>(), "expected a single missing range");
     assert!((90..=130).contains(&missing.len()), "expected half a segment: {missing:?}");
     assert_eq!(read_past_errors(&store).0, numbers);
@@ -405,7 +410,8 @@ fn the_device_of_the_active_segment_may_fail() {
         let dir = tempfile::tempdir().unwrap();
         let mount = failing_device(dir.path());
         let Some((medium, disk)) = mounted("a failing device", mount) else { return };
-        let (log, other) = (disk.dir().join("log"), dir.path().join("other"));
+        let log = disk.dir().join("log");
+        let other = dir.path().join("other");
         // The kernel writes back up to 2 MiB around a byte that was changed through a mapping.
         let options = options(&[&log, &other]).segment_size(4 * MIB).durability(durability);
         let store = Store::open(dir.path().join("root"), options.clone()).unwrap();

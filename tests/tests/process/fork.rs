@@ -25,7 +25,8 @@ fn a_forked_child_can_open_its_own_store() {
 /// fork, so the cleaner of the child waited for it forever.
 #[test]
 fn a_forked_child_can_read_the_local_time() {
-    let (clock, is_done) = (Clock::system(), AtomicBool::new(false));
+    let clock = Clock::system();
+    let is_done = AtomicBool::new(false);
     let hour = clock.local_hour(0);
     let read = || clock.local_hour(0) == hour;
     thread::scope(|scope| {

@@ -69,7 +69,9 @@ fn readers_follow_a_writer_that_deletes_segments() {
     let all: u64 = offsets.iter().map(|count| count + 1).sum();
     for reader in readers {
         let found = reader.end();
-        let (seen, expired, ends) = (found[0], found[1], &found[2..]);
+        let seen = found[0];
+        let expired = found[1];
+        let ends = &found[2..];
         assert_eq!(seen + expired, all, "{found:?} of {written:?}");
         assert!(seen > 0, "{found:?} of {written:?}");
         assert!(ends.iter().zip(offsets).all(|(end, count)| *end == count + 1), "{found:?}");

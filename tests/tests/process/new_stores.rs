@@ -263,14 +263,15 @@ fn verify(root: &Path) {
 fn recovery_reads_no_hole_of_a_full_tmpfs() {
     let dir = tempfile::tempdir().unwrap();
     let Some(disk) = mount(dir.path(), None, 40 * MIB) else { return };
-    let (root, log) = (dir.path().join("root"), disk.dir().join("log"));
+    let root = dir.path().join("root");
+    let log = disk.dir().join("log");
     let store = Store::open(&root, with_log_in(&log)).unwrap();
     append(&store, 0).unwrap();
     store.close().unwrap();
     // The head of a torn record whose end would be in the hole.
     let path = log.join("0".repeat(20));
-    let (file, mut head) =
-        (fs::File::options().read(true).write(true).open(path).unwrap(), [0; 200]);
+    let file = fs::File::options().read(true).write(true).open(path).unwrap();
+    let mut head = [0; 200];
     file.read_exact_at(&mut head, 0).unwrap();
     file.write_all_at(&head, 4 * MIB - 200).unwrap();
     fs::write(root.join("abort"), "").unwrap();
@@ -377,7 +378,8 @@ fn growing_segment_moves_off_a_failed_disk() {
 fn crash_at_any_operation_of_growth_loses_no_durable_message() {
     let options = || defaults().key_index(false);
     for nth in 0.. {
-        let (memory, mut rng) = (memory(256 * MIB), fastrand::Rng::with_seed(nth));
+        let memory = memory(256 * MIB);
+        let mut rng = fastrand::Rng::with_seed(nth);
         let disk = Arc::new(FaultDisk::new(memory.clone()));
         let store = open(&disk, options()).unwrap();
         disk.fail_from(nth);

@@ -72,7 +72,8 @@ fn destroying_a_store_removes_the_unnamed_files_of_a_killed_process() {
 #[test]
 fn zeroing_keeps_a_file_sparse() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, path) = (OsDisk.create(dir.path(), 16 * MIB).unwrap(), dir.path().join("a"));
+    let file = OsDisk.create(dir.path(), 16 * MIB).unwrap();
+    let path = dir.path().join("a");
     file.link(&path).unwrap();
     for at in [0, 5 * MIB, 16 * MIB - 2] {
         file.write_at(at, b"xx").unwrap();
@@ -131,7 +132,8 @@ fn add_finder_files(path: &Path) {
 
 #[test]
 fn files_of_the_finder_and_a_link_to_the_root_are_harmless() {
-    let (dir, other) = (create(&["a"]), tempfile::tempdir().unwrap());
+    let dir = create(&["a"]);
+    let other = tempfile::tempdir().unwrap();
     let link = other.path().join("link");
     std::os::unix::fs::symlink(dir.path(), &link).unwrap();
     add_finder_files(dir.path());

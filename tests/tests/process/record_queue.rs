@@ -56,10 +56,12 @@ fn consume(reader: &QueueReader, producers: u64, count: u64) {
 /// Two producers push to a queue that is full most of the time, and two readers read everything.
 fn run_concurrently(options: QueueOptions, retries: bool) {
     let dir = tempfile::tempdir().unwrap();
-    let (capacity, maps) = (options.capacity / options.segment_size, options.max_maps);
+    let capacity = options.capacity / options.segment_size;
+    let maps = options.max_maps;
     let queue = Queue::open(dir.path(), options).unwrap();
     let readers = ["a", "b"].map(|name| queue.reader(name).unwrap());
-    let (producers, each) = (2, rounds(5000));
+    let producers = 2;
+    let each = rounds(5000);
     let push = |producer: u64| {
         for number in 0..each {
             let mut record = [producer.to_be_bytes(), number.to_be_bytes()].concat();
@@ -99,7 +101,8 @@ fn concurrently_dropped_records_are_not_reported_as_corrupt() {
         push();
     }
     let read = |reader: &QueueReader| {
-        let (mut batch, mut next) = (QueueBatch::new(), 0);
+        let mut batch = QueueBatch::new();
+        let mut next = 0;
         for _ in 0..rounds(2000) {
             match reader.pop_into(&mut batch, 3, 9000, Duration::from_millis(1)) {
                 Err(error) => assert_eq!(error.kind(), ErrorKind::Gone, "{error}"),
@@ -271,13 +274,15 @@ impl Drop for Pusher {
 /// Reads all pushes from number `from`, checks that they are complete, and commits them. Returns
 /// the number of the next push.
 fn read_pushes(queue: &Queue, from: u64) -> u64 {
-    let (mut number, mut member) = (from, 0);
+    let mut number = from;
+    let mut member = 0;
     let mut last = None;
     while let Some(record) = queue.pop(NO_WAIT).unwrap() {
         assert_eq!(*record.payload, *payload(number, member), "record {member} of push {number}");
         member += 1;
         if member == push_len(number) {
-            (number, member) = (number + 1, 0);
+            number = number + 1;
+            member = 0;
         }
         last = Some(record.end);
     }

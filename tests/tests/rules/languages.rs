@@ -120,7 +120,8 @@ fn check_errors(document: &str, languages: &Languages) -> Vec<String> {
 
 #[test]
 fn every_documented_name_exists() {
-    let (document, languages) = (read("docs/languages.md"), Languages::read());
+    let document = read("docs/languages.md");
+    let languages = Languages::read();
     assert_eq!(check_operations(&document, &languages), [""; 0]);
     assert_eq!(check_errors(&document, &languages), [""; 0]);
     assert!(rows(&document, "## Operations").len() > 30);
@@ -133,7 +134,8 @@ fn every_function_of_the_header_is_documented() {
 
 #[test]
 fn a_wrong_name_is_detected() {
-    let (document, languages) = (read("docs/languages.md"), Languages::read());
+    let document = read("docs/languages.md");
+    let languages = Languages::read();
     for (right, wrong) in [
         ("`Store::append`", "`Store::append_it`"),
         ("`spanlog_store_read`", "`spanlog_store_reads`"),

@@ -87,9 +87,11 @@ pub fn read(store: &Store, topic: &str, queue: u32, from: u64, count: usize) -> 
 }
 
 fn check_queue(golden: &Golden, store: &Store, row: &Value) {
-    let (topic, queue) = (text(&row["topic"]), number(&row["queueId"]));
+    let topic = text(&row["topic"]);
+    let queue = number(&row["queueId"]);
     let id = u32::try_from(queue).expect("expected a queue number");
-    let (min, max) = (number(&row["min"]), number(&row["max"]));
+    let min = number(&row["min"]);
+    let max = number(&row["max"]);
     let bounds = store.bounds(topic, id).unwrap().expect("no such queue");
     assert_eq!(bounds.min.get(), min, "{topic}/{queue}");
     assert!(bounds.max.get() >= max, "{topic}/{queue}: {bounds:?} ends before {max}");
@@ -144,7 +146,8 @@ pub fn check(golden: &Golden, store: &Store) {
 /// Checks reads at and outside of a queue's bounds. The statuses are those of RocketMQ's
 /// `getMessage`.
 fn check_edges(store: &Store, row: &Value) {
-    let (min, max) = (number(&row["min"]), number(&row["max"]));
+    let min = number(&row["min"]);
+    let max = number(&row["max"]);
     let ask = |from: u64| {
         let queue = u32::try_from(number(&row["queueId"])).expect("expected a queue number");
         let from = QueueOffset::new(from);

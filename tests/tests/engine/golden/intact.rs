@@ -151,7 +151,8 @@ fn append_to_each(golden: &Golden, store: &Store, round: u64) {
 fn check_appended(golden: &Golden, store: &Store, rounds: u64) {
     check_existing(golden, store);
     for row in golden.queues() {
-        let (topic, max) = (text(&row["topic"]), number(&row["max"]));
+        let topic = text(&row["topic"]);
+        let max = number(&row["max"]);
         let queue = u32::try_from(number(&row["queueId"])).expect("expected a queue number");
         let batch = store.read(topic, queue, QueueOffset::new(max), ReadLimits::default());
         let batch = batch.expect("read failed");

@@ -35,13 +35,15 @@ fn check_keys(golden: &Golden, store: &Store) {
         let (topic, key) = name.split_once('#').expect("expected TOPIC#KEY");
         let expected: Vec<u64> = rows(expected).iter().map(number).collect();
         let found = positions(store, topic, key);
-        match was_closed {
-            true => assert_eq!(found, expected, "{name}"),
-            false => assert!(expected.iter().all(|at| found.contains(at)), "{name}: {found:?}"),
+        if was_closed {
+            assert_eq!(found, expected, "{name}")
+        } else {
+            assert!(expected.iter().all(|at| found.contains(at)), "{name}: {found:?}")
         }
     }
     for row in golden.records().iter().filter(|row| row["blank"].is_null()) {
-        let (topic, properties) = (text(&row["topic"]), &row["properties"]);
+        let topic = text(&row["topic"]);
+        let properties = &row["properties"];
         let words = properties["KEYS"].as_str().into_iter().flat_map(|keys| keys.split(' '));
         let own_keys = words.chain(properties["UNIQ_KEY"].as_str()).filter(|key| !key.is_empty());
         // A transaction that was rolled back is not indexed.

@@ -12,7 +12,8 @@ const LATER_MS: i64 = 1_800_000_000_000;
 
 /// Returns the keys of the messages that are delivered at `now_ms`.
 fn deliver(golden: &Golden, now_ms: i64) -> Vec<String> {
-    let (disk, clock) = (Arc::new(OsDisk::new()), Arc::new(Clock::manual(now_ms)));
+    let disk = Arc::new(OsDisk::new());
+    let clock = Arc::new(Clock::manual(now_ms));
     let store = Store::open_on(disk, clock, &golden.root, golden.options()).unwrap();
     let end = store.watermarks().unwrap().appended;
     assert_eq!(store.transactions(Duration::ZERO, 10).unwrap(), []);

@@ -29,7 +29,8 @@ fn failed_over() -> ([Machine; 2], Position) {
 #[test]
 fn an_old_leader_is_truncated_when_it_opens() {
     let (machines, _) = failed_over();
-    let (new, old) = (machines[1].open(), machines[0].open());
+    let new = machines[1].open();
+    let old = machines[0].open();
     assert_eq!(try_append(&old, 0).unwrap_err().kind(), ErrorKind::NotLeader);
     append(&new, 20..40);
     wait_for_copy(&old, &new);
@@ -45,12 +46,12 @@ fn a_running_old_leader_is_fenced_and_asks_to_be_reopened() {
     let new = std::thread::scope(|scope| {
         let end = old.watermarks().unwrap().appended;
         let waiting = scope.spawn(|| try_append(&old, 99));
-        wait_for(&old, |own| own.flushed > end);
+        wait_for(&old, |report| report.flushed > end);
         let new = machines[1].open();
         assert_eq!(waiting.join().unwrap().unwrap_err().kind(), ErrorKind::Unreplicated);
         new
     });
-    let report = wait_for(&old, |own| own.state == ReplicationState::Reopen);
+    let report = wait_for(&old, |report| report.state == ReplicationState::Reopen);
     assert_eq!((report.diverged_at, report.epoch), (Some(lost), 2));
     drop(old);
     let old = machines[0].open();
@@ -62,10 +63,12 @@ fn a_running_old_leader_is_fenced_and_asks_to_be_reopened() {
 fn a_follower_of_a_restored_leader_waits_for_the_operator() {
     for appended in [0, 100] {
         let [first, second] = pair();
-        let (leader, follower) = (first.open(), second.open());
+        let leader = first.open();
+        let follower = second.open();
         append(&leader, 0..20);
         leader.close().unwrap();
-        let (backup, end) = (first.disk.kill().into(), leader.watermarks().unwrap().appended);
+        let backup = first.disk.kill().into();
+        let end = leader.watermarks().unwrap().appended;
         let leader = first.open();
         append(&leader, 20..60);
         wait_for_copy(&follower, &leader);
@@ -73,7 +76,7 @@ fn a_follower_of_a_restored_leader_waits_for_the_operator() {
 
         let leader = Machine { disk: backup, ..first }.open();
         append(&leader, 200..200 + appended);
-        let report = wait_for(&second.open(), |own| own.state == ReplicationState::Diverged);
+        let report = wait_for(&second.open(), |report| report.state == ReplicationState::Diverged);
         assert_eq!(report.diverged_at, Some(end));
         assert!(leader.replication().unwrap().followers.is_empty());
         Store::truncate_on(second.disk.clone(), ROOT, &second.options, end).unwrap();
@@ -100,7 +103,7 @@ fn a_diverged_node_is_promoted_only_with_force() {
     second.promote(true).unwrap();
     check(&second, 0..7);
     drop(first);
-    wait_for(&restored.open(), |own| own.state == ReplicationState::Diverged);
+    wait_for(&restored.open(), |report| report.state == ReplicationState::Diverged);
 }
 
 #[test]
@@ -115,7 +118,7 @@ fn an_old_leader_that_has_moved_a_pending_message_must_be_replaced() {
     drop(old);
     let new = machines[1].open();
     new.promote(false).unwrap();
-    wait_for(&machines[0].open(), |own| own.state == ReplicationState::Behind);
+    wait_for(&machines[0].open(), |report| report.state == ReplicationState::Behind);
 }
 
 #[test]
@@ -133,7 +136,8 @@ fn a_replicated_log_is_repaired_only_after_it_has_left_its_group() {
     assert_eq!(repair().unwrap_err().kind(), ErrorKind::Invalid);
     machine.disk.remove(&root.join(".spanlog/replication")).unwrap();
     repair().unwrap();
-    let (leader, follower) = (machine.open(), follower.open());
+    let leader = machine.open();
+    let follower = follower.open();
     wait_for_copy(&follower, &leader);
     assert_eq!(follower.watermarks().unwrap().start.get(), 8192);
 }
@@ -147,7 +151,7 @@ fn a_follower_behind_the_start_of_the_leader_reports_it() {
     append(&leader, 5..100);
     leader.trim(Position::new(8192)).unwrap();
     let follower = second.open();
-    wait_for(&follower, |own| own.state == ReplicationState::Behind);
+    wait_for(&follower, |report| report.state == ReplicationState::Behind);
     check(&follower, 0..5);
 }
 
@@ -158,14 +162,15 @@ fn an_unrelated_store_is_neither_truncated_nor_extended() {
     let leader = first.open();
     append(&leader, 100..200);
     let follower = second.open();
-    let report = wait_for(&follower, |own| own.state == ReplicationState::Diverged);
+    let report = wait_for(&follower, |report| report.state == ReplicationState::Diverged);
     assert_eq!(report.diverged_at, Some(Position::ZERO));
     check(&follower, 0..30);
 }
 
 #[test]
 fn a_node_of_another_group_cannot_fence_a_leader() {
-    let ([first, second], [other, _]) = (pair(), pair());
+    let [first, second] = pair();
+    let [other, _] = pair();
     let leader = first.open();
     drop(other.with(&[("min_followers", "1")]).open());
     let other = other.with(&[("peer_listen", "none"), ("peers", &second.options.peers[0])]).open();
@@ -177,13 +182,13 @@ fn a_node_of_another_group_cannot_fence_a_leader() {
 
 #[test]
 fn replication_continues_after_a_full_disk_on_either_side() {
-    let machines = pair().map(|own| own.with(&[("probe_interval", "10ms")]));
+    let machines = pair().map(|machine| machine.with(&[("probe_interval", "10ms")]));
     let [leader, follower] = machines.each_ref().map(Machine::open);
     append(&leader, 0..10);
     wait_for_copy(&follower, &leader);
     machines[1].disk.set_capacity(Path::new("/"), 1);
     append(&leader, 10..60);
-    wait_for(&follower, |own| own.state == ReplicationState::Waiting);
+    wait_for(&follower, |report| report.state == ReplicationState::Waiting);
 
     machines[0].disk.set_capacity(Path::new("/"), 1);
     let count = (60..).find(|&number| try_append(&leader, number).is_err()).unwrap();
@@ -198,7 +203,7 @@ fn replication_continues_after_a_full_disk_on_either_side() {
 
 #[test]
 fn invalid_input_only_ends_its_connection() {
-    let [leader, follower] = pair().map(|own| own.open());
+    let [leader, follower] = pair().map(|machine| machine.open());
     let address = leader.replication().unwrap().address.unwrap();
     let greeting = b"\xF3SPLOG\0\x01".as_slice();
     let inputs = [

@@ -19,7 +19,7 @@ fn a_follower_copies_the_log_and_refuses_appends() {
     assert_eq!(try_append(&follower, 100).unwrap_err().kind(), ErrorKind::NotLeader);
     let end = leader.watermarks().unwrap().appended;
     assert_eq!(follower.append_log(end, b"x").unwrap_err().kind(), ErrorKind::Invalid);
-    wait_for(&leader, |own| own.followers.iter().map(|own| own.position).eq([end]));
+    wait_for(&leader, |report| report.followers.iter().map(|follower| follower.position).eq([end]));
 
     drop(follower);
     machines[1].verify();
@@ -54,7 +54,7 @@ fn a_new_follower_takes_the_segment_length_and_the_start_of_the_leader() {
 
 #[test]
 fn a_follower_that_is_not_a_peer_does_not_count() {
-    let machines = group::<2>().map(|own| own.with(&[("replication_timeout", "0ms")]));
+    let machines = group::<2>().map(|machine| machine.with(&[("replication_timeout", "0ms")]));
     let [leader, peer] = machines.each_ref().map(Machine::open);
     leader.promote(false).unwrap();
     drop(peer);
@@ -62,7 +62,9 @@ fn a_follower_that_is_not_a_peer_does_not_count() {
     try_append(&leader, 0).unwrap_err();
     wait_for_copy(&copy, &leader);
     let end = leader.watermarks().unwrap().appended;
-    let report = wait_for(&leader, |own| own.followers.iter().any(|own| own.position == end));
+    let report = wait_for(&leader, |report| {
+        report.followers.iter().any(|follower| follower.position == end)
+    });
     assert_eq!(report.acknowledged, Some(Position::ZERO));
 }
 
@@ -90,7 +92,7 @@ fn the_first_promotion_needs_all_nodes() {
 
 #[test]
 fn records_may_be_longer_than_a_response() {
-    let [leader, follower] = pair().map(|own| own.with(&[("segment_size", "8MiB")]).open());
+    let [leader, follower] = pair().map(|machine| machine.with(&[("segment_size", "8MiB")]).open());
     for _ in 0..3 {
         leader.append(&Message::new(TOPIC, 0, &vec![7; 3 << 20])).unwrap();
     }
@@ -100,8 +102,8 @@ fn records_may_be_longer_than_a_response() {
 #[test]
 fn an_acknowledged_append_is_durable_and_readable_on_the_follower() {
     let machines = pair();
-    let (leader, follower) =
-        (machines[0].with(&[("min_followers", "1")]).open(), machines[1].open());
+    let leader = machines[0].with(&[("min_followers", "1")]).open();
+    let follower = machines[1].open();
     for number in 0..30 {
         append(&leader, number..number + 1);
         assert_eq!(survivors(&follower).numbers.len(), number as usize + 1);
@@ -129,7 +131,7 @@ fn closing_ends_a_waiting_append() {
     let leader = pair()[0].with(&[("min_followers", "1")]).open();
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| try_append(&leader, 0));
-        wait_for(&leader, |own| own.flushed > Position::ZERO);
+        wait_for(&leader, |report| report.flushed > Position::ZERO);
         leader.close().unwrap();
         assert_eq!(waiting.join().unwrap().unwrap_err().kind(), ErrorKind::Unreplicated);
     });
@@ -187,11 +189,11 @@ fn a_promotion_needs_all_but_min_followers_nodes() {
 
 #[test]
 fn a_working_leader_hands_over_without_losing_an_acknowledged_message() {
-    let [first, second] = group::<2>().map(|own| own.open());
+    let [first, second] = group::<2>().map(|machine| machine.open());
     first.promote(false).unwrap();
     let acknowledged = std::thread::scope(|scope| {
         let writer = scope.spawn(|| (0..).find(|&number| try_append(&first, number).is_err()));
-        wait_for(&second, |own| own.flushed > Position::new(10_000));
+        wait_for(&second, |report| report.flushed > Position::new(10_000));
         second.promote(false).unwrap();
         writer.join().unwrap().unwrap()
     });
@@ -203,7 +205,7 @@ fn a_working_leader_hands_over_without_losing_an_acknowledged_message() {
 
 #[test]
 fn only_the_leader_delivers_delayed_messages() {
-    let [first, second] = group::<2>().map(|own| own.open());
+    let [first, second] = group::<2>().map(|machine| machine.open());
     first.promote(false).unwrap();
     first.append(&Message::new("soon", 0, b"").delay(Duration::from_millis(20))).unwrap();
     assert!(second.wait("soon", 0, QueueOffset::ZERO, HANG_TIMEOUT).unwrap());

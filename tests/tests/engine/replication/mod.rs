@@ -63,8 +63,8 @@ impl Machine {
 fn group<const N: usize>() -> [Machine; N] {
     let addresses = [(); N].map(|()| new_address());
     let peers = addresses.join(",");
-    addresses.map(|own| {
-        Machine::new(&[("peer_listen", &own), ("peers", &peers), ("min_followers", "1")])
+    addresses.map(|address| {
+        Machine::new(&[("peer_listen", &address), ("peers", &peers), ("min_followers", "1")])
     })
 }
 
@@ -91,7 +91,9 @@ fn wait_for(store: &Store, condition: impl Fn(&Replication) -> bool) -> Replicat
 #[track_caller]
 fn wait_for_copy(follower: &Store, leader: &Store) {
     let end = leader.watermarks().unwrap().appended;
-    wait_for(follower, |own| own.state == ReplicationState::Following && own.flushed >= end);
+    wait_for(follower, |report| {
+        report.state == ReplicationState::Following && report.flushed >= end
+    });
     follower.wait_indexed().unwrap();
     let start = follower.watermarks().unwrap().start.max(leader.watermarks().unwrap().start);
     assert!(log_from(follower, start) == log_from(leader, start), "the logs differ");

@@ -44,7 +44,8 @@ fn bytes_may_be_cut_anywhere() {
 
 #[test]
 fn one_call_may_span_segments() {
-    let ((_, original), (_, store)) = (filled(60), filled(0));
+    let (_, original) = filled(60);
+    let (_, store) = filled(0);
     let end = store.append_log(Position::ZERO, &log_from(&original, Position::ZERO)).unwrap();
     assert_eq!(end, original.watermarks().unwrap().appended);
     check(&store, 0..60);
@@ -53,8 +54,8 @@ fn one_call_may_span_segments() {
 #[test]
 fn reads_outside_the_log_fail() {
     let (_, store) = filled(60);
-    let (start, end) =
-        (store.trim(Position::new(4096)).unwrap(), store.watermarks().unwrap().appended);
+    let start = store.trim(Position::new(4096)).unwrap();
+    let end = store.watermarks().unwrap().appended;
     assert_eq!(store.read_log(Position::ZERO, 10).unwrap_err().start(), Some(start));
     assert_eq!(store.read_log(end, 10).unwrap(), b"");
     for position in [end + 1, Position::new(u64::MAX)] {
@@ -65,7 +66,8 @@ fn reads_outside_the_log_fail() {
 
 #[test]
 fn bytes_that_do_not_continue_the_log_are_refused() {
-    let ((_, original), (_, store)) = (filled(60), filled(0));
+    let (_, original) = filled(60);
+    let (_, store) = filled(0);
     let log = log_from(&original, Position::ZERO);
     let end = store.append_log(Position::ZERO, &log[..1000]).unwrap();
     for position in [0, 999, 1001, 4096, 1 << 63, u64::MAX] {
@@ -80,12 +82,13 @@ fn bytes_that_do_not_continue_the_log_are_refused() {
 #[test]
 fn no_changed_byte_of_a_record_is_accepted() {
     let (_, original) = filled(1);
-    let (first, second) =
-        (original.watermarks().unwrap().appended, try_append(&original, 1).unwrap().end);
+    let first = original.watermarks().unwrap().appended;
+    let second = try_append(&original, 1).unwrap().end;
     let log = log_from(&original, Position::ZERO);
     let mut accepted = 0;
     for at in first.get()..second.get() {
-        let ((_, store), mut changed) = (filled(0), log.clone());
+        let (_, store) = filled(0);
+        let mut changed = log.clone();
         changed[at as usize] ^= 0x40;
         drop(store.append_log(Position::ZERO, &changed));
         assert!(store.watermarks().unwrap().appended >= first);
@@ -188,7 +191,8 @@ fn truncation_saves_the_records_and_rewinds_keys_and_cursors() {
     let store = machine.open();
     assert_eq!(store.append(&keyed(b"newer")).unwrap().queue_offset, old.queue_offset);
     let found = store.query(TOPIC, "key", &Default::default()).unwrap();
-    let bodies: Vec<_> = found.iter().map(|own| own.decode().unwrap().stored_body()).collect();
+    let bodies: Vec<_> =
+        found.iter().map(|stored| stored.decode().unwrap().stored_body()).collect();
     assert_eq!(bodies, [b"newer"]);
     assert_eq!(store.cursors().unwrap()[0].lag.messages, 1);
 }

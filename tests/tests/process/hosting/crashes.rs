@@ -82,7 +82,8 @@ fn trimming_keeps_later_messages_and_all_offsets() {
         },
         |store| store.trim(Position::new(9000)).map(drop),
         |store, is_done| {
-            let (start, found) = (store.watermarks().unwrap().start.get(), survivors(store));
+            let start = store.watermarks().unwrap().start.get();
+            let found = survivors(store);
             assert!(start == 8192 || !is_done && start < 8192, "{start}");
             assert!(found.errors.is_empty() && found.numbers[0] < 40, "{found:?}");
             assert!(found.numbers.iter().copied().eq(found.numbers[0]..60));
@@ -103,12 +104,14 @@ fn a_topic_is_deleted_completely_or_not_at_all() {
         },
         |store| store.delete_topic(TOPIC),
         |store, is_done| {
-            let (found, cursors) = (survivors(store).numbers, store.cursors().unwrap());
+            let found = survivors(store).numbers;
+            let cursors = store.cursors().unwrap();
             assert!(!is_done || found.is_empty() && cursors.is_empty());
             let next = try_append(store, 30).unwrap().queue_offset.get();
-            match found.is_empty() {
-                true => assert_eq!(next, 10),
-                false => assert!(found[..15].iter().copied().eq(0..15) && cursors.len() == 1),
+            if found.is_empty() {
+                assert_eq!(next, 10);
+            } else {
+                assert!(found[..15].iter().copied().eq(0..15) && cursors.len() == 1);
             }
             assert_eq!(survivors(store).numbers, [found, vec![30]].concat());
         },

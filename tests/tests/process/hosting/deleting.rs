@@ -19,8 +19,8 @@ const FILE: &str = "/store/.spanlog/deleted";
 fn trim_keeps_held_segments_and_the_last_one() {
     let (_, store) = filled(60);
     let holding = CursorOptions { hold_bytes: Some(1 << 30), ..CursorOptions::default() };
-    let (cursor, end) =
-        (store.cursor("a", TOPIC, holding).unwrap(), store.watermarks().unwrap().appended);
+    let cursor = store.cursor("a", TOPIC, holding).unwrap();
+    let end = store.watermarks().unwrap().appended;
     assert_eq!(store.trim(end).unwrap(), Position::ZERO);
     cursor.seek(Seek::End).unwrap();
     assert_eq!(store.trim(end).unwrap().get(), end.get() / 4096 * 4096);
@@ -149,7 +149,8 @@ fn a_corrupt_list_of_deleted_topics_is_reported() {
 
 #[test]
 fn repeated_copies_have_the_state_and_the_deletions() {
-    let ((_, source), (disk, target)) = (filled(30), filled(0));
+    let (_, source) = filled(30);
+    let (disk, target) = filled(0);
     let copy = |target: &Store| {
         let mut copy = StoreCopy::new(&source, target).unwrap();
         while copy.step().unwrap().is_some() {}

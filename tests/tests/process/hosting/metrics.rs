@@ -28,7 +28,8 @@ fn deliveries_dead_letters_and_flushes_are_counted() {
 fn the_text_has_cumulative_buckets_and_escaped_labels() {
     let (_, store) = filled(5);
     let _cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
-    let (flush_buckets, flush_time_us) = (vec![1, 2, 0, 0, 0, 0, 1], 11_500_000);
+    let flush_buckets = vec![1, 2, 0, 0, 0, 0, 1];
+    let flush_time_us = 11_500_000;
     let mut metrics = Metrics { flush_buckets, flush_time_us, ..store.metrics().unwrap() };
     metrics.cursors[0].name = "a\"b\\c\nd".to_owned();
     let text = metrics.metrics_text();

@@ -107,7 +107,8 @@ fn producers_that_wait_for_space_miss_no_wakeup() {
 #[test]
 fn closing_a_queue_wakes_waiters_and_readers() {
     let (_, queue) = small_queue(false);
-    let (early, late) = (queue.reader("early").unwrap(), queue.reader("late").unwrap());
+    let early = queue.reader("early").unwrap();
+    let late = queue.reader("late").unwrap();
     assert!(!is_readable(&early));
     fill(&queue);
     assert!(is_readable(&early));
@@ -123,7 +124,8 @@ fn closing_a_queue_wakes_waiters_and_readers() {
 fn a_watch_is_a_descriptor() {
     let (_, store) = filled(1);
     store.wait_indexed().unwrap();
-    let (watch, late) = (store.watch(TOPIC, None).unwrap(), store.watch("none", None).unwrap());
+    let watch = store.watch(TOPIC, None).unwrap();
+    let late = store.watch("none", None).unwrap();
     assert!(is_readable(&watch));
     watch.clear().unwrap();
     assert!(!is_readable(&watch));

@@ -61,12 +61,12 @@ fn a_child_keeps_only_the_active_segment_and_those_of_its_batches() {
     let one = ReadLimits { max_messages: 1, max_bytes: 1 };
     let held = store.read("jobs", 0, QueueOffset::ZERO, one).unwrap();
     let mapped_inode = |line: &str| line.split_whitespace().nth(4).unwrap().parse().unwrap();
-    let inode = |own: SegmentReport| own.path.metadata().unwrap().ino();
+    let inode = |segment: SegmentReport| segment.path.metadata().unwrap().ino();
     let segments: Vec<u64> = store.segments().unwrap().into_iter().map(inode).collect();
     let mapped = || {
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
         let inodes: Vec<u64> = maps.lines().map(mapped_inode).collect();
-        segments.iter().filter(|own| inodes.contains(own)).count()
+        segments.iter().filter(|inode| inodes.contains(inode)).count()
     };
     assert_eq!(mapped(), 10);
     assert!(succeeds_in_child(|| {

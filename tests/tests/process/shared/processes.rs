@@ -34,7 +34,8 @@ fn run_with_kills(mode: &str, root: &Path) -> Vec<Vec<String>> {
     let (output, input) = std::io::pipe().unwrap();
     let start = || start(mode, root, input.try_clone().unwrap());
     let mut children: VecDeque<_> = (0..4).map(|_| start()).collect();
-    let (mut output, mut lines) = (BufReader::new(output).lines(), Vec::new());
+    let mut output = BufReader::new(output).lines();
+    let mut lines = Vec::new();
     for _ in 0..rounds(40) {
         lines.extend(output.by_ref().take(fastrand::usize(1..2000)));
         kill(children.pop_front().unwrap());
@@ -51,7 +52,8 @@ fn kills_neither_lose_jobs_nor_repeat_appends() {
     let dir = tempdir().unwrap();
     let lines = run_with_kills("store", dir.path());
     let store = open(&dir);
-    let (stored, cursor) = (bodies(&store), workers(&store));
+    let stored = bodies(&store);
+    let cursor = workers(&store);
     let mut unseen: HashSet<_> = stored.iter().collect();
     assert_eq!(unseen.len(), stored.len(), "a message was stored twice");
     let mut done = HashSet::new();

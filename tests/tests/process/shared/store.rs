@@ -35,7 +35,8 @@ fn handles_that_start_and_end_together_append_each_message_once() {
 
 #[test]
 fn clients_keep_their_jobs_when_the_owner_changes() {
-    let (dir, clock) = (tempdir().unwrap(), Arc::new(Clock::manual(1 << 40)));
+    let dir = tempdir().unwrap();
+    let clock = Arc::new(Clock::manual(1 << 40));
     let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
     let stores = [open(), open(), open()];
     let cursors = [0, 1, 2].map(|at| workers(&stores[at]));
@@ -59,7 +60,8 @@ fn clients_keep_their_jobs_when_the_owner_changes() {
 /// Forwards requests to `owner`, but loses the response to the first one that contains "lost". If
 /// it contains "unsent", the request is lost too.
 fn forward(mut client: UnixStream, owner: &Path, was_lost: &AtomicBool) {
-    let (mut owner, mut bytes) = (UnixStream::connect(owner).unwrap(), [0; 4096]);
+    let mut owner = UnixStream::connect(owner).unwrap();
+    let mut bytes = [0; 4096];
     while let Ok(len @ 1..) = client.read(&mut bytes) {
         let is_marked = bytes[..len].windows(4).any(|part| part == b"lost");
         let is_unsent = bytes[..len].windows(6).any(|part| part == b"unsent");
@@ -77,12 +79,15 @@ fn forward(mut client: UnixStream, owner: &Path, was_lost: &AtomicBool) {
 
 /// Returns a client that loses one response, and whether it has.
 fn lossy_client(root: &Path) -> (Store, Arc<AtomicBool>) {
-    let (real, was_lost) = (root.join("real"), Arc::new(AtomicBool::new(false)));
+    let real = root.join("real");
+    let was_lost = Arc::new(AtomicBool::new(false));
     fs::rename(root.join(SOCKET), &real).unwrap();
-    let (proxy, flag) = (UnixListener::bind(root.join(SOCKET)).unwrap(), was_lost.clone());
+    let proxy = UnixListener::bind(root.join(SOCKET)).unwrap();
+    let flag = was_lost.clone();
     thread::spawn(move || {
         for client in proxy.incoming() {
-            let (real, flag) = (real.clone(), flag.clone());
+            let real = real.clone();
+            let flag = flag.clone();
             thread::spawn(move || forward(client.unwrap(), &real, &flag));
         }
     });
@@ -190,7 +195,8 @@ fn the_socket_is_created_on_a_disk_without_free_inodes() {
 #[test]
 fn a_client_closes_most_connections_after_many_concurrent_calls() {
     let dir = tempfile::tempdir_in("/tmp").unwrap();
-    let (owner, client) = (open(&dir), open(&dir));
+    let owner = open(&dir);
+    let client = open(&dir);
     let name = dir.path().file_name().unwrap().to_str().unwrap();
     let sockets =
         || String::from_utf8_lossy(&fs::read("/proc/net/unix").unwrap()).matches(name).count();
@@ -225,7 +231,8 @@ fn delays_and_transactions_survive_lost_responses() {
 #[test]
 fn a_read_only_handle_gets_the_metrics_of_the_owner() {
     let dir = tempdir().unwrap();
-    let (owner, monitor) = (open(&dir), Store::open(&dir, options().read_only(true)).unwrap());
+    let owner = open(&dir);
+    let monitor = Store::open(&dir, options().read_only(true)).unwrap();
     put(&owner, "job");
     take(&workers(&owner), NOW);
     assert_eq!(monitor.metrics().unwrap().delivered_messages, 1);
@@ -236,7 +243,8 @@ fn a_read_only_handle_gets_the_metrics_of_the_owner() {
 #[test]
 fn delays_do_not_end_early() {
     let dir = tempdir().unwrap();
-    let (store, delay) = (open(&dir), Duration::from_millis(5));
+    let store = open(&dir);
+    let delay = Duration::from_millis(5);
     let cursor = workers(&store);
     let now_ms = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
     for offset in 0..20 {
@@ -255,9 +263,11 @@ fn delays_do_not_end_early() {
 
 #[test]
 fn order_and_kept_leases_survive_a_takeover() {
-    let (dir, clock) = (tempdir().unwrap(), Arc::new(Clock::manual(1 << 40)));
+    let dir = tempdir().unwrap();
+    let clock = Arc::new(Clock::manual(1 << 40));
     let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
-    let (owner, client) = (open(), open());
+    let owner = open();
+    let client = open();
     let options = CursorOptions { ordered: true, keep_leases: true, ..CursorOptions::default() };
     let [first, second] = [0, 1].map(|_| client.cursor("broker", "jobs", options.clone()).unwrap());
     ["one", "two"].into_iter().for_each(|body| _ = put(&owner, body));
@@ -275,7 +285,9 @@ fn order_and_kept_leases_survive_a_takeover() {
 #[test]
 fn a_client_waits_for_space() {
     let dir = tempdir().unwrap();
-    let (owner, client, log) = (open(&dir), open(&dir), dir.path().join("commitlog"));
+    let owner = open(&dir);
+    let client = open(&dir);
+    let log = dir.path().join("commitlog");
     client.set_usage(&log, spanlog::Usage::new(99, 1)).unwrap();
     assert_eq!(kind(client.append(&Message::new("jobs", 0, b"job"))), ErrorKind::Full);
     assert!(!is_readable(client.space_fd().unwrap(), NOW) && !client.wait_space(NOW).unwrap());
@@ -285,9 +297,11 @@ fn a_client_waits_for_space() {
 
 #[test]
 fn a_delayed_message_survives_a_trim_and_a_takeover() {
-    let (dir, clock) = (tempdir().unwrap(), Arc::new(Clock::manual(1 << 40)));
+    let dir = tempdir().unwrap();
+    let clock = Arc::new(Clock::manual(1 << 40));
     let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
-    let (owner, client) = (open(), open());
+    let owner = open();
+    let client = open();
     for key in ["kept", "canceled"] {
         client.append(&Message::new("jobs", 0, key.as_bytes()).keys(&[key]).delay(LONG)).unwrap();
     }
@@ -304,7 +318,8 @@ fn a_delayed_message_survives_a_trim_and_a_takeover() {
 #[test]
 fn the_descriptor_of_a_watch_outlives_the_owner() {
     let dir = tempdir().unwrap();
-    let (owner, client) = (open(&dir), open(&dir));
+    let owner = open(&dir);
+    let client = open(&dir);
     let watch = workers(&client).watch().unwrap();
     let descriptor = watch.event_fd().unwrap();
     let is_quiet = || {
@@ -328,7 +343,8 @@ fn the_descriptor_of_a_watch_outlives_the_owner() {
 #[test]
 fn a_waiting_poll_survives_a_takeover_and_ends_with_its_store() {
     let dir = tempdir().unwrap();
-    let (owner, client) = (open(&dir), open(&dir));
+    let owner = open(&dir);
+    let client = open(&dir);
     let cursor = workers(&client);
     thread::scope(|scope| {
         let waiting = scope.spawn(|| take(&cursor, LONG));
@@ -346,7 +362,8 @@ fn a_takeover_keeps_changes_of_the_directories() {
     let dir = tempdir().unwrap();
     let [root, old, new] = ["root", "old", "new"].map(|name| dir.path().join(name));
     let open = || Store::open(&root, options().directory(&old)).unwrap();
-    let (owner, client) = (open(), open());
+    let owner = open();
+    let client = open();
     client.add_directory(&new.into()).unwrap();
     client.set_role(&old, Role::Draining).unwrap();
     owner.close().unwrap();
@@ -358,7 +375,8 @@ fn a_takeover_keeps_changes_of_the_directories() {
 fn a_client_gets_large_messages_and_reports_in_a_deep_directory() {
     let dir = tempdir().unwrap();
     let root = dir.path().join("long".repeat(50));
-    let (owner, client) = (open(&root), open(&root));
+    let owner = open(&root);
+    let client = open(&root);
     let large = "x".repeat(900_000);
     assert_eq!([put(&client, &large), put(&client, &large)], [0, 1]);
     assert_eq!(bodies(&client), [&*large, &large]);
@@ -384,7 +402,8 @@ fn all_handles_must_agree_to_share() {
 
 #[test]
 fn a_link_to_the_socket_of_another_store_is_not_followed() {
-    let (dir, other) = (tempdir().unwrap(), tempdir().unwrap());
+    let dir = tempdir().unwrap();
+    let other = tempdir().unwrap();
     let victim = open(&other);
     drop(open(&dir));
     std::os::unix::fs::symlink(other.path().join(SOCKET), dir.path().join(SOCKET)).unwrap();
@@ -395,7 +414,8 @@ fn a_link_to_the_socket_of_another_store_is_not_followed() {
 #[test]
 fn the_owner_survives_random_and_incomplete_requests() {
     let dir = tempdir().unwrap();
-    let (owner, mut random) = (open(&dir), fastrand::Rng::with_seed(7));
+    let owner = open(&dir);
+    let mut random = fastrand::Rng::with_seed(7);
     let send = |len| {
         let mut stream = UnixStream::connect(dir.path().join(SOCKET)).unwrap();
         stream.write_all(&(0..len).map(|_| random.u8(..)).collect::<Vec<_>>()).unwrap();
@@ -409,7 +429,8 @@ fn the_owner_survives_random_and_incomplete_requests() {
 #[test]
 fn the_owner_needs_no_descriptor_for_a_watch_that_is_not_polled() {
     let dir = tempdir().unwrap();
-    let (_owner, client) = (open(&dir), open(&dir));
+    let _owner = open(&dir);
+    let client = open(&dir);
     let watches: Vec<_> = (0..200).map(|_| client.watch_appended().unwrap()).collect();
     let all = std::fs::read_dir("/proc/self/fd").unwrap();
     let targets = all.filter_map(|entry| entry.unwrap().path().read_link().ok());

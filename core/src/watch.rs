@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::Result;
-use spanlog_engine::read::LocalWatch;
+use spanlog_engine::read::Watcher;
 
 use crate::ipc::{Backend, Client, Handle, PerProcess, Service, WaitTime, decode, encode, local};
 
@@ -36,7 +36,7 @@ use crate::ipc::{Backend, Client, Handle, PerProcess, Service, WaitTime, decode,
 #[derive(Debug)]
 pub struct Watch(PerProcess<WatchBackend>);
 
-pub type WatchBackend = Backend<(LocalWatch, Arc<EventFd>), Arc<Handle>>;
+pub type WatchBackend = Backend<(Watcher, Arc<EventFd>), Arc<Handle>>;
 
 /// What a client of a shared store asks of its watch.
 #[derive(Serialize, Deserialize)]
@@ -46,7 +46,7 @@ enum WatchRequest {
 }
 
 impl WatchBackend {
-    pub fn local(watch: LocalWatch) -> Result<Self> {
+    pub fn local(watch: Watcher) -> Result<Self> {
         Ok(Self::Local((watch, Arc::new(EventFd::new()?))))
     }
 
@@ -111,7 +111,7 @@ impl Watch {
     }
 }
 
-impl Service for LocalWatch {
+impl Service for Watcher {
     fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
         match decode(request)? {
             WatchRequest::Wait(timeout) => encode(&self.wait(timeout.granted())?),

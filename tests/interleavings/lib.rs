@@ -7,5 +7,5 @@
 mod base;
 #[path = "../../core/engine/src/error.rs"]
 mod error;
-#[path = "../../core/engine/src/background/pending.rs"]
-mod pending;
+#[path = "../../core/engine/src/indexer/ring.rs"]
+mod ring;

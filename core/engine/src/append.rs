@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::background::{PREPARE_STEP_BYTES, PendingRecord};
+use crate::background::PREPARE_STEP_BYTES;
 use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
+use crate::indexer::RecordInfo;
 use crate::key_index::{hash_message, hash_topic};
 use crate::options::Durability;
 use crate::record::{
@@ -136,13 +137,13 @@ impl Engine {
 
     /// Fails if RocketMQ keeps the topic in a format that cannot be appended to.
     pub fn check_topic(&self, topic: &str) -> Result<()> {
-        match self.queues.is_batch_topic(topic) {
-            false => Ok(()),
-            true => Err(Error::new(
+        if self.queues.is_batch_topic(topic) {
+            return Err(Error::new(
                 ErrorKind::Invalid,
                 format!("cannot append to topic {topic:?}: it has RocketMQ batch queues"),
-            )),
+            ));
         }
+        Ok(())
     }
 
     #[inline]
@@ -161,9 +162,10 @@ impl Engine {
             let range = draft.take(record_bytes(message, encoding)?);
             write_record(message, encoding, &id, &mut draft.bytes[range.clone()]);
             let tag_code = message.tags.map_or(0, |tags| i64::from(java_hash(tags)));
-            let hashes = match is_indexed {
-                true => hash_message(topic_hash, message, &id, &mut draft.hashes),
-                false => 0,
+            let hashes = if is_indexed {
+                hash_message(topic_hash, message, &id, &mut draft.hashes)
+            } else {
+                0
             };
             draft.records.push(Drafted { range, tag_code, hashes });
         }
@@ -202,7 +204,7 @@ impl Engine {
     /// delivery times and do not only depend on the tags.
     #[inline]
     fn pass_to_index(&self, records: &[Drafted], hashes: &[u32], first: Stamp, queue: Option<u32>) {
-        let pending = records.iter().enumerate().map(|(number, record)| PendingRecord {
+        let infos = records.iter().enumerate().map(|(number, record)| RecordInfo {
             position: Position::new(first.position + record.range.start as u64),
             size: record.range.len() as u32,
             queue,
@@ -211,7 +213,7 @@ impl Engine {
             store_ms: first.store_ms,
             hashes: record.hashes,
         });
-        self.indexer.pending.add(pending, hashes);
+        self.indexer.ring.add(infos, hashes);
     }
 
     /// Fails if appends are refused, for whatever reason but a fence.
@@ -281,11 +283,11 @@ pub fn check_batch(messages: &[Message<'_>]) -> Result<()> {
         (other.topic, other.queue, takes_offset(other))
             == (first.topic, first.queue, takes_offset(first))
     };
-    match rest.iter().all(same) {
-        true => Ok(()),
-        false => Err(Error::new(
+    if !rest.iter().all(same) {
+        return Err(Error::new(
             ErrorKind::Invalid,
             "the messages of a batch must have the same topic, queue and transaction type",
-        )),
+        ));
     }
+    Ok(())
 }

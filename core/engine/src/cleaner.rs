@@ -120,7 +120,8 @@ impl Cleaner {
 
     /// Deletes the segments that end at or before `before`, unless they are held.
     pub fn trim(&self, before: Position) -> Result<()> {
-        let (_deleting, now_ms) = (self.deleting.lock(), self.engine.clock.now_ms());
+        let _deleting = self.deleting.lock();
+        let now_ms = self.engine.clock.now_ms();
         // Checked under the lock: `close` waits for it.
         self.engine.check_open()?;
         // An earlier call may have failed to save the start.

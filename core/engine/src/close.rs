@@ -4,11 +4,24 @@
 //! [`Engine::close_files`]. The caller stops the background steps after the first, and saves its
 //! own files after the second.
 
+use std::sync::atomic::Ordering;
+
+use crate::condition::WaitCondition;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::layout::ABORT;
 
 impl Engine {
+    /// Marks the store as closed and wakes all waiters. Returns false if it was closed before.
+    pub fn close(&self) -> bool {
+        let is_first = !self.closed.swap(true, Ordering::AcqRel);
+        if is_first {
+            self.waiting.close(WaitCondition::raise);
+            self.directories.space.close();
+        }
+        is_first
+    }
+
     /// Waits for running appends and accepts no more. Then makes the log durable and indexes it.
     pub fn seal(&self) -> Result<()> {
         assert!(self.is_closed(), "only a closed engine is sealed");

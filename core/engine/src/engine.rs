@@ -5,15 +5,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::background::{Checkpoints, Indexer, WaitCondition};
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::Waiters;
+use crate::checkpoint::Checkpoints;
+use crate::condition::WaitCondition;
 use crate::consume_queue::Queues;
 use crate::directory::Directories;
 use crate::disk::{Clock, Disk};
 use crate::error::{Error, ErrorKind, Result};
+use crate::indexer::Indexer;
 use crate::key_index::KeyIndex;
 use crate::log::Log;
 use crate::options::Options;
@@ -71,16 +73,6 @@ pub struct Notifiers {
 }
 
 impl Engine {
-    /// Marks the store as closed and wakes all waiters. Returns false if it was closed before.
-    pub fn close(&self) -> bool {
-        let is_first = !self.closed.swap(true, Ordering::AcqRel);
-        if is_first {
-            self.close_waiters();
-            self.directories.space.close();
-        }
-        is_first
-    }
-
     /// Returns true if the store is closed.
     #[must_use]
     pub fn is_closed(&self) -> bool {
@@ -92,10 +84,10 @@ impl Engine {
     /// # Errors
     /// `Closed`.
     pub fn check_open(&self) -> Result<()> {
-        match self.is_closed() {
-            false => Ok(()),
-            true => Err(Error::new(ErrorKind::Closed, "the store was closed")),
+        if self.is_closed() {
+            return Err(Error::new(ErrorKind::Closed, "the store was closed"));
         }
+        Ok(())
     }
 
     /// Fails if the store is closed or was opened read-only.
@@ -104,9 +96,9 @@ impl Engine {
     /// `Closed` or `Invalid`.
     pub fn check_writable(&self) -> Result<()> {
         self.check_open()?;
-        match self.options.read_only {
-            false => Ok(()),
-            true => Err(Error::new(ErrorKind::Invalid, "the store was opened read-only")),
+        if self.options.read_only {
+            return Err(Error::new(ErrorKind::Invalid, "the store was opened read-only"));
         }
+        Ok(())
     }
 }

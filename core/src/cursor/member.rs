@@ -8,7 +8,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::read::LocalWatch;
+use spanlog_engine::read::Watcher;
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::name::dead_letter_topic;
@@ -132,7 +132,7 @@ impl Member {
         let outcome = self.entry.save(&mut state);
         drop(state);
         if is_sooner || has_room || is_unblocked {
-            self.entry.queues.wake(&self.engine);
+            self.engine.wake_topic(&self.entry.queues);
         }
         outcome
     }
@@ -151,7 +151,7 @@ impl Member {
         }
         self.entry.save(&mut state)?;
         drop(state);
-        self.entry.queues.wake(&self.engine);
+        self.engine.wake_topic(&self.entry.queues);
         Ok(())
     }
 
@@ -160,7 +160,7 @@ impl Member {
         self.entry.report(&self.engine)
     }
 
-    pub fn watch(&self) -> Result<LocalWatch> {
+    pub fn watch(&self) -> Result<Watcher> {
         self.entry.watch(&self.engine)
     }
 
@@ -194,7 +194,7 @@ impl Drop for Member {
         }
         self.entry.leave();
         // The other members can process its messages.
-        self.entry.queues.wake(&self.engine);
+        self.engine.wake_topic(&self.entry.queues);
     }
 }
 

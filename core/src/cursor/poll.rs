@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog_engine::background::{WaitCondition, WaitTarget};
 use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::condition::{WaitCondition, WaitTarget};
 use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use spanlog_engine::Engine;
-use spanlog_engine::background::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
+use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::consume_queue::{ConsumeQueue, Queues};
 use spanlog_engine::disk::Disk;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{CURSORS, is_unreadable, private_dir, with_remedy};
-use spanlog_engine::read::LocalWatch;
+use spanlog_engine::read::Watcher;
 use spanlog_engine::retention::Holder;
 
 use crate::cursor::state::{decode_progress, decode_settings, encode_progress, encode_settings};
@@ -388,10 +388,10 @@ impl Entry {
     }
 
     /// See [`Cursor::watch`](crate::Cursor::watch).
-    pub fn watch(&self, engine: &Arc<Engine>) -> Result<LocalWatch> {
+    pub fn watch(&self, engine: &Arc<Engine>) -> Result<Watcher> {
         engine.check_open()?;
         let target = WaitTarget::Topic(Arc::clone(&self.queues));
-        Ok(LocalWatch::new(engine, WaitCondition::new(target, 0), None))
+        Ok(Watcher::new(engine, WaitCondition::new(target, 0), None))
     }
 
     /// Locks and returns the state in memory.

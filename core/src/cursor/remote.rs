@@ -233,7 +233,7 @@ impl Member {
         let outcome = self.entry.save(&mut state);
         drop(state);
         // Some messages may be due sooner now.
-        self.entry.queues.wake(&self.engine);
+        self.engine.wake_topic(&self.entry.queues);
         outcome
     }
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use spanlog_engine::background::{WaitCondition, WaitTarget};
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::checkpoint::OffsetTable;
+use spanlog_engine::condition::{WaitCondition, WaitTarget};
 use spanlog_engine::consume_queue::{Bounds, Times};
 use spanlog_engine::error::Result;
-use spanlog_engine::read::LocalWatch;
+use spanlog_engine::read::Watcher;
 
 use super::node::{Node, NodeState};
 use super::protocol::{FETCH_BYTES, Intent, Request, Status};
@@ -103,7 +103,7 @@ impl Node {
         let log = &self.engine.log;
         if log.visible().end() <= position {
             let condition = WaitCondition::new(WaitTarget::Tail, position.get());
-            LocalWatch::new(&self.engine, condition, None).wait(timeout)?;
+            Watcher::new(&self.engine, condition, None).wait(timeout)?;
         }
         if log.flushed() <= position { log.flush_to(log.visible().end()) } else { Ok(()) }
     }

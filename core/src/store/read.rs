@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog_engine::background::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::consume_queue::{Bounds, TagFilter};
 use spanlog_engine::disk::Slice;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read;
 use spanlog_engine::read::{
-    Batch, Boundary, KeyQuery, LocalWatch, ReadLimits, offset_at, read_filtered, read_queue,
+    Batch, Boundary, KeyQuery, ReadLimits, Watcher, offset_at, read_filtered, read_queue,
     read_where,
 };
 
@@ -285,21 +285,21 @@ impl LocalStore {
     fn wait_for(&self, target: WaitTarget, seen: u64, timeout: Duration) -> Result<bool> {
         self.engine.check_open()?;
         let condition = WaitCondition::new(target, seen);
-        if condition.is_met(&self.engine) {
+        if self.engine.is_met(&condition) {
             return Ok(true);
         }
-        LocalWatch::new(&self.engine, condition, self.view.as_ref()).wait(timeout)
+        Watcher::new(&self.engine, condition, self.view.as_ref()).wait(timeout)
     }
 
-    pub(super) fn watch(&self, topic: &str, queue: Option<u32>) -> Result<LocalWatch> {
+    pub(super) fn watch(&self, topic: &str, queue: Option<u32>) -> Result<Watcher> {
         self.watch_for(match queue {
             Some(queue) => WaitTarget::Queue(topic.into(), queue),
             None => WaitTarget::Topic(Arc::new(TopicQueues::new(topic))),
         })
     }
 
-    pub(super) fn watch_for(&self, target: WaitTarget) -> Result<LocalWatch> {
+    pub(super) fn watch_for(&self, target: WaitTarget) -> Result<Watcher> {
         self.engine.check_open()?;
-        Ok(LocalWatch::new(&self.engine, WaitCondition::new(target, 0), self.view.as_ref()))
+        Ok(Watcher::new(&self.engine, WaitCondition::new(target, 0), self.view.as_ref()))
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::append::Receipt;
-use spanlog_engine::background::WaitTarget;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::condition::WaitTarget;
 use spanlog_engine::error::{ErrorKind, Result};
 
 use crate::cursor::{Member, OpenRequest};

@@ -1,11 +1,10 @@
 //! Checkpoints: save how far the log and its queues are durable.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use crate::background::{Next, Step};
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
-use crate::base::sync::Mutex;
 use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
 use crate::consume_queue::{IndexEntry, Times};
 use crate::disk::slots::Slots;
@@ -18,31 +17,6 @@ use crate::segment::Segment;
 
 /// Time after which even a small advance of `flushed` is saved, in milliseconds.
 const WATERMARKS_MS: u64 = 5000;
-
-/// The files that save how far the store is durable.
-#[derive(Debug)]
-pub struct Checkpoints {
-    /// The file of offset floors: next queue offsets in space that was reserved ahead, for when a
-    /// full disk has no room for the offset table. `None` in a read-only store.
-    ///
-    /// Its mutex is the checkpoint lock, held while a checkpoint is written. Taken before every
-    /// other lock: a checkpoint indexes and flushes, so it takes the index lock, the flush lock and
-    /// the append lock while it holds this one.
-    floors: Mutex<Option<Floors>>,
-    /// The position of the offset table that this process wrote last; 0 before the first one.
-    offset_table: AtomicU64,
-    /// The consume queues were rebuilt while a part of the log was offline. The next open that
-    /// finds the log complete rebuilds them again.
-    built_with_gaps: bool,
-}
-
-impl Checkpoints {
-    /// Creates the state of an open store. `floors` is `None` if it is read-only.
-    #[must_use]
-    pub fn new(floors: Option<Floors>, built_with_gaps: bool) -> Self {
-        Self { floors: Mutex::new(floors), offset_table: AtomicU64::new(0), built_with_gaps }
-    }
-}
 
 impl Engine {
     /// Writes a checkpoint. `clean` marks the store as closed cleanly.
@@ -81,7 +55,8 @@ impl Engine {
         // The start of the log goes first: the offset table, whose minimum offsets follow from it,
         // must not be ahead of it.
         self.log.save_watermarks(clean)?;
-        let (disk, path) = (self.disk.as_ref(), private_dir(&self.root).join(OFFSET_TABLE));
+        let disk = self.disk.as_ref();
+        let path = private_dir(&self.root).join(OFFSET_TABLE);
         self.write_metadata(|| disk.replace(&path, &offset_table))?;
         checkpoints.offset_table.store(position.get(), Ordering::Release);
         // This is only a second copy: the table has the offsets of empty queues, and other
@@ -172,9 +147,10 @@ impl Engine {
         self.log.flush_to(start)?;
         self.sync_last_name()?;
         self.index_to(start)?;
-        match self.checkpoints.offset_table.load(Ordering::Acquire) < start.get() {
-            true => self.write_checkpoint(false),
-            false => Ok(()),
+        if self.checkpoints.offset_table.load(Ordering::Acquire) < start.get() {
+            self.write_checkpoint(false)
+        } else {
+            Ok(())
         }
     }
 

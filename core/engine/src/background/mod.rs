@@ -1,25 +1,20 @@
 //! Layer 5: background work as bounded steps. Background threads, callers that wait for a result,
 //! and the simulator all run the same steps.
 
-mod backlog;
 mod checkpoint;
 mod deletions;
 mod flush;
 mod index;
-mod pending;
+mod notify;
 mod prepare;
 mod space;
 mod threads;
-mod watch;
 
-pub use checkpoint::{Checkpoints, checkpoint_step};
+pub use checkpoint::checkpoint_step;
 pub use deletions::decode_deletions;
 pub use flush::{flush_step, keep_pace};
-pub use index::Indexer;
-pub use pending::{PendingRecord, PendingRecords};
 pub use prepare::{STEP_BYTES as PREPARE_STEP_BYTES, prepare_step};
 pub use threads::{Workers, sleep, spawn};
-pub use watch::{TopicQueues, WaitCondition, WaitTarget};
 
 use crate::error::Result;
 

@@ -48,14 +48,16 @@ pub fn prepare_step(engine: Arc<Engine>) -> Step {
         let Some(segment) = snapshot.last().filter(|last| appended < last.end()) else {
             return Ok(Next::Idle);
         };
-        let (base, end) = (segment.base(), segment.end());
+        let base = segment.base();
+        let end = segment.end();
         // A new segment is listed before the padding of the previous one is published.
         let appended = appended.max(base);
         let from = populated.max(appended);
         // A growing segment takes disk space in proportion to the length of the log.
-        let ahead = match segment.file().is_ok_and(|file| !file.is_reserved()) {
-            true => prefault.min(appended.since(log.start()) / 2),
-            false => prefault,
+        let ahead = if segment.file().is_ok_and(|file| !file.is_reserved()) {
+            prefault.min(appended.since(log.start()) / 2)
+        } else {
+            prefault
         };
         let target = (appended + prefault).min(segment.increment_end(appended + ahead));
         if from < target && log.write_path() != WritePath::Staged {

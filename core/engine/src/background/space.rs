@@ -20,7 +20,8 @@ impl Engine {
     /// Measures the disks, and wakes the callers that wait for space if there is some. Returns the
     /// delay in milliseconds before the next probe.
     pub fn probe(&self) -> u64 {
-        let (directories, end) = (&self.directories, self.segments_end());
+        let directories = &self.directories;
+        let end = self.segments_end();
         let delay_ms = directories.probe();
         if let Some(needed) = directories.space.needed()
             && directories.check_accepting().is_ok()

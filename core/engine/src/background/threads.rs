@@ -61,7 +61,9 @@ impl Workers {
     /// Prepares to work for the store or queue at `root`. `poison` is set when a step panics.
     #[must_use]
     pub fn new(root: &Path, clock: &Arc<Clock>, poison: &Poison) -> Self {
-        let (root, clock, poison) = (root.to_owned(), Arc::clone(clock), poison.clone());
+        let root = root.to_owned();
+        let clock = Arc::clone(clock);
+        let poison = poison.clone();
         Self { root, clock, poison, stop: Arc::default(), threads: Vec::new() }
     }
 

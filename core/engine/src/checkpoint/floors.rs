@@ -91,7 +91,8 @@ impl Floors {
         // After a failed flush, the file must not be flushed again.
         let half = std::mem::take(&mut self.half);
         written?;
-        (self.half, self.next) = (half, half - self.next);
+        self.half = half;
+        self.next = half - self.next;
         Ok(())
     }
 

@@ -7,8 +7,10 @@ mod catalogue;
 mod floors;
 mod offset_table;
 mod rocketmq;
+mod state;
 
 pub use catalogue::{decode_catalogue, encode_catalogue};
 pub use floors::Floors;
 pub use offset_table::OffsetTable;
 pub use rocketmq::RocketmqCheckpoint;
+pub(crate) use state::Checkpoints;

@@ -94,7 +94,8 @@ impl OffsetTable {
         if position > Position::MAX_STORED {
             return None;
         }
-        let (begin, time) = (number(rest)?, i64::from_be_bytes(array(rest)?));
+        let begin = number(rest)?;
+        let time = i64::from_be_bytes(array(rest)?);
         let last = (begin != u64::MAX).then(|| (Position::new(begin), time));
         let count = u32::from_be_bytes(array(rest)?);
         let queues = (0..count).map(|_| queue(rest)).collect::<Option<_>>()?;
@@ -117,7 +118,8 @@ fn number(from: &mut &[u8]) -> Option<u64> {
 }
 
 fn run(from: &mut &[u8]) -> Option<TimeRun> {
-    let (start, end) = (Position::new(number(from)?), Position::new(number(from)?));
+    let start = Position::new(number(from)?);
+    let end = Position::new(number(from)?);
     let [low_ms, high_ms] = [array(from)?, array(from)?].map(i64::from_be_bytes);
     Some(TimeRun { start, end, low_ms, high_ms })
 }
@@ -131,7 +133,8 @@ fn queue(from: &mut &[u8]) -> Option<((String, u32), Bounds)> {
     let topic_len = u16::from_be_bytes(array(from)?);
     let topic = str::from_utf8(from.split_off(..usize::from(topic_len))?).ok()?.to_owned();
     let id = u32::from_be_bytes(array(from)?);
-    let (min, max) = (number(from)?, number(from)?);
+    let min = number(from)?;
+    let max = number(from)?;
     let bounds = Bounds { min: QueueOffset::new(min), max: QueueOffset::new(max) };
     is_valid_queue(&topic, id, bounds).then_some(((topic, id), bounds))
 }
@@ -155,7 +158,8 @@ mod tests {
     #[test]
     fn round_trip() {
         assert_eq!(OffsetTable::decode(&offset_table().encode()), Some(offset_table()));
-        let (queues, times) = (BTreeMap::new(), Times::default());
+        let queues = BTreeMap::new();
+        let times = Times::default();
         let none = OffsetTable { position: Position::ZERO, last: None, queues, times };
         assert_eq!(OffsetTable::decode(&none.encode()), Some(none));
     }

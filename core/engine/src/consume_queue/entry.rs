@@ -122,7 +122,9 @@ fn visit_where(bytes: &[u8], is_wanted: &impl Fn(i32) -> bool, visit: &mut dyn F
         let word = |at: usize| {
             i32::from_be_bytes([entry[at], entry[at + 1], entry[at + 2], entry[at + 3]])
         };
-        let (size, high, code) = (word(8), word(12), word(16));
+        let size = word(8);
+        let high = word(12);
+        let code = word(16);
         if is_wanted(code) || size <= 0 || high != code >> 31 {
             visit(number, entry);
         }

@@ -372,7 +372,8 @@ impl EntryFiles {
         let file = segment.file()?;
         // Find all blocks before reading any: the operating system reads ahead, and reports pages
         // that it has read as data.
-        let (mut blocks, mut from) = (Vec::new(), at);
+        let mut blocks = Vec::new();
+        let mut from = at;
         while let Some(data) = file.next_data(from)? {
             blocks.push(data);
             from = data + 4096;

@@ -383,7 +383,8 @@ impl ConsumeQueue {
     /// skips fillers.
     pub fn first_at(&self, start: Position) -> Result<u64> {
         let bounds = self.entry_bounds();
-        let (mut low, mut high) = (bounds.min.get(), bounds.max.get());
+        let mut low = bounds.min.get();
+        let mut high = bounds.max.get();
         let mut first = high;
         while low < high {
             let middle = low + (high - low) / 2;
@@ -403,9 +404,10 @@ impl ConsumeQueue {
         file: &mut Option<EntryFile>,
         offset: u64,
     ) -> Result<Option<IndexEntry>> {
-        match offset < self.written.load(Ordering::Acquire) {
-            true => self.files.get_cached(file, offset),
-            false => Ok(None),
+        if offset < self.written.load(Ordering::Acquire) {
+            self.files.get_cached(file, offset)
+        } else {
+            Ok(None)
         }
     }
 
@@ -420,7 +422,8 @@ impl ConsumeQueue {
                 found = found.or(entry.map(|entry| (offset.get(), entry)));
             };
             self.visit(QueueOffset::new(from), QueueOffset::new(end), &mut check)?;
-            (from, step) = (end, (step * 2).min(4096));
+            from = end;
+            step = (step * 2).min(4096);
         }
         Ok(found)
     }
@@ -453,11 +456,14 @@ mod tests {
     /// Returns the next offset after `APPENDS` appends, while another thread publishes
     /// continuously.
     fn append_while_publishing() -> u64 {
-        let (disk, budget) = (Arc::new(MemDisk::new()), Budget::new(2));
-        let (file_len, segment_len) = (400, 4096);
+        let disk = Arc::new(MemDisk::new());
+        let budget = Budget::new(2);
+        let file_len = 400;
+        let segment_len = 4096;
         let storage = QueueStorage { disk, budget, file_len, segment_len, access: Access::Read };
         let queue = ConsumeQueue::empty("orders", 0, &storage, "/queue".into());
-        let (ready, done) = (Barrier::new(2), AtomicBool::new(false));
+        let ready = Barrier::new(2);
+        let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 ready.wait();

@@ -99,7 +99,8 @@ impl Queues {
     /// directories.
     #[must_use]
     pub fn with_batch_topics(mut self, batch_topics: BTreeSet<String>, batch_dir: PathBuf) -> Self {
-        (self.batch_dir, self.batch_topics) = (batch_dir, batch_topics);
+        self.batch_dir = batch_dir;
+        self.batch_topics = batch_topics;
         self
     }
 
@@ -328,7 +329,8 @@ impl Queues {
     }
 
     fn insert(&self, queue: ConsumeQueue) {
-        let (topic, id) = (queue.topic().to_owned(), queue.id());
+        let topic = queue.topic().to_owned();
+        let id = queue.id();
         self.find_or_add(&topic, id, || queue);
     }
 
@@ -512,7 +514,10 @@ impl Queues {
 /// range is replayed, since segments that were offline may be available again.
 fn expired_part(topic: &str, id: u32, files: EntryFiles, start: Position) -> Result<ConsumeQueue> {
     let (first, end) = files.covered();
-    let (mut expired, mut written, mut is_live, mut is_past_end) = (first, first, false, false);
+    let mut expired = first;
+    let mut written = first;
+    let mut is_live = false;
+    let mut is_past_end = false;
     files.visit(first, end, &mut |offset, entry: Option<IndexEntry>| {
         is_past_end |= entry.is_none();
         let Some(entry) = entry.filter(|_| !is_past_end && !is_live) else { return };

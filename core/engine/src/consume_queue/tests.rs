@@ -23,7 +23,8 @@ const SIZE: u64 = 200;
 
 fn storage(disk: &Arc<MemDisk>, access: Access) -> QueueStorage {
     let shared = Arc::clone(disk) as Arc<dyn Disk>;
-    let (file_len, segment_len) = (FILE_LEN, SEGMENT_LEN);
+    let file_len = FILE_LEN;
+    let segment_len = SEGMENT_LEN;
     QueueStorage { disk: shared, budget: Budget::new(16), file_len, segment_len, access }
 }
 

@@ -254,7 +254,8 @@ impl IndexFile {
         if count <= 1 || count > self.shape.entries {
             return Ok(None);
         }
-        let (first, last) = (self.entry(&map, 1)?, self.entry(&map, count - 1)?);
+        let first = self.entry(&map, 1)?;
+        let last = self.entry(&map, count - 1)?;
         let is_consistent = first.position == begin && last.position == end && begin <= end;
         let [begin, end] = [begin, end].map(Position::new);
         Ok(is_consistent.then_some(Summary { number: self.number, count, begin, end }))

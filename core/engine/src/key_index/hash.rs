@@ -147,7 +147,9 @@ mod tests {
                 max_record: 1000,
                 store_host: ([127, 0, 0, 1], 1).into(),
             };
-            let (mut bytes, mut appended, mut parsed) = (Vec::new(), Vec::new(), Vec::new());
+            let mut bytes = Vec::new();
+            let mut appended = Vec::new();
+            let mut parsed = Vec::new();
             encode(&message, &encoding, &id, &mut bytes).unwrap();
             let topic_hash = hash_topic(message.topic);
             assert_eq!(hash_message(topic_hash, &message, &id, &mut appended), count);

@@ -203,6 +203,11 @@ impl KeyIndex {
         Position::new(self.indexed.load(Ordering::Acquire))
     }
 
+    /// Returns how many bytes of `range` the index step still has to add.
+    pub(crate) fn lag(&self, range: Range<Position>) -> u64 {
+        if self.is_writable() { range.end.since(self.indexed().max(range.start)) } else { 0 }
+    }
+
     pub(super) fn advance(&self, to: Position) {
         self.indexed.fetch_max(to.get(), Ordering::AcqRel);
     }
@@ -257,7 +262,8 @@ impl KeyIndex {
             let count = files.iter().take(files.len().saturating_sub(1));
             let count = count.take_while(|file| file.end() < start).count();
             let (removed, kept) = files.split_at(count);
-            let (removed, kept) = (removed.to_vec(), kept.to_vec());
+            let removed = removed.to_vec();
+            let kept = kept.to_vec();
             *files = Arc::new(kept);
             removed
         };
@@ -271,7 +277,8 @@ impl KeyIndex {
     /// nothing was added, or so little that it can wait; with `at_once`, it does not wait.
     #[must_use]
     pub fn begin_sync(&self, at_once: bool) -> Option<Catalogue> {
-        let (indexed, synced) = (self.indexed(), self.synced.load(Ordering::Relaxed));
+        let indexed = self.indexed();
+        let synced = self.synced.load(Ordering::Relaxed);
         let can_wait = !at_once && indexed.get().saturating_sub(synced) < SYNC_BYTES;
         if !self.is_writable()
             || can_wait
@@ -348,7 +355,8 @@ fn foreign_sources<'a>(
     files: impl Iterator<Item = &'a Arc<IndexFile>>,
     range: Range<Position>,
 ) -> Vec<Source> {
-    let (mut sources, mut end) = (Vec::new(), range.end);
+    let mut sources = Vec::new();
+    let mut end = range.end;
     for file in files {
         let Summary { begin, end: last, .. } = file.summary();
         sources.push(Source::Log(last.max(range.start)..end));

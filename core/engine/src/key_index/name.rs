@@ -35,17 +35,19 @@ pub fn parse_index_name(name: &str) -> Option<u64> {
 /// comes last (Hinnant's `civil_from_days`).
 fn digits_of(ms: u64) -> u64 {
     let days = ms / DAY_MS + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let day = days % 146_097;
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day_of_year = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day_of_year + 2) / 153;
     let day_of_month = day_of_year - (153 * month + 2) / 5 + 1;
-    let (year, month) = match month < 10 {
-        true => (era * 400 + year, month + 3),
-        false => (era * 400 + year + 1, month - 9),
-    };
-    let (seconds, millis) = (ms % DAY_MS / 1000, ms % 1000);
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    let (year, month) =
+        if month < 10 { (era * 400 + year, month + 3) } else { (era * 400 + year + 1, month - 9) };
+    let seconds = ms % DAY_MS / 1000;
+    let millis = ms % 1000;
+    let hour = seconds / 3600;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     let date = (year * 100 + month) * 100 + day_of_month;
     (((date * 100 + hour) * 100 + minute) * 100 + second) * 1000 + millis
 }

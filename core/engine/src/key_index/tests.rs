@@ -262,9 +262,10 @@ fn missing_or_short_file_triggers_rebuild() {
             add(&index, 0..25).unwrap();
             let catalogue = synced(&index);
             let file = &files(&disk)[at];
-            match short {
-                true => disk.truncate(file, 99).unwrap(),
-                false => disk.lose(file),
+            if short {
+                disk.truncate(file, 99).unwrap();
+            } else {
+                disk.lose(file);
             }
             let next = opened(&disk, Some(&catalogue));
             assert_eq!(next.indexed(), Position::ZERO);

@@ -265,8 +265,10 @@ impl Active {
             self.store_u64(BEGIN, position.get())?;
         }
         let seconds = (store_ms.saturating_sub(self.begin_ms) / 1000).clamp(0, i32::MAX.into());
-        let (high, low) = ((position.get() >> 32) as u32, position.get() as u32);
-        let (before, mut outcome) = (number, Ok(()));
+        let high = (position.get() >> 32) as u32;
+        let low = position.get() as u32;
+        let before = number;
+        let mut outcome = Ok(());
         while let Some(&hash) = hashes.get(*next).filter(|_| number < self.file.shape.entries) {
             outcome = self.insert_one(number, hash, [high, low, seconds as u32]);
             if outcome.is_err() {
@@ -287,7 +289,8 @@ impl Active {
     #[inline]
     fn insert_one(&mut self, number: u32, hash: u32, rest: [u32; 3]) -> Result<()> {
         let shape = self.file.shape;
-        let (slot_at, entry_at) = (shape.slot_at(shape.slot_of(hash)), shape.entry_at(number));
+        let slot_at = shape.slot_at(shape.slot_of(hash));
+        let entry_at = shape.entry_at(number);
         if !self.is_slot_prepared(slot_at) || entry_at + ENTRY_BYTES > self.prepared_end {
             self.prepare(slot_at, entry_at)?;
         }

@@ -94,8 +94,13 @@ impl Batch {
         next: QueueOffset,
         bounds: Bounds,
     ) -> Self {
-        let (reader, messages, attempts) = (engine.log.reader(), Vec::new(), Vec::new());
-        let (bytes, kept_from, queue, copies) = (0, bounds.min, None, Vec::new());
+        let reader = engine.log.reader();
+        let messages = Vec::new();
+        let attempts = Vec::new();
+        let bytes = 0;
+        let kept_from = bounds.min;
+        let queue = None;
+        let copies = Vec::new();
         Self { reader, messages, attempts, bytes, status, next, kept_from, bounds, queue, copies }
     }
 
@@ -301,7 +306,8 @@ impl<'de> Deserialize<'de> for Batch {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let (messages, attempts, bytes, status, next, kept_from, bounds, copies) =
             Deserialize::deserialize(from)?;
-        let (reader, queue) = (LogReader::empty(), None);
+        let reader = LogReader::empty();
+        let queue = None;
         Ok(Self {
             reader,
             messages,

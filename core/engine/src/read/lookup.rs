@@ -132,7 +132,8 @@ struct Finder<'a> {
 
 impl<'a> Finder<'a> {
     fn new(engine: &'a Engine, topic: &'a str, key: &'a str, query: KeyQuery) -> Self {
-        let (batch, oldest) = (no_match(engine), Position::new(u64::MAX));
+        let batch = no_match(engine);
+        let oldest = Position::new(u64::MAX);
         Self { engine, topic, key, query, batch, oldest, is_index_damaged: false }
     }
 

@@ -15,4 +15,4 @@ pub use lookup::{KeyQuery, find_by_id, query, query_from};
 pub use queue::read_queue;
 pub use read_only::{ReadOnlyView, retry_reading};
 pub use seek_time::{Boundary, offset_at};
-pub use watch::LocalWatch;
+pub use watch::Watcher;

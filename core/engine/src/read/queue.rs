@@ -54,7 +54,8 @@ pub(super) fn read_with(
     }
     let queue = engine.queues.find(topic, queue);
     let Some(queue) = queue.filter(|queue| queue.had_messages()) else {
-        let (next, bounds) = (QueueOffset::ZERO, Bounds::default());
+        let next = QueueOffset::ZERO;
+        let bounds = Bounds::default();
         return Ok(Batch::empty(engine, ReadStatus::NoQueue, next, bounds));
     };
     engine.index_queue(queue, from.get().saturating_add(limits.max_messages as u64));

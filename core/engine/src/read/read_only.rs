@@ -205,7 +205,8 @@ impl ReadOnlyView {
         let disk = engine.disk.as_ref();
         // Read the registry again: the writer may have added a directory.
         let registry = read_registry(disk, &engine.root)?;
-        let (budget, options) = (&engine.budget, &engine.options);
+        let budget = &engine.budget;
+        let options = &engine.options;
         let directories = Directories::find(&engine.disk, budget, &engine.root, options, registry)?;
         let watermarks = self.saved_watermarks()?;
         let mut inventory = directories.inventory(watermarks.as_ref())?;
@@ -214,9 +215,10 @@ impl ReadOnlyView {
         let mut end = self.known_end(scan).max(start);
         let mut changed = false;
         for found in inventory.segments {
-            let old = match lacks_records && self.is_replaced(&found)? {
-                true => engine.log.snapshot().last().cloned(),
-                false => self.moved(&found),
+            let old = if lacks_records && self.is_replaced(&found)? {
+                engine.log.snapshot().last().cloned()
+            } else {
+                self.moved(&found)
             };
             if let Some(old) = old {
                 let copy = directories.segment(found);

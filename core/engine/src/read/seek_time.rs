@@ -95,10 +95,7 @@ struct Seeker<'a> {
 /// Narrows the range of offsets to search, given whether the value is reached at offset `at`. It is
 /// not reached before the range, and reached after it.
 fn narrow(range: &mut Range<u64>, at: u64, is_reached: bool) {
-    match is_reached {
-        true => range.end = range.end.min(at),
-        false => range.start = range.start.max(at + 1),
-    }
+    if is_reached { range.end = range.end.min(at) } else { range.start = range.start.max(at + 1) }
 }
 
 /// Interpolates the offset of `value`, given the values at both ends of the range. For a time, this
@@ -217,8 +214,10 @@ impl Seeker<'_> {
         value: i64,
         measure: fn(&mut Self, u64) -> Result<i64>,
     ) -> Result<()> {
-        let (first, last) = (range.start, range.end - 1);
-        let (mut low, mut high) = (measure(self, first)?, measure(self, last)?);
+        let first = range.start;
+        let last = range.end - 1;
+        let mut low = measure(self, first)?;
+        let mut high = measure(self, last)?;
         narrow(range, first, low >= value);
         narrow(range, last, high >= value);
         let mut is_reached = false;

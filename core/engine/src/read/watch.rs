@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::background::WaitCondition;
 use crate::base::waiting::Waiter;
+use crate::condition::WaitCondition;
 use crate::disk::{Deadline, EventFd};
 use crate::engine::Engine;
 use crate::error::Result;
@@ -13,20 +13,20 @@ use crate::read::ReadOnlyView;
 use crate::read::read_only::POLL_INTERVAL;
 
 /// Waits for a condition. It uses no thread of its own.
-pub struct LocalWatch {
+pub struct Watcher {
     engine: Arc<Engine>,
     waiter: Arc<Waiter<WaitCondition>>,
     /// Polls the writer. Only in a store opened read-only.
     view: Option<Arc<ReadOnlyView>>,
 }
 
-impl fmt::Debug for LocalWatch {
+impl fmt::Debug for Watcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.waiter.fmt(f)
     }
 }
 
-impl LocalWatch {
+impl Watcher {
     /// Starts to watch. In a store opened read-only, `view` polls the writer during a wait.
     pub fn new(
         engine: &Arc<Engine>,
@@ -79,7 +79,7 @@ impl LocalWatch {
     }
 }
 
-impl Drop for LocalWatch {
+impl Drop for Watcher {
     fn drop(&mut self) {
         self.engine.waiting.unregister(&self.waiter);
     }

@@ -48,7 +48,8 @@ impl Survey {
         if self.end_of_lost(report.end).is_some() {
             return None;
         }
-        let (end, offline) = (report.end, self.directories.offline());
+        let end = report.end;
+        let offline = self.directories.offline();
         let last = self.inventory.segments.last();
         let is_copied = |watermarks: &SavedWatermarks| {
             last.is_some_and(|own| watermarks.has_failed(own.directory, own.base))

@@ -9,16 +9,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::background::{Checkpoints, Indexer};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::Waiters;
-use crate::checkpoint::Floors;
+use crate::checkpoint::{Checkpoints, Floors};
 use crate::directory::SavedWatermarks;
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
 use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
+use crate::indexer::Indexer;
 use crate::key_index::KeyIndex;
 use crate::layout::{ABORT, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files};
 use crate::log::{Log, Scan, WritePath, salvage, truncate_log};
@@ -297,7 +297,8 @@ impl Survey {
     fn remove_failed_segments(&mut self) -> Vec<(u64, RangeInclusive<Position>)> {
         let mut entries =
             self.watermarks.as_ref().map_or(Vec::new(), |saved| saved.failed_segments.clone());
-        let (inventory, directories) = (&mut self.inventory, &self.directories);
+        let inventory = &mut self.inventory;
+        let directories = &self.directories;
         inventory.remove_failed_segments(self.disk.as_ref(), |id| directories.is_writable(id));
         let is_partial = !directories.offline().is_empty();
         let start = inventory.segments.first().map_or(Position::ZERO, |first| first.base);
@@ -318,7 +319,8 @@ impl Survey {
     /// `is_whole` is true if the store was closed cleanly and there is nothing to truncate.
     fn save(&mut self, is_whole: bool, report: &mut Recovery) -> Result<()> {
         self.check_end(report.end)?;
-        let (disk, directories) = (Arc::clone(&self.disk), Arc::clone(&self.directories));
+        let disk = Arc::clone(&self.disk);
+        let directories = Arc::clone(&self.directories);
         directories.persist()?;
         self.inventory.set_aside(disk.as_ref())?;
         directories.remove_unnamed_files()?;
@@ -327,7 +329,8 @@ impl Survey {
             // An earlier process may have created files without syncing their directories.
             directories.sync();
         }
-        let (abort, pid) = (self.abort_path(), std::process::id().to_string());
+        let abort = self.abort_path();
+        let pid = std::process::id().to_string();
         directories.write_with_reserve(|| disk.replace(&abort, pid.as_bytes()))?;
         if let Some(base) = self.end_of_lost(report.end) {
             self.continue_at(base, report)?;
@@ -338,13 +341,15 @@ impl Survey {
     /// Truncates the bytes that a crash left after the end of the log. Valid records among them are
     /// saved first.
     fn truncate_tail(&mut self, report: &mut Recovery) -> Result<()> {
-        let (disk, dir) = (self.disk.as_ref(), self.saved_dir());
+        let disk = self.disk.as_ref();
+        let dir = self.saved_dir();
         if let Some((records, path)) = salvage(disk, &self.snapshot, report.end, &dir)? {
             log::warn!(
                 "saved {records} records found after the end of the log: {}",
                 path.display()
             );
-            (report.salvaged_records, report.salvaged_path) = (records, Some(path));
+            report.salvaged_records = records;
+            report.salvaged_path = Some(path);
         }
         truncate_log(&mut self.snapshot, report.end)
     }

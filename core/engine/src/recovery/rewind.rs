@@ -39,7 +39,8 @@ impl Survey {
         self.check_boundary(end)?;
         self.check_end(end)?;
         self.directories.persist()?;
-        let (disk, directories) = (&*self.disk.clone(), self.directories.clone());
+        let disk = &*self.disk.clone();
+        let directories = self.directories.clone();
         if let Some((records, path)) = salvage(disk, &self.snapshot, end, &self.saved_dir())? {
             log::warn!("truncating the log at {end}; saved {records} records: {}", path.display());
         }
@@ -63,15 +64,18 @@ impl Survey {
 
     /// Removes everything from the saved state that describes the log after `end`.
     fn forget_after(&self, end: Position) -> Result<()> {
-        let (disk, start) = (self.disk.as_ref(), self.first_base());
+        let disk = self.disk.as_ref();
+        let start = self.first_base();
         disk.replace(&self.abort_path(), b"")?;
         // Only the offsets of expired messages stay reserved.
         let queues = self.offset_table.iter().flat_map(|table| &table.queues);
         let queues = queues.map(|(key, own)| (key.clone(), Bounds { min: own.min, max: own.min }));
-        let (queues, times) = (BTreeMap::from_iter(queues), Times::default());
+        let queues = BTreeMap::from_iter(queues);
+        let times = Times::default();
         let table = OffsetTable { position: Position::ZERO, last: None, queues, times };
         disk.replace(&self.offset_table_path(), &table.encode())?;
-        let (flushed, saved) = (self.flushed().min(end), self.watermarks.clone());
+        let flushed = self.flushed().min(end);
+        let saved = self.watermarks.clone();
         let saved = SavedWatermarks { clean: false, flushed, start, ..saved.unwrap_or_default() };
         Slots::open_or_create(disk, &self.watermarks_path())?.0.write(&saved.encode())
     }

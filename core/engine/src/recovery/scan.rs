@@ -121,7 +121,8 @@ impl Survey {
     /// # Errors
     /// `Corrupt` if the log is corrupt before its end and `on_damage` is `Refuse`.
     pub fn read_log(&self, scan: &mut Scan, report: &mut Recovery) -> Result<bool> {
-        (report.was_clean, report.scanned_from) = (self.clean, scan.position());
+        report.was_clean = self.clean;
+        report.scanned_from = scan.position();
         let truncate = loop {
             let stop = scan.run(&mut |view| {
                 self.queues.apply(&view);

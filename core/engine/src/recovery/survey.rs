@@ -122,7 +122,8 @@ impl Survey {
         let watermarks = read_watermarks(disk.as_ref(), root)?;
         let inventory = directories.inventory(watermarks.as_ref())?;
         directories.detect_file_lengths(&inventory, &root.join(QUEUES))?;
-        let (own, registry) = (private_dir(root), directories.registry());
+        let own = private_dir(root);
+        let registry = directories.registry();
         let storage = QueueStorage {
             disk: Arc::clone(disk),
             budget: Arc::clone(&budget),

@@ -1,7 +1,7 @@
 //! Records that are in the consume queues and still have to be added to the key index.
 //!
-//! Consume queues come first: readers wait for them, and indexing becomes slower once the ring of
-//! pending records is full. Records that do not fit here are read from the log later.
+//! Consume queues come first: readers wait for them, and indexing becomes slower once the ring is
+//! full. Records that do not fit here are read from the log later.
 
 use crate::base::offsets::Position;
 use crate::error::Result;
@@ -23,24 +23,26 @@ const PREFETCH_HASHES: usize = 32;
 /// The positions, store times and key hashes of records, in log order. Some records may be missing.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    records: Vec<PendingKeys>,
+    records: Vec<RecordKeys>,
     hashes: Vec<u32>,
-    /// Number of records and of hashes at the front that were added to the key index.
-    consumed: (usize, usize),
+    /// Number of records at the front that were added to the key index.
+    consumed: usize,
+    /// Number of their hashes.
+    consumed_hashes: usize,
     /// The end of the last record that was pushed or left out for lack of room.
     end: Position,
 }
 
 /// The keys of one record, or a padding.
 #[derive(Clone, Copy, Debug)]
-struct PendingKeys {
+struct RecordKeys {
     position: Position,
     store_ms: i64,
     size: u32,
     hashes: u32,
 }
 
-impl PendingKeys {
+impl RecordKeys {
     fn end(&self) -> Position {
         self.position + u64::from(self.size)
     }
@@ -49,7 +51,7 @@ impl PendingKeys {
 impl Backlog {
     /// Returns true if no record waits.
     pub(super) fn is_empty(&self) -> bool {
-        self.consumed.0 == self.records.len()
+        self.consumed == self.records.len()
     }
 
     /// Adds a record and its hashes, unless there is no room. Ignores records that were pushed
@@ -59,7 +61,7 @@ impl Backlog {
             return;
         }
         self.compact();
-        let record = PendingKeys { position, store_ms, size, hashes: hashes.len() as u32 };
+        let record = RecordKeys { position, store_ms, size, hashes: hashes.len() as u32 };
         self.end = record.end();
         if self.records.len() < MAX_RECORDS && self.hashes.len() + hashes.len() <= MAX_HASHES {
             self.records.push(record);
@@ -110,11 +112,12 @@ impl Backlog {
         to: Position,
     ) -> Result<()> {
         for _ in 0..BATCH_RECORDS {
-            let Some(&record) = self.records.get(self.consumed.0) else { break };
+            let Some(&record) = self.records.get(self.consumed) else { break };
             if record.position != *next || record.end() > to {
                 break;
             }
-            let (hashes, rest) = self.hashes[self.consumed.1..].split_at(record.hashes as usize);
+            let (hashes, rest) =
+                self.hashes[self.consumed_hashes..].split_at(record.hashes as usize);
             keys.prefetch(
                 rest.get(PREFETCH_HASHES..PREFETCH_HASHES + hashes.len()).unwrap_or_default(),
             );
@@ -125,14 +128,15 @@ impl Backlog {
         Ok(())
     }
 
-    fn consume(&mut self, record: PendingKeys) {
-        self.consumed.0 += 1;
-        self.consumed.1 += record.hashes as usize;
+    fn consume(&mut self, record: RecordKeys) {
+        self.consumed += 1;
+        self.consumed_hashes += record.hashes as usize;
+        debug_assert!(self.consumed_hashes <= self.hashes.len(), "a record has all its hashes");
     }
 
     fn discard_below(&mut self, position: Position) {
         while let Some(&record) =
-            self.records.get(self.consumed.0).filter(|r| r.position < position)
+            self.records.get(self.consumed).filter(|record| record.position < position)
         {
             self.consume(record);
         }
@@ -140,10 +144,11 @@ impl Backlog {
 
     /// Frees the consumed records once no others wait or once they fill half of the backlog.
     fn compact(&mut self) {
-        if self.consumed.0 > 0 && (self.is_empty() || self.consumed.0 >= MAX_RECORDS / 2) {
-            self.records.drain(..self.consumed.0);
-            self.hashes.drain(..self.consumed.1);
-            self.consumed = (0, 0);
+        if self.consumed > 0 && (self.is_empty() || self.consumed >= MAX_RECORDS / 2) {
+            self.records.drain(..self.consumed);
+            self.hashes.drain(..self.consumed_hashes);
+            self.consumed = 0;
+            self.consumed_hashes = 0;
         }
     }
 }
@@ -159,7 +164,8 @@ mod tests {
 
     fn index() -> KeyIndex {
         let shape = Shape { slots: 10, entries: 1 << 20 };
-        let (disk, budget) = (Arc::new(MemDisk::new()), Budget::new(8));
+        let disk = Arc::new(MemDisk::new());
+        let budget = Budget::new(8);
         let storage =
             KeyIndexStorage { disk, budget, dir: "/index".into(), shape, access: Access::Write };
         KeyIndex::open(storage, None, true, Position::ZERO, true).unwrap()
@@ -193,7 +199,8 @@ mod tests {
 
     #[test]
     fn records_are_added_once_and_in_order() {
-        let (index, mut backlog) = (index(), Backlog::default());
+        let index = index();
+        let mut backlog = Backlog::default();
         push(&mut backlog, 0..10);
         push(&mut backlog, 5..12);
         assert_eq!(add(&mut backlog, &index, 7), 7, "records that are not in the queues yet wait");
@@ -206,7 +213,8 @@ mod tests {
 
     #[test]
     fn missing_records_are_left_to_the_caller() {
-        let (index, mut backlog) = (index(), Backlog::default());
+        let index = index();
+        let mut backlog = Backlog::default();
         push(&mut backlog, 0..3);
         push(&mut backlog, 5..9);
         assert_eq!(add(&mut backlog, &index, 100), 3);
@@ -216,7 +224,8 @@ mod tests {
 
     #[test]
     fn full_backlog_omits_the_newest_records() {
-        let (index, mut backlog) = (index(), Backlog::default());
+        let index = index();
+        let mut backlog = Backlog::default();
         let max = MAX_RECORDS as u64;
         push(&mut backlog, 0..max + 5);
         assert_eq!(add(&mut backlog, &index, 2 * max), max);

@@ -26,7 +26,7 @@ const NO_QUEUE: u32 = u32::MAX;
 
 /// Metadata of an appended record that is not indexed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PendingRecord {
+pub struct RecordInfo {
     /// Position of its first byte.
     pub position: Position,
     /// Its length in bytes.
@@ -43,7 +43,7 @@ pub struct PendingRecord {
     pub hashes: u32,
 }
 
-impl PendingRecord {
+impl RecordInfo {
     /// Returns the position after the record.
     #[must_use]
     pub fn end(&self) -> Position {
@@ -55,7 +55,7 @@ impl PendingRecord {
 /// at a time, with the append lock held, and one thread takes at a time. Neither ever waits for the
 /// other.
 #[derive(Debug)]
-pub struct PendingRecords<const WORDS: usize = MAX_WORDS> {
+pub struct RecordRing<const WORDS: usize = MAX_WORDS> {
     /// Each record as numbers, followed by its hashes. They need no memory ordering of their own:
     /// the counters publish them. Allocated with the first record: a read-only store never needs
     /// it.
@@ -66,19 +66,20 @@ pub struct PendingRecords<const WORDS: usize = MAX_WORDS> {
     taken: CachePadded<AtomicU64>,
 }
 
-impl<const WORDS: usize> Default for PendingRecords<WORDS> {
+impl<const WORDS: usize> Default for RecordRing<WORDS> {
     fn default() -> Self {
-        let [added, taken] = array::from_fn(|_| CachePadded(AtomicU64::new(0)));
+        let added = CachePadded(AtomicU64::new(0));
+        let taken = CachePadded(AtomicU64::new(0));
         Self { words: OnceLock::new(), added, taken }
     }
 }
 
-impl<const WORDS: usize> PendingRecords<WORDS> {
+impl<const WORDS: usize> RecordRing<WORDS> {
     /// Adds records that are about to be published, in log order, and their hashes. Adds none of
     /// them if there is not enough room.
     ///
     /// Requires: the append lock is held.
-    pub fn add(&self, records: impl ExactSizeIterator<Item = PendingRecord>, hashes: &[u32]) {
+    pub fn add(&self, records: impl ExactSizeIterator<Item = RecordInfo>, hashes: &[u32]) {
         let mut at = self.added.0.load(Ordering::Relaxed);
         let len = records.len() * RECORD_WORDS + hashes.len();
         if at + len as u64 - self.taken.0.load(Ordering::Acquire) > WORDS as u64 {
@@ -92,13 +93,14 @@ impl<const WORDS: usize> PendingRecords<WORDS> {
         let mut hashes = hashes.iter();
         for record in records {
             encode(&record).into_iter().for_each(&mut put);
-            let own = hashes.by_ref().take(record.hashes as usize);
-            own.for_each(|&hash| put(u64::from(hash)));
+            let keys = hashes.by_ref().take(record.hashes as usize);
+            keys.for_each(|&hash| put(u64::from(hash)));
         }
+        debug_assert!(hashes.next().is_none(), "each hash belongs to a record");
         self.added.0.store(at, Ordering::Release);
     }
 
-    /// Returns how many batches of other work the consumer may do before it takes records again:
+    /// Returns how many batches of other work the index step may do before it takes records again:
     /// none while the ring is close to full.
     pub fn spare_batches(&self) -> usize {
         let added = self.added.0.load(Ordering::Relaxed);
@@ -108,7 +110,7 @@ impl<const WORDS: usize> PendingRecords<WORDS> {
 
     /// Moves waiting records into `records`, at most as many as one step can use, and the hashes of
     /// their keys into `hashes`.
-    pub fn take(&self, records: &mut Vec<PendingRecord>, hashes: &mut Vec<u32>) {
+    pub fn take(&self, records: &mut Vec<RecordInfo>, hashes: &mut Vec<u32>) {
         let Some(words) = self.words.get() else { return };
         let word = |at| words[index::<WORDS>(at)].load(Ordering::Relaxed);
         let mut at = self.taken.0.load(Ordering::Relaxed);
@@ -124,6 +126,7 @@ impl<const WORDS: usize> PendingRecords<WORDS> {
             records.push(record);
             at = next;
         }
+        debug_assert!(at <= end, "only whole records are added");
         self.taken.0.store(at, Ordering::Release);
     }
 }
@@ -139,7 +142,7 @@ fn index<const WORDS: usize>(number: u64) -> usize {
     number as usize & (WORDS - 1)
 }
 
-fn encode(record: &PendingRecord) -> [u64; RECORD_WORDS] {
+fn encode(record: &RecordInfo) -> [u64; RECORD_WORDS] {
     [
         record.position.get(),
         u64::from(record.size) << 32 | u64::from(record.queue.unwrap_or(NO_QUEUE)),
@@ -150,10 +153,10 @@ fn encode(record: &PendingRecord) -> [u64; RECORD_WORDS] {
     ]
 }
 
-fn decode(words: [u64; RECORD_WORDS]) -> PendingRecord {
+fn decode(words: [u64; RECORD_WORDS]) -> RecordInfo {
     let [position, size_queue, offset, tag_code, store_ms, hashes] = words;
     let queue = size_queue as u32;
-    PendingRecord {
+    RecordInfo {
         position: Position::new(position),
         size: (size_queue >> 32) as u32,
         queue: (queue != NO_QUEUE).then_some(queue),
@@ -170,8 +173,8 @@ mod tests {
 
     use super::*;
 
-    fn record(number: u64) -> PendingRecord {
-        PendingRecord {
+    fn record(number: u64) -> RecordInfo {
+        RecordInfo {
             position: Position::new(number * 100),
             size: 100,
             queue: (!number.is_multiple_of(3)).then_some(number as u32),
@@ -186,16 +189,17 @@ mod tests {
         (0..number as u32 % 6).map(move |hash| 100 * number as u32 + hash)
     }
 
-    fn add<const WORDS: usize>(pending: &PendingRecords<WORDS>, numbers: std::ops::Range<u64>) {
+    fn add<const WORDS: usize>(ring: &RecordRing<WORDS>, numbers: std::ops::Range<u64>) {
         let hashes: Vec<_> = numbers.clone().flat_map(hashes).collect();
         let records = numbers.start as usize..numbers.end as usize;
-        pending.add(records.map(|number| record(number as u64)), &hashes);
+        ring.add(records.map(|number| record(number as u64)), &hashes);
     }
 
     /// Takes all records and returns their numbers, after checking that each one is complete.
-    fn taken<const WORDS: usize>(pending: &PendingRecords<WORDS>) -> Vec<u64> {
-        let (mut records, mut found) = (Vec::new(), Vec::new());
-        pending.take(&mut records, &mut found);
+    fn taken<const WORDS: usize>(ring: &RecordRing<WORDS>) -> Vec<u64> {
+        let mut records = Vec::new();
+        let mut found = Vec::new();
+        ring.take(&mut records, &mut found);
         let numbers: Vec<_> = records.iter().map(|record| record.position.get() / 100).collect();
         assert_eq!(records, numbers.iter().map(|&number| record(number)).collect::<Vec<_>>());
         assert_eq!(found, numbers.iter().copied().flat_map(hashes).collect::<Vec<_>>());
@@ -204,46 +208,47 @@ mod tests {
 
     #[test]
     fn ring_wraps_around() {
-        let pending = PendingRecords::<32>::default();
+        let ring = RecordRing::<32>::default();
         for round in 0..20 {
             let first = 3 * round;
-            add(&pending, first..first + 2);
-            add(&pending, first + 2..first + 3);
-            assert_eq!(taken(&pending), [first, first + 1, first + 2]);
-            assert_eq!(taken(&pending), []);
+            add(&ring, first..first + 2);
+            add(&ring, first + 2..first + 3);
+            assert_eq!(taken(&ring), [first, first + 1, first + 2]);
+            assert_eq!(taken(&ring), []);
         }
     }
 
     #[test]
     fn full_ring_omits_the_newest_batches() {
-        let pending = PendingRecords::<32>::default();
-        add(&pending, 0..3);
-        add(&pending, 3..5);
-        add(&pending, 6..7);
-        add(&pending, 7..8);
-        assert_eq!(taken(&pending), [0, 1, 2, 6], "a full ring omits whole batches");
-        add(&pending, 8..9);
-        assert_eq!(taken(&pending), [8]);
-        add(&pending, 5..6);
-        add(&pending, 11..12);
-        add(&pending, 17..18);
-        assert_eq!(taken(&pending), [5, 11], "there is no room for the hashes of the last record");
+        let ring = RecordRing::<32>::default();
+        add(&ring, 0..3);
+        add(&ring, 3..5);
+        add(&ring, 6..7);
+        add(&ring, 7..8);
+        assert_eq!(taken(&ring), [0, 1, 2, 6], "a full ring omits whole batches");
+        add(&ring, 8..9);
+        assert_eq!(taken(&ring), [8]);
+        add(&ring, 5..6);
+        add(&ring, 11..12);
+        add(&ring, 17..18);
+        assert_eq!(taken(&ring), [5, 11], "there is no room for the hashes of the last record");
     }
 
     #[test]
     fn records_are_taken_in_order_during_adds() {
-        let (pending, done) = (PendingRecords::<64>::default(), AtomicBool::new(false));
+        let ring = RecordRing::<64>::default();
+        let done = AtomicBool::new(false);
         let mut seen = Vec::new();
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                (0..200_000).for_each(|number| add(&pending, number..number + 1));
+                (0..200_000).for_each(|number| add(&ring, number..number + 1));
                 done.store(true, Ordering::Release);
             });
             while !done.load(Ordering::Acquire) {
-                seen.extend(taken(&pending));
+                seen.extend(taken(&ring));
             }
         });
-        seen.extend(taken(&pending));
+        seen.extend(taken(&ring));
         assert!(!seen.is_empty() && seen.is_sorted_by(|one, next| one < next));
     }
 }
@@ -255,9 +260,10 @@ mod loom_tests {
 
     use super::*;
 
-    fn record(number: u64) -> PendingRecord {
-        let (position, store_ms) = (Position::new(number), 0);
-        PendingRecord {
+    fn record(number: u64) -> RecordInfo {
+        let position = Position::new(number);
+        let store_ms = 0;
+        RecordInfo {
             position,
             size: 1,
             queue: None,
@@ -272,15 +278,16 @@ mod loom_tests {
     #[test]
     fn loom_taken_records_equal_added_records() {
         loom::model(|| {
-            let pending = Arc::new(PendingRecords::<8>::default());
-            let adding = Arc::clone(&pending);
+            let ring = Arc::new(RecordRing::<8>::default());
+            let adding = Arc::clone(&ring);
             let adder = thread::spawn(move || {
                 let add = |number: u32| adding.add([record(number.into())].into_iter(), &[number]);
                 (1..=2).for_each(add);
             });
             for _ in 0..2 {
-                let (mut records, mut hashes) = (Vec::new(), Vec::new());
-                pending.take(&mut records, &mut hashes);
+                let mut records = Vec::new();
+                let mut hashes = Vec::new();
+                ring.take(&mut records, &mut hashes);
                 for (found, hash) in records.iter().zip(&hashes) {
                     assert_eq!(*found, record(found.offset));
                     assert_eq!(found.offset, u64::from(*hash));

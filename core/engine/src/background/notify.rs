@@ -1,0 +1,81 @@
+//! Notifies the callers that wait for new messages or records.
+//!
+//! The thread that advances `indexed` notifies the waiters: the index step, or a caller that waits
+//! for its own records to be indexed. An appender only makes sure that the index step runs at once
+//! while any caller waits.
+
+use std::sync::Arc;
+
+use crate::base::waiting::Waiter;
+use crate::condition::{TopicQueues, WaitCondition};
+use crate::disk::EventFd;
+use crate::engine::Engine;
+
+impl Engine {
+    /// Called after an append. The index step runs at once if any caller waits, and otherwise once
+    /// enough records have gathered.
+    #[inline]
+    pub fn notify_appended(&self) {
+        if self.waiting.has_pending() {
+            self.notifiers.index.notify_always()
+        } else {
+            self.notifiers.index.notify()
+        }
+    }
+
+    /// Notifies all waiters whose condition is met.
+    pub fn notify_waiters(&self) {
+        self.waiting.notify(|condition| self.raise_if_met(condition));
+    }
+
+    /// Wakes the callers that wait for `topic`, so that they check it again.
+    pub fn wake_topic(&self, topic: &TopicQueues) {
+        topic.count_wake();
+        self.notify_waiters();
+    }
+
+    /// Registers a waiter for `condition`, and notifies it if the condition is met already.
+    pub fn register_waiter(&self, condition: WaitCondition) -> Arc<Waiter<WaitCondition>> {
+        let waiter = self.waiting.register(condition);
+        self.check_waiter(&waiter);
+        waiter
+    }
+
+    /// Rearms `waiter`, which then waits for anything newer than what exists now.
+    pub fn rearm_waiter(&self, waiter: &Waiter<WaitCondition>) {
+        self.waiting.rearm(waiter, |condition| condition.mark_seen(&self.log, &self.queues));
+        self.check_waiter(waiter);
+    }
+
+    /// Sets the descriptor of a condition, unless it has one.
+    pub fn set_event(&self, condition: &WaitCondition, event: &Arc<EventFd>) {
+        if condition.set_event(event) && (self.is_met(condition) || self.is_closed()) {
+            event.raise();
+        }
+    }
+
+    /// Completes the protocol of [`crate::base::waiting`] for a registered waiter: takes the append
+    /// lock once, checks the condition, and wakes the index step for records whose appender did not
+    /// see the waiter yet.
+    fn check_waiter(&self, waiter: &Waiter<WaitCondition>) {
+        self.log.wait_for_appends();
+        self.waiting.notify_one(waiter, |condition| self.raise_if_met(condition));
+        if self.indexed() < self.log.visible().end() {
+            self.notifiers.index.notify_always();
+        }
+    }
+
+    /// Returns true if `condition` is met.
+    #[must_use]
+    pub fn is_met(&self, condition: &WaitCondition) -> bool {
+        condition.is_met(&self.log, &self.queues)
+    }
+
+    fn raise_if_met(&self, condition: &WaitCondition) -> bool {
+        let is_met = self.is_met(condition);
+        if is_met {
+            condition.raise();
+        }
+        is_met
+    }
+}

@@ -1,0 +1,121 @@
+//! Conditions that callers wait for.
+//!
+//! Each one compares a total that never decreases, such as the end of a queue, with the value that
+//! the caller has seen. [`Watcher`](crate::read::Watcher) blocks until a condition is met.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use crate::base::sync::Mutex;
+use crate::consume_queue::{ConsumeQueue, Queues};
+use crate::disk::EventFd;
+use crate::log::Log;
+
+/// What a caller waits for.
+#[derive(Debug)]
+pub enum WaitTarget {
+    /// Readable messages of one queue, which need not exist yet.
+    Queue(Box<str>, u32),
+    /// Readable messages of all queues of a topic, including future queues.
+    Topic(Arc<TopicQueues>),
+    /// Readable records of the log.
+    Tail,
+}
+
+/// The queues of a topic. The list is refreshed when the store has new queues.
+#[derive(Debug)]
+pub struct TopicQueues {
+    topic: Box<str>,
+    /// The number of all queues of the store when the list was made, and the list.
+    cache: Mutex<(u32, Vec<Arc<ConsumeQueue>>)>,
+    /// Number of times the waiters were woken for reasons other than new messages.
+    wakes: AtomicU64,
+}
+
+/// A wait condition: the total of `target` exceeds what the caller has seen.
+#[derive(Debug)]
+pub struct WaitCondition {
+    target: WaitTarget,
+    seen: AtomicU64,
+    /// A descriptor that is readable while the condition is met. Set once a caller polls it.
+    event: OnceLock<Arc<EventFd>>,
+}
+
+impl TopicQueues {
+    /// Creates the list of the queues of `topic`. It is filled on first use.
+    #[must_use]
+    pub fn new(topic: &str) -> Self {
+        Self { topic: topic.into(), cache: Mutex::default(), wakes: AtomicU64::new(0) }
+    }
+
+    /// Raises the total, although there is no new message.
+    pub(crate) fn count_wake(&self) {
+        self.wakes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of messages that the queues ever had plus the number of wakes. It never
+    /// decreases.
+    #[must_use]
+    pub fn total(&self, queues: &Queues) -> u64 {
+        let end = |queue: &Arc<ConsumeQueue>| queue.bounds().max.get();
+        let ends: u64 = self.with(queues, |all| all.iter().map(end).sum());
+        ends + self.wakes.load(Ordering::Relaxed)
+    }
+
+    /// Calls `visit` with the queues, ordered by number.
+    pub fn with<T>(&self, queues: &Queues, visit: impl FnOnce(&[Arc<ConsumeQueue>]) -> T) -> T {
+        let mut cache = self.cache.lock();
+        let count = queues.count();
+        let (known_count, list) = &mut *cache;
+        if *known_count != count {
+            *list = queues.of_topic(&self.topic);
+            *known_count = count;
+        }
+        visit(list)
+    }
+}
+
+impl WaitTarget {
+    /// Returns the current total, which never decreases.
+    fn total(&self, log: &Log, queues: &Queues) -> u64 {
+        let end = |queue: &Arc<ConsumeQueue>| queue.bounds().max.get();
+        match self {
+            Self::Queue(topic, queue) => queues.find(topic, *queue).map_or(0, end),
+            Self::Topic(topic) => topic.total(queues),
+            Self::Tail => log.visible().end().get(),
+        }
+    }
+}
+
+impl WaitCondition {
+    /// Creates the condition that the total of `target` exceeds `seen`.
+    #[must_use]
+    pub fn new(target: WaitTarget, seen: u64) -> Self {
+        Self { target, seen: AtomicU64::new(seen), event: OnceLock::new() }
+    }
+
+    /// Returns true if the condition is met.
+    pub(crate) fn is_met(&self, log: &Log, queues: &Queues) -> bool {
+        self.target.total(log, queues) > self.seen.load(Ordering::Relaxed)
+    }
+
+    /// Marks everything so far as seen.
+    pub(crate) fn mark_seen(&self, log: &Log, queues: &Queues) {
+        self.seen.store(self.target.total(log, queues), Ordering::Relaxed);
+        if let Some(event) = self.event.get() {
+            event.clear();
+        }
+    }
+
+    /// Sets the descriptor. Returns false if there is one already.
+    pub(crate) fn set_event(&self, event: &Arc<EventFd>) -> bool {
+        self.event.set(Arc::clone(event)).is_ok()
+    }
+
+    /// Makes the descriptor readable, if there is one.
+    pub(crate) fn raise(&self) {
+        if let Some(event) = self.event.get() {
+            event.raise();
+        }
+    }
+}

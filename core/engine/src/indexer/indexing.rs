@@ -1,0 +1,274 @@
+//! Adds records to their consume queues and to the key index, with the index lock held.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::consume_queue::{ConsumeQueue, IndexEntry, Queues};
+use crate::error::{Error, ErrorKind, Result};
+use crate::indexer::backlog::Backlog;
+use crate::indexer::ring::{RecordInfo, RecordRing};
+use crate::key_index::{KeyIndex, KeyWriter, hash_record};
+use crate::log::{Chunk, Log, LogReader};
+
+/// Records per step: enough to spread the cost of a system call per queue, and few enough not to
+/// delay a waiting reader.
+pub(crate) const STEP_RECORDS: usize = 4096;
+
+/// The state of the index step, protected by the index lock.
+#[derive(Debug, Default)]
+pub(crate) struct Indexing {
+    /// Records received from the appenders, in log order. Some may be missing.
+    received: Vec<RecordInfo>,
+    /// The hashes of their keys, in the order of the records.
+    received_hashes: Vec<u32>,
+    /// Number of those records that were indexed or skipped.
+    consumed: usize,
+    /// Number of their hashes that were used or skipped.
+    consumed_hashes: usize,
+    /// Index entries that are about to be added to their queues, by the store-wide number of the
+    /// queue. `None` for queues that were not looked up yet.
+    runs: Vec<Option<Run>>,
+    /// Numbers of the queues that have such entries.
+    nonempty: Vec<usize>,
+    /// Scratch buffer for the hashes of a record that was read.
+    hashes: Vec<u32>,
+    /// Records that wait for the key index.
+    backlog: Backlog,
+    /// Many keys are being added through the mapping. The rest follows in the same way.
+    pub(crate) is_adding_keys: bool,
+    /// The last error of the key index that was logged.
+    failure: String,
+}
+
+/// Consecutive index entries of one queue.
+#[derive(Debug)]
+struct Run {
+    queue: Arc<ConsumeQueue>,
+    /// Queue offset of the first entry.
+    first: u64,
+    entries: Vec<IndexEntry>,
+}
+
+impl Indexing {
+    /// Takes more records from the ring if all previous ones are used up.
+    fn refill(&mut self, ring: &RecordRing) {
+        if self.consumed == self.received.len() {
+            debug_assert_eq!(
+                self.consumed_hashes,
+                self.received_hashes.len(),
+                "no hash is left over"
+            );
+            self.received.clear();
+            self.received_hashes.clear();
+            self.consumed = 0;
+            self.consumed_hashes = 0;
+            ring.take(&mut self.received, &mut self.received_hashes);
+        }
+    }
+
+    /// Skips received records below `position`, which were read from the log.
+    fn skip_below(&mut self, position: Position) {
+        while let Some(record) =
+            self.received.get(self.consumed).filter(|record| record.position < position)
+        {
+            self.consumed_hashes += record.hashes as usize;
+            self.consumed += 1;
+        }
+    }
+
+    /// Indexes the received records from `position` on, up to the end of `reader`. Returns `None`
+    /// if the record at `position` was not received.
+    pub(crate) fn index_from_ring(
+        &mut self,
+        ring: &RecordRing,
+        queues: &Queues,
+        keys: &KeyIndex,
+        reader: &LogReader,
+        position: Position,
+    ) -> Option<Chunk> {
+        self.skip_below(position);
+        // Called after the reader was created: records are added to the ring before they become
+        // visible.
+        self.refill(ring);
+        self.skip_below(position);
+        let received = &self.received[self.consumed..];
+        if received.first()?.position != position {
+            return None;
+        }
+        let segment = reader.snapshot().find(position)?;
+        let end = segment.end().min(reader.end());
+        let mut next = position;
+        let consecutive = received.iter().take(STEP_RECORDS).take_while(|record| {
+            let is_next = record.position == next && record.end() <= end;
+            next = record.end();
+            is_next
+        });
+        let count = consecutive.count();
+        let last = *received[..count].last()?;
+        let times =
+            received[..count].iter().map(|record| (record.position, record.end(), record.store_ms));
+        queues.times().add(times);
+        for at in self.consumed..self.consumed + count {
+            self.add_entry(queues, self.received[at]);
+        }
+        self.flush(queues);
+        if keys.is_writable() {
+            self.defer_keys(count);
+        }
+        self.skip_below(last.end());
+        segment.set_last_store_ms(last.store_ms);
+        let last_record = Some((last.position, last.store_ms));
+        Some(Chunk { end: last.end(), records: count, last: last_record })
+    }
+
+    fn add_entry(&mut self, queues: &Queues, record: RecordInfo) {
+        let Some(number) = record.queue.map(|number| number as usize) else { return };
+        if self.runs.get(number).is_none_or(Option::is_none) {
+            self.find_queues(queues);
+        }
+        let run =
+            self.runs[number].as_mut().expect("a queue is registered before its first message");
+        if run.entries.is_empty() {
+            run.first = record.offset;
+            self.nonempty.push(number);
+        } else if record.offset != run.first + run.entries.len() as u64 {
+            run.flush(queues);
+            run.first = record.offset;
+        }
+        let RecordInfo { position, size, tag_code, .. } = record;
+        run.entries.push(IndexEntry { position, size, tag_code });
+    }
+
+    fn find_queues(&mut self, queues: &Queues) {
+        let numbered = queues.by_number();
+        assert!(numbered.len() >= self.runs.len(), "no queue is ever removed");
+        self.runs.resize_with(numbered.len(), || None);
+        for (run, queue) in self.runs.iter_mut().zip(numbered) {
+            if run.is_none() {
+                *run = queue.map(|queue| Run { queue, first: 0, entries: Vec::new() });
+            }
+        }
+    }
+
+    fn flush(&mut self, queues: &Queues) {
+        for number in self.nonempty.drain(..) {
+            let run = self.runs[number].as_mut().expect("the run was filled");
+            run.flush(queues);
+        }
+    }
+
+    /// Adds the next `count` received records to the backlog of the key index.
+    fn defer_keys(&mut self, count: usize) {
+        let mut hashes = &self.received_hashes[self.consumed_hashes..];
+        for record in &self.received[self.consumed..self.consumed + count] {
+            let (keys, rest) = hashes.split_at(record.hashes as usize);
+            self.backlog.push(record.position, record.size, record.store_ms, keys);
+            hashes = rest;
+        }
+    }
+
+    /// Indexes the next chunk of the log by reading it.
+    pub(crate) fn index_from_log(
+        &mut self,
+        log: &Log,
+        queues: &Queues,
+        keys: &KeyIndex,
+        position: Position,
+    ) -> Result<Chunk> {
+        let is_writable = keys.is_writable();
+        let backlog = &mut self.backlog;
+        let hashes = &mut self.hashes;
+        let mut end = position;
+        let chunk = log.walk_chunk(position, &mut |view| {
+            queues.apply(view);
+            if is_writable {
+                backlog.push_view(view, hashes);
+            }
+            end += u64::from(view.size());
+        })?;
+        if is_writable {
+            backlog.push_padding(end, chunk.end);
+        }
+        Ok(chunk)
+    }
+
+    /// Adds the keys of the records below `indexed`, at most `batches` batches of them.
+    ///
+    /// # Errors
+    /// An error of the key index or of reading the log. No key is lost, and the call may be
+    /// repeated.
+    pub(crate) fn add_keys(
+        &mut self,
+        log: &Log,
+        keys: &KeyIndex,
+        indexed: Position,
+        batches: usize,
+    ) -> Result<()> {
+        // With more keys, system calls would change most blocks of the slots too.
+        let are_many = keys.lag(log.start()..indexed) >= keys.shape().dirty_bytes() / 8;
+        self.is_adding_keys |= are_many || log.gauge.is_fast();
+        let mut writer = keys.writer().sparing(!self.is_adding_keys);
+        for _ in 0..batches {
+            let position = keys.indexed().max(log.start());
+            if position >= indexed {
+                break;
+            }
+            if self.backlog.drain_into(&mut writer, position, indexed)? {
+                continue;
+            }
+            let end = self.read_keys(log, keys, &mut writer, position..indexed)?;
+            writer.advance(end);
+        }
+        self.is_adding_keys &= keys.lag(log.start()..indexed) > 0;
+        Ok(())
+    }
+
+    /// Adds the keys of the first chunk of `range` by reading the log, and returns where to
+    /// continue.
+    fn read_keys(
+        &mut self,
+        log: &Log,
+        keys: &KeyIndex,
+        writer: &mut KeyWriter<'_>,
+        range: Range<Position>,
+    ) -> Result<Position> {
+        let hashes = &mut self.hashes;
+        let mut outcome = Ok(());
+        let walked = log.walk_chunk(range.start, &mut |view| {
+            if outcome.is_ok() {
+                hashes.clear();
+                hash_record(view, hashes);
+                outcome = writer.add(Position::new(view.position()), view.store_ms(), hashes);
+            }
+        });
+        outcome?;
+        let error = match walked {
+            Ok(chunk) => return Ok(chunk.end),
+            Err(error) => error,
+        };
+        if error.kind() == ErrorKind::Offline {
+            // The index lacks the records of this range, so the next open has to rebuild it.
+            keys.mark_incomplete();
+        }
+        let next = log.resume_after(range.start, &error)?.ok_or(error)?;
+        Ok(next.min(range.end))
+    }
+
+    /// Logs an error of the key index, unless it is the same as the last one.
+    pub(crate) fn log_failure(&mut self, error: &Error) {
+        let text = error.to_string();
+        if self.failure != text {
+            log::warn!("the key index is falling behind: {text}");
+            self.failure = text;
+        }
+    }
+}
+
+impl Run {
+    fn flush(&mut self, queues: &Queues) {
+        debug_assert!(!self.entries.is_empty(), "only runs with entries are listed");
+        queues.add(&self.queue, self.first, &self.entries);
+        self.entries.clear();
+    }
+}

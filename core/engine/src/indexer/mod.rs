@@ -1,0 +1,67 @@
+//! The state of indexing: how far the log is indexed, and the records that are next.
+//!
+//! Appenders pass the metadata of their records through a ring (`ring.rs`). The index step takes it
+//! from there and adds it to the consume queues (`indexing.rs`). The keys then wait in a backlog
+//! (`backlog.rs`) until there is time to add them to the key index. Ring and backlog are bounded:
+//! what does not fit is read from the log.
+
+mod backlog;
+mod indexing;
+mod ring;
+
+pub(crate) use indexing::STEP_RECORDS;
+pub(crate) use ring::RecordInfo;
+
+use crate::base::offsets::Position;
+use crate::base::sync::{Mutex, MutexGuard};
+use crate::base::watermark::Watermark;
+use crate::indexer::indexing::Indexing;
+use crate::indexer::ring::RecordRing;
+
+/// How far the log is indexed, and what is needed to continue.
+#[derive(Debug)]
+pub struct Indexer {
+    /// All records below this position are in their consume queues.
+    pub(crate) indexed: Watermark,
+    /// The position and the store time of the last indexed record. Updated together with `indexed`.
+    last: Mutex<Option<(Position, i64)>>,
+    /// Metadata of records that are not indexed yet.
+    pub(crate) ring: RecordRing,
+    /// Its mutex is the index lock. Taken before `last`: the index step publishes its progress
+    /// while it holds this lock.
+    state: Mutex<Indexing>,
+}
+
+impl Indexer {
+    /// Continues at `indexed`. `last` is the last record below it.
+    #[must_use]
+    pub fn new(indexed: Position, last: Option<(Position, i64)>) -> Self {
+        Self {
+            indexed: Watermark::new(indexed),
+            last: Mutex::new(last),
+            ring: RecordRing::default(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// Takes the index lock.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Indexing> {
+        self.state.lock()
+    }
+
+    /// Returns the position up to which the log is indexed, and the last record below it.
+    pub fn progress(&self) -> (Position, Option<(Position, i64)>) {
+        let last = self.last.lock();
+        (self.indexed.load(), *last)
+    }
+
+    /// Publishes that the log is indexed up to `position`, where `last` is the last record below
+    /// it.
+    ///
+    /// Requires: no other thread indexes.
+    pub fn publish(&self, position: Position, last: Option<(Position, i64)>) {
+        let mut current = self.last.lock();
+        *current = last.or(*current);
+        self.indexed.publish(position);
+    }
+}

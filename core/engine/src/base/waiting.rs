@@ -237,7 +237,8 @@ mod loom_tests {
         model.preemption_bound = Some(3);
         model.check(|| {
             let world = Arc::new(World::default());
-            let (appender, index) = (Arc::clone(&world), Arc::clone(&world));
+            let appender = Arc::clone(&world);
+            let index = Arc::clone(&world);
             let appender = thread::spawn(move || appender.append());
             let index = thread::spawn(move || index.index());
             world.wait();

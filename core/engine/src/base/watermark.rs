@@ -147,7 +147,8 @@ mod loom_tests {
     fn loom_published_bytes_are_visible() {
         loom::model(|| {
             let shared = Arc::new((Watermark::default(), AtomicU64::new(0)));
-            let (writer, reader) = (Arc::clone(&shared), Arc::clone(&shared));
+            let writer = Arc::clone(&shared);
+            let reader = Arc::clone(&shared);
             let writer = thread::spawn(move || {
                 write(&writer.1, 7);
                 writer.0.publish(Position::new(1));
@@ -181,7 +182,8 @@ mod loom_tests {
             assert!(watermark.load() >= Position::new(target));
         };
         let spawn = |target: &u64| {
-            let (target, shared) = (*target, Arc::clone(&shared));
+            let target = *target;
+            let shared = Arc::clone(&shared);
             thread::spawn(move || wait(target, shared))
         };
         let threads: Vec<_> = targets[1..].iter().map(spawn).collect();

@@ -199,9 +199,10 @@ fn allocation_error(mut errors: Vec<Error>, segment_len: u64) -> Error {
         return errors.swap_remove(at);
     }
     let texts: Vec<_> = errors.iter().map(ToString::to_string).collect();
-    let text = match texts.is_empty() {
-        true => "no directory can take a new segment".to_owned(),
-        false => format!("cannot create a segment in any directory: {}", texts.join("; ")),
+    let text = if texts.is_empty() {
+        "no directory can take a new segment".to_owned()
+    } else {
+        format!("cannot create a segment in any directory: {}", texts.join("; "))
     };
     let any_full = errors.iter().any(|error| error.kind() == ErrorKind::Full);
     let kind = if any_full || errors.is_empty() { ErrorKind::Full } else { ErrorKind::Io };

@@ -53,7 +53,8 @@ impl Fixture {
 
     /// Returns the paths of all files and the number of bytes in use.
     fn files(&self) -> (Vec<PathBuf>, u64) {
-        let (mut names, mut used) = (Vec::new(), 0);
+        let mut names = Vec::new();
+        let mut used = 0;
         for path in (0..3).map(dir) {
             let listed = self.disk.list(&path).unwrap().into_iter();
             names.extend(listed.map(|entry| path.join(entry.name)));

@@ -26,7 +26,8 @@ impl Directories {
 
     fn add_one(&self, options: &DirectoryOptions) -> Result<()> {
         let mut locks = self.begin_change()?;
-        let (disk, registry) = (self.disk.as_ref(), self.registry());
+        let disk = self.disk.as_ref();
+        let registry = self.registry();
         let known = registry.directories.iter().map(|own| DirectoryOptions::new(&own.path));
         let requested: Vec<_> = known.chain([options.clone()]).collect();
         let found = resolve(disk, &self.root, &requested, Some(&registry), true)?;
@@ -120,10 +121,7 @@ impl Directories {
             return Err(error);
         }
         locks.remove(&own.id);
-        match own.is_missing() {
-            false => self.disk.set_label(&own.path, None),
-            true => Ok(()),
-        }
+        if own.is_missing() { Ok(()) } else { self.disk.set_label(&own.path, None) }
     }
 
     /// Abandons the missing ranges of the log. The next open continues without them.

@@ -404,8 +404,10 @@ fn holds_records(disk: &dyn Disk, found: &SegmentLocation) -> Result<bool> {
 }
 
 fn same_bytes(disk: &dyn Disk, a: &SegmentLocation, b: &SegmentLocation) -> Result<bool> {
-    let (a, b) = (disk.open(&a.path, Access::Read)?, disk.open(&b.path, Access::Read)?);
-    let (mut left, mut right) = (vec![0; 1 << 20], vec![0; 1 << 20]);
+    let a = disk.open(&a.path, Access::Read)?;
+    let b = disk.open(&b.path, Access::Read)?;
+    let mut left = vec![0; 1 << 20];
+    let mut right = vec![0; 1 << 20];
     let len = a.len_bytes();
     let mut from = 0;
     while from < len {

@@ -218,7 +218,8 @@ mod tests {
             Directory::new(7, "/data\u{e9}\n", Role::Draining),
         ];
         let lost = vec![8192..16384, 20480..24576];
-        let (segment_len, queue_file_len) = (4096, 400);
+        let segment_len = 4096;
+        let queue_file_len = 400;
         Registry { version: 1, store: 0xAB, segment_len, queue_file_len, directories, lost }
     }
 

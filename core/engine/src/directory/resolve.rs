@@ -110,9 +110,11 @@ fn find_path<'a>(
 type Inspected = std::result::Result<(Stat, Option<String>), String>;
 
 fn inspect(disk: &dyn Disk, path: &Path) -> Result<Inspected> {
-    try_inspect(disk, path).or_else(|error| match is_out_of_resources(&error) {
-        true => Err(error),
-        false => Ok(Err(error.to_string())),
+    try_inspect(disk, path).or_else(|error| {
+        if is_out_of_resources(&error) {
+            return Err(error);
+        }
+        Ok(Err(error.to_string()))
     })
 }
 
@@ -235,9 +237,10 @@ fn add_registered(
 fn check_distinct(disk: &dyn Disk, found: &[Directory]) -> Result<()> {
     let mut inodes = Vec::new();
     for (at, directory) in found.iter().enumerate() {
-        let stat = match directory.is_online() {
-            true => ok_unless_exhausted(disk.stat(&directory.path))?.flatten(),
-            false => None,
+        let stat = if directory.is_online() {
+            ok_unless_exhausted(disk.stat(&directory.path))?.flatten()
+        } else {
+            None
         };
         let inode = stat.map(|stat| (stat.device, stat.inode));
         let same_inode = inodes.iter().position(|other| inode.is_some() && *other == inode);

@@ -49,7 +49,8 @@ pub fn write_registry(disk: &dyn Disk, root: &Path, registry: &Registry) -> Resu
             entry.path = below.to_owned();
         }
     }
-    let (path, text) = (registry_path(root), named.encode());
+    let path = registry_path(root);
+    let text = named.encode();
     if disk.read(&path)?.as_deref() == Some(text.as_bytes()) {
         return Ok(());
     }
@@ -65,10 +66,8 @@ pub fn put_label(
     id: u64,
     dir: &Path,
 ) -> Result<()> {
-    let label = match dir.starts_with(root) {
-        true => registry.label(id),
-        false => registry.label_outside(id, root),
-    };
+    let label =
+        if dir.starts_with(root) { registry.label(id) } else { registry.label_outside(id, root) };
     if disk.label(dir)?.as_deref() != Some(&label) {
         disk.set_label(dir, Some(&label))?;
     }

@@ -67,7 +67,8 @@ impl SpaceSignal {
 
     /// Makes `event` readable whenever the signal is set, until the result is dropped.
     pub fn subscribe(&self, event: EventFd) -> Arc<EventFd> {
-        let (state, event) = (self.state.lock(), Arc::new(event));
+        let state = self.state.lock();
+        let event = Arc::new(event);
         self.events.lock().push(Arc::downgrade(&event));
         self.change_events(if state.0.is_none() { EventFd::raise } else { EventFd::clear });
         event

@@ -226,7 +226,8 @@ fn same_directory_under_two_paths_is_rejected() {
 #[test]
 fn registry_is_written_atomically() {
     let disk = Arc::new(MemDisk::new());
-    let (old, new) = (registry(&["/a"]), registry(&["/a", "/b"]));
+    let old = registry(&["/a"]);
+    let new = registry(&["/a", "/b"]);
     assert_eq!(read_registry(disk.as_ref(), Path::new(ROOT)).unwrap(), None);
     write_registry(disk.as_ref(), Path::new(ROOT), &old).unwrap();
     write_registry(disk.as_ref(), Path::new(ROOT), &new).unwrap();
@@ -375,7 +376,8 @@ fn copy_replaces_the_file_that_could_not_be_flushed() {
     let files = [(0, 0, Record(2)), (1, 0, Record(1)), (1, LEN, Record(1))];
     for (first, second) in [(0, 1), (1, 0)] {
         let disk = disk_of(&files);
-        let (base, later) = (Position::ZERO, Position::new(LEN));
+        let base = Position::ZERO;
+        let later = Position::new(LEN);
         let mut found = collect_saved(&disk, &failed(&[(first, 0), (1, LEN)]));
         let segments: Vec<_> = found.segments.iter().map(|own| (own.base, own.directory)).collect();
         assert_eq!(segments, [(base, second), (later, 1)]);

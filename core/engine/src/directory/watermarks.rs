@@ -112,7 +112,8 @@ mod tests {
     /// The maximum number of failed files can be saved, and one more is refused.
     #[test]
     fn round_trip() {
-        let (flushed, start) = (Position::new(7000), Position::new(4096));
+        let flushed = Position::new(7000);
+        let start = Position::new(4096);
         let mut watermarks =
             SavedWatermarks { poisoned: true, flushed, start, ..SavedWatermarks::default() };
         for number in 0..SavedWatermarks::MAX_FAILED as u64 {

@@ -85,12 +85,14 @@ impl Changes {
     }
 
     fn is_set(&self, block: u64) -> bool {
-        let (word, bit) = ((block / 64) as usize, block % 64);
+        let word = (block / 64) as usize;
+        let bit = block % 64;
         self.written.get(word).is_some_and(|bits| bits >> bit & 1 == 1)
     }
 
     fn set(&mut self, block: u64, to: bool) {
-        let (word, bit) = ((block / 64) as usize, block % 64);
+        let word = (block / 64) as usize;
+        let bit = block % 64;
         if word >= self.written.len() {
             if !to {
                 return;

@@ -49,7 +49,8 @@ fn a_map_has_one_writer_at_a_time() {
 #[test]
 fn put_copies_batches_of_any_length() {
     for len in 0..40_u8 {
-        let (map, bytes) = (map(64), (1..=len).collect::<Vec<u8>>());
+        let map = map(64);
+        let bytes = (1..=len).collect::<Vec<u8>>();
         map.writer().unwrap().put(3, &bytes);
         let all = map.bytes(0..64, Published::all()).unwrap();
         assert_eq!(&all[3..3 + bytes.len()], &bytes[..]);

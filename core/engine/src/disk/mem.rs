@@ -176,7 +176,8 @@ impl DiskState {
 
     /// Fails if the file system has less than `bytes` of free space.
     fn check_space(&self, device: u64, bytes: u64) -> io::Result<()> {
-        let (used, capacity) = (self.used(device), self.device(device).capacity);
+        let used = self.used(device);
+        let capacity = self.device(device).capacity;
         let fits = used.checked_add(bytes).is_some_and(|sum| sum <= capacity);
         // A request for no space succeeds even if the capacity is already exceeded.
         if fits || bytes == 0 { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
@@ -234,7 +235,9 @@ impl DiskState {
             EntryKind::Directory => self.mount(&path).device,
             _ => inode.device,
         };
-        let (kind, len, inode) = (inode.kind, inode.len(), inode.number);
+        let kind = inode.kind;
+        let len = inode.len();
+        let inode = inode.number;
         Some(Stat { canonical: path, kind, len, device, inode })
     }
 
@@ -383,7 +386,8 @@ impl Disk for MemDisk {
     }
 
     fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>> {
-        let (state, own) = (self.state.lock(), canonical(path));
+        let state = self.state.lock();
+        let own = canonical(path);
         let allowed = match access {
             Access::Read => Ok(()),
             Access::Write => state.writable(&own).map(|_| ()),

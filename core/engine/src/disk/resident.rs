@@ -27,7 +27,8 @@ pub(super) fn populate_once(
         (0..len.div_ceil(PART_BYTES).div_ceil(64)).map(|_| AtomicU64::new(0)).collect()
     });
     for part in range.start / PART_BYTES..range.end.min(len).div_ceil(PART_BYTES) {
-        let (word, bit) = (&bits[(part / 64) as usize], 1 << (part % 64));
+        let word = &bits[(part / 64) as usize];
+        let bit = 1 << (part % 64);
         if word.load(Ordering::Relaxed) & bit == 0 {
             populate(part * PART_BYTES..(part + 1) * PART_BYTES)?;
             word.fetch_or(bit, Ordering::Relaxed);
@@ -45,7 +46,8 @@ mod tests {
 
     #[test]
     fn each_part_is_populated_once() {
-        let (parts, populated) = (PopulatedParts::default(), RefCell::new(Vec::new()));
+        let parts = PopulatedParts::default();
+        let populated = RefCell::new(Vec::new());
         let ensure = |range| {
             populate_once(&parts, 200_000, range, |part| {
                 populated.borrow_mut().push(part.start / PART_BYTES);

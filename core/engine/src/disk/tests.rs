@@ -274,7 +274,8 @@ fn replace_leaves_only_the_new_bytes() {
 #[test]
 fn rename_never_overwrites() {
     for world in worlds() {
-        let (a, b) = (world.path("a"), world.path("b"));
+        let a = world.path("a");
+        let b = world.path("b");
         world.disk.replace(&a, b"a").unwrap();
         world.disk.replace(&b, b"b").unwrap();
         assert_eq!(kind_of(world.disk.rename(&a, &b)), ErrorKind::Io);
@@ -373,7 +374,8 @@ fn clocks_return_milliseconds_since_1970() {
 fn a_killed_write_leaves_everything_or_no_complete_head() {
     const PAGE: usize = MIN_PAGE_BYTES as usize;
     for (at, head) in (0..PAGE).step_by(4).flat_map(|at| [(at, 8), (at, 12)]) {
-        let (mut file, bytes) = (vec![0; 4 * PAGE], vec![1; PAGE + 900]);
+        let mut file = vec![0; 4 * PAGE];
+        let bytes = vec![1; PAGE + 900];
         for (from, part) in head_last(at as u64, &bytes, head) {
             let (mut from, end) = (from as usize, from as usize + part.len());
             while from < end {

@@ -117,8 +117,9 @@ pub fn with_remedy(error: Error) -> Error {
         IfBad::Rebuilt => "remove the file, which is then rebuilt",
         IfBad::Isolated(remedy) | IfBad::Refused(remedy) => remedy,
     };
-    match error.kind() == ErrorKind::Corrupt || is_inaccessible(&error) {
-        true => error.with_advice(remedy),
-        false => error.with_advice(&format!("if this persists on a working disk, {remedy}")),
+    if error.kind() == ErrorKind::Corrupt || is_inaccessible(&error) {
+        error.with_advice(remedy)
+    } else {
+        error.with_advice(&format!("if this persists on a working disk, {remedy}"))
     }
 }

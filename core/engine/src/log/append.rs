@@ -227,7 +227,8 @@ impl Log {
 
     /// Flushes the log if more than `MAX_UNFLUSHED_SEGMENTS` segments wait for it.
     pub(super) fn limit_unflushed(&self) {
-        let (flushed, snapshot) = (self.flushed(), self.snapshot());
+        let flushed = self.flushed();
+        let snapshot = self.snapshot();
         let unflushed =
             snapshot.segments().iter().rev().take_while(|segment| flushed < segment.end());
         if unflushed.count() > MAX_UNFLUSHED_SEGMENTS
@@ -268,10 +269,10 @@ impl Log {
     pub(super) fn lock_tail(&self) -> Result<MutexGuard<'_, Tail>> {
         let tail = self.tail.lock();
         self.check()?;
-        match self.sealed.load(Ordering::Relaxed) {
-            false => Ok(tail),
-            true => Err(Error::new(ErrorKind::Closed, "the store was closed")),
+        if self.sealed.load(Ordering::Relaxed) {
+            return Err(Error::new(ErrorKind::Closed, "the store was closed"));
         }
+        Ok(tail)
     }
 
     /// Handles an `error` of [`Log::make_room`]. If the last segment cannot be opened, or its name
@@ -312,8 +313,8 @@ impl Log {
                 .with_offset(size)
                 .with_limit(limit));
         }
-        let (fits, is_empty) =
-            (size + PADDING_BYTES <= segment.end() - tail.end, segment.base() == tail.end);
+        let fits = size + PADDING_BYTES <= segment.end() - tail.end;
+        let is_empty = segment.base() == tail.end;
         if fits {
             match self.grow(tail, size) {
                 // Another directory may have space.
@@ -332,9 +333,10 @@ impl Log {
     /// Reserves disk space for `size` bytes and a padding record, which fit in the open segment.
     pub(super) fn grow(&self, tail: &mut Tail, size: u64) -> Result<()> {
         let (segment, writer) = tail.open.as_mut().expect("the caller opened the tail");
-        let end = match segment.file()?.is_reserved() {
-            true => segment.end(),
-            false => segment.increment_end(tail.end + size + PADDING_BYTES),
+        let end = if segment.file()?.is_reserved() {
+            segment.end()
+        } else {
+            segment.increment_end(tail.end + size + PADDING_BYTES)
         };
         let is_reserved = segment.grow(tail.end, end).inspect_err(|_| tail.refused = Some(end))?;
         match (&*writer, is_reserved) {
@@ -380,9 +382,10 @@ impl Log {
 
     /// Creates the segment at `base`, pads the current one and continues in the new one.
     fn roll(&self, tail: &mut Tail, base: Position) -> Result<()> {
-        let segment = match tail.end == self.start() {
-            true => self.directories.first_segment(base)?,
-            false => self.directories.next_segment(base)?,
+        let segment = if tail.end == self.start() {
+            self.directories.first_segment(base)?
+        } else {
+            self.directories.next_segment(base)?
         };
         assert_eq!(segment.base(), base, "the next segment begins where the last one ends");
         self.prepare_notifier.notify_always();
@@ -391,7 +394,8 @@ impl Log {
         let writer = writer.inspect_err(|_| drop(segment.remove()))?;
         assert_eq!(tail.end, base, "the last segment is padded to its end");
         self.segments.write().push(Arc::clone(&segment));
-        (tail.open, tail.refused) = (Some((segment, writer)), None);
+        tail.open = Some((segment, writer));
+        tail.refused = None;
         // The padding is part of the log, even if the record that follows is refused.
         self.appended.publish(tail.end);
         Ok(())

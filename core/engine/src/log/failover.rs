@@ -125,11 +125,12 @@ impl Log {
             }
         })?;
         let has_failed_before = self.saved.lock().has_failed(copy.directory(), copy.base());
-        match has_failed_before {
+        if has_failed_before {
             // An earlier file with the same base failed in that directory, so this one would be
             // ignored.
-            true => self.replacement(&copy, cause),
-            false => Ok(copy),
+            self.replacement(&copy, cause)
+        } else {
+            Ok(copy)
         }
     }
 

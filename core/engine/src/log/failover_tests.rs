@@ -57,7 +57,8 @@ fn failed_flush_moves_segment_to_another_directory() {
         // A reader keeps the bytes of the old file.
         let mut reader = world.log.reader();
         let span = reader.span(Position::ZERO, 300).unwrap();
-        let (slice, before) = (reader.slice(span), reader.bytes(span).to_vec());
+        let slice = reader.slice(span);
+        let before = reader.bytes(span).to_vec();
         world.log.flush().unwrap();
         // The read-only disk keeps the old file.
         assert_eq!((world.log.flushed(), failed_segments(&world)), (world.log.appended(), 1));

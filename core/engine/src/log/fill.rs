@@ -122,7 +122,8 @@ pub fn save_bytes(
     let overlaps =
         |segment: &&Arc<Segment>| range.start < segment.end() && segment.base() < range.end;
     for segment in snapshot.segments().iter().filter(overlaps) {
-        let (map, base) = (segment.map()?, segment.base());
+        let map = segment.map()?;
+        let base = segment.base();
         let end = range.end.min(segment.end());
         let mut from = range.start.max(base);
         while from < end {

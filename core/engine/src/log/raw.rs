@@ -21,10 +21,10 @@ impl Log {
     /// Fails with `NotLeader` if the log is fenced.
     #[inline]
     pub fn check_unfenced(&self) -> Result<()> {
-        match self.is_fenced.load(Ordering::Relaxed) {
-            false => Ok(()),
-            true => Err(Error::new(ErrorKind::NotLeader, "the store is not the leader")),
+        if self.is_fenced.load(Ordering::Relaxed) {
+            return Err(Error::new(ErrorKind::NotLeader, "the store is not the leader"));
         }
+        Ok(())
     }
 
     /// Returns the visible bytes of `range`, but none past the end of a segment.
@@ -32,7 +32,8 @@ impl Log {
     /// # Errors
     /// See [`LogReader::span`](crate::log::LogReader::span).
     pub fn read_raw(&self, range: Range<Position>) -> Result<Vec<u8>> {
-        let (reader, position) = (self.reader(), range.start);
+        let reader = self.reader();
+        let position = range.start;
         if position == reader.end() {
             return Ok(Vec::new());
         }
@@ -107,7 +108,8 @@ impl Log {
     /// # Errors
     /// `Invalid` if the log has segments; otherwise see [`Log::append`].
     pub fn start_at(&self, base: Position) -> Result<()> {
-        let (_flushing, mut tail) = (self.flushing.lock(), self.lock_tail()?);
+        let _flushing = self.flushing.lock();
+        let mut tail = self.lock_tail()?;
         if self.snapshot().last().is_some() || base < tail.end {
             return Err(not_the_end(base, tail.end));
         }

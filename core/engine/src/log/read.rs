@@ -60,7 +60,8 @@ impl Log {
         // The watermark is loaded first: everything below it is in segments that are listed by now.
         let visible = self.visible();
         let snapshot = self.snapshot();
-        let (start, gaps_are_lost) = (self.start(), self.gaps_are_lost);
+        let start = self.start();
+        let gaps_are_lost = self.gaps_are_lost;
         LogReader { snapshot, start, visible, gaps_are_lost, maps: Vec::new() }
     }
 }
@@ -183,7 +184,8 @@ impl LogReader {
                 outcome => Some(outcome.is_ok()),
             }
         };
-        let (mut end, mut step) = (record.end, PAGE_BYTES);
+        let mut end = record.end;
+        let mut step = PAGE_BYTES;
         while end < segment.end() && !can_read(end)? {
             end = segment.end().min(end + step);
             step *= 2;
@@ -241,11 +243,10 @@ impl LogReader {
             return Ok(segment);
         }
         let gaps = self.snapshot.gaps_in(self.start..self.visible.end());
-        let (kind, text) = match self.gaps_are_lost {
-            true => (ErrorKind::Gone, "that part of the log was lost with its directory"),
-            false => {
-                (ErrorKind::Offline, "the directory that holds that part of the log is offline")
-            }
+        let (kind, text) = if self.gaps_are_lost {
+            (ErrorKind::Gone, "that part of the log was lost with its directory")
+        } else {
+            (ErrorKind::Offline, "the directory that holds that part of the log is offline")
         };
         Err(match gaps.into_iter().find(|gap| gap.contains(&position)) {
             Some(gap) => Error::new(kind, text)

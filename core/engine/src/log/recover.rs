@@ -257,7 +257,8 @@ fn find_record(segment: &Arc<Segment>, from: Position) -> Result<Option<Position
     let file = segment.file_to_read()?;
     let chunks = written_chunks(file.as_ref(), from - segment.base());
     segment.close_file();
-    let (chunks, map) = (chunks?, segment.map()?);
+    let chunks = chunks?;
+    let map = segment.map()?;
     for chunk in &chunks {
         map.populate(chunk.clone(), Access::Read)?;
     }
@@ -279,7 +280,8 @@ pub(super) fn written_chunks(file: &dyn File, mut from: u64) -> Result<Vec<Range
 
 /// Reads nothing after the last chunk: on a full tmpfs, reading a hole raises SIGBUS.
 fn search(map: &Map, segment: &Segment, chunks: &[Range<u64>]) -> Option<Position> {
-    let (mut allowance, end) = (chunks.len() as u64 * CHUNK_BYTES, chunks.last()?.end);
+    let mut allowance = chunks.len() as u64 * CHUNK_BYTES;
+    let end = chunks.last()?.end;
     chunks.iter().find_map(|chunk| {
         let rest = map.bytes(chunk.start..end, Published::all()).expect("the whole file is mapped");
         let position = segment.base() + chunk.start;

@@ -21,7 +21,8 @@ pub fn salvage(
     end: Position,
     dir: &Path,
 ) -> Result<Option<(u64, PathBuf)>> {
-    let (mut records, mut bytes) = (0_u64, 0_u64);
+    let mut records = 0_u64;
+    let mut bytes = 0_u64;
     walk(snapshot, end, &mut |view| {
         records += 1;
         bytes += u64::from(view.size());
@@ -135,7 +136,8 @@ pub fn rewrite(segments: &[Arc<Segment>], range: Range<Position>) -> Result<()> 
         range.start < segment.end() && segment.base() < range.end && range.start < range.end
     };
     for segment in segments.iter().filter(overlaps) {
-        let (map, file) = (segment.map()?, segment.file()?);
+        let map = segment.map()?;
+        let file = segment.file()?;
         let end = range.end.min(segment.end()) - segment.base();
         let mut at = range.start.since(segment.base());
         while at < end {

@@ -11,15 +11,18 @@ impl Log {
         let mut file = self.watermarks_file.lock();
         // Read with the lock held, so that older watermarks never replace newer ones.
         let poisoned = self.poison.cause().is_some();
-        let (flushed, start) = (self.flushed(), self.start());
+        let flushed = self.flushed();
+        let start = self.start();
         let watermarks = {
             let mut saved = self.saved.lock();
             if self.no_appends.is_some() {
                 saved.flushed = saved.flushed.max(flushed);
             } else {
-                (saved.clean, saved.flushed) = (clean && !poisoned, flushed);
+                saved.clean = clean && !poisoned;
+                saved.flushed = flushed;
             }
-            (saved.poisoned, saved.start) = (poisoned, start);
+            saved.poisoned = poisoned;
+            saved.start = start;
             saved.encode()
         };
         match file.as_mut() {
@@ -44,7 +47,8 @@ impl Log {
     /// Saves that a copy of the segment file takes precedence over it. `was_failing` means that an
     /// earlier flush in its directory had failed.
     pub(super) fn save_failed(&self, failed: &Segment, was_failing: bool) -> Result<()> {
-        let (directory, base) = (failed.directory(), failed.base());
+        let directory = failed.directory();
+        let base = failed.base();
         let is_added = self.saved.lock().add_failed(directory, base, was_failing);
         if !is_added {
             let text = "too many segment files whose flush failed";

@@ -41,7 +41,8 @@ impl World {
         // Without locks, so that there may be several logs on one disk.
         let options =
             DIRS.iter().fold(options.read_only(true), |options, dir| options.directory(dir));
-        let (own, root) = (Arc::clone(&disk) as Arc<dyn Disk>, Path::new("/"));
+        let own = Arc::clone(&disk) as Arc<dyn Disk>;
+        let root = Path::new("/");
         let found = Directories::find(&own, &Budget::new(64), root, &options, None);
         let directories = Arc::new(found.unwrap());
         directories.probe();
@@ -189,7 +190,8 @@ fn oversized_record_is_refused_without_padding() {
     let world = World::new(WritePath::Mapped);
     for size in [LEN - 7, LEN, 3 * LEN] {
         let first = world.append(200).unwrap();
-        let (names, end) = (found(&world.disk).segments().len(), world.appended());
+        let names = found(&world.disk).segments().len();
+        let end = world.appended();
         let error = world.append(size).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TooLarge);
         assert_eq!((error.offset(), error.limit()), (Some(size), Some(LEN - 8)));
@@ -461,7 +463,8 @@ fn scan_stops_at_corruption_and_skips_it() {
 fn salvage_saves_records_after_the_end() {
     let world = log_of_twelve_records();
     flip(&world, 1500);
-    let (end, dir) = (Position::new(1000), Path::new("/saved"));
+    let end = Position::new(1000);
+    let dir = Path::new("/saved");
     let snapshot = found(&world.disk);
     for number in 0..2 {
         let (records, path) = salvage(world.disk.as_ref(), &snapshot, end, dir).unwrap().unwrap();

@@ -75,7 +75,8 @@ impl Log {
         range: Range<Position>,
         visit: &mut dyn FnMut(&MessageView<'_>),
     ) -> Result<Vec<Error>> {
-        let (mut position, mut skipped) = (range.start, Vec::new());
+        let mut position = range.start;
+        let mut skipped = Vec::new();
         while position < range.end {
             let begins_inside = |view: &MessageView<'_>| view.position() < range.end.get();
             let mut each = |view: &MessageView<'_>| {
@@ -161,7 +162,8 @@ fn prefetch_after_next(rest: &[u8], size: usize) {
     if size < 2 * (HEADER_BYTES + PROPERTIES_BYTES) {
         return;
     }
-    let (start, end) = (2 * size, 3 * size);
+    let start = 2 * size;
+    let end = 3 * size;
     prefetch(rest, start..end.min(start + HEADER_BYTES));
     prefetch(rest, start.max(end - PROPERTIES_BYTES.min(size))..end);
 }

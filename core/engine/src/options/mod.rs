@@ -321,10 +321,10 @@ impl Options {
             check_range("durability.interval_ms", interval_ms, 1..=DAY_MS)?;
             check_range("durability.bytes", bytes, 1..=i64::MAX.unsigned_abs())?;
         }
-        match self.queue_file_size.is_multiple_of(INDEX_ENTRY_BYTES) {
-            true => Ok(()),
-            false => Err(multiple("queue_file_size", self.queue_file_size, INDEX_ENTRY_BYTES)),
+        if !self.queue_file_size.is_multiple_of(INDEX_ENTRY_BYTES) {
+            return Err(multiple("queue_file_size", self.queue_file_size, INDEX_ENTRY_BYTES));
         }
+        Ok(())
     }
 
     /// Returns the thresholds of a directory: its own, or the store's.

@@ -52,7 +52,8 @@ fn lz4_frame(mut frame: &[u8], limit: usize) -> Result<Vec<u8>> {
     if take_u32(input)? != 0x184D_2204 {
         return Err(corrupt(&"not an LZ4 frame"));
     }
-    let (flags, sizes) = (take(input, 1)?[0], take(input, 1)?[0]);
+    let flags = take(input, 1)?[0];
+    let sizes = take(input, 1)?[0];
     let has = |bit: u8| usize::from(flags & bit != 0);
     let max_block_bytes = 1 << (8 + 2 * (sizes >> 4 & 7));
     // Skip the content length, the dictionary id and the checksum of the header.

@@ -44,7 +44,8 @@ pub fn encode(
     unique_id: &UniqueId,
     out: &mut Vec<u8>,
 ) -> Result<usize> {
-    let (start, len) = (out.len(), record_bytes(message, encoding)?);
+    let start = out.len();
+    let len = record_bytes(message, encoding)?;
     out.resize(start + len, 0);
     write_record(message, encoding, unique_id, &mut out[start..]);
     Ok(len)

@@ -236,7 +236,8 @@ fn invalid_byte_is_found_at_every_offset() {
 fn batched_records_are_distinct() {
     let encoding = encoding(true, V4);
     let ids = UniqueIds::new([127, 0, 0, 1].into(), 1, 2, 3);
-    let (mut out, mut ranges) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut ranges = Vec::new();
     for body in 0..10_u8 {
         let message = Message::new("T", 0, std::slice::from_ref(&body)).keys(&["k"]);
         let start = out.len();
@@ -291,7 +292,8 @@ fn torn_tail_of_any_length_is_rejected() {
 /// After a crash, any sector of a record may still contain the zeros from before the write.
 #[test]
 fn torn_sectors_in_any_combination_are_rejected() {
-    let (long, keys) = ("v".repeat(700), ["k1", "k2"]);
+    let long = "v".repeat(700);
+    let keys = ["k1", "k2"];
     let pairs = [("long", &*long), ("WAIT", "true"), ("longer", &long)];
     let message = Message::new("Topic", 2, &[7; 600]).keys(&keys).properties(&pairs);
     let record = stamped(&message, &encoding(true, V4));

@@ -226,7 +226,8 @@ fn ipv4_and_ipv6_hosts_written_by_rocketmq() {
         (view.born_host().to_string(), view.store_host().to_string(), view.store_ms())
     };
     let row = |born: &str, store: &str, ms| (born.to_owned(), store.to_owned(), ms);
-    let (four, store_four) = ("127.0.0.1:54321", "127.0.0.1:10911");
+    let four = "127.0.0.1:54321";
+    let store_four = "127.0.0.1:10911";
     assert_eq!(hosts(0), row(four, store_four, 1_796_018_689_991));
     assert_eq!(hosts(2850), row("[2001:db8::1]:40000", store_four, 1_796_018_690_008));
     assert_eq!(hosts(2975), row("[2001:db8::2]:40001", "[::1]:10911", 1_796_018_690_008));

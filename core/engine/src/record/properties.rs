@@ -32,7 +32,8 @@ pub(super) const VALUE_END: u8 = 2;
 pub fn split_properties(bytes: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     bytes.split(|byte| *byte == VALUE_END).filter_map(|pair| {
         let mut parts = pair.splitn(2, |byte| *byte == NAME_END);
-        let (name, value) = (parts.next()?, parts.next()?);
+        let name = parts.next()?;
+        let value = parts.next()?;
         let pair = (str::from_utf8(name).ok()?, str::from_utf8(value).ok()?);
         (!name.is_empty() && !value.is_empty()).then_some(pair)
     })
@@ -137,7 +138,8 @@ pub(super) fn record_checksum_digits(covered: &[u8]) -> [u8; DIGITS] {
 
 /// Converts eight digits at a time. One digit at a time would take as long as the checksum itself.
 fn digits(number: u32) -> [u8; DIGITS] {
-    let (high, low) = (u64::from(number / 100_000_000), u64::from(number % 100_000_000));
+    let high = u64::from(number / 100_000_000);
+    let low = u64::from(number % 100_000_000);
     // Each step splits each part of the word in two: 1 x 8 digits, 2 x 4, 4 x 2, 8 x 1.
     let fours = (low / 10_000) | ((low % 10_000) << 32);
     let hundreds = ((fours * 10_486) >> 20) & 0x7F_0000_007F;

@@ -23,7 +23,8 @@ fn record(body: &[u8], position: u64) -> Vec<u8> {
 /// Returns `count` records starting at [`BASE`], followed by a padding of `left` bytes with nonzero
 /// content, and the offsets of the records and the padding.
 fn segment(count: u8, left: u32) -> (Vec<u8>, Vec<usize>) {
-    let (mut bytes, mut starts) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut starts = Vec::new();
     for i in 0..count {
         starts.push(bytes.len());
         bytes.extend(record(&vec![i; 20 + usize::from(i)], BASE + bytes.len() as u64));

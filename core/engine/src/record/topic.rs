@@ -23,9 +23,10 @@ pub fn escape_topic(name: &str) -> Result<String> {
     let mut topic = String::with_capacity(name.len());
     for byte in name.bytes() {
         let is_plain = byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
-        match is_plain && !(topic.is_empty() && is_system_topic(name)) {
-            true => topic.push(char::from(byte)),
-            false => topic += &format!("%{byte:02X}"),
+        if is_plain && !(topic.is_empty() && is_system_topic(name)) {
+            topic.push(char::from(byte))
+        } else {
+            topic += &format!("%{byte:02X}")
         }
     }
     check_topic(&topic).map(|()| topic)

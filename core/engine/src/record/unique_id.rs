@@ -119,7 +119,8 @@ fn first_serial(now_ms: i64) -> u64 {
 /// Years are counted from March, so that the leap day comes last (Hinnant's `civil_from_days`).
 fn month_of(ms: u64) -> (u32, u32) {
     let days = ms / DAY_MS + 719_468;
-    let (era, day) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let day = days % 146_097;
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day_of_year = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day_of_year + 2) / 153;

@@ -306,9 +306,10 @@ impl<'a> MessageView<'a> {
     /// RocketMQ's default delay levels.
     #[must_use]
     pub fn tag_code(&self) -> i64 {
-        match self.topic == DELAY_TOPIC {
-            true => self.tag_code_with(&DELAY_LEVELS_S.map(Duration::from_secs)),
-            false => self.tag_code_with(&[]),
+        if self.topic == DELAY_TOPIC {
+            self.tag_code_with(&DELAY_LEVELS_S.map(Duration::from_secs))
+        } else {
+            self.tag_code_with(&[])
         }
     }
 

@@ -154,9 +154,10 @@ impl Reason {
 
 /// Reports contain only the name of a reason. Clients of a shared store also get its fields.
 fn reason_name<S: Serializer>(reason: &Reason, serializer: S) -> Result<S::Ok, S::Error> {
-    match serializer.is_human_readable() {
-        true => serializer.serialize_str(reason.name()),
-        false => reason.serialize(serializer),
+    if serializer.is_human_readable() {
+        serializer.serialize_str(reason.name())
+    } else {
+        reason.serialize(serializer)
     }
 }
 
@@ -302,9 +303,10 @@ impl Round<'_> {
             } else if self.is_read_only(segment) {
                 Reason::KeptReadOnly
             } else {
-                let reason = match segment.base + segment.len <= self.trim {
-                    true => Reason::Trimmed,
-                    false => self.decide_by_age_and_usage(stored_ms, deletes_expired, forced),
+                let reason = if segment.base + segment.len <= self.trim {
+                    Reason::Trimmed
+                } else {
+                    self.decide_by_age_and_usage(stored_ms, deletes_expired, forced)
                 };
                 let holder = self.holder_of(segment, stored_ms, end);
                 holder.filter(|_| reason.deletes()).unwrap_or(reason)
@@ -335,7 +337,8 @@ impl Round<'_> {
         let age_ms = stored_ms.map(|stored_ms| self.age_ms(stored_ms));
         let mut holders = self.holders.iter();
         let holder = holders.find(|holder| holder.keeps(segment, age_ms, end))?;
-        let (topic, cursor) = (Arc::clone(&holder.topic), Arc::clone(&holder.cursor));
+        let topic = Arc::clone(&holder.topic);
+        let cursor = Arc::clone(&holder.cursor);
         Some(Reason::KeptForCursor { topic, cursor })
     }
 
@@ -353,10 +356,13 @@ impl Round<'_> {
             || self.options.forced_clean && evaluate(&self.directories, self.options).force;
         match (age_ms.filter(|&age_ms| age_ms >= retention_ms), stored_ms) {
             (Some(age_ms), _) if deletes_expired => Reason::Expired { age_ms },
-            _ if must_free_space() => match forced < self.options.max_forced_per_round {
-                true => Reason::Forced { age_ms },
-                false => Reason::KeptRoundLimit,
-            },
+            _ if must_free_space() => {
+                if forced < self.options.max_forced_per_round {
+                    Reason::Forced { age_ms }
+                } else {
+                    Reason::KeptRoundLimit
+                }
+            }
             (Some(age_ms), _) => Reason::KeptNoPressure { age_ms },
             (None, Some(stored_ms)) => {
                 let until_ms = stored_ms.saturating_add_unsigned(retention_ms);

@@ -36,7 +36,8 @@ fn disk(device: u64, percent: u64) -> Directory {
 
 /// Returns a round at 5 a.m., outside the default `delete_hours`.
 fn at_five() -> Round<'static> {
-    let (now_ms, options) = (NOW_MS, &*DEFAULTS);
+    let now_ms = NOW_MS;
+    let options = &*DEFAULTS;
     Round {
         now_ms,
         jump: None,
@@ -157,7 +158,8 @@ fn clean_result_is_typed() {
     let young = plan(&aged(&[60, 3, 1]), &[disk(0, 82)], at_five());
     assert_eq!(names(&young), ["kept_young", "kept_not_oldest", "kept_last"]);
     let until_ms = NOW_MS + 12 * HOUR_MS;
-    let (age_ms, left_ms) = (60 * 3_600_000, 12 * 3_600_000);
+    let age_ms = 60 * 3_600_000;
+    let left_ms = 12 * 3_600_000;
     assert_eq!(young.decisions[0].reason, Reason::KeptYoung { age_ms, left_ms, until_ms });
     assert_eq!(young.decisions[0].to_string(), "0: kept: 2.5 days old, expires in 12.0 h");
     assert_eq!(young.decisions[1].to_string(), "100: kept: an earlier segment is kept");
@@ -399,7 +401,8 @@ fn durations_are_formatted_in_the_largest_unit() {
 
 /// Returns a cursor that has not acknowledged the record at `from`.
 fn holder(from: u64, max_age_ms: Option<u64>, max_bytes: Option<u64>) -> Holder {
-    let (topic, cursor) = ("orders".into(), "billing".into());
+    let topic = "orders".into();
+    let cursor = "billing".into();
     Holder { topic, cursor, from: Position::new(from), max_age_ms, max_bytes }
 }
 

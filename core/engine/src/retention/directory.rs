@@ -113,7 +113,8 @@ impl fmt::Display for Directory {
 impl Directory {
     /// Writes usage and threshold, and the usage at which appends are accepted again.
     fn figures(&self, usage: Usage, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (used, free) = (usage.used_ratio() * 100.0, usage.available_bytes());
+        let used = usage.used_ratio() * 100.0;
+        let free = usage.available_bytes();
         let refuse = self.thresholds.refuse * 100.0;
         write!(f, ": {used:.2}% used, {free} bytes free, refuse above {refuse:.2}%")?;
         if self.pressure == Pressure::Refuse {

@@ -73,10 +73,8 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     let is_candidate =
         |row: &&Directory| row.is_writer() && (row.usage.is_some() || !has_known_writer);
     let writers: Vec<_> = rows.iter().filter(is_candidate).collect();
-    let limit = match writers.iter().all(above(Pressure::Force)) {
-        true => Pressure::Refuse,
-        false => Pressure::Force,
-    };
+    let limit =
+        if writers.iter().all(above(Pressure::Force)) { Pressure::Refuse } else { Pressure::Force };
     let writable = |row: &Directory| is_candidate(&row) && row.pressure < limit;
     let is_full = options.refuse_on.holds(&writers, above(Pressure::Refuse));
     let is_root_full = rows.iter().any(|row| row.is_root && row.pressure >= Pressure::Refuse);

@@ -193,8 +193,8 @@ fn hash_moves_segments_only_to_new_directory() {
     let after = equal(&["/a", "/b", "/c", "/d", "/e"]);
     let mut moved = 0_u64;
     for number in 0..5000 {
-        let (old, new) =
-            (order(Placement::Hash, number, &before)[0], order(Placement::Hash, number, &after)[0]);
+        let old = order(Placement::Hash, number, &before)[0];
+        let new = order(Placement::Hash, number, &after)[0];
         assert!(old == new || new == 4, "segment {number} moved between old directories");
         moved += u64::from(old != new);
     }

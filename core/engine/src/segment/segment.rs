@@ -367,7 +367,8 @@ impl Segment {
     /// # Errors
     /// `Io`. After a failure, each later call fails without another fsync.
     pub fn sync_bytes(&self, range: Range<Position>) -> Result<()> {
-        let (file, map) = (self.file()?, self.map.lock().clone());
+        let file = self.file()?;
+        let map = self.map.lock().clone();
         if self.has_sync_failed.load(Ordering::Acquire) {
             let text = "an earlier fsync of the segment file failed";
             return Err(Error::new(ErrorKind::Io, text).at(&self.path));

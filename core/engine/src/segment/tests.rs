@@ -26,7 +26,8 @@ fn segment(disk: &Arc<MemDisk>, budget: &Arc<Budget>, base: u64) -> Arc<Segment>
 }
 
 fn segments(max_maps: usize, bases: &[u64]) -> (Arc<Budget>, Vec<Arc<Segment>>) {
-    let (disk, budget) = (Arc::new(MemDisk::new()), Budget::new(max_maps));
+    let disk = Arc::new(MemDisk::new());
+    let budget = Budget::new(max_maps);
     let segments = bases.iter().map(|&base| segment(&disk, &budget, base)).collect();
     (budget, segments)
 }
@@ -240,10 +241,12 @@ fn overlapping_segments_panic() {
 fn lookup_during_removal_of_segments() {
     let (_, mut all) = segments(1, &numbered(400));
     let later = all.split_off(20);
-    let (list, ended) = (RwLock::new(SegmentList::new(all)), AtomicBool::new(false));
+    let list = RwLock::new(SegmentList::new(all));
+    let ended = AtomicBool::new(false);
     thread::scope(|scope| {
         for reader in 0..2 {
-            let (list, ended) = (&list, &ended);
+            let list = &list;
+            let ended = &ended;
             scope.spawn(move || {
                 let mut position = reader * 31;
                 while !ended.load(Ordering::Relaxed) {
@@ -268,7 +271,8 @@ fn lookup_during_removal_of_segments() {
 fn externally_changed_file_is_reported() {
     let disk = Arc::new(MemDisk::new());
     let budget = Budget::new(2);
-    let (short, lost) = (segment(&disk, &budget, 0), segment(&disk, &budget, LEN));
+    let short = segment(&disk, &budget, 0);
+    let lost = segment(&disk, &budget, LEN);
     disk.truncate(short.path(), 100).unwrap();
     let error = short.map().unwrap_err();
     assert_eq!((error.kind(), error.offset()), (ErrorKind::Corrupt, Some(100)));

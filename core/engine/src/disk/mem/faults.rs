@@ -66,7 +66,8 @@ impl MemDisk {
     }
 
     fn insert_file(&self, path: &Path, inode: Inode) {
-        let (mut state, own) = (self.state.lock(), canonical(path));
+        let mut state = self.state.lock();
+        let own = canonical(path);
         if let Some(dir) = own.parent() {
             state.put_dirs(dir);
         }

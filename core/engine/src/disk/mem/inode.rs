@@ -62,7 +62,8 @@ impl Inode {
     }
 
     fn new(number: u64, device: u64, memory: Arc<Map>, durable: Arc<Vec<u8>>) -> Self {
-        let (kind, durable) = (EntryKind::File, Mutex::new(durable));
+        let kind = EntryKind::File;
+        let durable = Mutex::new(durable);
         let (label, reserved, named, locked) = Default::default();
         Self { number, device, kind, memory, label, durable, reserved, named, locked }
     }

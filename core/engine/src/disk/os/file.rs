@@ -169,10 +169,12 @@ impl OsFile {
 
     /// Skips the parts that are already zero, so that the holes of a sparse file are not filled.
     fn write_zeros(&self, from: u64, to: u64) -> io::Result<()> {
-        let (zeros, mut found) = (vec![0_u8; ZEROS_BYTES], vec![0_u8; ZEROS_BYTES]);
+        let zeros = vec![0_u8; ZEROS_BYTES];
+        let mut found = vec![0_u8; ZEROS_BYTES];
         for at in (from..to).step_by(ZEROS_BYTES) {
             let len = ZEROS_BYTES.min((to - at) as usize);
-            let (zeros, found) = (&zeros[..len], &mut found[..len]);
+            let zeros = &zeros[..len];
+            let found = &mut found[..len];
             if self.file.read_exact_at(found, at).is_err() || found != zeros {
                 self.put(at, zeros)?;
             }

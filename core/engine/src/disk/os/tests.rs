@@ -26,7 +26,8 @@ fn kind_of<T: std::fmt::Debug>(outcome: Result<T>) -> ErrorKind {
 /// Polls `condition` for up to ten minutes. That is long enough for child processes of other tests
 /// to close the descriptors that they inherited.
 fn eventually(mut condition: impl FnMut() -> bool) -> bool {
-    let (deadline, pause) = (Deadline::after(Duration::from_secs(600)), EventFd::new().unwrap());
+    let deadline = Deadline::after(Duration::from_secs(600));
+    let pause = EventFd::new().unwrap();
     while !condition() {
         if deadline.remaining().is_zero() {
             return false;
@@ -120,7 +121,8 @@ fn check_zeroing(dir: &Path, reserves: bool) {
 #[test]
 fn labels_fall_back_to_a_file_without_extended_attributes() {
     let Some(mount) = Mount::new("ramfs", "mode=700") else { return };
-    let (disk, dir) = (OsDisk::new(), mount.path());
+    let disk = OsDisk::new();
+    let dir = mount.path();
     disk.set_label(dir, Some("store 1")).unwrap();
     assert_eq!(disk.read(&dir.join(".spanlog/label")).unwrap().unwrap(), b"store 1");
     assert_eq!(disk.label(dir).unwrap().as_deref(), Some("store 1"));
@@ -133,7 +135,8 @@ fn labels_fall_back_to_a_file_without_extended_attributes() {
 
 #[test]
 fn an_extended_attribute_overrides_a_label_in_a_file() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     label::set_in_file(dir.path(), b"moved here").unwrap();
     assert_eq!(disk.label(dir.path()).unwrap().as_deref(), Some("moved here"));
     disk.set_label(dir.path(), Some("newer")).unwrap();
@@ -149,7 +152,8 @@ fn an_extended_attribute_overrides_a_label_in_a_file() {
 #[test]
 fn a_read_only_disk_can_be_read_but_not_changed() {
     let Some(mount) = Mount::new("tmpfs", "size=4m") else { return };
-    let (disk, dir) = (OsDisk::new(), mount.path());
+    let disk = OsDisk::new();
+    let dir = mount.path();
     let path = dir.join("a");
     disk.replace(&path, b"kept").unwrap();
     let read_only = || mount.mount(&["-o", "remount,ro"]);
@@ -214,7 +218,8 @@ fn end(mut child: Child) {
 
 #[test]
 fn locks_exclude_other_programs_that_lock_like_java() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     let path = dir.path().join("lock");
     fs::write(&path, b"lock").unwrap();
     let Some((child, pid)) = lock_in_python(&path) else { return };
@@ -234,7 +239,8 @@ fn locks_exclude_other_programs_that_lock_like_java() {
 
 #[test]
 fn closing_another_handle_does_not_release_a_lock() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     let path = dir.path().join("lock");
     let _lock = disk.lock(&path).unwrap();
     drop(disk.open(&path, Access::Write).unwrap());
@@ -244,7 +250,8 @@ fn closing_another_handle_does_not_release_a_lock() {
 
 #[test]
 fn a_killed_process_releases_its_lock() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     let path = dir.path().join("lock");
     fs::write(&path, b"").unwrap();
     let Some((mut child, _)) = lock_in_python(&path) else { return };
@@ -278,7 +285,8 @@ fn temporary_names_are_removed_without_o_tmpfile() {
 #[test]
 fn rename_no_replace_moves_a_file_to_a_free_name() {
     let dir = temporary();
-    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+    let from = dir.path().join("from");
+    let to = dir.path().join("to");
     fs::write(&from, b"x").unwrap();
     assert_eq!(calls::rename_no_replace(&from, &to).map_err(|error| error.kind()), Ok(()));
     rename_no_replace(&to, &from).unwrap();
@@ -288,7 +296,8 @@ fn rename_no_replace_moves_a_file_to_a_free_name() {
 
 #[test]
 fn stat_follows_symbolic_links_and_list_does_not() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     let path = |name: &str| dir.path().join(name);
     disk.make_dir(&path("real")).unwrap();
     symlink(path("real"), path("link")).unwrap();
@@ -319,7 +328,8 @@ fn list_replaces_invalid_utf8_in_names() {
 
 #[test]
 fn reading_does_not_change_file_times() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     let path = dir.path().join("a");
     disk.replace(&path, b"bytes").unwrap();
     let before = fs::metadata(&path).unwrap();
@@ -335,7 +345,8 @@ fn reading_does_not_change_file_times() {
 
 #[test]
 fn only_regular_files_are_opened() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     assert_eq!(kind_of(disk.open(dir.path(), Access::Read)), ErrorKind::Io);
     assert_eq!(kind_of(disk.open(Path::new("/dev/null"), Access::Write)), ErrorKind::Io);
     assert_eq!(kind_of(disk.open(&dir.path().join("missing"), Access::Read)), ErrorKind::Io);
@@ -345,7 +356,8 @@ fn only_regular_files_are_opened() {
 /// target, and a FIFO in place of a file blocked the process that opened it.
 #[test]
 fn symbolic_links_and_fifos_are_neither_read_nor_written() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     let path = |name: &str| dir.path().join(name);
     fs::write(path("other"), b"my only copy").unwrap();
     symlink(path("other"), path("link")).unwrap();
@@ -374,7 +386,8 @@ fn symbolic_links_and_fifos_are_neither_read_nor_written() {
 /// A sparse file of 1 TiB needs no disk space, but would exhaust the memory when read.
 #[test]
 fn read_refuses_a_huge_sparse_file() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     let path = dir.path().join("marks");
     SystemFile::create(&path).unwrap().set_len(1 << 40).unwrap();
     let error = disk.read(&path).unwrap_err();
@@ -384,7 +397,8 @@ fn read_refuses_a_huge_sparse_file() {
 
 #[test]
 fn unreadable_bytes_are_reported_as_errors() {
-    let (disk, dir) = (OsDisk::new(), temporary());
+    let disk = OsDisk::new();
+    let dir = temporary();
     let path = dir.path().join("a");
     let file = disk.create(dir.path(), MIB).unwrap();
     file.link(&path).unwrap();

@@ -140,6 +140,7 @@ impl Error {
     }
 
     /// Sets the error of the operating system.
+    #[doc(hidden)]
     pub fn with_source(mut self, source: io::Error) -> Self {
         self.0.source = Some(source);
         self
@@ -152,6 +153,7 @@ impl Error {
     }
 
     /// Returns a copy, for an error that is reported more than once.
+    #[doc(hidden)]
     pub fn duplicate(&self) -> Self {
         let Inner { kind, message, path, offset, limit, range, source } = &*self.0;
         let copy = |source: &io::Error| match source.raw_os_error() {
@@ -170,6 +172,7 @@ impl Error {
     }
 
     /// Returns the error of the operating system, if a call to it failed.
+    #[doc(hidden)]
     pub fn io_error(&self) -> Option<&io::Error> {
         self.0.source.as_ref()
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::directory::read_registry;
-use spanlog_engine::directory::root::registry_path;
+use spanlog_engine::directory::registry_path;
 use spanlog_engine::disk::{Clock, Disk, EntryKind, MemDisk, OsDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::ReadLimits;

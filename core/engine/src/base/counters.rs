@@ -12,10 +12,15 @@ pub const FLUSH_LIMITS_US: [u64; 7] = [100, 1000, 10_000, 100_000, 1_000_000, 10
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub struct Counters {
+    /// Appends that failed for lack of space.
     pub refused_appends: AtomicU64,
+    /// Messages that reads and lookups returned.
     pub read_messages: AtomicU64,
+    /// Total length of their records.
     pub read_bytes: AtomicU64,
+    /// Total duration of all flushes, in microseconds.
     pub flush_time_us: AtomicU64,
+    /// Number of flushes by duration: see [`FLUSH_LIMITS_US`].
     pub flush_buckets: [AtomicU64; FLUSH_LIMITS_US.len()],
 }
 
@@ -34,7 +39,7 @@ impl Counters {
     }
 
     /// Counts a flush of the log.
-    pub fn add_flush(&self, time: Duration) {
+    pub(crate) fn add_flush(&self, time: Duration) {
         let time_us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         count(&self.flush_time_us, time_us);
         count(&self.flush_buckets[FLUSH_LIMITS_US.partition_point(|&limit| limit < time_us)], 1);

@@ -17,7 +17,7 @@ pub fn java_hash(text: &str) -> i32 {
 
 /// Continues a hash: returns the hash of a prefix, whose hash is `hash`, followed by `text`.
 #[must_use]
-pub fn extend_java_hash(hash: i32, text: &str) -> i32 {
+pub(crate) fn extend_java_hash(hash: i32, text: &str) -> i32 {
     if !text.is_ascii() {
         return text.encode_utf16().fold(hash, |hash, unit| step(hash, i32::from(unit)));
     }

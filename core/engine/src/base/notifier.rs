@@ -36,7 +36,7 @@ impl Notifier {
 
     /// Sets whether the thread is asleep, or about to sleep after it has checked for work one last
     /// time.
-    pub fn set_asleep(&self, asleep: bool) {
+    pub(crate) fn set_asleep(&self, asleep: bool) {
         self.asleep.store(asleep, Ordering::SeqCst);
     }
 }

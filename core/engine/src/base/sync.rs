@@ -23,7 +23,7 @@ pub use system::{Condvar, MutexGuard};
 /// message while other cores read the adjacent fields.
 #[derive(Debug)]
 #[repr(align(64))]
-pub struct CachePadded<T>(pub T);
+pub(crate) struct CachePadded<T>(pub T);
 
 /// A mutual exclusion lock that ignores poisoning.
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ impl<T> Mutex<T> {
     }
 
     /// Returns the value without locking: `&mut self` guarantees exclusive access.
-    pub fn get_mut(&mut self) -> &mut T {
+    pub(crate) fn get_mut(&mut self) -> &mut T {
         self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -79,7 +79,7 @@ impl<T> RwLock<T> {
 
 /// Releases the lock, blocks until `condition` is notified, and reacquires the lock. Spurious
 /// wakeups are possible: the caller must re-check its condition.
-pub fn wait<'a, T>(condition: &Condvar, guard: MutexGuard<'a, T>) -> MutexGuard<'a, T> {
+pub(crate) fn wait<'a, T>(condition: &Condvar, guard: MutexGuard<'a, T>) -> MutexGuard<'a, T> {
     condition.wait(guard).unwrap_or_else(PoisonError::into_inner)
 }
 

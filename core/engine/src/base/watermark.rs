@@ -50,7 +50,7 @@ pub struct Watermark {
 impl Watermark {
     /// Creates a watermark at `at`.
     #[must_use]
-    pub fn new(at: Position) -> Self {
+    pub(crate) fn new(at: Position) -> Self {
         Self { value: AtomicU64::new(at.get()), running: Mutex::new(false), moved: Condvar::new() }
     }
 

@@ -31,7 +31,7 @@ impl Directories {
     /// # Errors
     /// `Full` or `Io` if no directory can take the segment. The message names each directory that
     /// was tried.
-    pub fn next_segment(&self, base: Position) -> Result<Arc<Segment>> {
+    pub(crate) fn next_segment(&self, base: Position) -> Result<Arc<Segment>> {
         self.probe_unless_preallocated();
         self.create_segment(base).or_else(|error| match error.kind() {
             // Other processes may have filled the disk since the last probe. Another directory may
@@ -46,7 +46,7 @@ impl Directories {
 
     /// Like [`Directories::next_segment`], but for an empty log: only the first increment of the
     /// segment is reserved.
-    pub fn first_segment(&self, base: Position) -> Result<Arc<Segment>> {
+    pub(crate) fn first_segment(&self, base: Position) -> Result<Arc<Segment>> {
         let len = self.segment_len();
         let reserved = increment_end(0, len);
         if reserved == len {
@@ -70,7 +70,7 @@ impl Directories {
     ///
     /// # Errors
     /// As [`Directories::next_segment`].
-    pub fn preallocate(&self, base: Position) -> Result<bool> {
+    pub(crate) fn preallocate(&self, base: Position) -> Result<bool> {
         self.probe_unless_preallocated();
         let mut preallocated = self.preallocated.lock();
         if preallocated.as_ref().is_some_and(|segment| segment.base() == base) {
@@ -81,7 +81,7 @@ impl Directories {
     }
 
     /// Discards the preallocated segment.
-    pub fn discard_preallocated(&self) {
+    pub(crate) fn discard_preallocated(&self) {
         *self.preallocated.lock() = None;
     }
 
@@ -133,7 +133,7 @@ impl Directories {
     ///
     /// # Errors
     /// As [`Directories::next_segment`].
-    pub fn create_unnamed(&self, base: Position) -> Result<Arc<Segment>> {
+    pub(crate) fn create_unnamed(&self, base: Position) -> Result<Arc<Segment>> {
         self.create_with(base, |dir| self.disk.create_reserved(dir, self.segment_len()))
     }
 

@@ -177,7 +177,7 @@ impl Directories {
 
     /// Takes a directory offline in which a flush failed, until its role is set. Returns true if a
     /// flush had failed there before.
-    pub fn mark_failed(&self, id: u64, why: &Error) -> bool {
+    pub(crate) fn mark_failed(&self, id: u64, why: &Error) -> bool {
         let mut had_failed = false;
         update(&mut self.state.lock().registry, id, |own| {
             own.offline.get_or_insert_with(|| format!("a flush failed: {why}"));
@@ -188,7 +188,7 @@ impl Directories {
     }
 
     /// Puts a directory back into use in which a flush had failed.
-    pub fn reinstate(&self, id: u64) {
+    pub(crate) fn reinstate(&self, id: u64) {
         update(&mut self.state.lock().registry, id, Directory::reinstate);
         self.probe();
     }

@@ -151,7 +151,7 @@ impl Directories {
 
     /// Returns true if the files of directory `id` may be changed.
     #[must_use]
-    pub fn is_writable(&self, id: u64) -> bool {
+    pub(crate) fn is_writable(&self, id: u64) -> bool {
         self.state.lock().registry.find(id).is_some_and(|own| own.role != Role::ReadOnly)
     }
 
@@ -174,14 +174,14 @@ impl Directories {
 
     /// Returns the segments of the log.
     #[must_use]
-    pub fn segments(&self, inventory: &Inventory) -> SegmentList {
+    pub(crate) fn segments(&self, inventory: &Inventory) -> SegmentList {
         let segments = inventory.segments.iter().map(|found| self.segment(found.clone()));
         SegmentList::new(segments.collect())
     }
 
     /// Returns the segment of an existing file. It is read-only if the store or its directory is.
     #[must_use]
-    pub fn segment(&self, found: SegmentLocation) -> Arc<Segment> {
+    pub(crate) fn segment(&self, found: SegmentLocation) -> Arc<Segment> {
         let may_write = !self.options.read_only && self.is_writable(found.directory);
         let access = if may_write { Access::Write } else { Access::Read };
         Arc::new(Segment::existing(&self.disk, &self.budget, found, access))
@@ -189,7 +189,7 @@ impl Directories {
 
     /// Takes the file lengths of a store without a registry from its existing files. `queues` is
     /// the directory of the consume queues.
-    pub fn detect_file_lengths(&self, inventory: &Inventory, queues: &Path) -> Result<()> {
+    pub(crate) fn detect_file_lengths(&self, inventory: &Inventory, queues: &Path) -> Result<()> {
         let State { is_registered, registry, .. } = &mut *self.state.lock();
         if *is_registered {
             return Ok(());
@@ -204,7 +204,7 @@ impl Directories {
     }
 
     /// Changes the length of segments, without saving it. Requires: the store has none.
-    pub fn set_segment_len(&self, len: u64) {
+    pub(crate) fn set_segment_len(&self, len: u64) {
         self.state.lock().registry.segment_len = len;
     }
 
@@ -235,7 +235,7 @@ impl Directories {
 
     /// Makes the file names in the writable directories durable. Errors are only logged: a segment
     /// whose name is not durable is flushed again, and moved if that fails.
-    pub fn sync(&self) {
+    pub(crate) fn sync(&self) {
         for error in self.writable_paths().iter().filter_map(|dir| self.disk.sync_dir(dir).err()) {
             log::warn!(
                 "directory fsync failed; recent files may be lost after a power failure: {error}"

@@ -28,14 +28,14 @@ pub struct Inventory {
     /// Files that are not needed: empty files after the last segment, and duplicates.
     pub redundant: Vec<PathBuf>,
     /// Files that could not be flushed and have a copy in another directory.
-    pub failed_segments: Vec<SegmentLocation>,
+    pub(crate) failed_segments: Vec<SegmentLocation>,
     /// Segments before the start of the log. Retention deleted them while their directory was
     /// offline.
-    pub deleted: Vec<PathBuf>,
+    pub(crate) deleted: Vec<PathBuf>,
     /// Files and directories that do not belong to the store. They are never changed.
     pub ignored: Vec<PathBuf>,
     /// Ranges between segments for which no directory has a file.
-    pub gaps: Vec<Range<Position>>,
+    pub(crate) gaps: Vec<Range<Position>>,
     /// Files that have the name of a segment but are invalid. They are not in `segments`.
     pub faults: Vec<Fault>,
 }
@@ -56,7 +56,7 @@ pub struct Fault {
 impl Inventory {
     /// Lists the segments in the online ones of `directories`. Invalid files are in
     /// [`Inventory::faults`].
-    pub fn collect(
+    pub(crate) fn collect(
         disk: &dyn Disk,
         directories: &[Directory],
         segment_len: Option<u64>,
@@ -86,7 +86,7 @@ impl Inventory {
     /// # Errors
     /// `Corrupt` if a file has an invalid length or position, or if two files for the same position
     /// contain different records.
-    pub fn check_files(&mut self) -> Result<()> {
+    pub(crate) fn check_files(&mut self) -> Result<()> {
         self.faults.drain(..).next().map_or(Ok(()), |fault| Err(fault.error))
     }
 
@@ -219,7 +219,11 @@ impl Inventory {
 
     /// Deletes files that could not be flushed and have a copy. `may_change` returns whether a
     /// directory is writable. Files that cannot be deleted remain in the list.
-    pub fn remove_failed_segments(&mut self, disk: &dyn Disk, may_change: impl Fn(u64) -> bool) {
+    pub(crate) fn remove_failed_segments(
+        &mut self,
+        disk: &dyn Disk,
+        may_change: impl Fn(u64) -> bool,
+    ) {
         let remove = |found: &SegmentLocation| {
             disk.remove(&found.path)?;
             disk.sync_dir(found.path.parent().expect("a segment file has a parent directory"))
@@ -319,7 +323,7 @@ pub fn find_aside(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>> {
 
 /// Returns the files of a segment directory that were set aside, each with its position and its
 /// original path.
-pub fn files_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Position, PathBuf)>> {
+pub(crate) fn files_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Position, PathBuf)>> {
     let named = |entry: Entry| Some((parse_segment_name(&entry.name)?, dir.join(entry.name)));
     let mut files = Vec::new();
     for aside in aside_dirs(dir) {

@@ -9,24 +9,24 @@ mod probe;
 mod registry;
 mod reserve;
 mod resolve;
-pub mod root;
+mod root;
 mod space;
 #[cfg(test)]
 mod tests;
 mod watermarks;
 
 pub use crate::disk::PRIVATE_DIR;
-
 pub use allocate::ROCKETMQ_SEGMENT_BYTES;
 pub use directories::Directories;
-pub use inventory::{
-    Fault, Inventory, aside_dirs, files_aside, find_aside, remove_unnamed_files, set_aside,
-};
-pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, is_lost};
+pub use inventory::{Fault, Inventory, aside_dirs, find_aside, remove_unnamed_files, set_aside};
+pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
 pub use resolve::{current_directories, resolve, split_lists};
 pub use root::{
-    check_ownership, default_directory, read_registry, refuse_dledger_root,
-    refuse_segment_directory,
+    check_ownership, default_directory, read_registry, refuse_segment_directory, registry_path,
 };
 pub use space::SpaceSignal;
 pub use watermarks::SavedWatermarks;
+
+pub(crate) use inventory::files_aside;
+pub(crate) use registry::{STORE_VERSION, is_lost};
+pub(crate) use root::refuse_dledger_root;

@@ -91,7 +91,7 @@ impl Directories {
 
     /// Returns true if the directory `id` is on the disk of the root.
     #[must_use]
-    pub fn shares_root(&self, id: u64) -> bool {
+    pub(crate) fn shares_root(&self, id: u64) -> bool {
         let state = self.state.lock();
         state.registry.find(id).is_some_and(|own| own.shares_disk(&state.root))
     }

@@ -16,7 +16,7 @@ use crate::retention::Directory;
 const VERSION: u32 = 2;
 
 /// The format version of stores.
-pub const STORE_VERSION: u32 = 1;
+pub(crate) const STORE_VERSION: u32 = 1;
 
 /// The format version of record queues. Records and the meta page contain the identity of the
 /// queue, which they did not in version 1.
@@ -43,26 +43,26 @@ pub struct Registry {
     pub directories: Vec<Directory>,
     /// Ranges of the log that were lost with their directories. Their positions and queue offsets
     /// are never reused.
-    pub lost: Vec<Range<u64>>,
+    pub(crate) lost: Vec<Range<u64>>,
 }
 
 impl Registry {
     /// Returns the directory with this id.
     #[must_use]
-    pub fn find(&self, id: u64) -> Option<&Directory> {
+    pub(crate) fn find(&self, id: u64) -> Option<&Directory> {
         self.directories.iter().find(|directory| directory.id == id)
     }
 
     /// Returns the label that identifies directory `id` of this store.
     #[must_use]
-    pub fn label(&self, id: u64) -> String {
+    pub(crate) fn label(&self, id: u64) -> String {
         format!("spanlog 1 {:016x} {id}", self.store)
     }
 
     /// Returns the label of a directory outside the root. It contains the path of the root that
     /// owns the directory, because the registry of a copied root also lists the directory.
     #[must_use]
-    pub fn label_outside(&self, id: u64, root: &Path) -> String {
+    pub(crate) fn label_outside(&self, id: u64, root: &Path) -> String {
         format!("{} {}", self.label(id), escape(root))
     }
 
@@ -92,7 +92,7 @@ impl Registry {
     /// # Errors
     /// `Version` if a newer version of spanlog wrote the file, `Corrupt` if it is incomplete or
     /// invalid.
-    pub fn decode(text: &str, path: &Path) -> Result<Self> {
+    pub(crate) fn decode(text: &str, path: &Path) -> Result<Self> {
         let corrupt = || Error::new(ErrorKind::Corrupt, "the registry is corrupt").at(path);
         let version = text.strip_prefix("spanlog ").and_then(|rest| rest.lines().next());
         match version.and_then(|version| version.parse::<u32>().ok()) {
@@ -136,7 +136,7 @@ impl Registry {
 /// Returns true if consume queue files can have this length: they contain whole index entries, and
 /// RocketMQ stores file lengths in a signed 32-bit integer.
 #[must_use]
-pub fn is_queue_file_len(len: u64) -> bool {
+pub(crate) fn is_queue_file_len(len: u64) -> bool {
     len == NO_QUEUE_FILES || (len.is_multiple_of(20) && len <= *LENGTHS.end())
 }
 
@@ -159,14 +159,14 @@ fn directory(line: &str) -> Option<Directory> {
 
 /// Returns true if a range of the log is inside one of the `lost` ranges.
 #[must_use]
-pub fn is_lost(lost: &[Range<u64>], range: &Range<u64>) -> bool {
+pub(crate) fn is_lost(lost: &[Range<u64>], range: &Range<u64>) -> bool {
     let contains = |lost: &Range<u64>| lost.start <= range.start && range.end <= lost.end;
     !range.is_empty() && lost.iter().any(contains)
 }
 
 /// Parses a label and returns the ids of the store and the directory.
 #[must_use]
-pub fn parse_label(label: &str) -> Option<(u64, u64)> {
+pub(crate) fn parse_label(label: &str) -> Option<(u64, u64)> {
     let mut words = label.strip_prefix("spanlog 1 ")?.split(' ');
     let store = u64::from_str_radix(words.next()?, 16).ok()?;
     Some((store, words.next()?.parse().ok()?))
@@ -174,7 +174,7 @@ pub fn parse_label(label: &str) -> Option<(u64, u64)> {
 
 /// Returns the path of the root in a label, if it has one.
 #[must_use]
-pub fn root_of_label(label: &str) -> Option<PathBuf> {
+pub(crate) fn root_of_label(label: &str) -> Option<PathBuf> {
     unescape(label.strip_prefix("spanlog 1 ")?.split(' ').nth(2)?)
 }
 

@@ -42,7 +42,7 @@ pub fn read_registry(disk: &dyn Disk, root: &Path) -> Result<Option<Registry>> {
 
 /// Writes the registry atomically and durably if it changed. Paths of directories inside the root
 /// are stored relative to it, so that a copy of the store refers to its own directories.
-pub fn write_registry(disk: &dyn Disk, root: &Path, registry: &Registry) -> Result<()> {
+pub(crate) fn write_registry(disk: &dyn Disk, root: &Path, registry: &Registry) -> Result<()> {
     let mut named = registry.clone();
     for entry in &mut named.directories {
         if let Ok(below) = entry.path.strip_prefix(root) {
@@ -59,7 +59,7 @@ pub fn write_registry(disk: &dyn Disk, root: &Path, registry: &Registry) -> Resu
 }
 
 /// Sets the label of `dir`, directory `id` of the store at `root`, unless it is already set.
-pub fn put_label(
+pub(crate) fn put_label(
     disk: &Arc<dyn Disk>,
     root: &Path,
     registry: &Registry,
@@ -75,7 +75,7 @@ pub fn put_label(
 }
 
 /// Returns true if the directory contains segment files.
-pub fn holds_segments(disk: &dyn Disk, dir: &Path) -> Result<bool> {
+pub(crate) fn holds_segments(disk: &dyn Disk, dir: &Path) -> Result<bool> {
     let mut entries = disk.list(dir)?.into_iter();
     Ok(entries
         .any(|entry| entry.kind == EntryKind::File && parse_segment_name(&entry.name).is_some()))
@@ -109,7 +109,7 @@ pub fn refuse_segment_directory(disk: &dyn Disk, path: &Path) -> Result<()> {
 ///
 /// # Errors
 /// `Invalid`, with the path of the DLedger log.
-pub fn refuse_dledger_root(disk: &dyn Disk, root: &Path) -> Result<()> {
+pub(crate) fn refuse_dledger_root(disk: &dyn Disk, root: &Path) -> Result<()> {
     if disk.stat(root)?.is_none_or(|stat| stat.kind != EntryKind::Directory) {
         return Ok(());
     }

@@ -35,11 +35,11 @@ const ENTRY_BYTES: usize = 24;
 
 impl SavedWatermarks {
     /// Maximum length of `failed_segments`.
-    pub const MAX_FAILED: usize = (Slots::MAX_PAYLOAD - HEAD_BYTES) / ENTRY_BYTES;
+    pub(crate) const MAX_FAILED: usize = (Slots::MAX_PAYLOAD - HEAD_BYTES) / ENTRY_BYTES;
 
     /// Returns true if the file of `base` in `directory` could not be flushed.
     #[must_use]
-    pub fn has_failed(&self, directory: u64, base: Position) -> bool {
+    pub(crate) fn has_failed(&self, directory: u64, base: Position) -> bool {
         self.failed_segments.iter().any(|(id, bases)| *id == directory && bases.contains(&base))
     }
 
@@ -47,7 +47,7 @@ impl SavedWatermarks {
     ///
     /// `was_failing` means that earlier flushes in the directory failed and that no segments were
     /// moved there since. The last entry of the directory is then extended.
-    pub fn add_failed(&mut self, directory: u64, base: Position, was_failing: bool) -> bool {
+    pub(crate) fn add_failed(&mut self, directory: u64, base: Position, was_failing: bool) -> bool {
         let mut entries = self.failed_segments.iter_mut().rev();
         let is_same = |(id, bases): &&mut (u64, RangeInclusive<Position>)| {
             *id == directory && (was_failing || *bases.end() == base)
@@ -68,13 +68,13 @@ impl SavedWatermarks {
     ///
     /// # Errors
     /// `Version` if a later release wrote the file, or any error of the disk.
-    pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Self>> {
+    pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Self>> {
         Ok(Slots::read(disk, path)?.and_then(|payload| Self::decode(&payload)))
     }
 
     /// Encodes the watermarks for [`Slots::write`].
     #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![u8::from(self.clean) | u8::from(self.poisoned) << 1];
         out.extend_from_slice(&self.flushed.get().to_be_bytes());
         out.extend_from_slice(&self.start.get().to_be_bytes());

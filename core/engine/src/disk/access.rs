@@ -18,7 +18,7 @@ pub fn is_denied(error: &Error) -> bool {
 
 /// Returns true if access was denied, or if a file or directory has the wrong type. Unlike an error
 /// of the device, this lasts until an operator changes it.
-pub fn is_inaccessible(error: &Error) -> bool {
+pub(crate) fn is_inaccessible(error: &Error) -> bool {
     error.io_error().is_some_and(|source| match source.kind() {
         io::ErrorKind::PermissionDenied
         | io::ErrorKind::IsADirectory
@@ -30,7 +30,7 @@ pub fn is_inaccessible(error: &Error) -> bool {
 }
 
 /// Fails if the file is [inaccessible](is_inaccessible). Leaves other errors to its first use.
-pub fn check_access(disk: &dyn Disk, path: &Path, access: Access) -> Result<()> {
+pub(crate) fn check_access(disk: &dyn Disk, path: &Path, access: Access) -> Result<()> {
     disk.open(path, access).err().filter(is_inaccessible).map_or(Ok(()), Err)
 }
 

@@ -50,11 +50,13 @@ impl Clock {
     }
 
     /// Returns true if only the caller changes the time.
+    #[doc(hidden)]
     pub fn is_manual(&self) -> bool {
         self.manual_ms.is_some()
     }
 
     /// Returns the time from which delays count. From [`Clock::now_ms`], they would end early.
+    #[doc(hidden)]
     pub fn delay_start_ms(&self) -> i64 {
         if self.is_manual() { self.now_ms() } else { precise_ms() }
     }

@@ -81,6 +81,7 @@ impl Map {
     ///
     /// # Errors
     /// `Io` if the process has no memory left.
+    #[doc(hidden)]
     pub fn from_bytes(bytes: &[u8]) -> Result<Arc<Self>> {
         let mut memory = allocate(bytes.len())?;
         memory.copy_from_slice(bytes);
@@ -128,6 +129,7 @@ impl Map {
     /// [`Published::relative_to`].
     #[must_use]
     #[inline]
+    #[doc(hidden)]
     pub fn bytes(&self, range: Range<u64>, published: Published) -> Option<&[u8]> {
         let readable = published.end().get().min(self.len as u64);
         if range.start > range.end || range.end > readable {
@@ -142,6 +144,7 @@ impl Map {
 
     /// Returns the same bytes as [`Map::bytes`] in an owned slice that keeps the map alive.
     #[must_use]
+    #[doc(hidden)]
     pub fn slice(self: &Arc<Self>, range: Range<u64>, published: Published) -> Option<Slice> {
         self.bytes(range.clone(), published)?;
         Some(Slice::mapped(Arc::clone(self), range))
@@ -149,6 +152,7 @@ impl Map {
 
     /// Returns the writer of this map, or `None` if the map is read-only or another writer exists.
     #[must_use]
+    #[doc(hidden)]
     pub fn writer(self: &Arc<Self>) -> Option<MapWriter> {
         if !self.is_writable() || self.writing.swap(true, Ordering::Acquire) {
             return None;
@@ -168,6 +172,7 @@ impl Map {
     /// Prefetches the cache lines of the `len` bytes at `at` without waiting for them. Bytes
     /// outside of the map and beyond the first 2 KiB are ignored.
     #[inline]
+    #[doc(hidden)]
     pub fn prefetch(&self, at: u64, len: u32) {
         let end = at.saturating_add(u64::from(len.min(MAX_PREFETCH_BYTES))).min(self.len as u64);
         // Maps are aligned to cache lines.
@@ -262,6 +267,7 @@ impl Map {
     /// # Errors
     /// [`ErrorKind::Io`](crate::ErrorKind::Io) if the disk cannot read the bytes, or is full where
     /// a sparse file needs a block. An access would raise SIGBUS instead and kill the process.
+    #[doc(hidden)]
     pub fn populate(&self, range: Range<u64>, access: Access) -> Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
         let end = range.end.min(self.len as u64);
@@ -418,7 +424,7 @@ const LINE_BYTES: usize = 64;
 /// Prefetches the cache lines of a `part` of `bytes` without waiting for them. Bytes out of bounds
 /// are ignored. Useful when the needed bytes are far apart: other work continues while they arrive.
 #[inline]
-pub fn prefetch(bytes: &[u8], part: Range<usize>) {
+pub(crate) fn prefetch(bytes: &[u8], part: Range<usize>) {
     let end = part.end.min(bytes.len());
     let into_line = bytes.as_ptr().addr().wrapping_add(part.start) % LINE_BYTES;
     for line in (part.start.saturating_sub(into_line)..end).step_by(LINE_BYTES) {

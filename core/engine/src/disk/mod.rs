@@ -53,22 +53,25 @@ mod store_dir;
 mod tests;
 mod throttle;
 
-pub use access::{check_access, is_denied, is_inaccessible, open_or_take_over};
+pub use access::{is_denied, open_or_take_over};
 pub use clock::Clock;
 pub use gauge::{GAUGE_PERIOD_MS, WriteGauge};
 pub use lock::Lock;
-pub use map::{HEAD_BYTES, Map, MapWriter, prefetch};
+pub use map::{HEAD_BYTES, Map, MapWriter};
 pub use mem::MemDisk;
 pub use os::{
-    CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, OsDisk, PRIVATE_DIR, ReleaseOnFork,
-    UNNAMED_PREFIX, descriptor_limit, give_away_by_name, is_out_of_resources, none_if_missing,
-    ok_unless_exhausted, open_dir, parent_of, poll, process_number, random_number, release_on_fork,
-    timed, without_forks,
+    CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, OsDisk, PRIVATE_DIR, descriptor_limit,
+    give_away_by_name, is_out_of_resources, none_if_missing, open_dir, parent_of, poll,
+    process_number, random_number, without_forks,
 };
 pub use read_only::ReadOnlyDisk;
 pub use slice::Slice;
 pub use store_dir::store_dir_exists;
 pub use throttle::{Pace, Throttle};
+
+pub(crate) use access::{check_access, is_inaccessible};
+pub(crate) use map::prefetch;
+pub(crate) use os::{ReleaseOnFork, UNNAMED_PREFIX, ok_unless_exhausted, release_on_fork, timed};
 
 use std::fmt::Debug;
 use std::io;

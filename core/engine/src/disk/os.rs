@@ -23,11 +23,13 @@ use std::sync::Arc;
 
 pub(super) use self::calls::{coarse_ms, local_hour, precise_ms};
 pub use self::calls::{descriptor_limit, random_number};
-pub use self::event::{Deadline, EventFd, poll, timed};
+pub(crate) use self::event::timed;
+pub use self::event::{Deadline, EventFd, poll};
 #[cfg(fallbacks)]
 use self::fallbacks as system;
 use self::file::OsFile;
-pub use self::fork::{CloseOnFork, ReleaseOnFork, process_number, release_on_fork, without_forks};
+pub use self::fork::{CloseOnFork, process_number, without_forks};
+pub(crate) use self::fork::{ReleaseOnFork, release_on_fork};
 #[cfg(not(fallbacks))]
 use self::linux as system;
 use self::opening::{MAX_WHOLE_FILE_BYTES, create_new, open_file, read};
@@ -48,7 +50,7 @@ pub const PRIVATE_DIR: &str = ".spanlog";
 /// Prefix of the temporary names of unnamed files in [`PRIVATE_DIR`], on file systems without
 /// `O_TMPFILE`. A file with this prefix at startup was left by a killed process. The process that
 /// holds the store's lock may remove it.
-pub const UNNAMED_PREFIX: &str = "unnamed-";
+pub(crate) const UNNAMED_PREFIX: &str = "unnamed-";
 
 /// The content of RocketMQ's lock file.
 const LOCK_TEXT: &[u8] = b"lock";
@@ -71,7 +73,7 @@ pub fn is_out_of_resources(error: &Error) -> bool {
 /// # Errors
 /// If the process lacked a resource, which says nothing about the disk: see
 /// [`is_out_of_resources`].
-pub fn ok_unless_exhausted<T>(found: Result<T>) -> Result<Option<T>> {
+pub(crate) fn ok_unless_exhausted<T>(found: Result<T>) -> Result<Option<T>> {
     match found {
         Err(error) if is_out_of_resources(&error) => Err(error),
         found => Ok(found.ok()),

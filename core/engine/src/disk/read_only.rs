@@ -21,7 +21,7 @@ impl ReadOnlyDisk {
     }
 
     /// Makes it appear that a file does not exist.
-    pub fn hide(&self, path: &Path) {
+    pub(crate) fn hide(&self, path: &Path) {
         self.hidden.lock().push(path.to_owned());
     }
 

@@ -94,6 +94,7 @@ impl Slots {
     pub const MAX_PAYLOAD: usize = 480;
 
     /// Bytes of records that justify a write that only saves their end: four times its block.
+    #[doc(hidden)]
     pub const WORTHWHILE_BYTES: u64 = 4 * SECTOR_BYTES;
 
     /// Opens a file and returns its newest valid value: `None` if none was ever written or if both

@@ -23,7 +23,7 @@ pub fn rebuilding_bad_files<T>(
 }
 
 /// Like [`rebuilding_bad_files`], but only hides the files from `disk`.
-pub fn ignoring_bad_files<T>(
+pub(crate) fn ignoring_bad_files<T>(
     disk: &ReadOnlyDisk,
     root: &Path,
     run: impl FnMut() -> Result<T>,

@@ -7,8 +7,10 @@ mod table;
 
 use std::path::{Path, PathBuf};
 
-pub use bad_file::{discard, ignoring_bad_files, is_unreadable, rebuilding_bad_files, with_remedy};
+pub use bad_file::{discard, is_unreadable, rebuilding_bad_files, with_remedy};
 pub use table::{FileKind, IfBad, StoreFile};
+
+pub(crate) use bad_file::ignoring_bad_files;
 
 use crate::disk::PRIVATE_DIR;
 
@@ -16,44 +18,44 @@ use crate::disk::PRIVATE_DIR;
 pub const LOCK: &str = "lock";
 
 /// RocketMQ's checkpoint, in the root.
-pub const CHECKPOINT: &str = "checkpoint";
+pub(crate) const CHECKPOINT: &str = "checkpoint";
 
 /// The registry, under `.spanlog/`.
-pub const REGISTRY: &str = "store";
+pub(crate) const REGISTRY: &str = "store";
 
 /// The meta page of a record queue, under `.spanlog/`.
 pub const QUEUE_META: &str = "queue";
 
 /// The files that reserve space for metadata, under `.spanlog/`. Each one also keeps an inode:
 /// opening a store takes one, and closing it up to two more.
-pub const RESERVE: [&str; 4] = ["reserve-1", "reserve-2", "reserve-3", "reserve-4"];
+pub(crate) const RESERVE: [&str; 4] = ["reserve-1", "reserve-2", "reserve-3", "reserve-4"];
 
 /// Exists in the root while a store is open, as in RocketMQ. If it exists at open, the store was
 /// not closed cleanly.
-pub const ABORT: &str = "abort";
+pub(crate) const ABORT: &str = "abort";
 
 /// The directory of the consume queues, under the root. Those of topics with batch queues are in a
 /// directory of the same name under `.spanlog/`.
-pub const QUEUES: &str = "consumequeue";
+pub(crate) const QUEUES: &str = "consumequeue";
 
 /// The directory of RocketMQ's batch queues, under the root. spanlog never writes to it.
-pub const BATCH_QUEUES: &str = "batchconsumequeue";
+pub(crate) const BATCH_QUEUES: &str = "batchconsumequeue";
 
 /// The directory of the key index, under the root.
-pub const KEYS: &str = "index";
+pub(crate) const KEYS: &str = "index";
 
 /// The saved watermarks, under `.spanlog/`.
-pub const WATERMARKS: &str = "marks";
+pub(crate) const WATERMARKS: &str = "marks";
 
 /// The offset table, under `.spanlog/`.
-pub const OFFSET_TABLE: &str = "queues";
+pub(crate) const OFFSET_TABLE: &str = "queues";
 
 /// The queue offsets that are saved when a full disk has no room for the offset table, under
 /// `.spanlog/`.
-pub const FLOORS: &str = "floors";
+pub(crate) const FLOORS: &str = "floors";
 
 /// The catalogue of the key index, under `.spanlog/`.
-pub const CATALOGUE: &str = "keys";
+pub(crate) const CATALOGUE: &str = "keys";
 
 /// The journal of the cursors, under `.spanlog/`.
 pub const CURSORS: &str = "progress";
@@ -65,17 +67,17 @@ pub const PARKED: &str = "parked";
 pub const STATE: &str = "state";
 
 /// The queue offsets at which topics were deleted, under `.spanlog/`.
-pub const DELETIONS: &str = "deleted";
+pub(crate) const DELETIONS: &str = "deleted";
 
 /// The role of a replicated store and the epochs of its log, under `.spanlog/`.
 pub const REPLICATION: &str = "replication";
 
 /// The directory of bytes that were saved before they were truncated or overwritten, under
 /// `.spanlog/`.
-pub const SAVED: &str = "saved";
+pub(crate) const SAVED: &str = "saved";
 
 /// The socket on which the owner of a shared store or queue serves, under `.spanlog/`.
-pub const SOCKET: &str = "socket";
+pub(crate) const SOCKET: &str = "socket";
 
 /// Marks a store whose deletion has begun, under `.spanlog/`.
 pub const DESTROYING: &str = "destroying";

@@ -129,6 +129,7 @@ impl StoreFile {
     );
 
     /// Bytes that were removed from the log. Segments that were set aside have such names too.
+    #[doc(hidden)]
     pub const SAVED: Self =
         row(FileKind::Saved, &[PRIVATE_DIR, SAVED], Name::AfterBase, IfBad::Isolated("remove it"));
 
@@ -207,16 +208,19 @@ impl StoreFile {
     }
 
     /// Returns the directory below which the files are, in the store at `root`.
+    #[doc(hidden)]
     pub fn dir(&self, root: &Path) -> PathBuf {
         self.dir.iter().fold(root.to_owned(), |dir, name| dir.join(name))
     }
 
     /// Returns the number of directories between [`StoreFile::dir`] and the files.
+    #[doc(hidden)]
     pub fn depth(&self) -> usize {
         self.depth
     }
 
     /// Returns true if one of the files may have this name.
+    #[doc(hidden)]
     pub fn has_name(&self, name: &str) -> bool {
         let is_base = |name| parse_segment_name(name).is_some();
         match self.name {
@@ -229,6 +233,7 @@ impl StoreFile {
 
     /// Returns the entries that have the name of such a file, in the store at `root`. Skips
     /// directories that the process may not list.
+    #[doc(hidden)]
     pub fn find(&self, disk: &dyn Disk, root: &Path) -> Result<Vec<(PathBuf, EntryKind)>> {
         let mut found = Vec::new();
         let mut dirs = vec![(self.dir(root), self.depth)];

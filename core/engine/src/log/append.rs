@@ -23,7 +23,7 @@ const MAX_UNINDEXED_SEGMENTS: u64 = 8;
 
 /// How bytes reach the segment files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WritePath {
+pub(crate) enum WritePath {
     /// Records are copied into the mapped segment, where readers see them at once. They are written
     /// by system calls instead if appends are slow, or if the file system cannot reserve blocks.
     Mapped,
@@ -353,7 +353,7 @@ impl Log {
 
     /// Returns true if an append was refused because the open segment could not grow, and the space
     /// is reserved now.
-    pub fn retry_growth(&self) -> bool {
+    pub(crate) fn retry_growth(&self) -> bool {
         let tail = self.tail.lock();
         let refused = tail.open.as_ref().zip(tail.refused);
         refused.is_some_and(|((segment, _), end)| segment.grow(tail.end, end).is_ok())
@@ -406,7 +406,7 @@ impl Log {
     ///
     /// # Errors
     /// See [`Log::append`].
-    pub fn ensure_last_segment(&self) -> Result<()> {
+    pub(crate) fn ensure_last_segment(&self) -> Result<()> {
         let mut tail = self.lock_tail()?;
         let end = self.snapshot().last().map_or(self.start(), |last| last.end());
         if end < tail.end { self.open_tail(&mut tail) } else { Ok(()) }

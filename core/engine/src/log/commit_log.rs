@@ -21,7 +21,8 @@ use crate::segment::{Segment, SegmentList};
 pub struct Log {
     /// The directories in which the segments are created.
     pub(super) directories: Arc<Directories>,
-    pub segments: RwLock<SegmentList>,
+    /// The segments, oldest first. Readers use a [`Log::snapshot`].
+    pub(crate) segments: RwLock<SegmentList>,
     pub(super) start: Watermark,
     pub(super) appended: Watermark,
     pub(super) flushed: Watermark,
@@ -43,11 +44,11 @@ pub struct Log {
     pub(super) is_fenced: AtomicBool,
     pub(super) path: WritePath,
     /// Decides whether appends use the mapping.
-    pub gauge: WriteGauge,
+    pub(crate) gauge: WriteGauge,
     /// Slows down appenders. `None` if they wait for their flushes anyway.
-    pub throttle: Option<Throttle>,
+    pub(crate) throttle: Option<Throttle>,
     /// Wakes the step that prepares the next segment.
-    pub prepare_notifier: Arc<Notifier>,
+    pub(crate) prepare_notifier: Arc<Notifier>,
     /// The file of saved watermarks. `None` in a read-only or closed store. Taken before `saved`:
     /// the watermarks are read with this lock held, so that older ones never replace newer ones in
     /// the file.
@@ -65,7 +66,7 @@ impl Log {
     /// Creates a log over `segments` whose last record ends at `end`. Everything in it counts as
     /// durable.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         directories: Arc<Directories>,
         segments: SegmentList,
         end: Position,
@@ -98,14 +99,14 @@ impl Log {
 
     /// Sets the start of the log, which may be in a segment that is offline.
     #[must_use]
-    pub fn with_start(self, start: Position) -> Self {
+    pub(crate) fn with_start(self, start: Position) -> Self {
         self.start.reset(start);
         self
     }
 
     /// Sets the position up to which the log is known to be durable.
     #[must_use]
-    pub fn with_flushed(self, flushed: Position) -> Self {
+    pub(crate) fn with_flushed(self, flushed: Position) -> Self {
         self.flushed.reset(flushed.min(self.appended()));
         self
     }
@@ -113,7 +114,7 @@ impl Log {
     /// Sets whether bytes past `flushed` may be in the page cache but not on disk. The next flush
     /// then rewrites them, before anything is appended.
     #[must_use]
-    pub fn suspect_tail(self, suspect_tail: bool) -> Self {
+    pub(crate) fn suspect_tail(self, suspect_tail: bool) -> Self {
         let suspect_tail = suspect_tail && self.flushed() < self.appended();
         self.suspect_tail.store(suspect_tail, Ordering::Relaxed);
         self
@@ -121,13 +122,13 @@ impl Log {
 
     /// Sets whether ranges without a segment are lost (`Gone`) or offline (`Offline`).
     #[must_use]
-    pub fn with_lost_gaps(self, gaps_are_lost: bool) -> Self {
+    pub(crate) fn with_lost_gaps(self, gaps_are_lost: bool) -> Self {
         Self { gaps_are_lost, ..self }
     }
 
     /// Sets the file in which the watermarks are saved, and the watermarks that it contains.
     #[must_use]
-    pub fn with_watermarks(self, file: Option<Slots>, saved: SavedWatermarks) -> Self {
+    pub(crate) fn with_watermarks(self, file: Option<Slots>, saved: SavedWatermarks) -> Self {
         *self.watermarks_file.lock() = file;
         *self.saved.lock() = saved;
         self
@@ -135,7 +136,7 @@ impl Log {
 
     /// Returns true until a flush has rewritten the bytes described at [`Log::suspect_tail`].
     #[must_use]
-    pub fn has_suspect_tail(&self) -> bool {
+    pub(crate) fn has_suspect_tail(&self) -> bool {
         self.suspect_tail.load(Ordering::Relaxed)
     }
 
@@ -159,7 +160,7 @@ impl Log {
 
     /// Returns the number of bytes that wait for a flush.
     #[must_use]
-    pub fn backlog(&self) -> u64 {
+    pub(crate) fn backlog(&self) -> u64 {
         self.appended().since(self.flushed())
     }
 
@@ -181,7 +182,7 @@ impl Log {
 
     /// Returns how bytes reach the segment files.
     #[must_use]
-    pub fn write_path(&self) -> WritePath {
+    pub(crate) fn write_path(&self) -> WritePath {
         self.path
     }
 
@@ -208,20 +209,20 @@ impl Log {
 
     /// Advances a read-only log to `end`, which another process has written, and to `flushed`,
     /// which that process has made durable.
-    pub fn follow(&self, end: Position, flushed: Position) {
+    pub(crate) fn follow(&self, end: Position, flushed: Position) {
         self.appended.publish(end);
         self.flushed.publish(flushed.min(end).max(self.flushed()));
     }
 
     /// Ends appending. No append is accepted once this returns.
-    pub fn seal(&self) {
+    pub(crate) fn seal(&self) {
         let mut tail = self.tail.lock();
         self.sealed.store(true, Ordering::Relaxed);
         tail.try_erase_torn_write();
     }
 
     /// Closes the files. Requires: the log is sealed and no flush follows.
-    pub fn close_files(&self) {
+    pub(crate) fn close_files(&self) {
         *self.watermarks_file.lock() = None;
         self.tail.lock().open = None;
         self.snapshot().segments().iter().for_each(|segment| segment.close_file());

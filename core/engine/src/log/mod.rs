@@ -20,12 +20,15 @@ mod save;
 mod tests;
 mod walk;
 
-pub use append::{WritePath, erase};
+pub use append::erase;
 pub use commit_log::Log;
 pub use fill::{can_fill, fill, save_bytes, save_file};
 pub use poison::Poison;
 pub use raw::not_the_end;
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
-pub use salvage::{rewrite, salvage, truncate_log, written_after};
-pub use walk::Chunk;
+pub use salvage::{rewrite, written_after};
+
+pub(crate) use append::WritePath;
+pub(crate) use salvage::{salvage, truncate_log};
+pub(crate) use walk::Chunk;

@@ -46,11 +46,11 @@ struct Mapped {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
     /// Index of the mapping.
-    pub map: u32,
+    pub(crate) map: u32,
     /// Offset of the first byte.
-    pub at: u32,
+    pub(crate) at: u32,
     /// Length in bytes.
-    pub len: u32,
+    pub(crate) len: u32,
 }
 
 impl Log {
@@ -73,26 +73,26 @@ const PREFETCH_BYTES: u32 = 256;
 impl LogReader {
     /// Returns a reader without segments.
     #[must_use]
-    pub fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         let (snapshot, start, gaps_are_lost, maps) = Default::default();
         Self { snapshot, start, visible: Published::all(), gaps_are_lost, maps }
     }
 
     /// Returns the first position that must not be read.
     #[must_use]
-    pub fn end(&self) -> Position {
+    pub(crate) fn end(&self) -> Position {
         self.visible.end()
     }
 
     /// Returns the first position that is kept.
     #[must_use]
-    pub fn start(&self) -> Position {
+    pub(crate) fn start(&self) -> Position {
         self.start
     }
 
     /// Returns the segments this reader sees.
     #[must_use]
-    pub fn snapshot(&self) -> &SegmentList {
+    pub(crate) fn snapshot(&self) -> &SegmentList {
         &self.snapshot
     }
 
@@ -106,7 +106,7 @@ impl LogReader {
     /// # Errors
     /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log or
     /// of the segment.
-    pub fn span(&mut self, position: Position, len: u32) -> Result<Span> {
+    pub(crate) fn span(&mut self, position: Position, len: u32) -> Result<Span> {
         let index = match self.maps.last() {
             Some(last) if last.segment.covers(position) => self.maps.len() - 1,
             _ => self.map_segment(position)?,
@@ -123,7 +123,7 @@ impl LogReader {
     ///
     /// # Errors
     /// See [`LogReader::span`].
-    pub fn span_at(&mut self, position: Position, len: u32) -> Result<Span> {
+    pub(crate) fn span_at(&mut self, position: Position, len: u32) -> Result<Span> {
         let index = match self.maps.last() {
             Some(last) if last.segment.covers(position) => self.maps.len() - 1,
             _ => self.map_segment(position)?,
@@ -156,7 +156,7 @@ impl LogReader {
     ///
     /// # Errors
     /// See [`LogReader::span`].
-    pub fn readable(&mut self, position: Position) -> Result<u64> {
+    pub(crate) fn readable(&mut self, position: Position) -> Result<u64> {
         let segment = self.segment_at(position)?;
         Ok(self.visible.end().min(segment.end()).since(position))
     }
@@ -164,7 +164,7 @@ impl LogReader {
     /// Prefetches `len` bytes at `position` into the processor's cache if they are in the segment
     /// that was read last. Never blocks.
     #[inline]
-    pub fn prefetch(&self, position: Position, len: u32) {
+    pub(crate) fn prefetch(&self, position: Position, len: u32) {
         if let Some(last) = self.maps.last().filter(|last| last.segment.covers(position)) {
             last.map.prefetch(position - last.segment.base(), len);
         }
@@ -174,7 +174,7 @@ impl LogReader {
     /// its end. Returns `None` if no byte of the segment is readable, because it is then offline
     /// and may come back, or if this process lacks the resources to find out.
     #[must_use]
-    pub fn unreadable(&self, record: Range<Position>) -> Option<Range<Position>> {
+    pub(crate) fn unreadable(&self, record: Range<Position>) -> Option<Range<Position>> {
         let segment = self.segment_at(record.start).ok()?;
         let map = segment.map().ok()?;
         let can_read = |at: Position| {
@@ -195,7 +195,7 @@ impl LogReader {
 
     /// Returns the bytes of a span.
     #[must_use]
-    pub fn bytes(&self, span: Span) -> &[u8] {
+    pub(crate) fn bytes(&self, span: Span) -> &[u8] {
         let mapped = &self.maps[span.map as usize];
         let from = u64::from(span.at);
         let range = from..from + u64::from(span.len);
@@ -219,7 +219,7 @@ impl LogReader {
 
     /// Returns the segment of a span.
     #[must_use]
-    pub fn segment(&self, span: Span) -> &Arc<Segment> {
+    pub(crate) fn segment(&self, span: Span) -> &Arc<Segment> {
         &self.maps[span.map as usize].segment
     }
 

@@ -96,7 +96,7 @@ impl Scan {
     ///
     /// # Errors
     /// An error of `visit`, or `Io` if the log cannot be read.
-    pub fn run(
+    pub(crate) fn run(
         &mut self,
         visit: &mut dyn FnMut(MessageView<'_>) -> Result<()>,
     ) -> Result<StopReason> {

@@ -15,7 +15,7 @@ use crate::segment::{Segment, SegmentList};
 /// Saves all whole records at or after `end` to a new file in `dir`, one after the other. Returns
 /// their number and the path of the file, or `None` if there are none. The log must not be
 /// truncated if this fails.
-pub fn salvage(
+pub(crate) fn salvage(
     disk: &dyn Disk,
     snapshot: &SegmentList,
     end: Position,
@@ -87,7 +87,7 @@ fn walk(
 /// there after a second crash, as can happen with RocketMQ.
 ///
 /// After an error, the call may be repeated.
-pub fn truncate_log(segments: &mut SegmentList, end: Position) -> Result<()> {
+pub(crate) fn truncate_log(segments: &mut SegmentList, end: Position) -> Result<()> {
     // The first segment always stays: it marks the position at which the log continues.
     while let [_, .., last] = segments.segments()
         && end <= last.base()

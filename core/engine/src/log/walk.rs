@@ -22,13 +22,13 @@ const PROPERTIES_BYTES: usize = 192;
 
 /// The outcome of walking over one chunk.
 #[derive(Clone, Copy, Debug)]
-pub struct Chunk {
+pub(crate) struct Chunk {
     /// The position after the chunk.
-    pub end: Position,
+    pub(crate) end: Position,
     /// Number of records visited.
-    pub records: usize,
+    pub(crate) records: usize,
     /// The position and the store time of the last record.
-    pub last: Option<(Position, i64)>,
+    pub(crate) last: Option<(Position, i64)>,
 }
 
 impl Log {
@@ -40,7 +40,7 @@ impl Log {
     /// # Errors
     /// `Corrupt` if no valid record is at `position`, `Gone` below the start of the log, `Offline`
     /// in a gap.
-    pub fn walk_chunk(
+    pub(crate) fn walk_chunk(
         &self,
         position: Position,
         visit: &mut dyn FnMut(&MessageView<'_>),
@@ -100,7 +100,11 @@ impl Log {
 
     /// Returns the position after the range that `error` reports at `position`, where records may
     /// continue. Returns `None` if the error is of another kind.
-    pub fn resume_after(&self, position: Position, error: &Error) -> Result<Option<Position>> {
+    pub(crate) fn resume_after(
+        &self,
+        position: Position,
+        error: &Error,
+    ) -> Result<Option<Position>> {
         match error.kind() {
             ErrorKind::Gone | ErrorKind::Offline if error.range().is_some() => {
                 Ok(error.range().map(|gap| Position::new(gap.end)))

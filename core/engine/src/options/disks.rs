@@ -52,6 +52,7 @@ choices!(Quantifier, "quantifier": Any = "any", All = "all");
 impl Quantifier {
     /// Returns true if `condition` holds for any or all of `rows`. Returns false if there are no
     /// rows.
+    #[doc(hidden)]
     pub fn holds<T>(self, rows: &[T], condition: impl Fn(&T) -> bool) -> bool {
         match self {
             Self::Any => rows.iter().any(condition),

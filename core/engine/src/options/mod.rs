@@ -72,6 +72,7 @@ impl DirectoryOptions {
     }
 
     /// Checks that the path is not empty and the thresholds are in range.
+    #[doc(hidden)]
     pub fn validate(&self) -> Result<()> {
         if self.path.as_os_str().is_empty() {
             return Err(Error::new(ErrorKind::Invalid, "the directory path is empty"));

@@ -161,6 +161,7 @@ impl<'a> Message<'a> {
 
     /// Returns true if a delay or a delivery time is set.
     #[inline]
+    #[doc(hidden)]
     pub fn has_delay(&self) -> bool {
         self.delay_ms != 0 || self.deliver_at_ms != 0
     }

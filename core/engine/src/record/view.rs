@@ -260,6 +260,7 @@ impl<'a> MessageView<'a> {
     }
 
     /// Returns the message with the same fields, without keys and properties.
+    #[doc(hidden)]
     pub fn to_message(self, topic: &'a str, queue: u32) -> Message<'a> {
         Message {
             tags: self.tags(),
@@ -273,6 +274,7 @@ impl<'a> MessageView<'a> {
     }
 
     /// Returns true if the record commits a transaction.
+    #[doc(hidden)]
     pub fn is_commit(&self) -> bool {
         self.sys_flag() & sys_flag::TRANSACTION_MASK == sys_flag::COMMIT
     }
@@ -314,6 +316,7 @@ impl<'a> MessageView<'a> {
     }
 
     /// Like [`Self::tag_code`], with the given delay levels.
+    #[doc(hidden)]
     pub fn tag_code_with(&self, levels: &[Duration]) -> i64 {
         if self.topic == DELAY_TOPIC
             && let Some(delay) = self.property(property::DELAY).and_then(|own| delay(own, levels))

@@ -44,7 +44,7 @@ impl Budget {
     }
 
     /// Unmaps all segments. From now on, a mapping exists only while a batch or slice uses it.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let mut mapped = self.mapped.lock();
         self.is_closed.store(true, Ordering::Relaxed);
         mapped

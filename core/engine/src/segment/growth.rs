@@ -18,7 +18,7 @@ const INCREMENT_BYTES: u64 = 8 << 20;
 
 /// Returns the first offset at or after `at` where an increment ends, in a segment of `len` bytes.
 #[must_use]
-pub fn increment_end(at: u64, len: u64) -> u64 {
+pub(crate) fn increment_end(at: u64, len: u64) -> u64 {
     let end = if at <= FIRST_BYTES { FIRST_BYTES } else { at.next_multiple_of(INCREMENT_BYTES) };
     if end + FIRST_BYTES > len { len } else { end }
 }
@@ -27,7 +27,7 @@ impl Segment {
     /// Returns the first position at or after `position` where an increment ends, or the end of the
     /// segment.
     #[must_use]
-    pub fn increment_end(&self, position: Position) -> Position {
+    pub(crate) fn increment_end(&self, position: Position) -> Position {
         self.base() + increment_end(position - self.base(), self.len_bytes())
     }
 
@@ -36,7 +36,7 @@ impl Segment {
     ///
     /// # Errors
     /// `Full` if the disk has too little space, or an error of [`Segment::file`].
-    pub fn grow(&self, appended: Position, end: Position) -> Result<bool> {
+    pub(crate) fn grow(&self, appended: Position, end: Position) -> Result<bool> {
         let file = self.file()?;
         let from = (appended - self.base()) / INCREMENT_BYTES * INCREMENT_BYTES;
         let from = from.max(self.grown.load(Ordering::Acquire));

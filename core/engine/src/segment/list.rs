@@ -17,20 +17,20 @@ pub struct SegmentList(Arc<Vec<Arc<Segment>>>);
 impl SegmentList {
     /// Creates a list. Requires: `segments` are in order and do not overlap.
     #[must_use]
-    pub fn new(segments: Vec<Arc<Segment>>) -> Self {
+    pub(crate) fn new(segments: Vec<Arc<Segment>>) -> Self {
         assert_ordered(&segments);
         Self(Arc::new(segments))
     }
 
     /// Appends a segment.
-    pub fn push(&mut self, segment: Arc<Segment>) {
+    pub(crate) fn push(&mut self, segment: Arc<Segment>) {
         let segments = Arc::make_mut(&mut self.0);
         segments.push(segment);
         assert_ordered(segments);
     }
 
     /// Replaces the segment that has the same base as `copy`. Returns false if there is none.
-    pub fn replace(&mut self, copy: &Arc<Segment>) -> bool {
+    pub(crate) fn replace(&mut self, copy: &Arc<Segment>) -> bool {
         let segments = Arc::make_mut(&mut self.0);
         let found = segments.iter_mut().find(|segment| segment.base() == copy.base());
         let is_replaced = found.map(|segment| *segment = Arc::clone(copy)).is_some();
@@ -39,13 +39,13 @@ impl SegmentList {
     }
 
     /// Removes and returns the segments that end at or before `start`.
-    pub fn remove_before(&mut self, start: Position) -> Vec<Arc<Segment>> {
+    pub(crate) fn remove_before(&mut self, start: Position) -> Vec<Arc<Segment>> {
         let count = self.0.partition_point(|segment| segment.end() <= start);
         Arc::make_mut(&mut self.0).drain(..count).collect()
     }
 
     /// Removes and returns the segments that start at or after `end`.
-    pub fn remove_after(&mut self, end: Position) -> Vec<Arc<Segment>> {
+    pub(crate) fn remove_after(&mut self, end: Position) -> Vec<Arc<Segment>> {
         let count = self.0.partition_point(|segment| segment.base() < end);
         Arc::make_mut(&mut self.0).split_off(count)
     }

@@ -12,7 +12,8 @@ mod segment;
 mod tests;
 
 pub use budget::Budget;
-pub use growth::increment_end;
 pub use list::SegmentList;
-pub use resident::resident_from;
 pub use segment::{Segment, SegmentLocation};
+
+pub(crate) use growth::increment_end;
+pub(crate) use resident::resident_from;

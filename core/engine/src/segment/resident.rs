@@ -11,7 +11,7 @@ const HEAD_BYTES: u64 = 8;
 
 /// Returns the bytes from `from` to the end of the mapping, with the record that starts at `from`
 /// loaded into memory. Requires: no thread writes to these bytes.
-pub fn resident_from(map: &Map, from: u64) -> Result<&[u8]> {
+pub(crate) fn resident_from(map: &Map, from: u64) -> Result<&[u8]> {
     let end = map.len_bytes();
     map.populate(from..end.min(from + HEAD_BYTES), Access::Read)?;
     let rest = map.bytes(from.min(end)..end, Published::all()).unwrap_or_default();

@@ -91,7 +91,7 @@ impl Segment {
 
     /// Creates a segment for a new file, which has no name until [`Segment::link`] is called.
     #[must_use]
-    pub fn created(
+    pub(crate) fn created(
         disk: &Arc<dyn Disk>,
         budget: &Arc<Budget>,
         location: SegmentLocation,
@@ -103,7 +103,7 @@ impl Segment {
     }
 
     /// Gives a new file its name. The name is not durable yet.
-    pub fn link(&self) -> Result<()> {
+    pub(crate) fn link(&self) -> Result<()> {
         self.file()?.link(&self.path)
     }
 
@@ -111,7 +111,7 @@ impl Segment {
     ///
     /// # Panics
     /// If the segment was already replaced, or if `copy` covers a different range.
-    pub fn set_moved(&self, copy: &Arc<Self>) {
+    pub(crate) fn set_moved(&self, copy: &Arc<Self>) {
         assert_eq!((self.base, self.len), (copy.base, copy.len), "the copy covers another range");
         assert!(self.moved_to.set(Arc::clone(copy)).is_ok(), "the segment was already replaced");
         self.close_file();
@@ -142,7 +142,7 @@ impl Segment {
 
     /// Returns true if the file may be modified.
     #[must_use]
-    pub fn is_writable(&self) -> bool {
+    pub(crate) fn is_writable(&self) -> bool {
         self.access == Access::Write
     }
 
@@ -189,7 +189,7 @@ impl Segment {
     }
 
     /// Sets the store time of the last record, in ms since 1970.
-    pub fn set_last_store_ms(&self, time: i64) {
+    pub(crate) fn set_last_store_ms(&self, time: i64) {
         self.last_store_ms.store(time, Ordering::Relaxed);
     }
 
@@ -274,7 +274,7 @@ impl Segment {
     }
 
     /// Like [`Segment::file`], but opens the file read-only if its disk has become read-only.
-    pub fn file_to_read(&self) -> Result<Arc<dyn File>> {
+    pub(crate) fn file_to_read(&self) -> Result<Arc<dyn File>> {
         self.file().or_else(|_| self.open_or_read_only().map(|(file, _)| file))
     }
 
@@ -324,7 +324,7 @@ impl Segment {
     /// # Errors
     /// `Io`. After a failure, the file must not be synced again: the operating system may have
     /// discarded the changes, and a second fsync could succeed without them.
-    pub fn sync(&self) -> Result<()> {
+    pub(crate) fn sync(&self) -> Result<()> {
         self.file()?.sync()?;
         self.sync_name()
     }
@@ -357,7 +357,7 @@ impl Segment {
     ///
     /// # Errors
     /// The same as [`Segment::sync_bytes`].
-    pub fn sync_range(&self, range: Range<Position>) -> Result<()> {
+    pub(crate) fn sync_range(&self, range: Range<Position>) -> Result<()> {
         self.sync_bytes(range)?;
         self.sync_name()
     }
@@ -382,7 +382,7 @@ impl Segment {
 
     /// Makes the file's name durable, unless it is known to be. After a failure, it can be called
     /// again.
-    pub fn sync_name(&self) -> Result<()> {
+    pub(crate) fn sync_name(&self) -> Result<()> {
         if !self.is_name_durable.load(Ordering::Acquire) {
             let dir = self.path.parent().expect("a segment file is in a directory");
             self.disk.sync_dir(dir)?;
@@ -403,13 +403,13 @@ impl Segment {
     }
 
     /// Like [`Segment::remove`], but also makes the removal durable.
-    pub fn remove_durably(&self) -> Result<()> {
+    pub(crate) fn remove_durably(&self) -> Result<()> {
         self.remove()?;
         self.disk.sync_dir(self.path.parent().expect("a segment file is in a directory"))
     }
 
     /// Marks the segment as deleted. A later access fails with `Gone`.
-    pub fn set_deleted(&self) {
+    pub(crate) fn set_deleted(&self) {
         self.is_deleted.store(true, Ordering::Release);
         self.close_file();
         self.unmap_if_unused();
@@ -430,7 +430,7 @@ impl Segment {
 
     /// Unmaps the segment unless a reader holds the mapping. Returns true if it is not mapped any
     /// more.
-    pub fn unmap_if_unused(&self) -> bool {
+    pub(crate) fn unmap_if_unused(&self) -> bool {
         if self.take_map_unless_held().is_some() {
             self.budget.release();
         }

@@ -161,7 +161,7 @@ impl Deadline {
 }
 
 /// Calls `work`, and returns its result and its duration.
-pub fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let start = Instant::now();
     (work(), start.elapsed())
 }

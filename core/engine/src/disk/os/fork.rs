@@ -70,13 +70,13 @@ impl<T: AsRawFd> Drop for CloseOnFork<T> {
 }
 
 /// A cache of mappings. If a child kept them, deleting their files would free no disk space.
-pub trait ReleaseOnFork: Send + Sync {
+pub(crate) trait ReleaseOnFork: Send + Sync {
     /// Runs in the fork handler of the child, so it must neither wait nor allocate or free memory.
     fn release_in_child(&self);
 }
 
 /// Has every later child process release `cache`.
-pub fn release_on_fork(cache: Weak<dyn ReleaseOnFork>) {
+pub(crate) fn release_on_fork(cache: Weak<dyn ReleaseOnFork>) {
     let mut all = inherited();
     all.caches.retain(|other| other.strong_count() > 0);
     all.caches.push(cache);

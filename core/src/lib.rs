@@ -67,8 +67,9 @@ mod cursor;
 mod delay;
 mod describe;
 pub mod disk;
+mod encoding;
 mod filter;
-mod ipc;
+mod handle;
 #[doc(hidden)]
 pub mod journal;
 mod open_metrics;
@@ -78,10 +79,10 @@ mod queue;
 pub mod record;
 mod replication;
 pub mod retention;
+mod sharing;
 mod state;
 mod store;
 mod verify;
-mod watch;
 
 pub use spanlog_engine::append::Receipt;
 pub use spanlog_engine::background::Next;
@@ -104,28 +105,29 @@ pub use spanlog_engine::read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus
 pub use spanlog_engine::recovery::Recovery;
 
 pub use cursor::{
-    Cursor, CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivery, Lag, MissedRange,
-    Seek,
+    CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivery, Lag, MissedRange, Seek,
 };
 pub use delay::ParkedMessage;
 pub use describe::{DescribeOptions, Element, Elements, describe_file};
 pub use disk::{Clock, Disk, MemDisk, OsDisk, Slice};
-pub use ipc::interruptible;
 #[doc(hidden)]
-pub use ipc::{PerProcess, wait_in_slices};
+pub use handle::PerProcess;
+pub use handle::{Cursor, Queue, QueueReader, Store, Watch};
 pub use options::{AddressSet, Options};
 pub use queue::{
-    MAX_READER_NAME_BYTES, MAX_READERS, OnFull, Queue, QueueBatch, QueueDurability, QueueOptions,
-    QueueReader, QueueRecord, QueueRecovery, QueueStat, ReaderStat,
+    MAX_READER_NAME_BYTES, MAX_READERS, OnFull, QueueBatch, QueueDurability, QueueOptions,
+    QueueRecord, QueueRecovery, QueueStat, ReaderStat,
 };
 pub use record::{Message, MessageView, PropertyFilter, escape_topic, unescape_topic};
 pub use replication::{FollowerReport, Replication, ReplicationState};
 pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
+pub use sharing::interruptible;
+#[doc(hidden)]
+pub use sharing::wait_in_slices;
 pub use store::{
-    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Store, Task, Watermarks,
+    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Task, Watermarks,
 };
 pub use verify::{
     Finding, FindingKind, Progress, RepairAction, RepairPlan, StoreCopy, Verification,
     VerificationReport,
 };
-pub use watch::Watch;

@@ -21,10 +21,9 @@ use spanlog_engine::retention::{CleanPlan, Usage};
 
 use crate::cursor::{CursorOffsets, CursorReport, Seek};
 use crate::delay::ParkedMessage;
+use crate::handle::Store;
 use crate::replication::Replication;
-use crate::store::{
-    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Store, Watermarks,
-};
+use crate::store::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
 
 table::operations! {
     // Durability

@@ -276,6 +276,14 @@ fn lints(step: &Step) -> Result<()> {
         "clippy",
         cmd!(sh, "cargo clippy --locked --workspace --all-targets -- -D warnings"),
     );
+    step.check(
+        "the crate without default features",
+        cmd!(
+            sh,
+            "cargo test --locked --profile draft --package spanlog --no-default-features
+             --test without_replication"
+        ),
+    );
     let rustdoc = cmd!(sh, "cargo doc --locked --workspace --no-deps");
     step.check("rustdoc", rustdoc.env("RUSTDOCFLAGS", "-D warnings"));
     Ok(())

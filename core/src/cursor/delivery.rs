@@ -42,7 +42,7 @@ pub struct MissedRange {
 }
 
 impl Delivery {
-    pub(super) fn new(limits: ReadLimits) -> Self {
+    pub(crate) fn new(limits: ReadLimits) -> Self {
         let (batches, missed, failures, exhausted) = Default::default();
         let (len, len_bytes, is_incomplete) = (0, 0, false);
         Self { batches, len, len_bytes, missed, failures, limits, exhausted, is_incomplete }
@@ -87,7 +87,7 @@ impl Delivery {
     }
 
     /// Returns true if there are neither messages nor missed ranges.
-    pub(super) fn has_nothing(&self) -> bool {
+    pub(crate) fn has_nothing(&self) -> bool {
         self.is_empty() && self.missed.is_empty()
     }
 

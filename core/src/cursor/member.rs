@@ -175,7 +175,7 @@ impl Member {
 
     /// Makes the messages of this handle due again, and commits. If the store was closed, that has
     /// already committed the cursor.
-    pub(super) fn release(&self) -> Result<()> {
+    pub(crate) fn release(&self) -> Result<()> {
         for progress in self.entry.state().queues.values_mut() {
             progress.release(|member| member == self.member);
         }

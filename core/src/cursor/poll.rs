@@ -42,14 +42,14 @@ impl Member {
     }
 
     /// Returns the time until the next message is due again.
-    pub(super) fn time_until(&self, due_ms: Option<i64>) -> Duration {
+    pub(crate) fn time_until(&self, due_ms: Option<i64>) -> Duration {
         let Some(due_ms) = due_ms else { return Duration::MAX };
         let left_ms = due_ms.saturating_sub(self.engine.clock.now_ms());
         // At least 1 ms, in case the clock does not advance.
         Duration::from_millis(u64::try_from(left_ms).unwrap_or(0).max(1))
     }
 
-    pub(super) fn wait_for_change(&self, seen: u64, longest: Duration) {
+    pub(crate) fn wait_for_change(&self, seen: u64, longest: Duration) {
         let target = WaitTarget::Topic(Arc::clone(&self.entry.queues));
         let waiter = self.engine.register_waiter(WaitCondition::new(target, seen));
         waiter.wait(longest);

@@ -11,7 +11,7 @@ use spanlog_engine::read::Boundary;
 use spanlog_engine::retention::Usage;
 
 use crate::cursor::{CursorOffsets, Seek};
-use crate::ipc::Bytes;
+use crate::encoding::Bytes;
 
 /// An argument of an operation.
 pub trait Argument<'a>: Copy {

@@ -5,10 +5,12 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use spanlog_engine::error::Result;
 
-use crate::ipc::{Backend, Bytes, ask_owner, with_long_call};
-use crate::store::{LocalStore, Request, Store};
+use crate::encoding::Bytes;
+use crate::handle::{Backend, Store};
+use crate::sharing::{Request, ask_owner, with_long_call};
+use crate::store::LocalStore;
 
-/// Defines a method of `Store` for each row, and the function `dispatch`. A row is:
+/// Defines a method of `Store` for each row, and `LocalStore::dispatch`. A row is:
 ///
 /// ```text
 /// /// Documentation.
@@ -52,7 +54,7 @@ macro_rules! operations {
         ) -> $response:ty;
     )*) => {
         use spanlog_engine::error::{Error, ErrorKind, Result};
-        use $crate::ipc::{decode, encode};
+        use $crate::encoding::{decode, encode};
         use $crate::operations::argument::Argument;
         use $crate::operations::table::Operation;
         use $crate::store::LocalStore;
@@ -70,21 +72,23 @@ macro_rules! operations {
             }
         )*}
 
-        /// Executes an operation for a client, and returns the encoded response.
-        pub fn dispatch(store: &LocalStore, name: &str, arguments: &[u8]) -> Result<Vec<u8>> {
-            match name {
-                $(
-                    $(#[cfg($condition)])?
-                    stringify!($name) => {
-                        let ($($argument,)*) = decode(arguments)?;
-                        let response: $response =
-                            store.$name($(Argument::from_sent(&$argument)),*)?;
-                        encode(&response)
+        impl LocalStore {
+            /// Executes an operation for a client, and returns the encoded response.
+            pub(crate) fn dispatch(&self, name: &str, arguments: &[u8]) -> Result<Vec<u8>> {
+                match name {
+                    $(
+                        $(#[cfg($condition)])?
+                        stringify!($name) => {
+                            let ($($argument,)*) = decode(arguments)?;
+                            let response: $response =
+                                self.$name($(Argument::from_sent(&$argument)),*)?;
+                            encode(&response)
+                        }
+                    )*
+                    _ => {
+                        let text = format!("the owner does not support the operation {name:?}");
+                        Err(Error::new(ErrorKind::Version, text))
                     }
-                )*
-                _ => {
-                    let text = format!("the owner does not support the operation {name:?}");
-                    Err(Error::new(ErrorKind::Version, text))
                 }
             }
         }

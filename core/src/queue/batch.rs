@@ -111,7 +111,7 @@ impl QueueBatch {
     }
 
     /// Adds a record that another process has sent.
-    pub(super) fn add_copy(&mut self, record: QueueRecord) {
+    pub(crate) fn add_copy(&mut self, record: QueueRecord) {
         self.records.push(record.with_payload(Default::default()));
         self.payload_bytes += record.payload.len() as u64;
         self.copies.push(record.payload);
@@ -145,7 +145,7 @@ impl QueueBatch {
 
 impl<P> QueueRecord<P> {
     #[inline]
-    pub(super) fn with_payload<T>(&self, payload: T) -> QueueRecord<T> {
+    pub(crate) fn with_payload<T>(&self, payload: T) -> QueueRecord<T> {
         QueueRecord { position: self.position, end: self.end, number: self.number, payload }
     }
 }

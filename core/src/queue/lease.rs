@@ -4,39 +4,22 @@
 //! Leases are not saved: a new owner delivers everything from that record on again.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::{MutexGuard, Ordering};
 use spanlog_engine::base::waiting::Waiter;
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::Result;
 
-use crate::ipc::{MAX_RESULT_BYTES, Service, WaitTime, decode, encode};
 use crate::queue::batch::{QueueBatch, QueueRecord};
 use crate::queue::local_reader::{LocalReader, Reader};
 use crate::queue::meta::RecordBoundary;
 use crate::queue::readers::removed;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::report::ReaderStat;
-
-/// What a client asks of a reader. See [`QueueReader`](crate::QueueReader).
-#[derive(Serialize, Deserialize)]
-pub enum ReaderRequest {
-    /// Returns records without waiting, and the start of the queue.
-    Take {
-        max_records: usize,
-        max_bytes: u64,
-        advance: bool,
-    },
-    Commit(Vec<QueueRecord<()>>),
-    Rewind,
-    SkipDamaged,
-    Stat,
-    Wait(WaitTime),
-}
 
 /// The records of a reader that were popped and not committed, by number.
 #[derive(Debug, Default)]
@@ -95,14 +78,19 @@ impl LeasingReader {
         outcome
     }
 
-    fn take(&self, max: usize, bytes: u64, advance: bool) -> Result<(Vec<QueueRecord>, Position)> {
+    /// Returns records without waiting, and the start of the queue.
+    pub fn take(
+        &self,
+        max: usize,
+        bytes: u64,
+        advance: bool,
+    ) -> Result<(Vec<QueueRecord>, Position)> {
         let (mut leases, mut batch) = (self.leases(), QueueBatch::new());
         // Other clients have the records between runs of returned ones.
         let max = first_of(&leases.returned).map_or(max, |first| {
             let numbers = leases.returned.keys().zip(first.number..).take(max);
             numbers.take_while(|(number, next)| *number == next).count()
         });
-        let bytes = bytes.min(MAX_RESULT_BYTES);
         self.read_returned(&mut leases, || self.local.take(&mut batch, max, bytes, advance))?;
         let popped = batch.iter().filter(|_| advance);
         leases.held.extend(popped.map(|record| (record.number, record.with_payload(self.client))));
@@ -114,7 +102,7 @@ impl LeasingReader {
         Ok(((0..).map_while(|at| batch.get(at)).collect(), start.position))
     }
 
-    fn commit(&self, records: &[QueueRecord<()>]) -> Result<()> {
+    pub fn commit(&self, records: &[QueueRecord<()>]) -> Result<()> {
         let mut leases = self.leases();
         for &QueueRecord { number, end, .. } in records {
             if leases.held.remove(&number).or(leases.returned.remove(&number)).is_none() {
@@ -129,12 +117,12 @@ impl LeasingReader {
     }
 
     /// Returns the records of this client to the reader.
-    fn rewind(&self) -> Result<()> {
+    pub fn rewind(&self) -> Result<()> {
         self.give_back(|_| true)
     }
 
     /// Returns those records of this client to the reader whose numbers are selected.
-    fn give_back(&self, is_selected: impl Fn(u64) -> bool) -> Result<()> {
+    pub fn give_back(&self, is_selected: impl Fn(u64) -> bool) -> Result<()> {
         self.next()?;
         let mut leases = self.leases();
         let Leases { held, returned, .. } = &mut *leases;
@@ -156,7 +144,18 @@ impl LeasingReader {
         Ok(())
     }
 
-    fn stat(&self) -> Result<ReaderStat> {
+    pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
+        self.read_returned(&mut self.leases(), || self.local.skip_damaged())
+    }
+
+    /// Signals `event` from now on.
+    pub fn signal(&self, event: EventFd) -> Result<()> {
+        self.waiter.condition().event.get_or_init(|| event);
+        self.waiter.condition().is_polled.store(true, Ordering::SeqCst);
+        self.wait(Duration::ZERO).map(drop)
+    }
+
+    pub fn stat(&self) -> Result<ReaderStat> {
         let leases = self.leases();
         let mut stat = self.local.stat()?;
         for record in leases.returned.values().filter(|one| one.position >= stat.committed) {
@@ -167,7 +166,7 @@ impl LeasingReader {
         Ok(stat)
     }
 
-    fn wait(&self, timeout: Duration) -> Result<bool> {
+    pub fn wait(&self, timeout: Duration) -> Result<bool> {
         let (queue, leases) = (&self.local.queue, self.leases());
         let next = first_of(&leases.returned).unwrap_or(self.next()?);
         queue.readable.rearm(&self.waiter, |reader| reader.reset(next.position));
@@ -181,35 +180,6 @@ impl LeasingReader {
 fn first_of(records: &BTreeMap<u64, QueueRecord<u64>>) -> Option<RecordBoundary> {
     let &QueueRecord { position, number, .. } = records.values().next()?;
     Some(RecordBoundary { position, number })
-}
-
-impl Service for LeasingReader {
-    fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
-        match decode(request)? {
-            ReaderRequest::Take { max_records, max_bytes, advance } => {
-                encode(&self.take(max_records, max_bytes, advance)?)
-            }
-            ReaderRequest::Commit(records) => encode(&self.commit(&records)?),
-            ReaderRequest::Rewind => encode(&self.rewind()?),
-            ReaderRequest::SkipDamaged => {
-                encode(&self.read_returned(&mut self.leases(), || self.local.skip_damaged())?)
-            }
-            ReaderRequest::Stat => encode(&self.stat()?),
-            ReaderRequest::Wait(timeout) => encode(&self.wait(timeout.granted())?),
-        }
-    }
-
-    fn withdraw(&self, request: &[u8], result: &[u8]) -> Result<()> {
-        let ReaderRequest::Take { advance: true, .. } = decode(request)? else { return Ok(()) };
-        let (records, _): (Vec<QueueRecord>, Position) = decode(result)?;
-        self.give_back(|number| records.binary_search_by_key(&number, |own| own.number).is_ok())
-    }
-
-    fn set_event(&self, event: EventFd) -> Result<()> {
-        self.waiter.condition().event.get_or_init(|| event);
-        self.waiter.condition().is_polled.store(true, Ordering::SeqCst);
-        self.wait(Duration::ZERO).map(drop)
-    }
 }
 
 impl Drop for LeasingReader {

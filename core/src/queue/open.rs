@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
 use serde::{Deserialize, Serialize};
-use spanlog_engine::background::Workers;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::report::path_texts;
 use spanlog_engine::base::sync::Mutex;
@@ -22,10 +21,8 @@ use spanlog_engine::log::{Poison, rewrite};
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::segment::Budget;
 
-use crate::ipc::{Backend, PerProcess};
 use crate::queue::frame::frame_seed;
 use crate::queue::frame_reader::FrameReader;
-use crate::queue::handle::{LocalQueue, Queue};
 use crate::queue::meta::{Meta, RecordBoundary};
 use crate::queue::options::{QueueDurability, QueueOptions};
 use crate::queue::push::QueueTail;
@@ -49,13 +46,21 @@ pub struct QueueRecovery {
     pub ignored: Vec<PathBuf>,
 }
 
-/// Opens the queue at `root` without starting its threads.
+/// A queue that was opened and recovered. No thread runs yet.
+pub struct Opened {
+    pub queue: RecordQueue,
+    pub recovery: QueueRecovery,
+    /// The lock on the root directory. `None` in a read-only queue.
+    pub lock: Option<Lock>,
+}
+
+/// Opens the queue at `root`, or creates it.
 pub fn open(
     disk: Arc<dyn Disk>,
     clock: Arc<Clock>,
     root: &Path,
     mut options: QueueOptions,
-) -> Result<Queue> {
+) -> Result<Opened> {
     let root = find_root(disk.as_ref(), root, &mut options)?;
     // Lock first: a second process must not change anything.
     let lock = disk.lock(&root.join(LOCK))?;
@@ -68,18 +73,16 @@ pub fn open_read_only(
     clock: &Arc<Clock>,
     root: &Path,
     options: QueueOptions,
-) -> Result<Queue> {
+) -> Result<Opened> {
     let disk: Arc<dyn Disk> = ReadOnlyDisk::new(disk);
-    let owner_timeout = options.shared.then_some(options.owner_timeout);
     let mut options = options.create(false).shared(false).background(false).capacity(0);
     let root = find_root(disk.as_ref(), root, &mut options)?;
     let new = || RecordQueue::new(&disk, Arc::clone(clock), root.clone(), options.clone());
-    let queue = retry_reading(|| load(new()?, None))?;
-    Ok(Queue { owner_timeout, ..queue })
+    retry_reading(|| load(new()?, None))
 }
 
 /// Finds the segments and the end of a queue.
-fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Queue> {
+fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
     let found = queue.collect_inventory()?;
     let mut recovery = QueueRecovery {
         ignored: [&found.ignored[..], &found.redundant[..]].concat(),
@@ -101,19 +104,7 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Queue> {
         // Record that the queue is open before anything is pushed.
         queue.sync_meta(false)?;
     }
-    let root = queue.root.clone();
-    let local = LocalQueue {
-        workers: Mutex::new(Workers::new(&queue.root, &queue.clock, &queue.poison)),
-        queue: Arc::new(queue),
-        lock: Mutex::new(lock),
-    };
-    local.start_threads()?;
-    Ok(Queue {
-        inner: Arc::new(PerProcess::new(Backend::Local(local))),
-        root,
-        recovery,
-        owner_timeout: None,
-    })
+    Ok(Opened { queue, recovery, lock })
 }
 
 /// Checks the options and returns the canonical path of the root. Creates it if necessary.

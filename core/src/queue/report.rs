@@ -4,15 +4,13 @@ use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::Result;
 
-use crate::ipc::{ask_owner, local, with_long_call};
 use crate::queue::frame_reader::FrameReader;
-use crate::queue::handle::Queue;
+use crate::queue::local::LocalQueue;
 use crate::queue::meta::{ReaderPositions, RecordBoundary};
 use crate::queue::record_queue::RecordQueue;
-use crate::queue::remote::QueueRequest;
 use crate::verify::{Finding, FindingKind, VerificationReport};
 
-/// Statistics of a [`Queue`].
+/// Statistics of a [`Queue`](crate::Queue).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueStat {
     /// Position of the start of the oldest record kept.
@@ -73,22 +71,12 @@ impl ReaderStat {
     }
 }
 
-impl Queue {
-    /// Returns statistics of the queue and its readers. A queue opened with `read_only` and
-    /// `shared` asks the owner, if there is one.
-    ///
-    /// # Errors
-    /// In a shared queue, the errors of a call to the owner: see [`Store`](crate::Store).
-    pub fn stat(&self) -> Result<QueueStat> {
-        let queue = local!(self.backend(), QueueRequest::Stat);
-        if let Some(timeout) = self.owner_timeout
-            && let Some(stat) = ask_owner(self.root(), "queue", timeout, &QueueRequest::Stat)?
-        {
-            return Ok(stat);
-        }
+impl LocalQueue {
+    pub fn stat(&self) -> QueueStat {
+        let queue = &self.queue;
         let (meta, end) = queue.lock_with_end();
         let start = meta.start;
-        Ok(QueueStat {
+        QueueStat {
             start: start.position,
             end: end.position,
             flushed: queue.flushed.load(),
@@ -101,20 +89,11 @@ impl Queue {
             segments: queue.ring.files() as u64,
             mapped_segments: queue.budget.in_use() as u64,
             readers: meta.readers.iter().map(|own| ReaderStat::new(own, start, end)).collect(),
-        })
+        }
     }
 
-    /// Reads and checks all records kept. This changes nothing, but can take long. Ranges without
-    /// valid records are findings of the report, not an error.
-    ///
-    /// # Errors
-    /// * [`ErrorKind::Full`](crate::ErrorKind::Full): batches and records in use hold all mappings.
-    /// * [`ErrorKind::Closed`](crate::ErrorKind::Closed): the queue was closed.
-    /// * [`ErrorKind::Io`](crate::ErrorKind::Io): a disk operation failed.
     pub fn verify(&self) -> Result<VerificationReport> {
-        let queue = local!(self.backend(), |remote| {
-            with_long_call(std::time::Duration::MAX, || remote.call(QueueRequest::Verify))
-        });
+        let queue = &self.queue;
         queue.check_open()?;
         let visible = queue.appended.published();
         let start = queue.meta.lock().start.position;

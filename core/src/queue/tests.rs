@@ -12,6 +12,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use super::meta::RecordBoundary;
 use super::*;
+use crate::handle::{Queue, QueueReader};
 
 const NO_WAIT: Duration = Duration::ZERO;
 

@@ -39,6 +39,7 @@ impl Acks {
     }
 
     /// Advances the position to `to`, unless it is further.
+    #[cfg(feature = "replication")]
     pub fn raise(&self, to: Position) {
         let mut position = self.position.lock();
         if *position < to {

@@ -7,8 +7,9 @@ use spanlog_engine::options::millis;
 use spanlog_engine::recovery::Rewind;
 
 use super::compare::{find_obstacle, obstacle};
+use super::membership::Epoch;
 use super::node::{Node, check_promised, superseded};
-use super::protocol::{Call, Epoch, Intent, Request, Status};
+use super::protocol::{Call, Intent, Request, Status};
 use super::report::{Replication, ReplicationState};
 use crate::delay::record::{END_TOPIC, may_end};
 

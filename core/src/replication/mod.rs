@@ -1,4 +1,4 @@
-//! Layer 6: replication of the log to other stores (`docs/replication.md`, decision 52).
+//! Replication of the log to other stores (`docs/replication.md`, decision 52).
 //!
 //! Followers fetch bytes from the leader, and each request acknowledges what they have flushed.
 //! Every leader has an *epoch*. A node that has *promised* an epoch ignores all earlier ones, which
@@ -6,26 +6,40 @@
 //!
 //! `node`, `lead`, `follow`, `compare` and `promote` contain the protocol. They use no socket or
 //! thread, so that a simulation can run them. `replicator` adds both; `master` and `slave` speak
-//! RocketMQ's HA protocol.
+//! RocketMQ's HA protocol. Without the Cargo feature `replication`, only `acks`,
+//! `membership` and `report` remain.
 
 mod acks;
+#[cfg(feature = "replication")]
 mod compare;
+#[cfg(feature = "replication")]
 mod follow;
+#[cfg(feature = "replication")]
 mod incoming;
+#[cfg(feature = "replication")]
 mod lead;
+#[cfg(feature = "replication")]
 mod master;
-pub(crate) mod network;
+mod membership;
+#[cfg(feature = "replication")]
+mod network;
+#[cfg(feature = "replication")]
 mod node;
+#[cfg(feature = "replication")]
 mod promote;
+#[cfg(feature = "replication")]
 mod protocol;
+#[cfg_attr(not(feature = "replication"), path = "disabled.rs")]
+mod replica;
+#[cfg(feature = "replication")]
 mod replicator;
 mod report;
-#[cfg(test)]
+#[cfg(all(test, feature = "replication"))]
 mod simulation_tests;
+#[cfg(feature = "replication")]
 mod slave;
 
 pub use acks::Acks;
-pub use node::{Node, read_membership};
-pub use promote::promote;
-pub use replicator::Replicator;
+pub use membership::read_membership;
+pub use replica::Replica;
 pub use report::{FollowerReport, Replication, ReplicationState};

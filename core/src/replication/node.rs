@@ -2,41 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
-use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::disk::Disk;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 
 use super::acks::Acks;
 use super::incoming::Incoming;
-use super::protocol::{Epoch, Intent, Membership, Request, Status, epoch_after, random_id};
+use super::membership::{Epoch, Membership, read_membership};
+use super::protocol::{Intent, Request, Status, epoch_after, random_id};
 use super::report::{FollowerReport, Replication, ReplicationState};
-use crate::ipc::{decode, encode};
 use crate::options::Options;
-
-/// The first bytes of the file.
-const MAGIC: &[u8] = b"SPLR\0\0\0\x01";
-
-/// Reads the saved role. A store without the file has the default one.
-pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Membership> {
-    let Some(bytes) = disk.read(path)? else { return Ok(Membership::default()) };
-    let intact = bytes
-        .split_last_chunk()
-        .filter(|(content, stored)| checksum(content) == u32::from_be_bytes(**stored));
-    let text = "the replication state is corrupt";
-    let corrupt = || Error::new(ErrorKind::Corrupt, text).at(path).with_offset(0);
-    let Some(fields) = intact.ok_or_else(corrupt)?.0.strip_prefix(MAGIC) else {
-        let text = "a later release of spanlog has written the replication state";
-        return Err(Error::new(ErrorKind::Version, text).at(path));
-    };
-    decode(fields).ok().filter(Membership::is_valid).ok_or_else(corrupt)
-}
 
 /// Fences the log or lifts its fence, and stops or starts whatever appends in the background.
 pub type SetFenced = Box<dyn Fn(bool) + Send + Sync>;
@@ -129,8 +109,7 @@ impl Node {
         change(&mut member);
         if member != state.member {
             engine.check_writable()?;
-            let mut bytes = [MAGIC, &encode(&member)?].concat();
-            bytes.extend(checksum(&bytes).to_be_bytes());
+            let bytes = member.encode()?;
             engine.directories.write_with_reserve(|| engine.disk.replace(&self.path(), &bytes))?;
             state.member = member;
         }

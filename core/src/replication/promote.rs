@@ -8,8 +8,9 @@
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use super::follow::Upstream;
+use super::membership::Epoch;
 use super::node::{Node, check_promised, lower_minimum};
-use super::protocol::{Call, Epoch, Intent, Status};
+use super::protocol::{Call, Intent, Status};
 use super::report::ReplicationState;
 
 /// The peers that have answered, with their addresses.

@@ -1,4 +1,4 @@
-//! What nodes save and tell each other (`FORMAT.md`, section 8).
+//! What nodes tell each other.
 
 use std::net::SocketAddr;
 
@@ -6,34 +6,13 @@ use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-/// The term of one leader. The upper 32 bits count promotions. The others are random, so that
-/// concurrent promotions differ. Records from before the first promotion have epoch 0.
-pub type Epoch = u64;
+use super::membership::{Epoch, Membership};
 
 /// Bytes of the log in one response.
 pub const FETCH_BYTES: u64 = 1 << 20;
 
 /// Sends a request to the node at an address, and returns its status and bytes of its log.
 pub type Call<'a> = dyn FnMut(&str, &Request) -> Result<(Status, Vec<u8>)> + 'a;
-
-/// What a node keeps across restarts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Membership {
-    /// Random id of the node; 0 in a store that was never replicated.
-    pub node: u64,
-    /// Random id of its group; 0 until it has promised an epoch.
-    pub group: u64,
-    /// The node ignores leaders of earlier epochs.
-    pub promised: Epoch,
-    /// The node is the leader of that epoch.
-    pub is_leader: bool,
-    /// False until a new node has caught up once. It may replace a node that had acknowledged more.
-    pub is_complete: bool,
-    /// The option of the last leader.
-    pub min_followers: u32,
-    /// The epochs of the last leader's log, each with its first position.
-    pub epochs: Vec<(Epoch, Position)>,
-}
 
 /// A node and its log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -70,13 +49,6 @@ pub enum Intent {
     /// The same, after waiting at most this many milliseconds for them. The sender's log is a
     /// prefix of the receiver's, and it acknowledges its end.
     Follow(Position, u64),
-}
-
-impl Membership {
-    /// Returns false for an epoch that no group reaches, so that counting on cannot overflow.
-    pub fn is_valid(&self) -> bool {
-        self.promised <= i64::MAX as u64
-    }
 }
 
 impl Status {

@@ -24,7 +24,7 @@ use super::promote::promote;
 use super::protocol::{FETCH_BYTES, Intent, Request, Status};
 use super::report::ReplicationState;
 use super::slave::serve_slave;
-use crate::ipc::{Bytes, decode, encode};
+use crate::encoding::{Bytes, decode, encode};
 use crate::replication::network::{Network, Stream};
 
 /// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ

@@ -18,8 +18,9 @@ use spanlog_engine::read::{ReadLimits, read_queue};
 use spanlog_engine::record::Message;
 
 use super::follow::Contact;
+use super::membership::Epoch;
 use super::promote::promote;
-use super::protocol::{Epoch, Intent, Request, Status};
+use super::protocol::{Intent, Request, Status};
 use super::report::ReplicationState;
 use crate::options::Options;
 use crate::store::LocalStore;
@@ -126,7 +127,8 @@ impl World {
     /// Opens the store of a machine, or reopens it if it asks for that.
     fn start(&self, at: usize) {
         let machine = &mut *self.machines[at].borrow_mut();
-        let asks = |own: &Rc<LocalStore>| own.node.report(None).state == ReplicationState::Reopen;
+        let asks =
+            |own: &Rc<LocalStore>| own.replica.node.report(None).state == ReplicationState::Reopen;
         let contact = machine.contact.as_ref().filter(|_| machine.store.as_ref().is_some_and(asks));
         let rewind = contact.and_then(|contact| contact.rewind);
         if machine.store.is_some() && rewind.is_none() {
@@ -170,7 +172,7 @@ impl World {
             *wait_ms = 0;
         }
         // The same follower may have several connections.
-        let answer = store.node.answer(&format!("{from}:{}", below(2)), &request);
+        let answer = store.replica.node.answer(&format!("{from}:{}", below(2)), &request);
         self.check();
         let (status, mut bytes) = answer?;
         bytes.truncate(1 + below(3000));
@@ -196,15 +198,16 @@ impl World {
     fn step(&self, at: usize) {
         let Some(store) = self.store(at) else { return };
         let Some(mut contact) = self.machines[at].borrow_mut().contact.take() else { return };
-        contact.step(&store.node, &mut self.caller(at, &store));
+        contact.step(&store.replica.node, &mut self.caller(at, &store));
         if self.is_running(&store) {
             self.machines[at].borrow_mut().contact = Some(contact);
         }
     }
 
     fn promote(&self, at: usize) -> bool {
-        let promoted =
-            |own: &Rc<LocalStore>| promote(&own.node, &mut self.caller(at, own), self.forces);
+        let promoted = |own: &Rc<LocalStore>| {
+            promote(&own.replica.node, &mut self.caller(at, own), self.forces)
+        };
         self.store(at).as_ref().is_some_and(|own| promoted(own).is_ok())
     }
 
@@ -255,7 +258,7 @@ impl World {
     fn may_lose_disk(&self) -> bool {
         let stores = self.stores();
         let members: Vec<_> =
-            stores.iter().map(|own| own.node.state.lock().member.clone()).collect();
+            stores.iter().map(|own| own.replica.node.state.lock().member.clone()).collect();
         let new = members.iter().filter(|own| !own.is_complete).count();
         self.depth.get() == 0
             && stores.len() == self.machines.len()
@@ -278,11 +281,11 @@ impl World {
             let is_running = self.is_running(store);
             let end = own.position + own.bytes.len() as u64;
             let is_done = is_running && store.acks.wait(end).is_ok();
-            let epoch = store.node.state.lock().member.epochs.last().unwrap().0;
+            let epoch = store.replica.node.state.lock().member.epochs.last().unwrap().0;
             acknowledged.extend(is_done.then(|| Written { epoch, ..own.clone() }));
             is_running && !is_done
         });
-        for store in self.stores().iter().filter(|store| store.node.is_leading()) {
+        for store in self.stores().iter().filter(|store| store.replica.node.is_leading()) {
             let epoch = promised(store);
             let is_lost = |own: &Written| own.epoch <= epoch && !has(store, own);
             self.has_lost.set(self.has_lost.get() || acknowledged.iter().any(is_lost));
@@ -302,7 +305,7 @@ impl World {
         let is_done = || {
             let end = leader.engine.log.appended();
             let has_all = |own: &Rc<LocalStore>| {
-                let report = own.node.report(None);
+                let report = own.replica.node.report(None);
                 report.flushed == end && report.problem.is_none() && report.leader_end >= Some(end)
             };
             self.waiting.borrow().is_empty()
@@ -313,7 +316,8 @@ impl World {
             if is_done() {
                 break;
             }
-            let reports: Vec<_> = self.stores().iter().map(|own| own.node.report(None)).collect();
+            let reports: Vec<_> =
+                self.stores().iter().map(|own| own.replica.node.report(None)).collect();
             assert!(round < 500, "{reports:?}");
         }
         for store in self.stores() {
@@ -325,7 +329,7 @@ impl World {
 }
 
 fn promised(store: &LocalStore) -> Epoch {
-    store.node.state.lock().member.promised
+    store.replica.node.state.lock().member.promised
 }
 
 fn has(store: &LocalStore, record: &Written) -> bool {

@@ -1,5 +1,8 @@
 //! Appending messages, and records of other stores.
 
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
 use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::cleaner::skip_first_segment;
@@ -7,102 +10,16 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::{Message, MessageView, Stamp, stamp};
 
 use crate::delay::prepare;
-use crate::ipc::local;
-use crate::store::{LocalStore, Store};
-
-impl Store {
-    /// Appends a message.
-    ///
-    /// When this returns, the message survives a crash of the process. With
-    /// [`Durability::Group`](crate::Durability::Group) it also survives a power failure.
-    /// Otherwise appends that are faster than the disk are [slowed down](Store::is_throttled).
-    ///
-    /// # Errors
-    /// - `Invalid`: the message is invalid, its topic has RocketMQ batch queues, or the store was
-    ///   opened read-only. On a case-insensitive file system, also if the topic differs from
-    ///   another one only in case.
-    /// - `TooLarge`: the message exceeds a size limit.
-    /// - `Full`: no directory has space for the message.
-    /// - `Offline`: the end of the log may be in an offline directory.
-    /// - `Io`: the message cannot be written.
-    /// - `Poisoned`: a flush has failed. Reopen the store.
-    /// - `NotLeader`: the store is a follower.
-    /// - `Unreplicated`: fewer than `min_followers` acknowledged the message in time.
-    /// - `Closed`: the store was closed.
-    ///
-    /// After an error the message is not in the log, with two exceptions: after `Unreplicated`, and
-    /// if the flush fails with group durability, the message may or may not survive.
-    pub fn append(&self, message: &Message<'_>) -> Result<Receipt> {
-        self.append_batch(std::slice::from_ref(message))
-    }
-
-    /// Appends messages of one topic and queue, one after the other. Either all of them are
-    /// appended or none. Returns where the first one was stored.
-    ///
-    /// If the process crashes, either all messages survive or none. After a power failure, the
-    /// first part of a batch may survive if this call had not returned. So it may after a change
-    /// of the leader.
-    ///
-    /// # Errors
-    /// As [`Store::append`]. Also `Invalid` if there are no messages, or if their topics, queues or
-    /// transaction types differ.
-    pub fn append_batch(&self, messages: &[Message<'_>]) -> Result<Receipt> {
-        let store = local!(self.backend(), |remote| remote.append(messages, false));
-        store.append(messages, false)
-    }
-
-    /// Like [`Store::append`], but always waits until the message is durable.
-    ///
-    /// # Errors
-    /// As [`Store::append`] with group durability.
-    pub fn append_durable(&self, message: &Message<'_>) -> Result<Receipt> {
-        self.append_batch_durable(std::slice::from_ref(message))
-    }
-
-    /// Like [`Store::append_batch`], but always waits until the messages are durable.
-    ///
-    /// # Errors
-    /// As [`Store::append_batch`] with group durability.
-    pub fn append_batch_durable(&self, messages: &[Message<'_>]) -> Result<Receipt> {
-        let store = local!(self.backend(), |remote| remote.append(messages, true));
-        store.append(messages, true)
-    }
-
-    /// Like [`Store::append_durable`] for each message, but with one flush and one wait for
-    /// followers. Returns a result for each message; they may have different topics and queues.
-    /// In a client of a shared store with group durability, each message waits separately.
-    ///
-    /// # Errors
-    /// As [`Store::flush`]. The messages may or may not survive.
-    pub fn append_each_durable(&self, messages: &[Message<'_>]) -> Result<Vec<Result<Receipt>>> {
-        let store = local!(self.backend(), |_| {
-            let results = messages.iter().map(|message| self.append(message)).collect();
-            self.flush().map(|()| results)
-        });
-        store.append_each_durable(messages)
-    }
-
-    /// Returns true if appends are so far ahead of the disk that the next one may pause. This keeps
-    /// what a power failure loses at about a second, or at the flush interval if that is longer.
-    /// In a client of a shared store, it is always true: each append waits for the owner.
-    ///
-    /// # Errors
-    /// If the handle cannot be used in this process, after a fork.
-    pub fn is_throttled(&self) -> Result<bool> {
-        let store = local!(self.backend(), |_| Ok(true));
-        Ok(store.engine.log.is_throttled())
-    }
-}
+use crate::store::LocalStore;
 
 impl LocalStore {
-    /// See [`Store::append_batch`] and [`Store::append_batch_durable`].
+    /// Appends a batch. Every append for a caller ends with the wait for followers.
     pub(crate) fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         let receipt = self.write(messages, durable)?;
         self.engine.complete(receipt.position..receipt.end, durable)?;
         self.acks.confirm(receipt)
     }
 
-    /// See [`Store::append_each_durable`].
     pub(crate) fn append_each_durable(
         &self,
         messages: &[Message<'_>],
@@ -118,11 +35,21 @@ impl LocalStore {
         Ok(results)
     }
 
-    /// See [`Store::prepare`].
     pub(crate) fn prepare(&self, message: &Message<'_>) -> Result<String> {
         let (id, receipt) = prepare(&self.engine, message)?;
         self.acks.confirm(receipt)?;
         Ok(id)
+    }
+
+    pub(crate) fn wait_space(&self, timeout: Duration) -> Result<bool> {
+        let has_space = self.engine.directories.space.wait(timeout);
+        self.engine.check_writable()?;
+        Ok(has_space)
+    }
+
+    pub(crate) fn space_fd(&self) -> Result<BorrowedFd<'_>> {
+        self.engine.check_writable()?;
+        self.engine.directories.space.descriptor()
     }
 
     #[inline]

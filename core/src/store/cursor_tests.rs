@@ -12,11 +12,11 @@ use spanlog_engine::read::ReadLimits;
 use spanlog_engine::record::Message;
 
 use crate::cursor::{
-    Cursor, CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivery, Lag, MissedRange,
-    Seek,
+    CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivery, Lag, MissedRange, Seek,
 };
+use crate::handle::{Cursor, Store};
 use crate::options::Options;
-use crate::store::{Store, Task};
+use crate::store::Task;
 
 #[path = "cursor_broker_tests.rs"]
 mod broker;
@@ -103,7 +103,7 @@ fn acknowledged(report: &CursorReport) -> Vec<(u32, u64)> {
 
 /// Messages that are due again are read in one batch for each gap between them.
 fn member(cursor: &Cursor) -> &crate::cursor::Member {
-    let crate::ipc::Backend::Local(member) = cursor.0.first() else {
+    let crate::handle::Backend::Local(member) = cursor.0.first() else {
         panic!("the store is shared")
     };
     member

@@ -1,46 +1,21 @@
 //! All cursors of a store: open, list, copy, reset and delete them.
 
-use std::sync::Arc;
-
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::{CURSORS, private_dir, with_remedy};
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::{
-    Cursor, CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Progress,
-    RemoteCursor, Seek, check_name, read_cursors, reset,
+    CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Progress, Seek, check_name,
+    read_cursors, reset,
 };
-use crate::ipc::Backend;
-use crate::store::{LocalStore, Store};
-
-impl Store {
-    /// Opens the cursor `name` of a topic. Creates it if it does not exist.
-    ///
-    /// It can be opened several times. Each message is delivered to one of its handles.
-    ///
-    /// # Errors
-    /// - `Invalid`: the name, the topic or an option is invalid, or the store was opened read-only.
-    /// - `Corrupt`: the file with the progress of all cursors is corrupt. Repair the store.
-    /// - `Io`, `Full`: the cursor cannot be saved.
-    /// - `Closed`: the store was closed.
-    pub fn cursor(&self, name: &str, topic: &str, options: CursorOptions) -> Result<Cursor> {
-        let name = name.to_owned();
-        let topic = topic.to_owned();
-        let opened = self.0.open_dependent(move |store| match store.current() {
-            Backend::Local(store) => {
-                Member::open(&store.cursors, &name, &topic, options.clone()).map(Backend::Local)
-            }
-            Backend::Remote(remote) => {
-                RemoteCursor::open(&remote.client, &name, &topic, options.clone())
-                    .map(Backend::Remote)
-            }
-        })?;
-        Ok(Cursor(Arc::new(opened)))
-    }
-}
+use crate::store::LocalStore;
 
 impl LocalStore {
+    pub(crate) fn cursor(&self, name: &str, topic: &str, options: CursorOptions) -> Result<Member> {
+        Member::open(&self.cursors, name, topic, options)
+    }
+
     pub(crate) fn cursors(&self) -> Result<Vec<CursorReport>> {
         self.engine.check_open()?;
         let engine = &self.engine;

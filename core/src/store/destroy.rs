@@ -1,70 +1,41 @@
 //! Deletion of a store: removes its own files from all its directories, and no others.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use spanlog_engine::directory::{
     aside_dirs, check_ownership, default_directory, read_registry, refuse_segment_directory,
     remove_unnamed_files, resolve, split_lists,
 };
-use spanlog_engine::disk::{Disk, EntryKind, OsDisk, store_dir_exists};
+use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{DESTROYING, LOCK, StoreFile, private_dir, with_remedy};
 
 use crate::options::Options;
-use crate::store::Store;
 
-impl Store {
-    /// Deletes the store at `root`: its segments, consume queues, indexes and metadata, in all
-    /// directories that `options` name or the store has registered.
-    ///
-    /// Other files are kept, and so are the directories that contain them. RocketMQ's `config`
-    /// directory is kept too. If the deletion is interrupted, call this again to finish it.
-    ///
-    /// # Errors
-    /// - `Invalid`: no store exists at `root`.
-    /// - `Locked`: the store is open.
-    /// - `Offline`: a directory is offline, so its segments cannot be deleted.
-    /// - `Foreign`: `root` is a copy of a store, and a directory belongs to the original.
-    /// - `Io`: a file cannot be deleted.
-    pub fn destroy(root: impl AsRef<Path>, options: &Options) -> Result<()> {
-        Self::destroy_on(Arc::new(OsDisk::new()), root, options)
+/// See [`Store::destroy`](crate::Store::destroy).
+pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
+    let stat = disk.stat(root)?;
+    let none = || Error::new(ErrorKind::Invalid, "no store found").at(root);
+    let root = stat.filter(|stat| stat.kind == EntryKind::Directory).ok_or_else(none)?.canonical;
+    refuse_segment_directory(disk, &root)?;
+    let directories = directories(disk, &root, options).map_err(with_remedy)?;
+    let exists = |path: &Path| Ok::<_, Error>(disk.stat(path)?.is_some());
+    if directories.is_empty() && !exists(&root.join(LOCK))? && !exists(&marker_path(&root))? {
+        return Err(none());
     }
-
-    /// Like [`Store::destroy`], with the given disk in place of the operating system's.
-    ///
-    /// # Errors
-    /// As [`Store::destroy`].
-    pub fn destroy_on(
-        disk: Arc<dyn Disk>,
-        root: impl AsRef<Path>,
-        options: &Options,
-    ) -> Result<()> {
-        let disk = disk.as_ref();
-        let stat = disk.stat(root.as_ref())?;
-        let none = || Error::new(ErrorKind::Invalid, "no store found").at(root.as_ref());
-        let root =
-            stat.filter(|stat| stat.kind == EntryKind::Directory).ok_or_else(none)?.canonical;
-        refuse_segment_directory(disk, &root)?;
-        let directories = directories(disk, &root, options).map_err(with_remedy)?;
-        let exists = |path: &Path| Ok::<_, Error>(disk.stat(path)?.is_some());
-        if directories.is_empty() && !exists(&root.join(LOCK))? && !exists(&marker_path(&root))? {
-            return Err(none());
-        }
-        let lock = disk.lock(&root.join(LOCK))?;
-        // From here on the store cannot be opened. Destroying it again resumes the deletion.
-        disk.make_dir(&private_dir(&root))?;
-        disk.replace(&marker_path(&root), b"")?;
-        for dir in &directories {
-            remove_segments(disk, dir)?;
-        }
-        remove_unnamed(disk, &private_dir(&root))?;
-        for file in StoreFile::ALL {
-            remove_files(disk, &file.dir(&root), file.depth(), file)?;
-        }
-        drop(lock);
-        remove_if_empty(disk, &root)
+    let lock = disk.lock(&root.join(LOCK))?;
+    // From here on the store cannot be opened. Destroying it again resumes the deletion.
+    disk.make_dir(&private_dir(&root))?;
+    disk.replace(&marker_path(&root), b"")?;
+    for dir in &directories {
+        remove_segments(disk, dir)?;
     }
+    remove_unnamed(disk, &private_dir(&root))?;
+    for file in StoreFile::ALL {
+        remove_files(disk, &file.dir(&root), file.depth(), file)?;
+    }
+    drop(lock);
+    remove_if_empty(disk, &root)
 }
 
 /// Returns the store's segment directories.

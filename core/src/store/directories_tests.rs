@@ -9,8 +9,8 @@ use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::record::Message;
 use spanlog_engine::retention::{Pressure, Usage};
 
+use crate::handle::Store;
 use crate::options::Options;
-use crate::store::Store;
 
 fn options(draining: Role) -> Options {
     Options::new()

@@ -20,8 +20,7 @@ use spanlog_engine::{Engine, recovery};
 use crate::cursor::{AppendDurable, CursorRegistry, Cursors};
 use crate::delay::{Delay, remove_stale_snapshot};
 use crate::options::Options;
-use crate::replication::network::Network;
-use crate::replication::{Acks, Node, Replicator};
+use crate::replication::{Acks, Replica};
 use crate::state::HostState;
 use crate::store::task::Task;
 
@@ -30,20 +29,18 @@ pub struct LocalStore {
     pub engine: Arc<Engine>,
     /// The options in effect.
     pub options: Options,
-    pub(super) cursors: Arc<Cursors>,
+    pub cursors: Arc<Cursors>,
     pub(super) cleaner: Arc<Cleaner>,
     pub delay: Arc<Delay>,
     pub acks: Arc<Acks>,
     /// The state of the host. Its lock is also held while a topic is deleted.
     pub(super) state: Mutex<HostState>,
-    pub(super) recovery: Recovery,
+    pub recovery: Recovery,
     /// The role of the store in its replication group.
-    pub node: Arc<Node>,
-    /// Connects the node to others, if the options ask for it.
-    pub(super) replicator: Option<Replicator>,
+    pub replica: Replica,
     workers: Mutex<Workers>,
     /// The background steps by task, for `Store::run`. Empty if background threads run them.
-    pub(super) steps: Mutex<Vec<Step>>,
+    steps: Mutex<Vec<Step>>,
     /// Follows the writing process. Only in a store opened read-only.
     pub(super) view: Option<Arc<ReadOnlyView>>,
     /// The lock on the root directory. Released last when the store closes.
@@ -61,14 +58,16 @@ impl LocalStore {
         let options = &with_implied(options)?;
         let start = |rewind| {
             // First, so that an invalid certificate or an occupied port creates no store.
-            let network = options.replicates().then(|| Network::new(options)).transpose()?;
+            let network = Replica::network(options)?;
             let mut store =
                 Self::recover(disk, clock, root, options, rewind).map_err(with_remedy)?;
-            store.replicator = network.map(|own| Replicator::new(&store.node, own)).transpose()?;
+            if let Some(network) = network {
+                store.replica.connect(network)?;
+            }
             Ok::<_, Error>(store)
         };
         let mut store = start(None)?;
-        if let Some(rewind) = store.replicator.as_ref().and_then(Replicator::contact_peers) {
+        if let Some(rewind) = store.replica.contact_peers() {
             store.close()?;
             store = start(Some(rewind))?;
         }
@@ -99,7 +98,7 @@ impl LocalStore {
         )?;
         let store = Self::new(opened, options);
         // Before anything can append, which closing the store may do too.
-        store.node.load()?;
+        store.replica.load()?;
         if !options.read_only {
             remove_stale_snapshot(&store.engine)?;
             store.engine.log.save_watermarks(false)?;
@@ -116,11 +115,10 @@ impl LocalStore {
         // In this order, a message that is delivered in between is held by one of the two.
         let holds: Vec<Arc<dyn Hold>> = vec![delay.clone(), cursors.clone()];
         let fenced_delay = Arc::clone(&delay);
-        let set_fenced = Box::new(move |is_fenced| fenced_delay.set_fenced(is_fenced));
+        let set_fenced = move |is_fenced| fenced_delay.set_fenced(is_fenced);
         Self {
             cleaner: Arc::new(Cleaner::new(&engine, holds)),
-            node: Arc::new(Node::new(&engine, options, &acks, set_fenced)),
-            replicator: None,
+            replica: Replica::new(&engine, options, &acks, set_fenced),
             state: Mutex::default(),
             workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
             steps: Mutex::default(),
@@ -137,12 +135,24 @@ impl LocalStore {
 
     /// Starts a thread for each background step.
     fn start_threads(&self) -> Result<()> {
-        self.replicator.iter().try_for_each(Replicator::start_following)?;
+        self.replica.start_following()?;
         let mut workers = self.workers.lock();
         for task in Task::ALL {
             workers.spawn(task.name(), self.notifier(task), self.step(task))?;
         }
         Ok(())
+    }
+
+    /// See [`Store::run`](crate::Store::run).
+    pub fn run(&self, task: Task) -> Result<Next> {
+        let mut steps = self.steps.lock();
+        // Checked under the lock: the store may have been closed while this thread waited for it.
+        self.engine.check_writable()?;
+        if self.engine.options.background {
+            let text = "cannot run a background task: the store was opened with background threads";
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        steps[task as usize](self.engine.clock.now_ms())
     }
 
     /// Creates the step that does the work of `task`.
@@ -190,8 +200,7 @@ impl LocalStore {
             return Ok(());
         }
         self.acks.wake();
-        self.replicator.iter().for_each(Replicator::stop);
-        self.node.wait_for_calls();
+        self.replica.stop();
         self.workers.lock().stop();
         // Wait for a step that a caller is running.
         drop(self.steps.lock());

@@ -1,4 +1,5 @@
-//! Layer 6: the public store handle. It connects the layers below and leaves all decisions to them.
+//! [`LocalStore`], a store whose files this process has open. It connects the engine with the
+//! features, and implements each operation as a plain method. `Store` documents them.
 
 mod append;
 #[cfg(test)]
@@ -7,22 +8,17 @@ mod cursors;
 mod delete;
 mod destroy;
 mod directories;
-mod handle;
 mod local;
 mod maintenance;
 mod metrics;
 mod parked;
-mod raw;
 mod read;
 #[cfg(test)]
 mod read_only_tests;
-mod remote;
 mod replication;
 mod report;
 #[cfg(test)]
 mod root_tests;
-mod serve;
-mod space;
 mod state;
 mod task;
 #[cfg(test)]
@@ -30,9 +26,8 @@ mod tests;
 #[cfg(test)]
 mod watch_tests;
 
-pub use handle::Store;
+pub(crate) use destroy::destroy;
 pub(crate) use local::LocalStore;
 pub use metrics::Metrics;
-pub(crate) use remote::{RemoteStore, Request};
 pub use report::{DirectoryReport, Inspection, QueueReport, SegmentReport, Watermarks};
 pub use task::Task;

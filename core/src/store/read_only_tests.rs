@@ -13,8 +13,9 @@ use spanlog_engine::read::{Boundary, KeyQuery, ReadLimits, ReadStatus};
 use spanlog_engine::record::Message;
 
 use super::watch_tests::polls_readable;
+use crate::handle::Store;
 use crate::options::Options;
-use crate::store::{Store, Task};
+use crate::store::Task;
 
 struct Both {
     clock: Arc<Clock>,

@@ -2,7 +2,7 @@
 
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::replication::{Replication, Replicator, promote};
+use crate::replication::Replication;
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -13,14 +13,11 @@ impl LocalStore {
             return Err(Error::new(ErrorKind::Invalid, text).at(&self.engine.root));
         }
         self.engine.check_writable()?;
-        match &self.replicator {
-            Some(replicator) => replicator.promote(force),
-            None => promote(&self.node, &mut |_, _| unreachable!("there are no peers"), force),
-        }
+        self.replica.promote(force)
     }
 
     pub(crate) fn replication(&self) -> Result<Replication> {
         self.engine.check_open()?;
-        Ok(self.node.report(self.replicator.as_ref().and_then(Replicator::address)))
+        self.replica.report()
     }
 }

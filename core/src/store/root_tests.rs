@@ -11,9 +11,9 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::ReadLimits;
 use spanlog_engine::record::Message;
 
+use crate::handle::{Queue, Store};
 use crate::options::Options;
-use crate::queue::{Queue, QueueOptions};
-use crate::store::Store;
+use crate::queue::QueueOptions;
 
 fn options() -> Options {
     Options::new().segment_size(4096).queue_file_size(400).background(false)

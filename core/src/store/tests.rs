@@ -10,8 +10,8 @@ use spanlog_engine::options::{Durability, OnDamage};
 use spanlog_engine::read::{ReadLimits, ReadStatus};
 use spanlog_engine::record::Message;
 
+use crate::handle::Store;
 use crate::options::Options;
-use crate::store::Store;
 
 const ROOT: &str = "/store";
 

@@ -13,9 +13,9 @@ use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::options::Durability;
 use spanlog_engine::record::Message;
 
+use crate::handle::{Store, Watch};
 use crate::options::Options;
-use crate::store::{Store, Task};
-use crate::watch::Watch;
+use crate::store::Task;
 
 /// Longer than any test takes. A lost wake-up shows as a timeout.
 const LONG: Duration = Duration::from_secs(600);

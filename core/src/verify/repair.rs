@@ -21,9 +21,9 @@ use spanlog_engine::recovery::Survey;
 use spanlog_engine::segment::{Segment, SegmentList};
 
 use crate::cursor::replace_corrupt_journal;
+use crate::handle::Store;
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::store::Store;
 use crate::verify::{Finding, FindingKind, Verification};
 
 /// One action of a repair.

@@ -9,7 +9,7 @@ use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 
 use crate::cursor::{CursorOffsets, CursorQueue, CursorReport};
-use crate::store::Store;
+use crate::handle::Store;
 use crate::verify::Progress;
 
 /// Bytes of the log that one step copies.

@@ -14,8 +14,8 @@ use spanlog_engine::log::{Scan, StopReason, written_after};
 use spanlog_engine::recovery::Survey;
 use spanlog_engine::segment::Segment;
 
+use crate::handle::Store;
 use crate::options::Options;
-use crate::store::Store;
 use crate::verify::key_audit::KeyAudit;
 use crate::verify::queue_audit::QueueAudit;
 use crate::verify::report::Report;

@@ -115,8 +115,9 @@ fn items_of_core() -> Result<Vec<Item>> {
     let mut items = Vec::new();
     for path in glob::glob(&format!("{folder}/**/src/**/*.rs"))? {
         let path = path?;
-        // Its structures are only exchanged between nodes.
-        if path.ends_with("replication/protocol.rs") {
+        // Their structures are only exchanged between nodes.
+        if path.ends_with("replication/protocol.rs") || path.ends_with("replication/membership.rs")
+        {
             continue;
         }
         let file = syn::parse_file(&fs::read_to_string(&path)?);

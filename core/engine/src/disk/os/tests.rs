@@ -588,7 +588,8 @@ fn root_gives_away_a_socket_but_no_file_in_its_place() {
     let owner_of =
         |path: &Path| fs::metadata(path).map(|found| (found.uid(), found.gid())).unwrap();
     let socket = dir.path().join("socket");
-    let _listener = Listener::bind(&socket).unwrap();
+    let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    give_away_by_name(&socket, rustix::fs::FileType::Socket);
     assert_eq!(owner_of(&socket), (1234, 5678));
 
     let elsewhere = temporary();
@@ -596,6 +597,6 @@ fn root_gives_away_a_socket_but_no_file_in_its_place() {
     fs::write(&secret, b"").unwrap();
     fs::remove_file(&socket).unwrap();
     fs::hard_link(&secret, &socket).unwrap();
-    owner::give_away_socket(&socket);
+    give_away_by_name(&socket, rustix::fs::FileType::Socket);
     assert_eq!(owner_of(&secret).0, 0);
 }

@@ -12,7 +12,7 @@ use spanlog_engine::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::ipc::wire::WAIT_SLICE;
+use crate::sharing::wire::WAIT_SLICE;
 
 /// How long a call waits before it first checks for an interruption. An owner that works normally
 /// answers sooner, even if the request waits for [`WAIT_SLICE`].

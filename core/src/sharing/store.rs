@@ -1,6 +1,7 @@
 //! A shared store as its clients see it: the requests, and appends that are safe to repeat.
 
 use std::net::SocketAddr;
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -20,8 +21,11 @@ use spanlog_engine::record::{Message, MessageView, UniqueIds, property};
 use spanlog_engine::recovery::{Recovery, find_root, unique_ids};
 
 use crate::delay::record::{destination, is_parking_topic};
-use crate::ipc::{Bytes, Client, Handle, Service, WaitTime, encode, with_long_call};
+use crate::encoding::{Bytes, encode};
 use crate::options::Options;
+use crate::sharing::cursor::OpenRequest;
+use crate::sharing::space::space_fd;
+use crate::sharing::{Client, Handle, Service, WaitTime, with_long_call};
 use crate::store::LocalStore;
 
 /// How long a client uses the last end of the log that it learned. A repeated append makes the
@@ -29,7 +33,7 @@ use crate::store::LocalStore;
 const END_LIFETIME: Duration = Duration::from_secs(1);
 
 /// What a client asks of the store. Most are methods of [`Store`](crate::Store) with their
-/// arguments; `serve.rs` calls them.
+/// arguments; `store_service.rs` calls them.
 #[derive(Serialize, Deserialize)]
 pub enum Request<'a> {
     /// Returns the result of recovery, the lengths of files, and what an append waits for.
@@ -141,7 +145,7 @@ pub fn unique_id<'a>(properties: &[(&str, &'a str)]) -> Option<&'a str> {
 pub struct RemoteStore {
     pub client: Arc<Client>,
     /// Signals space. Opened on first use.
-    pub space: OnceLock<Arc<Handle>>,
+    space: OnceLock<Arc<Handle>>,
     pub options: Options,
     pub recovery: Recovery,
     /// How long the owner may wait for followers before it answers an append.
@@ -153,7 +157,7 @@ pub struct RemoteStore {
 }
 
 impl RemoteStore {
-    /// Opens a shared store. `serve` is called if this handle becomes the owner. `is_inherited` is
+    /// Opens a shared store. `is_inherited` is
     /// true if the parent process has already opened it with these options.
     pub fn open(
         disk: &Arc<dyn Disk>,
@@ -161,17 +165,17 @@ impl RemoteStore {
         root: &Path,
         options: &Options,
         is_inherited: bool,
-        serve: fn(LocalStore) -> Arc<dyn Service>,
     ) -> Result<Self> {
         options.validate()?;
         let root = find_root(disk.as_ref(), root, &options.for_engine())?;
-        let own_disk = Arc::clone(disk);
-        let own_clock = Arc::clone(clock);
-        let own_options = options.clone();
-        let opener = move |root: &Path, is_takeover: bool| {
-            let options = own_options.clone();
-            open_as_owner(&own_disk, &own_clock, root, options, is_takeover || is_inherited)
-                .map(serve)
+        let opener = {
+            let disk = Arc::clone(disk);
+            let clock = Arc::clone(clock);
+            let options = options.clone();
+            move |root: &Path, is_takeover: bool| -> Result<Arc<dyn Service>> {
+                let was_open = is_takeover || is_inherited;
+                Ok(Arc::new(open_as_owner(&disk, &clock, root, options.clone(), was_open)?))
+            }
         };
         let client = Client::open(root, "store", options.owner_timeout, Box::new(opener))?;
         let options = options.clone();
@@ -208,6 +212,17 @@ impl RemoteStore {
         })?;
         self.learn_end(receipt.end);
         Ok(receipt)
+    }
+
+    /// With group durability, each message waits separately.
+    pub fn append_each_durable(&self, messages: &[Message<'_>]) -> Result<Vec<Result<Receipt>>> {
+        let results = messages.chunks(1).map(|one| self.append(one, false)).collect();
+        self.call::<()>(Request::Flush)?;
+        Ok(results)
+    }
+
+    pub fn space_fd(&self) -> Result<BorrowedFd<'_>> {
+        space_fd(&self.space, &self.client, &OpenRequest::Space)
     }
 
     pub fn prepare(&self, message: &Message<'_>) -> Result<String> {

@@ -4,13 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog_engine::background::Next;
+use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::recovery::Recovery;
+use spanlog_engine::recovery::{Recovery, Rewind};
 
-use crate::ipc::{Backend, PerProcess, local};
+use crate::handle::backend::Backend::{self, Local, Remote};
+use crate::handle::per_process::PerProcess;
 use crate::options::{Options, check_shared};
-use crate::store::{LocalStore, RemoteStore, Task};
+use crate::sharing::RemoteStore;
+use crate::store::{LocalStore, Task, destroy};
 
 /// An open store.
 ///
@@ -50,11 +53,8 @@ impl StoreBackend {
     #[inline]
     pub(super) fn current(&self) -> Backend<&LocalStore, &RemoteStore> {
         match self {
-            Self::Local(store) => Backend::Local(store),
-            Self::Remote(remote) => match remote.client.owned().map(|own: &Store| own.0.first()) {
-                Some(Self::Local(store)) => Backend::Local(store),
-                _ => Backend::Remote(remote),
-            },
+            Local(store) => Local(store),
+            Remote(remote) => remote.client.owned().map_or(Remote(remote), Local),
         }
     }
 
@@ -67,18 +67,15 @@ impl StoreBackend {
         is_inherited: bool,
     ) -> Result<Self> {
         if !options.shared || options.read_only {
-            return LocalStore::open(disk, clock, root, options).map(Self::Local);
+            return LocalStore::open(disk, clock, root, options).map(Local);
         }
-        RemoteStore::open(disk, clock, root, options, is_inherited, |owned| {
-            Arc::new(Store(Arc::new(PerProcess::new(Self::Local(owned)))))
-        })
-        .map(Self::Remote)
+        RemoteStore::open(disk, clock, root, options, is_inherited).map(Remote)
     }
 
     fn root(&self) -> &Path {
         match self {
-            Self::Local(store) => &store.engine.root,
-            Self::Remote(remote) => &remote.client.root,
+            Local(store) => &store.engine.root,
+            Remote(remote) => &remote.client.root,
         }
     }
 }
@@ -140,8 +137,13 @@ impl Store {
 
     /// Returns the local implementation, for the few operations that clients cannot request.
     pub(crate) fn local(&self) -> Result<&LocalStore> {
-        let text = "the operation is not available to a client of a shared store";
-        Ok(local!(self.backend(), |_| Err(Error::new(ErrorKind::Invalid, text).at(self.root()))))
+        match self.backend()? {
+            Local(store) => Ok(store),
+            Remote(_) => {
+                let text = "the operation is not available to a client of a shared store";
+                Err(Error::new(ErrorKind::Invalid, text).at(self.root()))
+            }
+        }
     }
 
     /// Runs one step of background work and returns when to run it again. For stores opened with
@@ -151,23 +153,15 @@ impl Store {
     /// `Invalid` if the store has background threads or was opened read-only; `Closed` if the store
     /// was closed. Otherwise the error of the step, which may be run again.
     pub fn run(&self, task: Task) -> Result<Next> {
-        let store = self.local()?;
-        let mut steps = store.steps.lock();
-        // Checked under the lock: the store may have been closed while this thread waited for it.
-        store.engine.check_writable()?;
-        if store.engine.options.background {
-            let text = "cannot run a background task: the store was opened with background threads";
-            return Err(Error::new(ErrorKind::Invalid, text));
-        }
-        steps[task as usize](store.engine.clock.now_ms())
+        self.local()?.run(task)
     }
 
     /// Returns the result of recovery when the store was opened.
     #[must_use]
     pub fn recovery(&self) -> &Recovery {
         match self.0.first() {
-            Backend::Local(store) => &store.recovery,
-            Backend::Remote(remote) => &remote.recovery,
+            Local(store) => &store.recovery,
+            Remote(remote) => &remote.recovery,
         }
     }
 
@@ -182,8 +176,8 @@ impl Store {
     #[must_use]
     pub fn options(&self) -> &Options {
         match self.0.first().current() {
-            Backend::Local(store) => &store.options,
-            Backend::Remote(remote) => &remote.options,
+            Local(store) => &store.options,
+            Remote(remote) => &remote.options,
         }
     }
 
@@ -201,9 +195,71 @@ impl Store {
     /// nevertheless, and the next open recovers it.
     pub fn close(&self) -> Result<()> {
         match self.0.close() {
-            Some(Backend::Local(store)) => store.close(),
-            Some(Backend::Remote(remote)) => remote.close(),
+            Some(Local(store)) => store.close(),
+            Some(Remote(remote)) => remote.close(),
             None => Ok(()),
         }
+    }
+
+    /// Deletes the store at `root`: its segments, consume queues, indexes and metadata, in all
+    /// directories that `options` name or the store has registered.
+    ///
+    /// Other files are kept, and so are the directories that contain them. RocketMQ's `config`
+    /// directory is kept too. If the deletion is interrupted, call this again to finish it.
+    ///
+    /// # Errors
+    /// - `Invalid`: no store exists at `root`.
+    /// - `Locked`: the store is open.
+    /// - `Offline`: a directory is offline, so its segments cannot be deleted.
+    /// - `Foreign`: `root` is a copy of a store, and a directory belongs to the original.
+    /// - `Io`: a file cannot be deleted.
+    pub fn destroy(root: impl AsRef<Path>, options: &Options) -> Result<()> {
+        Self::destroy_on(Arc::new(OsDisk::new()), root, options)
+    }
+
+    /// Like [`Store::destroy`], with the given disk in place of the operating system's.
+    ///
+    /// # Errors
+    /// As [`Store::destroy`].
+    pub fn destroy_on(
+        disk: Arc<dyn Disk>,
+        root: impl AsRef<Path>,
+        options: &Options,
+    ) -> Result<()> {
+        destroy(disk.as_ref(), root.as_ref(), options)
+    }
+
+    /// Truncates the log of the closed store at `root`, so that it ends at `position`. A record
+    /// must begin there. The removed records are saved in `.spanlog/saved` first.
+    ///
+    /// Their positions and queue offsets will be assigned again, and cursors move back. Requires:
+    /// no batch holds one of these records, and no process reads the store. The indexes are
+    /// rebuilt, which reads the whole log. After an interruption, call this again.
+    ///
+    /// # Errors
+    /// `Invalid` if no record begins at `position`; otherwise as [`Store::open`].
+    pub fn truncate_to(
+        root: impl AsRef<Path>,
+        options: &Options,
+        position: Position,
+    ) -> Result<()> {
+        Self::truncate_on(Arc::new(OsDisk::new()), root, options, position)
+    }
+
+    /// Like [`Store::truncate_to`], with the given disk in place of the operating system's.
+    ///
+    /// # Errors
+    /// As [`Store::truncate_to`].
+    pub fn truncate_on(
+        disk: Arc<dyn Disk>,
+        root: impl AsRef<Path>,
+        options: &Options,
+        position: Position,
+    ) -> Result<()> {
+        let options = options.clone().create(false).read_only(false).deliver(false);
+        // Without them, the role of the store stays as it is.
+        let options = options.peer_listen(None).peers(Vec::new()).master(None).min_followers(0);
+        let (clock, rewind) = (Arc::new(Clock::system()), Some(Rewind::Truncate(position)));
+        LocalStore::recover(&disk, &clock, root.as_ref(), &options, rewind)?.close()
     }
 }

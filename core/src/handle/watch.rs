@@ -4,12 +4,14 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::Watcher;
 
-use crate::ipc::{Backend, Client, Handle, PerProcess, Service, WaitTime, decode, encode, local};
+use crate::handle::backend::Backend::{self, Local, Remote};
+use crate::handle::per_process::PerProcess;
+use crate::sharing::{Client, Handle, WatchRequest};
 
 /// Waits for new messages.
 ///
@@ -38,21 +40,14 @@ pub struct Watch(PerProcess<WatchBackend>);
 
 pub type WatchBackend = Backend<(Watcher, Arc<EventFd>), Arc<Handle>>;
 
-/// What a client of a shared store asks of its watch.
-#[derive(Serialize, Deserialize)]
-enum WatchRequest {
-    Wait(WaitTime),
-    Clear,
-}
-
 impl WatchBackend {
     pub fn local(watch: Watcher) -> Result<Self> {
-        Ok(Self::Local((watch, Arc::new(EventFd::new()?))))
+        Ok(Local((watch, Arc::new(EventFd::new()?))))
     }
 
     /// Creates a watch in the owner of a shared store.
     pub fn remote(client: &Arc<Client>, request: &impl Serialize) -> Result<Self> {
-        Handle::with_event(client, request).map(Self::Remote)
+        Handle::with_event(client, request).map(Remote)
     }
 }
 
@@ -76,8 +71,10 @@ impl Watch {
     /// `Closed` if the store was closed, or is closed during the wait. In a store opened read-only
     /// also the errors of [`Store::refresh`](crate::Store::refresh).
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
-        let (watch, _) = local!(self.0.get(), |handle| handle.wait(timeout, WatchRequest::Wait));
-        watch.wait(timeout)
+        match self.0.get()? {
+            Local((watch, _)) => watch.wait(timeout),
+            Remote(handle) => handle.wait(timeout, WatchRequest::Wait),
+        }
     }
 
     /// Returns a descriptor for `poll` or `epoll`. It is readable while the watch is
@@ -93,8 +90,13 @@ impl Watch {
     /// # Errors
     /// `Io` if the operating system cannot create the thread.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
-        let (watch, event) = local!(self.0.get(), |handle| handle.event_fd());
-        watch.signal(event).map(|()| event.descriptor())
+        match self.0.get()? {
+            Local((watch, event)) => {
+                watch.signal(event)?;
+                Ok(event.descriptor())
+            }
+            Remote(handle) => handle.event_fd(),
+        }
     }
 
     /// Marks everything up to now as seen. The watch is ready again when there is more.
@@ -102,25 +104,16 @@ impl Watch {
     /// # Errors
     /// In a shared store, the errors of a call to the owner: see [`Store`](crate::Store).
     pub fn clear(&self) -> Result<()> {
-        let (watch, _) = local!(self.0.get(), |handle| {
-            handle.send_event()?;
-            handle.call(&WatchRequest::Clear)
-        });
-        watch.clear();
-        Ok(())
-    }
-}
-
-impl Service for Watcher {
-    fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
-        match decode(request)? {
-            WatchRequest::Wait(timeout) => encode(&self.wait(timeout.granted())?),
-            WatchRequest::Clear => encode(&self.clear()),
+        match self.0.get()? {
+            Local((watch, _)) => {
+                watch.clear();
+                Ok(())
+            }
+            Remote(handle) => {
+                handle.send_event()?;
+                handle.call(&WatchRequest::Clear)
+            }
         }
-    }
-
-    fn set_event(&self, event: EventFd) -> Result<()> {
-        self.signal(&Arc::new(event))
     }
 }
 
@@ -129,12 +122,12 @@ impl Service for Watcher {
 impl AsFd for Watch {
     fn as_fd(&self) -> BorrowedFd<'_> {
         let (watch, event) = match self.0.get() {
-            Ok(Backend::Local(local)) => local,
-            Ok(Backend::Remote(handle)) => return handle.as_fd(),
+            Ok(Local(local)) => local,
+            Ok(Remote(handle)) => return handle.as_fd(),
             // The caller gets this error from its next call.
             Err(_) => match self.0.first() {
-                Backend::Local((_, event)) => return event.descriptor(),
-                Backend::Remote(handle) => return handle.descriptor(),
+                Local((_, event)) => return event.descriptor(),
+                Remote(handle) => return handle.descriptor(),
             },
         };
         if let Err(error) = watch.signal(event) {

@@ -10,13 +10,14 @@ use spanlog_engine::base::sync::{Mutex, RwLock};
 use spanlog_engine::disk::{EventFd, Lock, descriptor_limit};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::ipc::wire::{CALL, CLOSE, EVENT, Frame, OPEN, ROOT, VALUE, VERSION, decode};
+use crate::encoding::decode;
+use crate::sharing::wire::{CALL, CLOSE, EVENT, Frame, OPEN, ROOT, VALUE, VERSION};
 
 /// Limit on the open handles of one client.
 const MAX_HANDLES: usize = 1 << 16;
 
 /// An object of the owner that clients call. A request that waits for an event has a
-/// [`WaitTime`](crate::ipc::WaitTime).
+/// [`WaitTime`](crate::sharing::WaitTime).
 pub trait Service: Any + Debug + Send + Sync {
     /// Executes an encoded request and returns the encoded result.
     fn call(&self, _request: &[u8]) -> Result<Vec<u8>> {

@@ -11,8 +11,9 @@ use serde::de::DeserializeOwned;
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::{ErrorKind, Result};
 
-use crate::ipc::wire::{CALL, CLOSE, EVENT, Frame, OPEN};
-use crate::ipc::{Client, TimedMutex, WaitTime, decode, encode};
+use crate::encoding::{decode, encode};
+use crate::sharing::wire::{CALL, CLOSE, EVENT, Frame, OPEN};
+use crate::sharing::{Client, TimedMutex, WaitTime};
 
 /// Tells a new owner about the state of a handle.
 pub type Restore = Box<dyn Fn(&Handle) -> Result<()> + Send + Sync>;
@@ -31,7 +32,7 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Opens an object with [`Service::open_handle`](crate::ipc::Service::open_handle).
+    /// Opens an object with [`Service::open_handle`](crate::sharing::Service::open_handle).
     pub fn open(
         client: &Arc<Client>,
         request: &impl Serialize,

@@ -18,9 +18,9 @@ use spanlog_engine::disk::{Deadline, Disk, EventFd, OsDisk, descriptor_limit};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{private_dir, socket_path};
 
-use crate::ipc::server::{Server, Session};
-use crate::ipc::socket::{KeepWaiting, Listener, Socket};
-use crate::ipc::wire::{CLOSE, Frame, Incoming};
+use crate::sharing::server::{Server, Session};
+use crate::sharing::socket::{KeepWaiting, Listener, Socket};
+use crate::sharing::wire::{CLOSE, Frame, Incoming};
 
 /// Limit on the connections of all clients, unless the process has few descriptors.
 const MAX_CONNECTIONS: usize = 4096;

@@ -6,31 +6,30 @@ use std::time::Duration;
 use spanlog_engine::Engine;
 use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::condition::WaitTarget;
 use spanlog_engine::error::{ErrorKind, Result};
 
-use crate::cursor::{Member, OpenRequest};
+use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
-use crate::ipc::{Service, client_limits, decode, encode, serve_space};
-use crate::operations::dispatch;
-use crate::store::remote::{SentMessage, unique_id};
-use crate::store::{LocalStore, Request, Store};
+use crate::options::Options;
+use crate::sharing::cursor::OpenRequest;
+use crate::sharing::store::{Request, SentMessage, unique_id};
+use crate::sharing::{Service, client_limits, serve_space};
+use crate::store::LocalStore;
 
 /// Room in a request for anything but messages, such as a value of the state, in bytes.
 const MAX_ARGUMENT_BYTES: u64 = 16 << 20;
 
-impl Service for Store {
+impl Service for LocalStore {
     fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
-        let options = self.options();
+        let options = &self.options;
         match decode(request)? {
             Request::Describe => {
-                let crate::options::Options { segment_size, queue_file_size, durability, .. } =
-                    options;
+                let Options { segment_size, queue_file_size, durability, .. } = options;
                 let waits = options.min_followers > 0;
                 let time = if waits { options.replication_timeout } else { Duration::ZERO };
-                encode(&(self.recovery(), segment_size, queue_file_size, durability, time))
+                encode(&(&self.recovery, segment_size, queue_file_size, durability, time))
             }
-            Request::End => encode(&self.local()?.engine.log.visible().end()),
+            Request::End => encode(&self.engine.log.visible().end()),
             Request::Append { messages, durable, repeated } => {
                 encode(&self.append_once(&messages, durable, repeated)?)
             }
@@ -58,37 +57,36 @@ impl Service for Store {
                 encode(&self.wait_appended(after, time.granted())?)
             }
             Request::WaitSpace(timeout) => encode(&self.wait_space(timeout.granted())?),
-            Request::Operation(name, arguments) => dispatch(self.local()?, name, arguments.0),
+            Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }
 
     fn max_request_bytes(&self) -> u64 {
         // The messages of a batch must fit into one segment.
-        self.options().segment_size + MAX_ARGUMENT_BYTES
+        self.options.segment_size + MAX_ARGUMENT_BYTES
     }
 
     fn open_handle(&self, request: &[u8]) -> Result<Arc<dyn Service>> {
-        let store = self.local()?;
-        let LocalStore { engine, cursors, .. } = store;
+        let LocalStore { engine, cursors, .. } = self;
         Ok(match decode(request)? {
             OpenRequest::Cursor(topic, name, options, None) => {
-                Arc::new(Member::open(cursors, name, topic, options)?)
+                Arc::new(self.cursor(name, topic, options)?)
             }
             OpenRequest::Cursor(topic, name, mut options, Some(text)) => {
                 options.condition = Some(PropertyFilter::parse(&text)?);
-                Arc::new(Member::open(cursors, name, topic, options)?)
+                Arc::new(self.cursor(name, topic, options)?)
             }
             OpenRequest::WatchCursor(topic, name) => {
                 Arc::new(cursors.registry.get(topic, name)?.watch(engine)?)
             }
-            OpenRequest::Watch(topic, queue) => Arc::new(store.watch(topic, queue)?),
+            OpenRequest::Watch(topic, queue) => Arc::new(self.watch(topic, queue)?),
             OpenRequest::Space => serve_space(&engine.directories.space),
-            OpenRequest::WatchAppended => Arc::new(store.watch_for(WaitTarget::Tail)?),
+            OpenRequest::WatchAppended => Arc::new(self.watch_appended()?),
         })
     }
 
     fn create_file(&self, create: &mut dyn FnMut() -> Result<()>) -> Result<()> {
-        self.local()?.engine.directories.write_with_reserve(create)
+        self.engine.directories.write_with_reserve(create)
     }
 
     fn shut_down(&self) -> Result<()> {
@@ -96,10 +94,10 @@ impl Service for Store {
     }
 }
 
-impl Store {
+impl LocalStore {
     /// Waits until the records of an earlier owner are as safe as an append would have made them.
     fn confirm(&self) -> Result<()> {
-        let LocalStore { engine, acks, .. } = self.local()?;
+        let LocalStore { engine, acks, .. } = self;
         let end = engine.log.appended();
         self.flush()?;
         // This process may lack the options with which the earlier owner waited for followers.
@@ -115,18 +113,18 @@ impl Store {
         repeated: Option<Position>,
     ) -> Result<Receipt> {
         if let Some(from) = repeated
-            && let Some(receipt) = find_appended(&self.local()?.engine, sent, from)?
+            && let Some(receipt) = find_appended(&self.engine, sent, from)?
         {
             return self.confirm().map(|()| receipt);
         }
         let messages: Vec<_> = sent.iter().map(SentMessage::message).collect();
-        if durable { self.append_batch_durable(&messages) } else { self.append_batch(&messages) }
+        self.append(&messages, durable)
     }
 
     fn prepare_once(&self, sent: &SentMessage<'_>, repeated: Option<Position>) -> Result<String> {
         let message = sent.message();
         if let Some((from, id)) = repeated.zip(unique_id(message.properties))
-            && find_appended(&self.local()?.engine, std::slice::from_ref(sent), from)?.is_some()
+            && find_appended(&self.engine, std::slice::from_ref(sent), from)?.is_some()
         {
             return self.confirm().map(|()| id.to_owned());
         }
@@ -138,7 +136,7 @@ impl Store {
         let outcome = if commits { self.commit(id) } else { self.rollback(id) };
         let is_unknown = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Invalid);
         let Some(from) = repeated.filter(|_| is_unknown) else { return outcome };
-        let (log, mut is_committed) = (&self.local()?.engine.log, false);
+        let (log, mut is_committed) = (&self.engine.log, false);
         log.walk(from..log.visible().end(), &mut |view| {
             is_committed |= view.is_commit() && view.unique_id() == Some(id);
         })?;

@@ -1,24 +1,21 @@
-//! The public handle of a reader.
+//! [`QueueReader`], the handle of a reader of a record queue.
 
 use std::fmt;
 use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
-
-#[cfg(doc)]
-use crate::error::{Error, ErrorKind};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::Result;
+#[cfg(doc)]
+use spanlog_engine::error::{Error, ErrorKind};
 
-use crate::ipc::{Backend, PerProcess, local};
-use crate::queue::batch::{QueueBatch, QueueRecord};
-use crate::queue::lease::ReaderRequest;
-use crate::queue::local_reader::LocalReader;
-use crate::queue::remote::RemoteReader;
-use crate::queue::report::ReaderStat;
+use crate::handle::backend::Backend::{self, Local, Remote};
+use crate::handle::per_process::PerProcess;
+use crate::queue::{LocalReader, QueueBatch, QueueRecord, ReaderStat};
+use crate::sharing::{ReaderRequest, RemoteReader};
 
 /// A named reader of a [`Queue`](crate::Queue). It pops records in the order in which they were
 /// pushed.
@@ -48,8 +45,8 @@ impl QueueReader {
     #[must_use]
     pub fn name(&self) -> &str {
         match self.0.first() {
-            Backend::Local(reader) => reader.name(),
-            Backend::Remote(remote) => &remote.name,
+            Local(reader) => reader.name(),
+            Remote(remote) => &remote.name,
         }
     }
 
@@ -105,8 +102,8 @@ impl QueueReader {
         batch.clear();
         let mut pop = || self.take_or_wait(batch, max_records, max_bytes, timeout);
         match self.0.get()? {
-            Backend::Local(_) => pop(),
-            Backend::Remote(remote) => remote.handle.client.within(timeout, pop),
+            Local(_) => pop(),
+            Remote(remote) => remote.handle.client.within(timeout, pop),
         }
     }
 
@@ -151,7 +148,10 @@ impl QueueReader {
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the commit cannot be saved. It is effective until
     ///   the queue is reopened.
     pub fn commit(&self, end: Position) -> Result<()> {
-        local!(self.0.get(), |remote| remote.commit(end)).commit(end)
+        match self.0.get()? {
+            Local(reader) => reader.commit(end),
+            Remote(remote) => remote.commit(end),
+        }
     }
 
     /// Moves back to the first uncommitted record. If records from there on were dropped, the next
@@ -160,7 +160,10 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn rewind(&self) -> Result<()> {
-        local!(self.0.get(), |remote| remote.rewind()).rewind()
+        match self.0.get()? {
+            Local(reader) => reader.rewind(),
+            Remote(remote) => remote.rewind(),
+        }
     }
 
     /// Returns the reader's positions, and how much it has not popped or committed.
@@ -168,7 +171,10 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn stat(&self) -> Result<ReaderStat> {
-        local!(self.0.get(), ReaderRequest::Stat).stat()
+        match self.0.get()? {
+            Local(reader) => reader.stat(),
+            Remote(remote) => remote.call(ReaderRequest::Stat),
+        }
     }
 
     /// Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
@@ -181,7 +187,10 @@ impl QueueReader {
     /// * [`ErrorKind::Closed`]: the queue was closed or the reader was removed.
     /// * [`ErrorKind::Io`]: a disk operation failed.
     pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
-        local!(self.0.get(), |remote| remote.skip_damaged()).skip_damaged()
+        match self.0.get()? {
+            Local(reader) => reader.skip_damaged(),
+            Remote(remote) => remote.skip_damaged(),
+        }
     }
 
     /// Blocks until there is a record to pop or until `timeout` elapses. Returns true if there is
@@ -191,8 +200,10 @@ impl QueueReader {
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed, even during the
     /// call.
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
-        local!(self.0.get(), |remote| remote.handle.wait(timeout, ReaderRequest::Wait))
-            .wait(timeout)
+        match self.0.get()? {
+            Local(reader) => reader.wait(timeout),
+            Remote(remote) => remote.handle.wait(timeout, ReaderRequest::Wait),
+        }
     }
 
     /// Returns a file descriptor for `poll` or `epoll`. It is readable while there are
@@ -204,7 +215,10 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
-        local!(self.0.get(), |remote| remote.handle.event_fd()).event_fd()
+        match self.0.get()? {
+            Local(reader) => reader.event_fd(),
+            Remote(remote) => remote.handle.event_fd(),
+        }
     }
 
     /// Resets the descriptor of [`QueueReader::event_fd`]. It is readable again once there is a
@@ -213,7 +227,10 @@ impl QueueReader {
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
     pub fn clear_event(&self) -> Result<()> {
-        local!(self.0.get(), |remote| remote.rearm()).rearm()
+        match self.0.get()? {
+            Local(reader) => reader.rearm(),
+            Remote(remote) => remote.rearm(),
+        }
     }
 
     #[inline]
@@ -224,9 +241,10 @@ impl QueueReader {
         max_bytes: u64,
         advance: bool,
     ) -> Result<usize> {
-        let reader =
-            local!(self.0.get(), |remote| remote.take(batch, max_records, max_bytes, advance));
-        reader.take(batch, max_records, max_bytes, advance)
+        match self.0.get()? {
+            Local(reader) => reader.take(batch, max_records, max_bytes, advance),
+            Remote(remote) => remote.take(batch, max_records, max_bytes, advance),
+        }
     }
 }
 
@@ -234,12 +252,12 @@ impl QueueReader {
 impl AsFd for QueueReader {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self.0.get() {
-            Ok(Backend::Local(reader)) => reader.as_fd(),
-            Ok(Backend::Remote(remote)) => remote.handle.as_fd(),
+            Ok(Local(reader)) => reader.as_fd(),
+            Ok(Remote(remote)) => remote.handle.as_fd(),
             // The caller gets this error from its next call.
             Err(_) => match self.0.first() {
-                Backend::Local(reader) => reader.descriptor(),
-                Backend::Remote(remote) => remote.handle.descriptor(),
+                Local(reader) => reader.descriptor(),
+                Remote(remote) => remote.handle.descriptor(),
             },
         }
     }

@@ -1,19 +1,19 @@
-//! [`Cursor`], the public handle of an open cursor.
+//! [`Cursor`], the handle of an open cursor.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::QueueOffset;
-
-use crate::cursor::remote::CursorRequest;
-use crate::cursor::{CursorReport, Delivery, Lag, Member, RemoteCursor, Seek};
 #[cfg(doc)]
-use crate::error::Error;
+use spanlog_engine::error::Error;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::ReadLimits;
 
-use crate::ipc::{Backend, PerProcess, local};
-use crate::watch::{Watch, WatchBackend};
+use crate::cursor::{CursorReport, Delivery, Lag, Member, Seek};
+use crate::handle::backend::Backend::{self, Local, Remote};
+use crate::handle::per_process::PerProcess;
+use crate::handle::watch::{Watch, WatchBackend};
+use crate::sharing::{CursorRequest, RemoteCursor};
 
 /// An open cursor: a named consumer of a topic, whose progress the store saves.
 ///
@@ -48,8 +48,8 @@ impl Cursor {
     #[must_use]
     pub fn name(&self) -> &str {
         match self.0.first() {
-            Backend::Local(member) => member.name(),
-            Backend::Remote(remote) => &remote.name,
+            Local(member) => member.name(),
+            Remote(remote) => &remote.name,
         }
     }
 
@@ -57,8 +57,8 @@ impl Cursor {
     #[must_use]
     pub fn topic(&self) -> &str {
         match self.0.first() {
-            Backend::Local(member) => member.topic(),
-            Backend::Remote(remote) => &remote.topic,
+            Local(member) => member.topic(),
+            Remote(remote) => &remote.topic,
         }
     }
 
@@ -78,7 +78,10 @@ impl Cursor {
     /// wait. If a queue cannot be read and there is nothing else to return, also the errors of
     /// [`Store::read`](crate::Store::read).
     pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
-        local!(self.0.get(), |remote| remote.poll(limits, timeout)).poll(limits, timeout)
+        match self.0.get()? {
+            Local(member) => member.poll(limits, timeout),
+            Remote(remote) => remote.poll(limits, timeout),
+        }
     }
 
     /// Acknowledges a delivered message. The order does not matter, and repeating it has no effect.
@@ -89,8 +92,10 @@ impl Cursor {
     /// `Invalid` if the message was not delivered; `Io` or `Full` if the acknowledgement cannot be
     /// saved: repeat the call; `Closed` if the store was closed.
     pub fn ack(&self, queue: u32, offset: QueueOffset) -> Result<()> {
-        local!(self.0.get(), |remote| remote.change(&CursorRequest::Ack(queue, offset)))
-            .ack(queue, offset)
+        match self.0.get()? {
+            Local(member) => member.ack(queue, offset),
+            Remote(remote) => remote.change(&CursorRequest::Ack(queue, offset)),
+        }
     }
 
     /// Acknowledges all messages of a queue before `end`.
@@ -98,8 +103,10 @@ impl Cursor {
     /// # Errors
     /// As [`Cursor::ack`].
     pub fn ack_up_to(&self, queue: u32, end: QueueOffset) -> Result<()> {
-        local!(self.0.get(), |remote| remote.change(&CursorRequest::AckUpTo(queue, end)))
-            .ack_up_to(queue, end)
+        match self.0.get()? {
+            Local(member) => member.ack_up_to(queue, end),
+            Remote(remote) => remote.change(&CursorRequest::AckUpTo(queue, end)),
+        }
     }
 
     /// Rejects a message that could not be processed (negative acknowledgement). It is delivered
@@ -109,8 +116,10 @@ impl Cursor {
     /// # Errors
     /// As [`Cursor::ack`], and `Invalid` if the message was acknowledged.
     pub fn nack(&self, queue: u32, offset: QueueOffset, delay: Duration) -> Result<()> {
-        local!(self.0.get(), |remote| remote.change(&CursorRequest::Nack(queue, offset, delay)))
-            .nack(queue, offset, delay)
+        match self.0.get()? {
+            Local(member) => member.nack(queue, offset, delay),
+            Remote(remote) => remote.change(&CursorRequest::Nack(queue, offset, delay)),
+        }
     }
 
     /// Extends the time for processing a message: it is delivered again `time` from now, unless it
@@ -120,8 +129,10 @@ impl Cursor {
     /// # Errors
     /// As [`Cursor::nack`].
     pub fn extend(&self, queue: u32, offset: QueueOffset, time: Duration) -> Result<()> {
-        local!(self.0.get(), |remote| remote.change(&CursorRequest::Extend(queue, offset, time)))
-            .extend(queue, offset, time)
+        match self.0.get()? {
+            Local(member) => member.extend(queue, offset, time),
+            Remote(remote) => remote.change(&CursorRequest::Extend(queue, offset, time)),
+        }
     }
 
     /// Moves a delivered message to the topic `%DLQ%NAME` now, and acknowledges it. NAME is the
@@ -133,8 +144,10 @@ impl Cursor {
     /// As [`Cursor::ack`], [`Store::read`](crate::Store::read) and
     /// [`Store::append`](crate::Store::append), which fails if `%DLQ%NAME` is not a valid topic.
     pub fn dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
-        local!(self.0.get(), |remote| remote.change(&CursorRequest::DeadLetter(queue, offset)))
-            .dead_letter(queue, offset)
+        match self.0.get()? {
+            Local(member) => member.dead_letter(queue, offset),
+            Remote(remote) => remote.change(&CursorRequest::DeadLetter(queue, offset)),
+        }
     }
 
     /// Makes everything that the cursors of this store have saved survive a power failure, with one
@@ -144,7 +157,10 @@ impl Cursor {
     /// `Io` or `Full` if the changes cannot be saved: the call may be repeated. `Closed` if the
     /// store was closed.
     pub fn commit(&self) -> Result<()> {
-        local!(self.0.get(), CursorRequest::Commit).commit()
+        match self.0.get()? {
+            Local(member) => member.commit(),
+            Remote(remote) => remote.call(CursorRequest::Commit),
+        }
     }
 
     /// Moves the cursor. Messages that were delivered and not acknowledged are no longer pending.
@@ -159,7 +175,10 @@ impl Cursor {
     /// With [`Seek::Time`] also the errors of [`Store::offset_at`](crate::Store::offset_at). After
     /// an error the cursor has not moved.
     pub fn seek(&self, seek: Seek) -> Result<()> {
-        local!(self.0.get(), |remote| remote.change(&CursorRequest::Seek(seek))).seek(seek)
+        match self.0.get()? {
+            Local(member) => member.seek(seek),
+            Remote(remote) => remote.change(&CursorRequest::Seek(seek)),
+        }
     }
 
     /// Returns the cursor's lag. It includes all messages appended before the call.
@@ -176,7 +195,10 @@ impl Cursor {
     /// # Errors
     /// As [`Cursor::lag`].
     pub fn report(&self) -> Result<CursorReport> {
-        local!(self.0.get(), CursorRequest::Report).report()
+        match self.0.get()? {
+            Local(member) => member.report(),
+            Remote(remote) => remote.call(CursorRequest::Report),
+        }
     }
 
     /// Creates a watch for new messages of the topic, and for calls that unblock a queue or make a
@@ -186,8 +208,8 @@ impl Cursor {
     /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
     pub fn watch(&self) -> Result<Watch> {
         Watch::open(&self.0, |cursor| match cursor {
-            Backend::Local(member) => WatchBackend::local(member.watch()?),
-            Backend::Remote(remote) => remote.watch(),
+            Local(member) => WatchBackend::local(member.watch()?),
+            Remote(remote) => remote.watch().map(Remote),
         })
     }
 
@@ -198,7 +220,10 @@ impl Cursor {
     /// # Errors
     /// In a shared store, the errors of a call to the owner: see [`Store`](crate::Store).
     pub fn next_due_ms(&self) -> Result<Option<i64>> {
-        Ok(local!(self.0.get(), CursorRequest::NextDue).next_due_ms())
+        match self.0.get()? {
+            Local(member) => Ok(member.next_due_ms()),
+            Remote(remote) => remote.call(CursorRequest::NextDue),
+        }
     }
 
     /// Commits and closes the cursor, which can then be opened again. If the store is already
@@ -208,8 +233,8 @@ impl Cursor {
     /// `Io` or `Full` if the commit fails. The cursor is closed nevertheless.
     pub fn close(self) -> Result<()> {
         match self.0.close() {
-            Some(Backend::Local(member)) => member.release(),
-            Some(Backend::Remote(remote)) => remote.handle.close(),
+            Some(Local(member)) => member.release(),
+            Some(Remote(remote)) => remote.handle.close(),
             None => Ok(()),
         }
     }

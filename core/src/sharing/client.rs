@@ -19,12 +19,13 @@ use spanlog_engine::disk::{Deadline, Disk, Lock, OsDisk, is_denied, random_numbe
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{private_dir, socket_path};
 
-use crate::ipc::connections::Connections;
-use crate::ipc::server::{Server, Session};
-use crate::ipc::socket::Socket;
-use crate::ipc::timer::{GRACE, TimedGuard, TimedMutex, Timer, is_nested, with_timeout};
-use crate::ipc::wire::{CALL, CLOSE, Frame, HELLO, ROOT, VERSION, WaitTime};
-use crate::ipc::{Handle, Service, decode, encode};
+use crate::encoding::{decode, encode};
+use crate::sharing::connections::Connections;
+use crate::sharing::server::{Server, Session};
+use crate::sharing::socket::Socket;
+use crate::sharing::timer::{GRACE, TimedGuard, TimedMutex, Timer, is_nested, with_timeout};
+use crate::sharing::wire::{CALL, CLOSE, Frame, HELLO, ROOT, VERSION, WaitTime};
+use crate::sharing::{Handle, Service};
 
 /// How long a store may be locked without having an owner. A killed owner releases its locks one by
 /// one, which at first looks like a process that does not share the store.

@@ -8,7 +8,7 @@ use spanlog_engine::directory::SpaceSignal;
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::Result;
 
-use crate::ipc::{Client, Handle, Service};
+use crate::sharing::{Client, Handle, Service};
 
 /// Returns the descriptor of the handle in `cell`, which `request` opens on first use.
 pub fn space_fd<'a>(

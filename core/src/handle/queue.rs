@@ -1,26 +1,30 @@
-//! The public handle of a record queue.
+//! [`Queue`], the handle of a record queue.
 
+use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use spanlog_engine::background::{Next, Workers};
+use spanlog_engine::background::Next;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::disk::{Clock, Disk, Lock, OsDisk};
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::disk::{Clock, Disk, OsDisk};
+use spanlog_engine::error::Result;
+#[cfg(doc)]
+use spanlog_engine::error::{Error, ErrorKind};
 use spanlog_engine::layout::with_remedy;
 
-use crate::ipc::{Backend, PerProcess, is_interruptible, local};
-use crate::queue::batch::{QueueBatch, QueueRecord};
-use crate::queue::local_reader::LocalReader;
-use crate::queue::open::QueueRecovery;
-use crate::queue::options::{OnFull, QueueOptions};
-use crate::queue::reader::QueueReader;
-use crate::queue::record_queue::RecordQueue;
-use crate::queue::remote::{QueueRequest, RemoteQueue};
-use crate::queue::{open, remote};
+use crate::handle::backend::Backend::{self, Local, Remote};
+use crate::handle::per_process::PerProcess;
+use crate::handle::reader::QueueReader;
+use crate::queue::{
+    LocalQueue, OnFull, QueueBatch, QueueOptions, QueueRecord, QueueRecovery, QueueStat, find_root,
+    has_threads,
+};
+use crate::sharing::{
+    QueueRequest, RemoteQueue, ask_owner, is_interruptible, push_briefly, repeat_push,
+    with_long_call,
+};
+use crate::verify::VerificationReport;
 
 /// Name of the reader that the methods of [`Queue`] use.
 const DEFAULT_READER: &str = "default";
@@ -54,23 +58,14 @@ const DEFAULT_READER: &str = "default";
 /// ```
 #[derive(Debug)]
 pub struct Queue {
-    pub(super) inner: Arc<PerProcess<QueueBackend>>,
-    pub(super) root: PathBuf,
-    pub(super) recovery: QueueRecovery,
+    inner: Arc<PerProcess<QueueBackend>>,
+    root: PathBuf,
+    recovery: QueueRecovery,
     /// Set if the handle is read-only and shared. It then asks the owner for statistics.
-    pub(super) owner_timeout: Option<Duration>,
+    owner_timeout: Option<Duration>,
 }
 
-pub(super) type QueueBackend = Backend<LocalQueue, RemoteQueue>;
-
-/// A queue whose files this process has open.
-#[derive(Debug)]
-pub(super) struct LocalQueue {
-    pub queue: Arc<RecordQueue>,
-    /// Locked while a caller runs the background work.
-    pub workers: Mutex<Workers>,
-    pub lock: Mutex<Option<Lock>>,
-}
+type QueueBackend = Backend<LocalQueue, RemoteQueue>;
 
 impl Queue {
     /// Opens the queue at `root`. Creates it if it does not exist, unless [`QueueOptions::create`]
@@ -101,39 +96,55 @@ impl Queue {
         root: impl AsRef<Path>,
         options: QueueOptions,
     ) -> Result<Self> {
-        let opened = match options.shared {
-            _ if options.read_only => open::open_read_only(&disk, &clock, root.as_ref(), options),
-            true => remote::open(disk, clock, root.as_ref(), options),
-            false => open::open(disk, clock, root.as_ref(), options),
+        let root = root.as_ref();
+        if options.shared && !options.read_only {
+            return Self::open_shared(disk, clock, root, options).map_err(with_remedy);
+        }
+        let owner_timeout = options.shared.then_some(options.owner_timeout);
+        let local = LocalQueue::open(disk, clock, root, options).map_err(with_remedy)?;
+        Ok(Self {
+            root: local.queue.root.clone(),
+            recovery: local.recovery.clone(),
+            inner: Arc::new(PerProcess::new(Local(local))),
+            owner_timeout,
+        })
+    }
+
+    fn open_shared(
+        disk: Arc<dyn Disk>,
+        clock: Arc<Clock>,
+        root: &Path,
+        mut options: QueueOptions,
+    ) -> Result<Self> {
+        let root = find_root(disk.as_ref(), root, &mut options)?;
+        let remote = RemoteQueue::open(&disk, &clock, &root, &options, false)?;
+        let recovery = remote.call(QueueRequest::Recovery)?;
+        let reopen = {
+            let root = root.clone();
+            move || RemoteQueue::open(&disk, &clock, &root, &options, true).map(Remote)
         };
-        opened.map_err(with_remedy)
+        let inner = Arc::new(PerProcess::shared(Remote(remote), reopen));
+        Ok(Self { inner, root, recovery, owner_timeout: None })
     }
 
     /// Returns the implementation for this process. That of a shared queue is local once this
     /// handle is the owner.
     #[inline]
-    pub(super) fn backend(&self) -> Result<Backend<&Arc<RecordQueue>, &RemoteQueue>> {
+    fn backend(&self) -> Result<Backend<&LocalQueue, &RemoteQueue>> {
         Ok(match self.inner.get()? {
-            Backend::Local(local) => Backend::Local(&local.queue),
-            Backend::Remote(remote) => match remote.client.owned::<Self>() {
-                Some(owned) => Backend::Local(owned.local()?),
-                None => Backend::Remote(remote),
-            },
+            Local(local) => Local(local),
+            Remote(remote) => remote.client.owned().map_or(Remote(remote), Local),
         })
-    }
-
-    /// Returns the implementation of a queue that is not shared, or that an owner serves.
-    pub(super) fn local(&self) -> Result<&Arc<RecordQueue>> {
-        let text = "the operation is not available in a shared queue";
-        let unavailable = || Error::new(ErrorKind::Invalid, text).at(self.root());
-        Ok(&local!(self.inner.get(), |_| Err(unavailable())).queue)
     }
 
     #[inline]
     fn push_slices(&self, payloads: &[&[u8]]) -> Result<Position> {
-        let queue = local!(self.backend(), |remote| remote.push(payloads));
+        let queue = match self.backend()? {
+            Local(local) => &local.queue,
+            Remote(remote) => return remote.push(payloads),
+        };
         if matches!(queue.options.on_full, OnFull::Block(_)) && is_interruptible() {
-            return remote::repeat_push(|waited| queue.push_briefly(payloads, waited));
+            return repeat_push(|waited| push_briefly(queue, payloads, waited));
         }
         queue.push(payloads, Duration::MAX)
     }
@@ -180,18 +191,16 @@ impl Queue {
     /// * [`ErrorKind::Closed`]: the queue was closed.
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the new reader cannot be saved.
     pub fn reader(&self, name: &str) -> Result<QueueReader> {
+        if let Local(local) = self.inner.get()? {
+            return Ok(QueueReader(PerProcess::new(Local(local.reader(name)?))));
+        }
         // The owner of a shared queue leases records like any client.
-        let Backend::Local(LocalQueue { queue, .. }) = self.inner.get()? else {
-            let name = name.to_owned();
-            let open = move |queue: &QueueBackend| match queue {
-                Backend::Remote(remote) => remote.reader(&name).map(Backend::Remote),
-                Backend::Local(_) => unreachable!("the queue is shared in every process"),
-            };
-            return self.inner.open_dependent(open).map(QueueReader);
+        let name = name.to_owned();
+        let open = move |queue: &QueueBackend| match queue {
+            Remote(remote) => remote.reader(&name).map(Remote),
+            Local(_) => unreachable!("the queue is shared in every process"),
         };
-        queue.check_open()?;
-        let reader = LocalReader::new(queue, queue.reader(name)?);
-        Ok(QueueReader(PerProcess::new(Backend::Local(reader))))
+        self.inner.open_dependent(open).map(QueueReader)
     }
 
     /// Removes a reader, so that the queue no longer keeps records for it. Its handles fail with
@@ -203,9 +212,10 @@ impl Queue {
     /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the removal cannot be saved. The reader exists
     ///   again once the queue is reopened.
     pub fn remove_reader(&self, name: &str) -> Result<()> {
-        let queue = local!(self.backend(), QueueRequest::RemoveReader(name));
-        queue.check_open()?;
-        queue.remove_reader(name)
+        match self.backend()? {
+            Local(local) => local.remove_reader(name),
+            Remote(remote) => remote.call(QueueRequest::RemoveReader(name)),
+        }
     }
 
     /// Pops the next record of the reader `default`: see [`QueueReader::pop`].
@@ -239,13 +249,10 @@ impl Queue {
         if self.stat()?.readers.iter().any(|reader| reader.name == DEFAULT_READER) {
             return self.reader(DEFAULT_READER)?.peek();
         }
-        self.peek_oldest()
-    }
-
-    pub(super) fn peek_oldest(&self) -> Result<Option<QueueRecord>> {
-        let queue = local!(self.backend(), QueueRequest::PeekOldest);
-        queue.check_open()?;
-        queue.peek_oldest()
+        match self.backend()? {
+            Local(local) => local.peek_oldest(),
+            Remote(remote) => remote.call(QueueRequest::PeekOldest),
+        }
     }
 
     /// Commits all records up to `end` for the reader `default`: see [`QueueReader::commit`].
@@ -274,9 +281,69 @@ impl Queue {
     /// * [`ErrorKind::Poisoned`]: an earlier flush failed.
     /// * [`ErrorKind::Closed`]: the queue was closed.
     pub fn flush(&self) -> Result<()> {
-        let queue = local!(self.backend(), QueueRequest::Flush);
-        queue.check_open()?;
-        queue.persist()
+        match self.backend()? {
+            Local(local) => local.flush(),
+            Remote(remote) => remote.call(QueueRequest::Flush),
+        }
+    }
+
+    /// Waits until there is space for the pushes that failed with `Full`. Returns false if
+    /// `timeout` elapsed, and true at once if no push has failed.
+    ///
+    /// The space is not reserved, so the next push may fail again. In a queue without background
+    /// threads, [`Queue::run`] finds it.
+    ///
+    /// # Errors
+    /// `Closed` if the queue was closed, or is closed during the wait.
+    pub fn wait_space(&self, timeout: Duration) -> Result<bool> {
+        match self.backend()? {
+            Local(local) => local.wait_space(timeout),
+            Remote(remote) => remote.client.wait(timeout, QueueRequest::WaitSpace),
+        }
+    }
+
+    /// Returns a descriptor for `poll` or `epoll` that is readable whenever [`Queue::wait_space`]
+    /// would not wait. The queue owns it: do not read, write or close it.
+    ///
+    /// # Errors
+    /// `Closed` if the queue was closed; `Io` if the operating system cannot create the descriptor.
+    pub fn space_fd(&self) -> Result<BorrowedFd<'_>> {
+        match self.inner.get()? {
+            Local(local) => local.space_fd(),
+            Remote(remote) => remote.space_fd(),
+        }
+    }
+
+    /// Returns statistics of the queue and its readers. A queue opened with `read_only` and
+    /// `shared` asks the owner, if there is one.
+    ///
+    /// # Errors
+    /// In a shared queue, the errors of a call to the owner: see [`Store`](crate::Store).
+    pub fn stat(&self) -> Result<QueueStat> {
+        let local = match self.backend()? {
+            Local(local) => local,
+            Remote(remote) => return remote.call(QueueRequest::Stat),
+        };
+        if let Some(timeout) = self.owner_timeout
+            && let Some(stat) = ask_owner(self.root(), "queue", timeout, &QueueRequest::Stat)?
+        {
+            return Ok(stat);
+        }
+        Ok(local.stat())
+    }
+
+    /// Reads and checks all records kept. This changes nothing, but can take long. Ranges without
+    /// valid records are findings of the report, not an error.
+    ///
+    /// # Errors
+    /// * [`ErrorKind::Full`](crate::ErrorKind::Full): batches and records in use hold all mappings.
+    /// * [`ErrorKind::Closed`](crate::ErrorKind::Closed): the queue was closed.
+    /// * [`ErrorKind::Io`](crate::ErrorKind::Io): a disk operation failed.
+    pub fn verify(&self) -> Result<VerificationReport> {
+        match self.backend()? {
+            Local(local) => local.verify(),
+            Remote(remote) => with_long_call(Duration::MAX, || remote.call(QueueRequest::Verify)),
+        }
     }
 
     /// Returns what [`Queue::open`] found and recovered.
@@ -300,20 +367,9 @@ impl Queue {
     /// * [`ErrorKind::Closed`]: the queue was closed.
     /// * Any error of a flush: see [`Queue::flush`].
     pub fn run(&self) -> Result<Next> {
-        let text = "cannot run the background work: the queue was opened with threads for it";
-        let has_threads = || Error::new(ErrorKind::Invalid, text);
-        let LocalQueue { queue, workers, .. } = local!(self.inner.get(), |_| Err(has_threads()));
-        let _workers = workers.lock();
-        // Checked under the lock: the queue may have been closed while this thread waited.
-        queue.check_open()?;
-        queue.check_writable()?;
-        if queue.options.background {
-            return Err(has_threads());
-        }
-        let next_flush = queue.flush_if_due(queue.clock.now_ms())?;
-        match queue.prepare() {
-            Next::Idle => Ok(next_flush),
-            next => Ok(next),
+        match self.inner.get()? {
+            Local(local) => local.run(),
+            Remote(_) => Err(has_threads()),
         }
     }
 
@@ -330,61 +386,18 @@ impl Queue {
     /// opened.
     pub fn close(&self) -> Result<()> {
         match self.inner.close() {
-            Some(Backend::Local(local)) => local.close(),
-            Some(Backend::Remote(remote)) => remote.close(),
+            Some(Local(local)) => local.close(),
+            Some(Remote(remote)) => remote.close(),
             None => Ok(()),
         }
     }
 }
 
-impl LocalQueue {
-    /// Starts the background threads, if the options ask for them.
-    pub fn start_threads(&self) -> Result<()> {
-        let queue = &self.queue;
-        if !queue.options.background {
-            return Ok(());
-        }
-        let mut workers = self.workers.lock();
-        let own = Arc::clone(queue);
-        let prepare = Box::new(move |_| Ok(own.prepare()));
-        workers.spawn("queue-prepare", &queue.prepare_notifier, prepare)?;
-        let own = Arc::clone(queue);
-        let flush = Box::new(move |now_ms| own.flush_if_due(now_ms));
-        workers.spawn("queue-flush", &queue.flush_notifier, flush)
-    }
-
-    fn close(&self) -> Result<()> {
-        let queue = &self.queue;
-        let mut lock = self.lock.lock();
-        if queue.closed.swap(true, Ordering::AcqRel) {
-            return Ok(());
-        }
-        // Waits for a push that started before the queue was closed.
-        queue.tail.lock().close();
-        queue.readable.close(|reader| reader.raise());
-        queue.space.close(|_| {});
-        queue.directories.space.close();
-        self.workers.lock().stop();
-        queue.preallocated.lock().clear();
-        queue.release_segments();
-        let outcome = match queue.options.read_only {
-            true => Ok(()),
-            false => queue.persist().and_then(|()| queue.sync_meta(true)),
-        };
-        queue.meta.lock().close();
-        // If files that batches still use cannot be replaced by copies, the queue stays locked
-        // until this process exits: another process would overwrite them.
-        queue.ring.close().inspect_err(|_| std::mem::forget(lock.take()))?;
-        drop(queue.directories.close());
-        *lock = None;
-        outcome
-    }
-}
-
-impl Drop for LocalQueue {
-    fn drop(&mut self) {
-        if let Err(error) = self.close() {
-            log::warn!("cannot close the queue cleanly: {error}");
-        }
+#[cfg(test)]
+impl Queue {
+    /// Returns the state of a queue that is not shared.
+    pub(crate) fn local(&self) -> Result<&Arc<crate::queue::RecordQueue>> {
+        let Local(local) = self.inner.get()? else { panic!("the queue is shared") };
+        Ok(&local.queue)
     }
 }

@@ -1,7 +1,4 @@
 //! Cursors of a shared store. For each cursor that a client opens, the owner has a [`Member`].
-//!
-//! The journal does not record which member processes a message. A new owner therefore delays all
-//! such messages for a grace period, in which the clients reclaim theirs, as NFS does with locks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +12,9 @@ use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::ReadLimits;
 
-use crate::cursor::progress::{Pending, Progress};
-use crate::cursor::{CursorOptions, CursorRegistry, Delivery, MAX_PENDING, Member, Seek};
-use crate::ipc::{Client, Handle, Service, TimedMutex, WaitTime, client_limits, decode, encode};
-use crate::watch::WatchBackend;
-
-/// Time for clients to reclaim their messages from a new owner, in milliseconds.
-const GRACE_MS: i64 = 2000;
+use crate::cursor::{CursorOptions, Delivery, MAX_PENDING, Member, Seek};
+use crate::encoding::{decode, encode};
+use crate::sharing::{Client, Handle, Service, TimedMutex, WaitTime, client_limits};
 
 /// A handle that a client opens in the owner of a store. Topics come before names.
 #[derive(Serialize, Deserialize)]
@@ -79,9 +72,9 @@ type Held = TimedMutex<BTreeMap<(u32, QueueOffset), (u32, Deadline)>>;
 /// A cursor of a client.
 #[derive(Debug)]
 pub struct RemoteCursor {
-    pub(super) name: String,
-    pub(super) topic: String,
-    pub(super) handle: Arc<Handle>,
+    pub name: String,
+    pub topic: String,
+    pub handle: Arc<Handle>,
     /// `None` if the cursor keeps leases: the journal has them, so there is nothing to reclaim.
     visibility: Option<Duration>,
     /// Locked during the calls that change it, so that no reclaim misses their results.
@@ -105,11 +98,11 @@ impl RemoteCursor {
         Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, visibility, held })
     }
 
-    pub(super) fn call<T: DeserializeOwned>(&self, request: CursorRequest) -> Result<T> {
+    pub fn call<T: DeserializeOwned>(&self, request: CursorRequest) -> Result<T> {
         self.handle.call(&request)
     }
 
-    pub(super) fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
+    pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
         let deadline = Deadline::after(timeout);
         let delivery = self.handle.client.within(timeout, || {
             loop {
@@ -139,7 +132,7 @@ impl RemoteCursor {
     }
 
     /// Sends a request that changes which messages this client processes.
-    pub(super) fn change(&self, request: &CursorRequest) -> Result<()> {
+    pub fn change(&self, request: &CursorRequest) -> Result<()> {
         let mut held = self.handle.client.lock(&self.held)?;
         self.handle.call::<()>(request)?;
         match *request {
@@ -158,11 +151,8 @@ impl RemoteCursor {
         Ok(())
     }
 
-    pub(super) fn watch(&self) -> Result<WatchBackend> {
-        WatchBackend::remote(
-            &self.handle.client,
-            &OpenRequest::WatchCursor(&self.topic, &self.name),
-        )
+    pub fn watch(&self) -> Result<Arc<Handle>> {
+        Handle::with_event(&self.handle.client, &OpenRequest::WatchCursor(&self.topic, &self.name))
     }
 }
 
@@ -176,7 +166,7 @@ impl Service for Member {
     fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
         match decode(request)? {
             CursorRequest::Poll(limits) => {
-                let seen = self.entry.queues.total(&self.engine.queues);
+                let seen = self.events();
                 encode(&(self.poll(client_limits(limits), Duration::ZERO)?, seen))
             }
             CursorRequest::Wait(seen, time) => {
@@ -199,58 +189,10 @@ impl Service for Member {
     fn withdraw(&self, request: &[u8], result: &[u8]) -> Result<()> {
         let CursorRequest::Poll(_) = decode(request)? else { return Ok(()) };
         let (delivery, _): (Delivery, u64) = decode(result)?;
-        let now_ms = self.engine.clock.now_ms();
-        self.change_deliveries(|queues| {
-            for message in delivery.iter() {
-                if let Some(progress) = queues.get_mut(&message.queue()) {
-                    progress.withdraw(message.queue_offset().get(), message.attempt(), now_ms);
-                }
-            }
-        })
+        self.withdraw_delivery(&delivery)
     }
 
     fn shut_down(&self) -> Result<()> {
         self.release()
-    }
-}
-
-impl Member {
-    fn reclaim(&self, held: Vec<(u32, QueueOffset, u32, Duration)>) -> Result<()> {
-        self.change_deliveries(|queues| {
-            for (queue, offset, attempts, time) in held {
-                let due_ms = self.time_after(time);
-                let member = Some(self.member);
-                if let Some(progress) = queues.get_mut(&queue) {
-                    progress.reclaim(offset.get(), Pending { attempts, due_ms, member });
-                }
-            }
-        })
-    }
-
-    fn change_deliveries(&self, change: impl FnOnce(&mut BTreeMap<u32, Progress>)) -> Result<()> {
-        let mut state = self.entry.state();
-        change(&mut state.queues);
-        let outcome = self.entry.save(&mut state);
-        drop(state);
-        // Some messages may be due sooner now.
-        self.engine.wake_topic(&self.entry.queues);
-        outcome
-    }
-}
-
-impl CursorRegistry {
-    /// Gives the clients of the previous owner time to reclaim the messages that they process.
-    pub fn start_grace_period(&self, now_ms: i64) {
-        for entry in self.all().unwrap_or_default() {
-            let mut state = entry.state();
-            state.update_time(now_ms);
-            for progress in state.queues.values_mut() {
-                progress.start_grace_period(now_ms.saturating_add(GRACE_MS));
-            }
-            // This owner may close before the clients connect, and the next one then expects none.
-            if let Err(error) = entry.save(&mut state) {
-                log::warn!("cannot save the deliveries of cursor {}: {error}", entry.name);
-            }
-        }
     }
 }

@@ -10,13 +10,14 @@
 use std::io;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use spanlog_engine::base::bytes::array;
 use spanlog_engine::disk::EventFd;
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::Result;
 use spanlog_engine::read::ReadLimits;
 
-use crate::ipc::socket::{KeepWaiting, Socket};
+use crate::encoding::{decode, encode};
+use crate::sharing::socket::{KeepWaiting, Socket};
 
 /// The first request of a connection: the client's [`VERSION`], and "store" or "queue".
 pub const HELLO: u8 = 0;
@@ -30,7 +31,7 @@ pub const EVENT: u8 = 3;
 pub const CLOSE: u8 = 4;
 /// Response with a result.
 pub const VALUE: u8 = 5;
-/// Response with an [`Error`].
+/// Response with an error.
 pub const ERROR: u8 = 6;
 /// Response: the handle is not open, because the owner has changed.
 pub const UNKNOWN: u8 = 7;
@@ -162,37 +163,7 @@ impl WaitTime {
     }
 }
 
-/// Bytes that are encoded with one copy. serde would encode a plain slice byte by byte.
-#[derive(Deserialize)]
-pub struct Bytes<'a>(pub &'a [u8]);
-
-impl Serialize for Bytes<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(self.0)
-    }
-}
-
 /// Returns the limits for a read whose records are copied to another process.
 pub fn client_limits(limits: ReadLimits) -> ReadLimits {
     ReadLimits { max_bytes: limits.max_bytes.min(MAX_RESULT_BYTES), ..limits }
-}
-
-/// Encodes a request or a result.
-///
-/// # Errors
-/// `Invalid` if it contains a path that is not UTF-8.
-pub fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
-    postcard::to_extend(value, Vec::with_capacity(512)).map_err(|error| {
-        Error::new(ErrorKind::Invalid, format!("cannot encode a call of another process: {error}"))
-    })
-}
-
-/// Decodes a request or a result.
-///
-/// # Errors
-/// `Version` if the bytes are not a value of this type.
-pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T> {
-    postcard::from_bytes(bytes).map_err(|error| {
-        Error::new(ErrorKind::Version, format!("cannot decode data from another process: {error}"))
-    })
 }

@@ -1,0 +1,220 @@
+//! The methods of [`Store`] that append, and that wait for space.
+
+use std::os::fd::BorrowedFd;
+use std::time::Duration;
+
+use spanlog_engine::append::Receipt;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::record::Message;
+
+use crate::handle::backend::Backend::{Local, Remote};
+use crate::handle::store::Store;
+use crate::sharing::Request;
+
+impl Store {
+    /// Appends a message.
+    ///
+    /// When this returns, the message survives a crash of the process. With
+    /// [`Durability::Group`](crate::Durability::Group) it also survives a power failure.
+    /// Otherwise appends that are faster than the disk are [slowed down](Store::is_throttled).
+    ///
+    /// # Errors
+    /// - `Invalid`: the message is invalid, its topic has RocketMQ batch queues, or the store was
+    ///   opened read-only. On a case-insensitive file system, also if the topic differs from
+    ///   another one only in case.
+    /// - `TooLarge`: the message exceeds a size limit.
+    /// - `Full`: no directory has space for the message.
+    /// - `Offline`: the end of the log may be in an offline directory.
+    /// - `Io`: the message cannot be written.
+    /// - `Poisoned`: a flush has failed. Reopen the store.
+    /// - `NotLeader`: the store is a follower.
+    /// - `Unreplicated`: fewer than `min_followers` acknowledged the message in time.
+    /// - `Closed`: the store was closed.
+    ///
+    /// After an error the message is not in the log, with two exceptions: after `Unreplicated`, and
+    /// if the flush fails with group durability, the message may or may not survive.
+    pub fn append(&self, message: &Message<'_>) -> Result<Receipt> {
+        self.append_batch(std::slice::from_ref(message))
+    }
+
+    /// Appends messages of one topic and queue, one after the other. Either all of them are
+    /// appended or none. Returns where the first one was stored.
+    ///
+    /// If the process crashes, either all messages survive or none. After a power failure, the
+    /// first part of a batch may survive if this call had not returned. So it may after a change
+    /// of the leader.
+    ///
+    /// # Errors
+    /// As [`Store::append`]. Also `Invalid` if there are no messages, or if their topics, queues or
+    /// transaction types differ.
+    pub fn append_batch(&self, messages: &[Message<'_>]) -> Result<Receipt> {
+        match self.backend()? {
+            Local(store) => store.append(messages, false),
+            Remote(remote) => remote.append(messages, false),
+        }
+    }
+
+    /// Like [`Store::append`], but always waits until the message is durable.
+    ///
+    /// # Errors
+    /// As [`Store::append`] with group durability.
+    pub fn append_durable(&self, message: &Message<'_>) -> Result<Receipt> {
+        self.append_batch_durable(std::slice::from_ref(message))
+    }
+
+    /// Like [`Store::append_batch`], but always waits until the messages are durable.
+    ///
+    /// # Errors
+    /// As [`Store::append_batch`] with group durability.
+    pub fn append_batch_durable(&self, messages: &[Message<'_>]) -> Result<Receipt> {
+        match self.backend()? {
+            Local(store) => store.append(messages, true),
+            Remote(remote) => remote.append(messages, true),
+        }
+    }
+
+    /// Like [`Store::append_durable`] for each message, but with one flush and one wait for
+    /// followers. Returns a result for each message; they may have different topics and queues.
+    /// In a client of a shared store with group durability, each message waits separately.
+    ///
+    /// # Errors
+    /// As [`Store::flush`]. The messages may or may not survive.
+    pub fn append_each_durable(&self, messages: &[Message<'_>]) -> Result<Vec<Result<Receipt>>> {
+        match self.backend()? {
+            Local(store) => store.append_each_durable(messages),
+            Remote(remote) => remote.append_each_durable(messages),
+        }
+    }
+
+    /// Returns true if appends are so far ahead of the disk that the next one may pause. This keeps
+    /// what a power failure loses at about a second, or at the flush interval if that is longer.
+    /// In a client of a shared store, it is always true: each append waits for the owner.
+    ///
+    /// # Errors
+    /// If the handle cannot be used in this process, after a fork.
+    pub fn is_throttled(&self) -> Result<bool> {
+        match self.backend()? {
+            Local(store) => Ok(store.engine.log.is_throttled()),
+            Remote(_) => Ok(true),
+        }
+    }
+
+    /// Waits until there is space again after an append failed with `Full`. Returns false if
+    /// `timeout` elapsed, and true at once if no append has failed.
+    ///
+    /// The space is not reserved, so the next append may fail again. It is found by
+    /// [`Task::Probe`](crate::Task::Probe), which a background thread runs at least every second.
+    ///
+    /// # Errors
+    /// `Invalid` if the store was opened read-only; `Closed` if the store was closed, or is closed
+    /// during the wait.
+    pub fn wait_space(&self, timeout: Duration) -> Result<bool> {
+        match self.backend()? {
+            Local(store) => store.wait_space(timeout),
+            Remote(remote) => remote.client.wait(timeout, Request::WaitSpace),
+        }
+    }
+
+    /// Returns a descriptor for `poll` or `epoll` that is readable whenever [`Store::wait_space`]
+    /// would not wait. The store owns it: do not read, write or close it.
+    ///
+    /// # Errors
+    /// As [`Store::wait_space`]. Also `Io` if the operating system cannot create the descriptor.
+    pub fn space_fd(&self) -> Result<BorrowedFd<'_>> {
+        match self.0.get()? {
+            Local(store) => store.space_fd(),
+            Remote(remote) => remote.space_fd(),
+        }
+    }
+
+    /// Stores a message that only appears in its topic after [`Store::commit`], and returns the id
+    /// of this transaction. That is the message's unique id, which the caller can set as property
+    /// `UNIQ_KEY`.
+    ///
+    /// The transaction stays open until it is decided, across restarts and regardless of retention.
+    /// Preparing and deciding are as durable as an append: without group durability, call
+    /// [`Store::flush`] to protect them from a power failure.
+    ///
+    /// # Errors
+    /// As [`Store::append`]. Also `Invalid` if the message has a delay.
+    pub fn prepare(&self, message: &Message<'_>) -> Result<String> {
+        match self.backend()? {
+            Local(store) => store.prepare(message),
+            Remote(remote) => remote.prepare(message),
+        }
+    }
+
+    /// Appends a prepared message to its topic. If several have this id, only one is committed.
+    ///
+    /// # Errors
+    /// `Invalid` if the transaction is unknown or was already decided. Otherwise as
+    /// [`Store::append`] and [`Store::read`].
+    pub fn commit(&self, id: &str) -> Result<()> {
+        match self.backend()? {
+            Local(store) => store.commit(id),
+            Remote(remote) => remote.decide(id, true),
+        }
+    }
+
+    /// Discards a prepared message.
+    ///
+    /// # Errors
+    /// As [`Store::commit`].
+    pub fn rollback(&self, id: &str) -> Result<()> {
+        match self.backend()? {
+            Local(store) => store.rollback(id),
+            Remote(remote) => remote.decide(id, false),
+        }
+    }
+
+    /// Writes the files that a RocketMQ broker needs to deliver exactly the delayed messages that
+    /// are still pending, and stops delivering. Close the store afterwards.
+    ///
+    /// # Errors
+    /// `Invalid` if the store is shared. Otherwise as [`Store::append_durable`] and
+    /// [`Store::read`].
+    pub fn hand_over(&self) -> Result<()> {
+        if self.options().shared {
+            let text = "cannot hand over a shared store: other processes could continue to deliver";
+            return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
+        }
+        self.local()?.delay.lock().hand_over()
+    }
+
+    /// Appends bytes that [`Store::read_log`] returned for `position` in another store with the
+    /// same segment length. Returns the new end of the log.
+    ///
+    /// `position` must be the end of the log. A record that is cut waits in memory, and the next
+    /// call may then continue after it. A new store also accepts the start of any segment, where
+    /// its log then begins. Nothing else may append at the same time, so open the store with the
+    /// option `deliver` off.
+    ///
+    /// ```
+    /// use spanlog::{Message, Options, Position, Store};
+    /// let dir = tempfile::tempdir().unwrap();
+    /// let original = Store::open(dir.path().join("a"), Options::new())?;
+    /// let receipt = original.append(&Message::new("orders", 0, b"tea"))?;
+    ///
+    /// let copy = Store::open(dir.path().join("b"), Options::new().deliver(false))?;
+    /// let bytes = original.read_log(Position::ZERO, 1 << 20)?;
+    /// assert_eq!(copy.append_log(Position::ZERO, &bytes[..10])?, Position::ZERO);
+    /// assert_eq!(copy.append_log(Position::new(10), &bytes[10..])?, receipt.end);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// - `Invalid`: the bytes do not continue the log, whose end is the error's limit; the segment
+    ///   lengths differ; or the store is read-only, shared, or a node of a replication group.
+    /// - `Corrupt`: a record is invalid, or was written for another position.
+    /// - `Full`, `Offline`, `Io`, `Poisoned`, `Closed`: as [`Store::append`].
+    ///
+    /// The whole records before the failure were appended. Continue at the end of the log.
+    pub fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
+        if self.options().shared {
+            let text = "cannot append raw bytes to a shared store";
+            return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
+        }
+        self.local()?.replica.append_log(position, bytes)
+    }
+}

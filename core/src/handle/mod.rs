@@ -1,0 +1,22 @@
+//! The public handles. Each one reaches the implementation for its process, and passes its calls to
+//! the local one, or to the owner of a shared store or queue.
+//!
+//! The methods here are on hot paths, wait, or open other handles. `operations.rs` defines the rest.
+
+mod append;
+mod backend;
+mod cursor;
+mod per_process;
+mod queue;
+mod read;
+mod reader;
+mod store;
+mod watch;
+
+pub(crate) use backend::Backend;
+pub use cursor::Cursor;
+pub use per_process::PerProcess;
+pub use queue::Queue;
+pub use reader::QueueReader;
+pub use store::Store;
+pub use watch::Watch;

@@ -1,0 +1,156 @@
+//! [`LocalQueue`], a record queue whose files this process has open. [`Queue`](crate::Queue)
+//! documents its methods.
+
+use std::os::fd::BorrowedFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use spanlog_engine::background::{Next, Workers};
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::disk::{Clock, Disk, Lock};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
+use crate::queue::batch::QueueRecord;
+use crate::queue::local_reader::LocalReader;
+use crate::queue::open::{self, QueueRecovery};
+use crate::queue::options::QueueOptions;
+use crate::queue::record_queue::RecordQueue;
+
+/// A record queue with its lock and its threads. Dropping it closes the queue.
+#[derive(Debug)]
+pub struct LocalQueue {
+    pub queue: Arc<RecordQueue>,
+    pub recovery: QueueRecovery,
+    /// Locked while a caller runs the background work.
+    workers: Mutex<Workers>,
+    lock: Mutex<Option<Lock>>,
+}
+
+impl LocalQueue {
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        clock: Arc<Clock>,
+        root: &Path,
+        options: QueueOptions,
+    ) -> Result<Self> {
+        let open::Opened { queue, recovery, lock } = if options.read_only {
+            open::open_read_only(&disk, &clock, root, options)?
+        } else {
+            open::open(disk, clock, root, options)?
+        };
+        let local = Self {
+            workers: Mutex::new(Workers::new(&queue.root, &queue.clock, &queue.poison)),
+            queue: Arc::new(queue),
+            recovery,
+            lock: Mutex::new(lock),
+        };
+        local.start_threads()?;
+        Ok(local)
+    }
+
+    pub fn reader(&self, name: &str) -> Result<LocalReader> {
+        self.queue.check_open()?;
+        Ok(LocalReader::new(&self.queue, self.queue.reader(name)?))
+    }
+
+    pub fn remove_reader(&self, name: &str) -> Result<()> {
+        self.queue.check_open()?;
+        self.queue.remove_reader(name)
+    }
+
+    /// Returns the oldest record kept, without creating a reader.
+    pub fn peek_oldest(&self) -> Result<Option<QueueRecord>> {
+        self.queue.check_open()?;
+        self.queue.peek_oldest()
+    }
+
+    pub fn flush(&self) -> Result<()> {
+        self.queue.check_open()?;
+        self.queue.persist()
+    }
+
+    pub fn wait_space(&self, timeout: Duration) -> Result<bool> {
+        let has_space = self.queue.directories.space.wait(timeout);
+        self.queue.check_open()?;
+        Ok(has_space)
+    }
+
+    pub fn space_fd(&self) -> Result<BorrowedFd<'_>> {
+        self.queue.check_open()?;
+        self.queue.directories.space.descriptor()
+    }
+
+    pub fn run(&self) -> Result<Next> {
+        let queue = &self.queue;
+        let _workers = self.workers.lock();
+        // Checked under the lock: the queue may have been closed while this thread waited.
+        queue.check_open()?;
+        queue.check_writable()?;
+        if queue.options.background {
+            return Err(has_threads());
+        }
+        let next_flush = queue.flush_if_due(queue.clock.now_ms())?;
+        match queue.prepare() {
+            Next::Idle => Ok(next_flush),
+            next => Ok(next),
+        }
+    }
+
+    /// Starts the background threads, if the options ask for them.
+    fn start_threads(&self) -> Result<()> {
+        let queue = &self.queue;
+        if !queue.options.background {
+            return Ok(());
+        }
+        let mut workers = self.workers.lock();
+        let own = Arc::clone(queue);
+        let prepare = Box::new(move |_| Ok(own.prepare()));
+        workers.spawn("queue-prepare", &queue.prepare_notifier, prepare)?;
+        let own = Arc::clone(queue);
+        let flush = Box::new(move |now_ms| own.flush_if_due(now_ms));
+        workers.spawn("queue-flush", &queue.flush_notifier, flush)
+    }
+
+    pub fn close(&self) -> Result<()> {
+        let queue = &self.queue;
+        let mut lock = self.lock.lock();
+        if queue.closed.swap(true, Ordering::AcqRel) {
+            return Ok(());
+        }
+        // Waits for a push that started before the queue was closed.
+        queue.tail.lock().close();
+        queue.readable.close(|reader| reader.raise());
+        queue.space.close(|_| {});
+        queue.directories.space.close();
+        self.workers.lock().stop();
+        queue.preallocated.lock().clear();
+        queue.release_segments();
+        let outcome = match queue.options.read_only {
+            true => Ok(()),
+            false => queue.persist().and_then(|()| queue.sync_meta(true)),
+        };
+        queue.meta.lock().close();
+        // If files that batches still use cannot be replaced by copies, the queue stays locked
+        // until this process exits: another process would overwrite them.
+        queue.ring.close().inspect_err(|_| std::mem::forget(lock.take()))?;
+        drop(queue.directories.close());
+        *lock = None;
+        outcome
+    }
+}
+
+impl Drop for LocalQueue {
+    fn drop(&mut self) {
+        if let Err(error) = self.close() {
+            log::warn!("cannot close the queue cleanly: {error}");
+        }
+    }
+}
+
+/// Returns the error for a caller that runs the background work of a queue with threads.
+pub fn has_threads() -> Error {
+    let text = "cannot run the background work: the queue was opened with threads for it";
+    Error::new(ErrorKind::Invalid, text)
+}

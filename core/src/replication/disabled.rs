@@ -1,0 +1,80 @@
+//! Replaces `replica.rs`, which documents the methods, without the feature `replication`.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{REPLICATION, private_dir};
+use spanlog_engine::recovery::Rewind;
+
+use super::acks::Acks;
+use super::report::Replication;
+use crate::options::Options;
+
+/// A store that cannot be a member of a group.
+pub struct Replica {
+    engine: Arc<Engine>,
+}
+
+impl Replica {
+    pub fn network(options: &Options) -> Result<Option<Infallible>> {
+        if options.replicates() {
+            return Err(unsupported("use the options peers, master and peer_listen"));
+        }
+        Ok(None)
+    }
+
+    pub fn new(engine: &Arc<Engine>, _: &Options, _: &Arc<Acks>, _: impl Fn(bool)) -> Self {
+        Self { engine: Arc::clone(engine) }
+    }
+
+    /// Refuses to write to a member of a group, whose log would diverge from the others.
+    pub fn load(&self) -> Result<()> {
+        if self.engine.options.read_only {
+            return Ok(());
+        }
+        self.check_alone().inspect_err(|_| self.engine.log.set_fenced(true))
+    }
+
+    pub fn connect(&mut self, network: Infallible) -> Result<()> {
+        match network {}
+    }
+
+    pub fn contact_peers(&self) -> Option<Rewind> {
+        None
+    }
+
+    pub fn start_following(&self) -> Result<()> {
+        Ok(())
+    }
+
+    pub fn promote(&self, _force: bool) -> Result<()> {
+        Err(unsupported("promote the store"))
+    }
+
+    pub fn report(&self) -> Result<Replication> {
+        self.check_alone()?;
+        Ok(Replication { flushed: self.engine.log.flushed(), ..Replication::default() })
+    }
+
+    pub fn append_log(&self, _: Position, _: &[u8]) -> Result<Position> {
+        Err(unsupported("append raw bytes"))
+    }
+
+    pub fn stop(&self) {}
+
+    fn check_alone(&self) -> Result<()> {
+        let path = private_dir(&self.engine.root).join(REPLICATION);
+        if self.engine.disk.stat(&path)?.is_some() {
+            return Err(unsupported("use a node of a replication group").at(&path));
+        }
+        Ok(())
+    }
+}
+
+fn unsupported(action: &str) -> Error {
+    let text = format!("cannot {action}: spanlog was built without the feature replication");
+    Error::new(ErrorKind::Invalid, text)
+}

@@ -113,12 +113,14 @@ impl Journal {
             // after a lost start of the other one. They must not become valid again. Therefore the
             // next change starts a new half, whose number was not used before. This one may not be
             // durable yet.
-            let (number, end) = (number + i64::from(crc(&bytes)), start + bytes.len() as u64 / 2);
+            let number = number + i64::from(crc(&bytes));
+            let end = start + bytes.len() as u64 / 2;
             let is_compact = is_intact(&bytes);
             state = State { values, number, start, end, written: 1, is_compact, ..state };
             state.file = Some(open_or_take_over(disk.as_ref(), path)?);
         }
-        let (state, flushing) = (Mutex::new(state), Mutex::default());
+        let state = Mutex::new(state);
+        let flushing = Mutex::default();
         Ok(Self { disk, path: path.to_owned(), state, flushing })
     }
 
@@ -189,7 +191,8 @@ impl Journal {
     fn flush_file(&self) -> Result<()> {
         let _one_at_a_time = self.flushing.lock();
         let mut state = self.state.lock();
-        let (target, file) = (state.written, state.file.clone());
+        let target = state.written;
+        let file = state.file.clone();
         if state.flushed == target {
             return Ok(());
         }
@@ -214,7 +217,8 @@ impl Journal {
         self.state.lock().is_closed = true;
         let outcome = self.compact().and(self.flush_file());
         let mut state = self.state.lock();
-        (state.file, state.map) = (None, None);
+        state.file = None;
+        state.map = None;
         outcome
     }
 
@@ -228,10 +232,10 @@ impl Journal {
 
 impl State {
     fn check_open(&self) -> Result<()> {
-        match self.is_closed {
-            false => Ok(()),
-            true => Err(Error::new(ErrorKind::Closed, "the store was closed")),
+        if self.is_closed {
+            return Err(Error::new(ErrorKind::Closed, "the store was closed"));
         }
+        Ok(())
     }
 
     /// Applies changes, and returns those that undo them.
@@ -270,7 +274,8 @@ impl State {
 
     /// Continues in the other half.
     fn start_half(&mut self, file: &Arc<dyn File>, disk: &dyn Disk, path: &Path) -> Result<()> {
-        let (image, half) = (self.image(), file.len_bytes() / 2);
+        let image = self.image();
+        let half = file.len_bytes() / 2;
         if 2 * image.len() as u64 > half {
             let outcome = self.replace(disk, path);
             // On a full disk, the file is used as long as the map fits.
@@ -286,7 +291,8 @@ impl State {
         let start = half - self.start;
         file.write_at(start, &image)?;
         self.unmap();
-        (self.start, self.end) = (start, start + image.len() as u64);
+        self.start = start;
+        self.end = start + image.len() as u64;
         self.is_compact = true;
         self.number += 1;
         self.written += 1;
@@ -309,7 +315,8 @@ impl State {
         }
         self.unmap();
         self.file = Some(disk.open(path, Access::Write)?);
-        (self.start, self.end) = (0, end as u64);
+        self.start = 0;
+        self.end = end as u64;
         self.is_compact = true;
         self.number += 1;
         self.written += 1;
@@ -362,7 +369,8 @@ fn frame<'a>(
         out.extend(value.into_iter().flatten());
     }
     let payload = &out[FRAME_HEADER_BYTES..];
-    let (len, sum) = (payload.len() as u32, extend_checksum(crc(header), payload));
+    let len = payload.len() as u32;
+    let sum = extend_checksum(crc(header), payload);
     out[..4].copy_from_slice(&len.to_be_bytes());
     out[4..8].copy_from_slice(&sum.to_be_bytes());
     out
@@ -399,7 +407,8 @@ fn decode(half: &[u8], start: usize) -> Result<Option<Half>> {
     }
     let number = read_i64(half, 8).filter(|number| (1..MAX_NUMBER).contains(number));
     let Some(number) = number else { return Ok(None) };
-    let (mut state, mut count) = (State::default(), 0);
+    let mut state = State::default();
+    let mut count = 0;
     for changes in intact.map_while(decode_changes) {
         state.apply(changes);
         count += 1;

@@ -35,7 +35,8 @@ fn defaults_match_the_documentation() {
 
 #[test]
 fn limits_of_every_range_are_valid() {
-    let (mut options, mut queue_options) = (Options::new(), crate::QueueOptions::new());
+    let mut options = Options::new();
+    let mut queue_options = crate::QueueOptions::new();
     for option in Options::LIST {
         options.set(option.name, option.default).unwrap();
         for value in option.range.iter().flatten().filter(|_| option.name != "queue_file_size") {

@@ -42,12 +42,11 @@ impl HostState {
     /// Calls `visit` with the current values.
     pub fn read<T>(&mut self, engine: &Engine, visit: impl FnOnce(&Values) -> T) -> Result<T> {
         engine.check_open()?;
-        match engine.options.read_only {
-            true => {
-                let values = Journal::read(engine.disk.as_ref(), &path(engine));
-                Ok(visit(&values.map_err(with_remedy)?))
-            }
-            false => Ok(self.journal(engine)?.with_values(visit)),
+        if engine.options.read_only {
+            let values = Journal::read(engine.disk.as_ref(), &path(engine));
+            Ok(visit(&values.map_err(with_remedy)?))
+        } else {
+            Ok(self.journal(engine)?.with_values(visit))
         }
     }
 
@@ -69,7 +68,8 @@ impl HostState {
             engine.disk.sync_dir(&private_dir(&engine.root))?;
         }
         journal.write(vec![(key.to_owned(), new.map(<[u8]>::to_vec))])?;
-        (self.bytes, self.is_changed) = (bytes, true);
+        self.bytes = bytes;
+        self.is_changed = true;
         Ok(journal)
     }
 

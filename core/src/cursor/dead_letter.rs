@@ -64,7 +64,8 @@ impl Member {
             // Retention deleted it in the meantime.
             return Ok(());
         };
-        let (view, topic) = (stored.decode()?, dead_letter_topic(self.name()));
+        let view = stored.decode()?;
+        let topic = dead_letter_topic(self.name());
         let id = offset_id(view.store_host(), view.position());
         let origin = ORIGIN.into_iter().zip([self.topic(), &id, self.topic(), &id]);
         let origin = origin.filter(|(name, _)| view.property(name).is_none());

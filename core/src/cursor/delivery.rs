@@ -44,7 +44,9 @@ pub struct MissedRange {
 impl Delivery {
     pub(crate) fn new(limits: ReadLimits) -> Self {
         let (batches, missed, failures, exhausted) = Default::default();
-        let (len, len_bytes, is_incomplete) = (0, 0, false);
+        let len = 0;
+        let len_bytes = 0;
+        let is_incomplete = false;
         Self { batches, len, len_bytes, missed, failures, limits, exhausted, is_incomplete }
     }
 
@@ -93,10 +95,10 @@ impl Delivery {
 
     /// Returns the first failure as an error if there is nothing else to return.
     pub(super) fn or_first_failure(mut self) -> Result<Self> {
-        match self.has_nothing() && !self.failures.is_empty() {
-            true => Err(self.failures.swap_remove(0).1),
-            false => Ok(self),
+        if self.has_nothing() && !self.failures.is_empty() {
+            return Err(self.failures.swap_remove(0).1);
         }
+        Ok(self)
     }
 
     pub(super) fn fail(&mut self, queue: u32, error: Error) {
@@ -138,7 +140,8 @@ impl Delivery {
     /// Returns the size that this delivery may have after the next of the remaining `queues`, or
     /// `None` if the limits of the poll are reached.
     pub(super) fn next_goal(&self, queues: usize) -> Option<ReadLimits> {
-        let (len, bytes) = (self.len(), self.len_bytes());
+        let len = self.len();
+        let bytes = self.len_bytes();
         let max_messages = self.limits.max_messages.saturating_sub(len + self.missed.len());
         let max_bytes = self.limits.max_bytes.saturating_sub(bytes);
         let is_full = max_messages == 0 || (max_bytes == 0 && !self.is_empty());

@@ -90,7 +90,8 @@ impl Member {
     }
 
     pub fn extend(&self, queue: u32, offset: QueueOffset, time: Duration) -> Result<()> {
-        let (member, due_ms) = (self.lease_holder(), self.time_after(time));
+        let member = self.lease_holder();
+        let due_ms = self.time_after(time);
         self.change(queue, offset, &|progress| progress.postpone(offset.get(), member, due_ms))
     }
 
@@ -120,7 +121,8 @@ impl Member {
             let text = format!("no message of queue {queue} was delivered");
             return Err(Error::new(ErrorKind::Invalid, text).with_offset(offset.get()));
         };
-        let (due_ms, load) = (progress.next_due_ms(), progress.load());
+        let due_ms = progress.next_due_ms();
+        let load = progress.load();
         let all_due_ms = progress.all_due_ms();
         apply(progress)?;
         // Waiting polls sleep until the time that was the next one before.

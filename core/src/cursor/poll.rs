@@ -193,23 +193,26 @@ impl Member {
         goal: ReadLimits,
     ) -> Result<u64> {
         let is_new = offsets.start == progress.next();
-        let count = match is_new {
-            true => self.free_slots(progress),
-            false => usize::try_from(offsets.end - offsets.start).unwrap_or(usize::MAX),
+        let count = if is_new {
+            self.free_slots(progress)
+        } else {
+            usize::try_from(offsets.end - offsets.start).unwrap_or(usize::MAX)
         };
         let limits = ReadLimits {
             max_messages: count.min(goal.max_messages.saturating_sub(delivery.len())),
             max_bytes: goal.max_bytes.saturating_sub(delivery.len_bytes()),
         };
-        let (id, from) = (queue.id(), offsets.start);
+        let id = queue.id();
+        let from = offsets.start;
         if limits.max_messages == 0 || limits.max_bytes == 0 {
             return Ok(from);
         }
         let first = QueueOffset::new(from);
-        let mut batch = match is_new {
-            true => self.read_matching((queue.topic(), id), first, limits)?,
+        let mut batch = if is_new {
+            self.read_matching((queue.topic(), id), first, limits)?
+        } else {
             // These matched when they were delivered first.
-            false => read_queue(&self.engine, (queue.topic(), id), first, limits)?,
+            read_queue(&self.engine, (queue.topic(), id), first, limits)?
         };
         let next = batch.next();
         if delivery.add_missed(id, progress, batch.kept_from()) {
@@ -266,7 +269,8 @@ impl Member {
         offsets: Range<u64>,
     ) -> u64 {
         let due_ms = self.due_ms(self.engine.clock.now_ms());
-        let (mut attempts, mut end) = (Vec::with_capacity(batch.len()), offsets.start);
+        let mut attempts = Vec::with_capacity(batch.len());
+        let mut end = offsets.start;
         let own = batch.iter().map(|stored| stored.queue_offset().get());
         for offset in own.take_while(|offset| offsets.contains(offset)) {
             // The offsets between the messages have none that the cursor delivers.

@@ -117,7 +117,8 @@ impl Progress {
         let pending: Vec<u64> = self.pending.range(offsets.clone()).map(|(&at, _)| at).collect();
         pending.into_iter().for_each(|offset| self.remove(offset));
         if self.next < offsets.end {
-            (self.next, self.is_changed) = (offsets.end, true);
+            self.next = offsets.end;
+            self.is_changed = true;
         }
     }
 
@@ -229,12 +230,12 @@ impl Progress {
 
     /// Checks that all messages below `end` were delivered. The error contains `named`.
     fn check_delivered(&self, end: u64, named: u64) -> Result<()> {
-        match end <= self.next {
-            true => Ok(()),
-            false => Err(Error::new(ErrorKind::Invalid, "the message was not delivered")
+        if end > self.next {
+            return Err(Error::new(ErrorKind::Invalid, "the message was not delivered")
                 .with_offset(named)
-                .with_limit(self.next)),
+                .with_limit(self.next));
         }
+        Ok(())
     }
 
     /// Skips the offsets below `min`, which retention has deleted. Returns the range that was

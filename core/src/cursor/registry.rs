@@ -360,7 +360,9 @@ pub fn decode_value(
 impl Entry {
     fn new(journal: Arc<Journal>, topic: &str, name: &str, state: CursorState) -> Self {
         let queues = Arc::new(TopicQueues::new(topic));
-        let (topic, name, state) = (topic.into(), name.into(), Mutex::new(state));
+        let topic = topic.into();
+        let name = name.into();
+        let state = Mutex::new(state);
         let (moving, members) = Default::default();
         Self { topic, name, queues, moving, journal, state, members }
     }
@@ -411,12 +413,11 @@ impl Entry {
 
     /// Fails with `Locked` if the cursor is open.
     pub fn check_unused(&self) -> Result<()> {
-        match self.is_open() {
-            false => Ok(()),
-            true => {
-                let text = format!("cursor {:?} of topic {:?} is open", self.name, self.topic);
-                Err(Error::new(ErrorKind::Locked, text))
-            }
+        if self.is_open() {
+            let text = format!("cursor {:?} of topic {:?} is open", self.name, self.topic);
+            Err(Error::new(ErrorKind::Locked, text))
+        } else {
+            Ok(())
         }
     }
 
@@ -465,8 +466,10 @@ impl Entry {
 
     fn holder(&self, from: Position) -> Holder {
         let state = self.state();
-        let (max_age_ms, max_bytes) = (state.hold_age_ms, state.hold_bytes);
-        let (topic, cursor) = (Arc::clone(&self.topic), Arc::clone(&self.name));
+        let max_age_ms = state.hold_age_ms;
+        let max_bytes = state.hold_bytes;
+        let topic = Arc::clone(&self.topic);
+        let cursor = Arc::clone(&self.name);
         Holder { topic, cursor, from, max_age_ms, max_bytes }
     }
 

@@ -131,7 +131,8 @@ fn lag(engine: &Engine, queue: &ConsumeQueue, progress: &Progress) -> Result<Lag
     engine.index_queue(queue, u64::MAX);
     let min = queue.bounds().min.get();
     let first = progress.floor().max(min);
-    let (mut lag, mut oldest) = (Lag::default(), None);
+    let mut lag = Lag::default();
+    let mut oldest = None;
     queue.visit(QueueOffset::new(first), queue.bounds().max, &mut |offset, entry| {
         let is_open =
             offset.get() >= progress.next() || progress.pending().contains_key(&offset.get());

@@ -66,7 +66,8 @@ impl CursorState {
 /// Encodes the settings.
 #[must_use]
 pub fn encode_settings(state: &CursorState) -> Vec<u8> {
-    let (age, bytes) = (state.hold_age_ms, state.hold_bytes);
+    let age = state.hold_age_ms;
+    let bytes = state.hold_bytes;
     let mut out = vec![0; SETTINGS_BYTES];
     out[0] = if age.is_some() { HAS_AGE } else { 0 }
         | if bytes.is_some() { HAS_BYTES } else { 0 }
@@ -81,7 +82,8 @@ pub fn encode_settings(state: &CursorState) -> Vec<u8> {
 pub fn decode_settings(from: &[u8]) -> Option<CursorState> {
     let flags = *from.first()?;
     let number = |at| array(from, at).map(u64::from_be_bytes);
-    let (age, bytes) = (number(1)?, number(9)?);
+    let age = number(1)?;
+    let bytes = number(9)?;
     Some(CursorState {
         hold_age_ms: (flags & HAS_AGE != 0).then_some(age),
         hold_bytes: (flags & HAS_BYTES != 0).then_some(bytes),
@@ -95,7 +97,8 @@ pub fn decode_settings(from: &[u8]) -> Option<CursorState> {
 pub fn encode_progress(progress: &Progress) -> Vec<u8> {
     let mut out = Vec::with_capacity(32);
     put_number(&mut out, progress.next());
-    let (mut end, mut pending) = (0, progress.pending().iter().peekable());
+    let mut end = 0;
+    let mut pending = progress.pending().iter().peekable();
     while let Some((&first, one)) = pending.next() {
         let saved = saved(one);
         let mut count = 1;
@@ -125,9 +128,11 @@ fn saved(pending: &Pending) -> (u64, u64) {
 #[must_use]
 pub fn decode_progress(mut from: &[u8]) -> Option<Progress> {
     let next = take_number(&mut from)?;
-    let (mut end, mut pending) = (0_u64, BTreeMap::new());
+    let mut end = 0_u64;
+    let mut pending = BTreeMap::new();
     while !from.is_empty() {
-        let (gap, count) = (take_number(&mut from)?, take_number(&mut from)?);
+        let gap = take_number(&mut from)?;
+        let count = take_number(&mut from)?;
         let attempts = u32::try_from(take_number(&mut from)?).ok()?;
         let due_ms = i64::try_from(take_number(&mut from)?).ok()?;
         let first = end.checked_add(gap)?;

@@ -80,7 +80,8 @@ impl Parking {
     /// Returns the number of bytes to move. If the log only has moved messages, moving them again
     /// would free nothing.
     fn start_moving(&mut self) -> u64 {
-        let (engine, appended) = (&self.engine, self.engine.log.appended());
+        let engine = &self.engine;
+        let appended = self.engine.log.appended();
         if self.moved.end != appended || self.next_run(engine.clock.now_ms()) == Next::Again {
             self.moved = appended..appended;
         }
@@ -210,9 +211,10 @@ impl Parking {
 
 /// A full store may have no other room for the delivery.
 fn append_delivered_or_moved(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
-    match parked.topic() == TIMER_TOPIC && parked_ms(parked, &[]) <= Some(engine.clock.now_ms()) {
-        true => append_delivered(engine, parked),
-        false => append_moved(engine, parked),
+    if parked.topic() == TIMER_TOPIC && parked_ms(parked, &[]) <= Some(engine.clock.now_ms()) {
+        append_delivered(engine, parked)
+    } else {
+        append_moved(engine, parked)
     }
 }
 

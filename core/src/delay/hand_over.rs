@@ -53,7 +53,8 @@ impl Parking {
         self.refresh()?;
         self.gather_timers()?;
         self.mark_ended()?;
-        let (engine, disk) = (&self.engine, self.engine.disk.as_ref());
+        let engine = &self.engine;
+        let disk = self.engine.disk.as_ref();
         engine.log.flush_to(engine.log.appended())?;
         let config = engine.root.join("config");
         if !store_dir_exists(disk, &config, 1)? {

@@ -97,9 +97,10 @@ pub fn canceled_id<'a>(record: &MessageView<'a>) -> Option<&'a str> {
 
 /// Returns false if `record` cannot [end](ends) any parked record.
 pub fn may_end(record: &MessageView<'_>) -> bool {
-    match is_parking_topic(record.topic()) {
-        true => record.property_values(MOVED) != [None; 3] || canceled_id(record).is_some(),
-        false => record.is_commit() || record.property_values([REAL_TOPIC, SLOT_MS]) != [None; 2],
+    if is_parking_topic(record.topic()) {
+        record.property_values(MOVED) != [None; 3] || canceled_id(record).is_some()
+    } else {
+        record.is_commit() || record.property_values([REAL_TOPIC, SLOT_MS]) != [None; 2]
     }
 }
 

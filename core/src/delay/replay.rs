@@ -66,7 +66,8 @@ pub fn read_snapshot(engine: &Engine) -> Result<Option<PendingSet>> {
 
 /// Removes a snapshot that is ahead of a truncated log, before appends make it look valid again.
 pub fn remove_stale_snapshot(engine: &Engine) -> Result<()> {
-    let (disk, path) = (&engine.disk, snapshot_path(engine));
+    let disk = &engine.disk;
+    let path = snapshot_path(engine);
     if disk.stat(&path)?.is_some() && read_snapshot(engine)?.is_none() {
         discard(disk.as_ref(), &path)?;
     }
@@ -96,7 +97,8 @@ impl PendingSet {
                 engine.check_open()?;
             }
             let len = engine.options.segment_size;
-            let (to, mut outcome) = (end.min(from + (len - from.get() % len)), Ok(()));
+            let to = end.min(from + (len - from.get() % len));
+            let mut outcome = Ok(());
             let skipped = engine.log.walk(from..to, &mut |view| {
                 if outcome.is_ok() {
                     outcome = self.apply(engine, view, &mut by_id);
@@ -135,7 +137,8 @@ impl PendingSet {
 
     fn apply_parked(&mut self, engine: &Engine, lane: u64, view: &MessageView<'_>) {
         let Some(queue) = engine.queues.find(view.topic(), view.queue()) else { return };
-        let (bounds, offset) = (queue.bounds(), view.queue_offset());
+        let bounds = queue.bounds();
+        let offset = view.queue_offset();
         // This also adds corrupt records that the walk has skipped.
         self.extend(lane, bounds.min.get()..bounds.max.get().min(offset + 1));
         if !is_parked(view) && view.verify().is_ok() {

@@ -174,7 +174,8 @@ impl Parking {
     /// Returns the offsets with a key, from the first pending one on. Returns `None` if reading
     /// all pending messages is faster: a reused key has many ended ones.
     fn candidates(&self, lane: u64, key: &str, kind: KeyKind) -> Result<Option<Vec<u64>>> {
-        let ((topic, id), first) = (queue_of(lane), QueueOffset::new(self.pending.first(lane)));
+        let (topic, id) = queue_of(lane);
+        let first = QueueOffset::new(self.pending.first(lane));
         let Some(queue) = self.engine.queues.find(topic, id) else { return Ok(None) };
         let from = queue.position_from(first)?.unwrap_or_default();
         let mut newest = KeyQuery { kind, ..KeyQuery::default() };

@@ -43,7 +43,8 @@ pub struct Parking {
 impl Parking {
     /// Creates the state without reading anything.
     pub fn new(engine: &Arc<Engine>, may_deliver: bool) -> Self {
-        let (options, log) = (&engine.options, &engine.log);
+        let options = &engine.options;
+        let log = &engine.log;
         let may_append = log.no_appends.is_none() && log.check_unfenced().is_ok();
         Self {
             engine: Arc::clone(engine),
@@ -97,7 +98,8 @@ impl Parking {
             self.replayed_from = known.position;
         }
         self.pending = known.replay(engine)?;
-        (self.is_loaded, self.changed_to) = (true, self.pending.position);
+        self.is_loaded = true;
+        self.changed_to = self.pending.position;
         self.save_replayed();
         Ok(())
     }
@@ -141,7 +143,8 @@ impl Parking {
             log::warn!("cannot determine the pending delayed and prepared messages: {error}");
             Some((Position::ZERO, TIMER))
         })?;
-        let (topic, cursor) = (queue_of(lane).0.into(), "pending".into());
+        let topic = queue_of(lane).0.into();
+        let cursor = "pending".into();
         Some(Holder { topic, cursor, from, max_age_ms: None, max_bytes: None })
     }
 

@@ -169,7 +169,7 @@ impl Store {
     }
 
     /// Writes the files that a RocketMQ broker needs to deliver exactly the delayed messages that
-    /// are still pending, and stops delivering. Close the store afterwards.
+    /// are still parked, and stops delivering. Close the store afterwards.
     ///
     /// # Errors
     /// `Invalid` if the store is shared. Otherwise as [`Store::append_durable`] and

@@ -69,7 +69,9 @@ impl<T> PerProcess<T> {
             if last.process == opened.process { Err(opened) } else { last.next.set(opened) }
         });
         drop(unused);
-        Ok(self.last().value())
+        let last = self.last();
+        debug_assert_eq!(last.process, process_number(), "the last instance is this process's");
+        Ok(last.value())
     }
 
     /// Returns the value of the process that opened the handle. Only for fields that never change.

@@ -166,7 +166,10 @@ impl Store {
     pub fn refresh(&self) -> Result<bool> {
         match self.backend()? {
             Local(store) => store.refresh(),
-            Remote(remote) => remote.client.check_open().map(|()| false),
+            Remote(remote) => {
+                remote.client.check_open()?;
+                Ok(false)
+            }
         }
     }
 

@@ -122,6 +122,7 @@ impl QueueReader {
             }
             self.wait(left)?;
         }
+        debug_assert!(batch.len() <= max_records, "a pop respects its limit");
         Ok(batch.len())
     }
 

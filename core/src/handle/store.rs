@@ -259,7 +259,8 @@ impl Store {
         let options = options.clone().create(false).read_only(false).deliver(false);
         // Without them, the role of the store stays as it is.
         let options = options.peer_listen(None).peers(Vec::new()).master(None).min_followers(0);
-        let (clock, rewind) = (Arc::new(Clock::system()), Some(Rewind::Truncate(position)));
+        let clock = Arc::new(Clock::system());
+        let rewind = Some(Rewind::Truncate(position));
         LocalStore::recover(&disk, &clock, root.as_ref(), &options, rewind)?.close()
     }
 }

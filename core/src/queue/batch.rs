@@ -136,7 +136,8 @@ impl QueueBatch {
             }
         };
         let payload = (self.maps.len() - 1, at..at + u64::from(head.len));
-        let (position, end) = (Position::new(head.position), RecordBoundary::after(head).position);
+        let position = Position::new(head.position);
+        let end = RecordBoundary::after(head).position;
         self.records.push(QueueRecord { position, end, number: head.number, payload });
         self.payload_bytes += u64::from(head.len);
         Ok(())

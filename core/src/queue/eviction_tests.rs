@@ -78,7 +78,8 @@ fn long_records_far_from_writer_are_mapped() {
     for max in [4, 6, 8, 10] {
         for len in [1, 2, 3, 6, 12] {
             let mut model = Model::new();
-            let (mut reading, mut writing) = (0, 0);
+            let mut reading = 0;
+            let mut writing = 0;
             let mut step = |model: &mut Model, reads: bool, writes: bool| {
                 for _ in 0..if writes { len } else { 0 } {
                     let now = eviction_context(reading, &[reading], writing, max);

@@ -137,7 +137,8 @@ impl RecordQueue {
     /// failed flush poisons the queue.
     pub fn sync_meta(&self, clean: bool) -> Result<()> {
         let mut meta = self.meta.lock();
-        let (start, file) = (meta.start, meta.file()?);
+        let start = meta.start;
+        let file = meta.file()?;
         self.write_meta(&mut meta, clean)?;
         let version = meta.version();
         drop(meta);

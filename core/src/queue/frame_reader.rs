@@ -88,7 +88,8 @@ impl FrameReader {
                 return Ok(false);
             }
             let (segment, map) = self.current.as_ref().expect("loaded above");
-            let (base, to) = (segment.base(), end.min(segment.end()));
+            let base = segment.base();
+            let to = end.min(segment.end());
             let bytes = map.bytes(at - base..to - base, visible.relative_to(base));
             self.gathered.extend_from_slice(bytes.expect("below the end that the caller checked"));
             at = to;

@@ -56,7 +56,8 @@ fn frame_of_earlier_lap_is_rejected() {
 
 #[test]
 fn frame_of_another_queue_is_rejected() {
-    let (own, other) = (frame_seed(Some(7)), frame_seed(Some(8)));
+    let own = frame_seed(Some(7));
+    let other = frame_seed(Some(8));
     let head = FrameHead { len: 3, more: false, position: 0, number: 0 };
     let bytes = head.encode(own, checksum(b"tea"));
     let is_valid = |seed| head.is_valid(seed, &bytes, checksum(b"tea"));

@@ -85,7 +85,8 @@ impl LeasingReader {
         bytes: u64,
         advance: bool,
     ) -> Result<(Vec<QueueRecord>, Position)> {
-        let (mut leases, mut batch) = (self.leases(), QueueBatch::new());
+        let mut leases = self.leases();
+        let mut batch = QueueBatch::new();
         // Other clients have the records between runs of returned ones.
         let max = first_of(&leases.returned).map_or(max, |first| {
             let numbers = leases.returned.keys().zip(first.number..).take(max);
@@ -167,7 +168,8 @@ impl LeasingReader {
     }
 
     pub fn wait(&self, timeout: Duration) -> Result<bool> {
-        let (queue, leases) = (&self.local.queue, self.leases());
+        let queue = &self.local.queue;
+        let leases = self.leases();
         let next = first_of(&leases.returned).unwrap_or(self.next()?);
         queue.readable.rearm(&self.waiter, |reader| reader.reset(next.position));
         drop(leases);

@@ -127,9 +127,10 @@ impl LocalQueue {
         self.workers.lock().stop();
         queue.preallocated.lock().clear();
         queue.release_segments();
-        let outcome = match queue.options.read_only {
-            true => Ok(()),
-            false => queue.persist().and_then(|()| queue.sync_meta(true)),
+        let outcome = if queue.options.read_only {
+            Ok(())
+        } else {
+            queue.persist().and_then(|()| queue.sync_meta(true))
         };
         queue.meta.lock().close();
         // If files that batches still use cannot be replaced by copies, the queue stays locked

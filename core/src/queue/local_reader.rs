@@ -111,9 +111,10 @@ impl LocalReader {
     /// Reads the boundary at `end`, which must be the end of a popped record.
     fn read_boundary(&self, frames: &mut FrameReader, end: Position) -> Result<RecordBoundary> {
         let next = self.next_kept()?;
-        let head = match end < next.position {
-            true => frames.read(&self.queue, end, self.queue.appended.published())?,
-            false => None,
+        let head = if end < next.position {
+            frames.read(&self.queue, end, self.queue.appended.published())?
+        } else {
+            None
         };
         let number = head.map(|head| head.number).filter(|&number| number < next.number);
         number
@@ -138,7 +139,8 @@ impl LocalReader {
     }
 
     pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
-        let (queue, mut frames) = (&self.queue, self.open()?);
+        let queue = &self.queue;
+        let mut frames = self.open()?;
         let visible = queue.appended.published();
         let before = queue.meta.lock().progress(&self.reader)?.next;
         let from = before.position;
@@ -172,7 +174,8 @@ impl LocalReader {
     /// Sets the waiter to records after the reader's position, then checks for them. In this order
     /// no notification is missed.
     pub fn rearm(&self) -> Result<()> {
-        let (queue, frames) = (&self.queue, self.open()?);
+        let queue = &self.queue;
+        let frames = self.open()?;
         let seen = queue.meta.lock().progress(&self.reader)?.next.position;
         queue.readable.rearm(&self.reader, |reader| reader.reset(seen));
         drop(frames);
@@ -262,7 +265,8 @@ impl LocalReader {
         if start.position <= next.position {
             return Ok(next);
         }
-        (progress.next, progress.reported) = (start, start);
+        progress.next = start;
+        progress.reported = start;
         frames.release_unless_covering(start.position);
         // The positions differ only by unused bytes at the end of a segment.
         if start.number <= next.number {

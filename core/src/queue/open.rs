@@ -172,14 +172,16 @@ impl RecordQueue {
         let directories = find_directories(disk, &budget, &root, &mut options)?;
         let registry = directories.registry();
         let identity = (registry.version >= QUEUE_VERSION).then_some(registry.store);
-        let (path, readable) = (root.join(PRIVATE_DIR).join(QUEUE_META), Waiters::default());
+        let path = root.join(PRIVATE_DIR).join(QUEUE_META);
+        let readable = Waiters::default();
         let open = if options.read_only { Meta::read } else { Meta::open };
         let meta = open(disk.as_ref(), &path, identity, &readable)?;
         if options.read_only {
             options.capacity = meta.capacity_segments.saturating_mul(options.segment_size);
         }
         let paths = registry.directories.into_iter().map(|own| (own.id, own.path)).collect();
-        let (own_disk, own_budget) = (Arc::clone(disk), Arc::clone(&budget));
+        let own_disk = Arc::clone(disk);
+        let own_budget = Arc::clone(&budget);
         let throttle = match options.durability {
             QueueDurability::Interval { interval_ms, .. } => {
                 Some(Throttle::new(&clock, interval_ms, options.background))
@@ -263,7 +265,8 @@ impl RecordQueue {
         // it.
         for own in meta.readers.iter_mut().filter(|own| own.committed.position > end.position) {
             recovery.clamped.push(own.name().to_owned());
-            (own.committed, own.next) = (end, end);
+            own.committed = end;
+            own.next = end;
         }
         drop(meta);
         self.appended.reset(end.position);
@@ -290,7 +293,8 @@ impl RecordQueue {
     fn find_end(&self, durable: RecordBoundary) -> Result<RecordBoundary> {
         let mut frames = FrameReader::default();
         // The records of one push are recovered together or not at all.
-        let (mut end, mut at) = (durable, durable);
+        let mut end = durable;
+        let mut at = durable;
         while let Some(head) = frames.read(self, at.position, Published::all())? {
             if head.number != at.number {
                 break;
@@ -348,7 +352,8 @@ impl RecordQueue {
         durable: RecordBoundary,
         end: RecordBoundary,
     ) -> Result<()> {
-        let (ring, meta) = (&self.ring, self.meta.lock());
+        let ring = &self.ring;
+        let meta = self.meta.lock();
         let tail = ring.number_of(end.position);
         if meta.poisoned {
             let numbers = ring.number_of(durable.position)..=tail;

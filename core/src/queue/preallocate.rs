@@ -108,7 +108,8 @@ impl RecordQueue {
         if segment.is_allocated() {
             return Ok(());
         }
-        let (file, is_empty) = (segment.file()?, segment.base() >= self.appended.load());
+        let file = segment.file()?;
+        let is_empty = segment.base() >= self.appended.load();
         if !file.is_reserved() {
             file.reserve().inspect_err(|_| {
                 if is_empty && let Err(error) = self.ring.remove_from(number) {

@@ -14,12 +14,12 @@ impl RecordQueue {
     /// Fails with `Invalid` if the queue was opened read-only.
     #[inline]
     pub fn check_writable(&self) -> Result<()> {
-        match self.options.read_only {
-            false => Ok(()),
-            true => {
-                Err(Error::new(ErrorKind::Invalid, "the queue was opened read-only").at(&self.root))
-            }
+        if self.options.read_only {
+            return Err(
+                Error::new(ErrorKind::Invalid, "the queue was opened read-only").at(&self.root)
+            );
         }
+        Ok(())
     }
 
     /// Returns the first record kept. A read-only queue first follows the other process.

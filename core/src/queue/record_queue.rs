@@ -81,10 +81,10 @@ impl RecordQueue {
 
     /// Fails with `Closed` if the queue was closed.
     pub fn check_open(&self) -> Result<()> {
-        match self.closed.load(Ordering::Acquire) {
-            false => Ok(()),
-            true => Err(closed()),
+        if self.closed.load(Ordering::Acquire) {
+            return Err(closed());
         }
+        Ok(())
     }
 
     /// Returns the end of the queue.

@@ -59,7 +59,8 @@ pub struct ReaderStat {
 impl ReaderStat {
     /// Returns the statistics of a reader. The queue contains the records from `start` to `end`.
     pub(super) fn new(own: &ReaderPositions, start: RecordBoundary, end: RecordBoundary) -> Self {
-        let (committed, next) = (own.committed.max(start), own.next.max(start));
+        let committed = own.committed.max(start);
+        let next = own.next.max(start);
         Self {
             name: own.name().to_owned(),
             committed: committed.position,
@@ -97,7 +98,8 @@ impl LocalQueue {
         queue.check_open()?;
         let visible = queue.appended.published();
         let start = queue.meta.lock().start.position;
-        let (mut at, mut frames) = (start, FrameReader::default());
+        let mut at = start;
+        let mut frames = FrameReader::default();
         let mut report =
             VerificationReport { range: start..visible.end(), ..VerificationReport::default() };
         if queue.options.read_only && self.recovery.meta_lost {

@@ -235,7 +235,8 @@ fn power_loss_resumes_after_last_commit() {
 #[test]
 fn reader_past_end_is_clamped_after_power_loss() {
     let (disk, queue) = new();
-    let (fast, slow) = (queue.reader("fast").unwrap(), queue.reader("slow").unwrap());
+    let fast = queue.reader("fast").unwrap();
+    let slow = queue.reader("slow").unwrap();
     queue.push(b"kept").unwrap();
     queue.flush().unwrap();
     queue.push(b"lost").unwrap();
@@ -375,7 +376,8 @@ fn dropped_records_are_reported_after_reopen() {
     let queue = open_with(&disk, options().on_full(OnFull::DropOldest)).unwrap();
     queue.reader("idle").unwrap();
     push_all(&queue, 0..100, |number| payload(number, 1500));
-    let (dropped, start) = (queue.stat().unwrap().dropped, queue.stat().unwrap().start);
+    let dropped = queue.stat().unwrap().dropped;
+    let start = queue.stat().unwrap().start;
     queue.close().unwrap();
     for _ in 0..2 {
         // The error is repeated after each reopen until the reader commits a record.
@@ -470,8 +472,8 @@ fn nothing_is_written_after_close() {
 fn pop_blocked_during_close_returns_closed() {
     let (_disk, queue) = new();
     queue.push(b"one").unwrap();
-    let (reader, shared) =
-        (queue.reader("late").unwrap(), queue.local().unwrap().reader("late").unwrap());
+    let reader = queue.reader("late").unwrap();
+    let shared = queue.local().unwrap().reader("late").unwrap();
     let frames = shared.condition().frames.lock();
     std::thread::scope(|scope| {
         let popping = scope.spawn(|| kind(reader.pop(NO_WAIT)));
@@ -753,7 +755,9 @@ fn long_records_are_read_within_the_mapping_limit() {
             let disk = Arc::new(MemDisk::new());
             let options = options().capacity(1000 * 4096).max_maps(max);
             let queue = open_with(&disk, options).unwrap();
-            let (mut peak, mut pushed, mut taken) = (0, 0, 0);
+            let mut peak = 0;
+            let mut pushed = 0;
+            let mut taken = 0;
             let mut step = |pushes: bool, pops: bool| {
                 if pushes {
                     queue.push(&payload(pushed, segments * 4096 - 24)).unwrap();

@@ -30,7 +30,8 @@ pub fn find_obstacle(
     known: Option<Position>,
     source: &mut Source<'_>,
 ) -> Result<Option<Replication>> {
-    let (last, end) = (last_record(engine)?, engine.log.appended());
+    let last = last_record(engine)?;
+    let end = engine.log.appended();
     if end < start && engine.log.snapshot().last().is_some() {
         let text = format!("the log ends at {end}, but the other log begins at {start}");
         return Ok(Some(obstacle(ReplicationState::Behind, None, text)));
@@ -59,7 +60,8 @@ fn first_difference(
     mut from: Position,
     source: &mut Source<'_>,
 ) -> Result<Option<Position>> {
-    let (log, mut position) = (&engine.log, from);
+    let log = &engine.log;
+    let mut position = from;
     while position < log.flushed() {
         let other = source(position)?;
         let own = log.read_raw(position..position + (other.len() as u64).min(FETCH_BYTES))?;
@@ -74,7 +76,8 @@ fn first_difference(
             if !is_filler {
                 return Ok(Some(record.start));
             }
-            (from, position) = (record.end, record.end);
+            from = record.end;
+            position = record.end;
         }
     }
     Ok(None)

@@ -51,7 +51,8 @@ impl Contact {
     }
 
     fn search(&mut self, node: &Node, call: &mut Call<'_>) -> Result<Option<Upstream>> {
-        let (peers, mut failures) = (&node.options.peers, String::new());
+        let peers = &node.options.peers;
+        let mut failures = String::new();
         for _ in peers {
             // A leader that has just failed is asked last, because that may take a timeout.
             let address = &peers[self.turn % peers.len()];
@@ -201,7 +202,8 @@ impl Node {
             let text = format!("the store must be reopened: {text}");
             Ok(Some((obstacle(ReplicationState::Reopen, at, text), Some(rewind))))
         };
-        let (len, other_len) = (own.segment_len, other.segment_len);
+        let len = own.segment_len;
+        let other_len = other.segment_len;
         if len != other_len {
             let text = format!("its segments have {len} bytes, the leader's {other_len}");
             return match log.snapshot().last() {
@@ -230,7 +232,8 @@ impl Node {
     /// Returns true if a record from `position` on may have delivered, moved or ended a parked one.
     /// Retention may have deleted that one, which truncation would make pending again.
     fn ends_pending(&self, position: Position) -> Result<bool> {
-        let (log, mut is_found) = (&self.engine.log, false);
+        let log = &self.engine.log;
+        let mut is_found = false;
         log.walk(position..log.flushed(), &mut |view| {
             is_found |= may_end(view) || view.topic() == END_TOPIC;
         })?;
@@ -252,7 +255,8 @@ impl Node {
             return Err(Error::new(ErrorKind::Gone, "the leader no longer continues this log"));
         }
         self.store(&mut leader, &bytes)?;
-        let (address, leader_end) = (Some(leader.address.clone()), Some(status.end));
+        let address = Some(leader.address.clone());
+        let leader_end = Some(status.end);
         let state = ReplicationState::Following;
         self.set_report(Replication { state, leader: address, leader_end, ..Default::default() });
         Ok(leader)
@@ -260,13 +264,15 @@ impl Node {
 
     /// Appends the next bytes of `upstream` durably.
     pub(super) fn store(&self, upstream: &mut Upstream, bytes: &[u8]) -> Result<()> {
-        let (state, epoch) = (&mut *self.state.lock(), upstream.status.member.promised);
+        let state = &mut *self.state.lock();
+        let epoch = upstream.status.member.promised;
         let received = self.receive(state, epoch, upstream.next, bytes);
         received.and(self.flush())?;
         upstream.next += bytes.len() as u64;
-        match !state.member.is_complete && upstream.next >= upstream.status.end {
-            true => self.save(state, |member| member.is_complete = true),
-            false => Ok(()),
+        if !state.member.is_complete && upstream.next >= upstream.status.end {
+            self.save(state, |member| member.is_complete = true)
+        } else {
+            Ok(())
         }
     }
 

@@ -79,7 +79,8 @@ impl Incoming {
             engine.log.start_at(position)?;
         }
         self.bytes.clear();
-        (self.start, self.next) = (position, position);
+        self.start = position;
+        self.next = position;
         Ok(())
     }
 

@@ -59,7 +59,8 @@ impl Node {
             Intent::Follow(..) if is_current => {
                 let is_peer = |own: &_| *own == (sender.member.node, sender.listens);
                 let is_counted = self.counts_everyone() || state.peers.values().any(is_peer);
-                let (address, position) = (address.to_owned(), sender.end);
+                let address = address.to_owned();
+                let position = sender.end;
                 let report = FollowerReport { address, position, is_rocketmq: false, is_counted };
                 self.acknowledge(state, sender.member.node.to_string(), report);
             }
@@ -111,10 +112,12 @@ impl Node {
     /// Returns bytes at `position`, or none if the durable log does not contain it. Only durable
     /// bytes are sent, so that no follower is ahead of a leader that restarts.
     pub(super) fn read_flushed(&self, position: Position, max_bytes: u64) -> Result<Vec<u8>> {
-        let (log, flushed) = (&self.engine.log, self.engine.log.flushed());
-        match (log.start()..flushed).contains(&position) {
-            true => log.read_raw(position..flushed.min(position + max_bytes)),
-            false => Ok(Vec::new()),
+        let log = &self.engine.log;
+        let flushed = self.engine.log.flushed();
+        if (log.start()..flushed).contains(&position) {
+            log.read_raw(position..flushed.min(position + max_bytes))
+        } else {
+            Ok(Vec::new())
         }
     }
 }

@@ -53,7 +53,8 @@ impl<'a> MasterLog<'a> {
     }
 
     fn next_frame(&mut self) -> Result<()> {
-        let (stream, mut head) = (self.stream.as_mut().expect("the caller has connected"), [0; 12]);
+        let stream = self.stream.as_mut().expect("the caller has connected");
+        let mut head = [0; 12];
         stream.read_exact(&mut head)?;
         let position = Position::new(array(&head, 0).map_or(u64::MAX, u64::from_be_bytes));
         let len = array(&head, 8).map_or(u32::MAX, u32::from_be_bytes);
@@ -67,7 +68,8 @@ impl<'a> MasterLog<'a> {
 
     /// Returns bytes at `position`, or none after a heartbeat.
     fn read(&mut self, position: Position) -> Result<Vec<u8>> {
-        let (start, end) = (self.frame.0, self.frame.0 + self.frame.1.len() as u64);
+        let start = self.frame.0;
+        let end = self.frame.0 + self.frame.1.len() as u64;
         if (start..end).contains(&position) {
             return Ok(self.frame.1[(position - start) as usize..].to_vec());
         }
@@ -93,12 +95,14 @@ impl<'a> MasterLog<'a> {
         let mut probe = Self::new(self.network, self.address);
         probe.connect(Position::ZERO)?;
         probe.next_frame()?;
-        let (mut low, mut high) = (low.get() / segment_len, probe.frame.0.get() / segment_len);
+        let mut low = low.get() / segment_len;
+        let mut high = probe.frame.0.get() / segment_len;
         while low < high {
             let middle = low + (high - low) / 2;
-            match probe.read(Position::new(middle * segment_len))?.is_empty() {
-                true => low = middle + 1,
-                false => high = middle,
+            if probe.read(Position::new(middle * segment_len))?.is_empty() {
+                low = middle + 1
+            } else {
+                high = middle
             }
         }
         Ok(Position::new(high * segment_len))
@@ -107,10 +111,12 @@ impl<'a> MasterLog<'a> {
     /// Returns the position at which to continue, or why the log cannot continue with this one.
     fn compare(&mut self, node: &Node) -> Result<Result<Position, Replication>> {
         let engine = &node.engine;
-        let (last, len) = (last_record(engine)?, engine.options.segment_size);
-        let start = match self.read(last)?.is_empty() {
-            true => self.start(engine.log.start(), len)?,
-            false => Position::ZERO,
+        let last = last_record(engine)?;
+        let len = engine.options.segment_size;
+        let start = if self.read(last)?.is_empty() {
+            self.start(engine.log.start(), len)?
+        } else {
+            Position::ZERO
         };
         let source = &mut |position: Position| {
             // The master ends a connection on which nothing arrives.
@@ -124,7 +130,8 @@ impl<'a> MasterLog<'a> {
 
 /// Copies the master's log until an error or an obstacle occurs, or a node is promoted.
 pub fn follow_master(node: &Node, network: &Network, address: &str) -> Result<()> {
-    let (log, mut master) = (&node.engine.log, MasterLog::new(network, address));
+    let log = &node.engine.log;
+    let mut master = MasterLog::new(network, address);
     let report = |report| node.set_report(Replication { leader: Some(address.into()), ..report });
     let mut next = match master.compare(node)? {
         Ok(next) => next,
@@ -134,7 +141,8 @@ pub fn follow_master(node: &Node, network: &Network, address: &str) -> Result<()
         }
     };
     master.acknowledge(log.flushed())?;
-    let (end, mut heartbeats) = (log.appended(), 0);
+    let end = log.appended();
+    let mut heartbeats = 0;
     loop {
         let bytes = master.read(next)?;
         let received = node.receive(&mut node.state.lock(), 0, next, &bytes);

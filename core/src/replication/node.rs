@@ -64,7 +64,8 @@ impl Node {
 
     /// Reads the saved role. A store without one gets the role that its options imply.
     pub fn load(&self) -> Result<()> {
-        let (options, state) = (&self.options, &mut *self.state.lock());
+        let options = &self.options;
+        let state = &mut *self.state.lock();
         state.report.state = ReplicationState::Waiting;
         let text = "the store is a follower, and was not opened for writing with peers or master";
         state.report.problem = (options.read_only || !options.has_source()).then(|| text.into());
@@ -105,7 +106,8 @@ impl Node {
         state: &mut NodeState,
         change: impl FnOnce(&mut Membership),
     ) -> Result<()> {
-        let (engine, mut member) = (&self.engine, state.member.clone());
+        let engine = &self.engine;
+        let mut member = state.member.clone();
         change(&mut member);
         if member != state.member {
             engine.check_writable()?;
@@ -139,7 +141,8 @@ impl Node {
 
     /// Returns the status of this node. Fails if its log may lack records that it has acknowledged.
     pub(super) fn status(&self, state: &NodeState) -> Result<Status> {
-        let (engine, log) = (&self.engine, &self.engine.log);
+        let engine = &self.engine;
+        let log = &self.engine.log;
         engine.check_open()?;
         log.poison().check()?;
         if let Some(why) = &log.no_appends {
@@ -148,7 +151,8 @@ impl Node {
         let member = Membership { is_leader: self.is_leading(), ..state.member.clone() };
         let gaps = log.snapshot().gaps_in(log.start()..log.appended());
         let start = gaps.last().map_or(log.start(), |gap| gap.end);
-        let (listens, segment_len) = (self.options.peer_listen, engine.options.segment_size);
+        let listens = self.options.peer_listen;
+        let segment_len = engine.options.segment_size;
         Ok(Status { member, listens, segment_len, start, end: log.flushed().max(start) })
     }
 
@@ -162,7 +166,8 @@ impl Node {
     /// `Foreign` if that node belongs to another group.
     pub(super) fn observe(&self, state: &mut NodeState, other: &Status) -> Result<()> {
         other.check()?;
-        let (own, other) = (&state.member, &other.member);
+        let own = &state.member;
+        let other = &other.member;
         // Concurrent first promotions create several groups, so only a log binds a node to one.
         let is_later = match (own.epochs.is_empty(), other.epochs.is_empty()) {
             (false, false) if own.group != other.group => {
@@ -171,10 +176,7 @@ impl Node {
             (is_new, other_is_new) if own.group != other.group && is_new != other_is_new => is_new,
             _ => other.promised > own.promised,
         };
-        match is_later {
-            true => self.promise(state, other.group, other.promised),
-            false => Ok(()),
-        }
+        if is_later { self.promise(state, other.group, other.promised) } else { Ok(()) }
     }
 
     /// Promises a new epoch of this node, and returns it.
@@ -206,7 +208,8 @@ impl Node {
         self.save(state, |member| {
             member.epochs.retain(|(_, start)| *start <= end);
             member.epochs.push((epoch, end));
-            (member.is_leader, member.is_complete) = (true, true);
+            member.is_leader = true;
+            member.is_complete = true;
             member.min_followers = self.options.min_followers;
         })?;
         self.set_leading(true);
@@ -228,7 +231,8 @@ impl Node {
 
     /// See [`Store::append_log`](crate::Store::append_log).
     pub fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
-        let (engine, mut state) = (&self.engine, self.state.lock());
+        let engine = &self.engine;
+        let mut state = self.state.lock();
         if state.member.node != 0 {
             let text = "cannot append raw bytes to a node of a replication group";
             return Err(Error::new(ErrorKind::Invalid, text).at(&engine.root));
@@ -248,7 +252,8 @@ impl Node {
 
     /// See [`Store::replication`](crate::Store::replication).
     pub fn report(&self, address: Option<SocketAddr>) -> Replication {
-        let (engine, state) = (&self.engine, self.state.lock());
+        let engine = &self.engine;
+        let state = self.state.lock();
         let waits = self.options.min_followers > 0;
         let role = match self.is_leading() {
             true => Replication {
@@ -262,17 +267,18 @@ impl Node {
             }
             false => state.report.clone(),
         };
-        let (epoch, address) = (state.member.promised >> 32, address.map(|own| own.to_string()));
+        let epoch = state.member.promised >> 32;
+        let address = address.map(|own| own.to_string());
         Replication { epoch, address, flushed: engine.log.flushed(), ..role }
     }
 }
 
 /// Fails unless the node is a follower that has promised `epoch` and no later one.
 pub(super) fn check_promised(state: &NodeState, epoch: Epoch) -> Result<()> {
-    match state.member.promised == epoch && !state.member.is_leader {
-        true => Ok(()),
-        false => Err(superseded()),
+    if state.member.promised != epoch || state.member.is_leader {
+        return Err(superseded());
     }
+    Ok(())
 }
 
 /// Describes that the options would lower the `min_followers` of the group, which is `count`.

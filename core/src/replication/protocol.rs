@@ -62,7 +62,8 @@ impl Status {
     /// Returns the position at which `other` has left this log for an epoch that this log does not
     /// have, if it has. Records after it were never acknowledged.
     pub fn superseded_at(&self, other: &Self) -> Option<Position> {
-        let (own, others) = (&self.member.epochs, &other.member.epochs);
+        let own = &self.member.epochs;
+        let others = &other.member.epochs;
         let shared = own.iter().zip(others).take_while(|(own, other)| own == other).count();
         let (_, left) = others.get(shared).filter(|_| !own.is_empty())?;
         let at = own.get(shared).map_or(*left, |(_, start)| *start.min(left));
@@ -103,7 +104,8 @@ mod tests {
     fn status(epochs: &[(Epoch, u64)], end: u64) -> Status {
         let epochs = epochs.iter().map(|&(epoch, start)| (epoch, Position::new(start))).collect();
         let member = Membership { epochs, ..Membership::default() };
-        let (start, end) = (Position::ZERO, Position::new(end));
+        let start = Position::ZERO;
+        let end = Position::new(end);
         Status { member, listens: None, segment_len: 4096, start, end }
     }
 

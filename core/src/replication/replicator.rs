@@ -52,8 +52,9 @@ pub struct Replicator {
 impl Replicator {
     /// Starts to answer other nodes, if the store listens.
     pub fn new(node: &Arc<Node>, network: Network) -> Result<Self> {
-        let (node, network, (closing, threads)) =
-            (Arc::clone(node), Arc::new(network), Default::default());
+        let node = Arc::clone(node);
+        let network = Arc::new(network);
+        let (closing, threads) = Default::default();
         let replicator = Self { node, network, closing, threads };
         if replicator.address().is_some() {
             replicator.spawn("listen", accept_all)?;
@@ -62,7 +63,8 @@ impl Replicator {
     }
 
     fn spawn(&self, name: &str, run: fn(&Arc<Node>, &Network, &Notifier)) -> Result<()> {
-        let (node, network) = (Arc::clone(&self.node), Arc::clone(&self.network));
+        let node = Arc::clone(&self.node);
+        let network = Arc::clone(&self.network);
         let closing = Arc::clone(&self.closing);
         let thread = spawn(name, &self.node.engine.root, move || run(&node, &network, &closing))?;
         self.threads.lock().push(thread);
@@ -113,7 +115,8 @@ impl Replicator {
 
 /// Follows the master until a node is promoted, and then the leaders among the peers.
 fn follow(node: &Arc<Node>, network: &Network, closing: &Notifier) {
-    let (options, mut contact) = (&node.options, Contact::default());
+    let options = &node.options;
+    let mut contact = Contact::default();
     let call = &mut caller(network);
     while !node.engine.is_closed() {
         let is_founded = node.state.lock().member.promised != 0;
@@ -153,7 +156,8 @@ fn caller(network: &Network) -> impl FnMut(&str, &Request) -> Result<(Status, Ve
 }
 
 fn greet(network: &Network, address: &str) -> Result<Stream> {
-    let (mut stream, mut greeting) = (network.connect(address)?, [0; 8]);
+    let mut stream = network.connect(address)?;
+    let mut greeting = [0; 8];
     stream.write_all(&GREETING)?;
     stream.read_exact(&mut greeting).map_err(|error| {
         let hint = "check its options peer_allow and peer_ca, and this node's certificate";
@@ -185,7 +189,8 @@ fn accept_all(node: &Arc<Node>, network: &Network, _: &Notifier) {
     let last_warning = Arc::new(Mutex::new(String::new()));
     while let Some(stream) = network.accept() {
         threads.retain(|thread| !thread.is_finished());
-        let (own, last_warning) = (Arc::clone(node), Arc::clone(&last_warning));
+        let own = Arc::clone(node);
+        let last_warning = Arc::clone(&last_warning);
         let thread = spawn("serve", &node.engine.root, move || {
             let address = stream.address();
             let outcome = serve(&own, stream);
@@ -206,7 +211,8 @@ fn accept_all(node: &Arc<Node>, network: &Network, _: &Notifier) {
 }
 
 fn serve(node: &Arc<Node>, mut stream: Stream) -> Result<()> {
-    let (address, mut first) = (stream.address().to_string(), [0; 8]);
+    let address = stream.address().to_string();
+    let mut first = [0; 8];
     // A slave of RocketMQ 4.9 is silent for 5 seconds at first.
     stream.set_timeout(HA_TIMEOUT.max(node.options.peer_timeout))?;
     stream.handshake().map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;

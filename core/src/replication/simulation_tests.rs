@@ -139,7 +139,8 @@ impl World {
         self.truncations.set(self.truncations.get() + u32::from(rewind.is_some()));
         let disk = Arc::clone(&machine.disk) as Arc<dyn Disk>;
         let store = LocalStore::recover(&disk, &self.clock, ROOT.as_ref(), &self.options, rewind);
-        (machine.store, machine.contact) = (Some(store.unwrap().into()), Some(Contact::default()));
+        machine.store = Some(store.unwrap().into());
+        machine.contact = Some(Contact::default());
     }
 
     /// Ends the process. What it still runs only changes the old disk.
@@ -219,13 +220,15 @@ impl World {
             let kinds = [ErrorKind::NotLeader, ErrorKind::Full, ErrorKind::Poisoned];
             return assert!(kinds.contains(&error.kind()), "{error}");
         };
-        let (epoch, position) = (promised(store), Position::new(range.start));
+        let epoch = promised(store);
+        let position = Position::new(range.start);
         let bytes = store.engine.log.read_raw(position..Position::new(range.end)).unwrap();
         self.waiting.borrow_mut().push((Rc::clone(store), Written { epoch, position, bytes }));
     }
 
     fn event(&self) {
-        let (at, other) = (below(self.machines.len()), below(self.machines.len()));
+        let at = below(self.machines.len());
+        let other = below(self.machines.len());
         self.clock.advance(1);
         match below(100) {
             0..50 => self.step(at),
@@ -370,7 +373,8 @@ fn run(seed: u64, forces: bool) -> World {
 #[allow(clippy::disallowed_methods)]
 fn acknowledged_messages_survive_all_faults() {
     let rounds = std::env::var("SPANLOG_ROUNDS").map_or(1, |text| text.parse().unwrap());
-    let (mut messages, mut truncations) = (0, 0);
+    let mut messages = 0;
+    let mut truncations = 0;
     for seed in 0..100 * rounds {
         let outcome = std::panic::catch_unwind(|| {
             let world = run(seed, false);
@@ -379,7 +383,8 @@ fn acknowledged_messages_survive_all_faults() {
             (world.acknowledged.borrow().len(), world.truncations.get())
         });
         let counts = outcome.unwrap_or_else(|_| panic!("seed {seed} has failed"));
-        (messages, truncations) = (messages + counts.0, truncations + counts.1);
+        messages = messages + counts.0;
+        truncations = truncations + counts.1;
     }
     assert!(messages > 500 && truncations > 10, "{messages} messages, {truncations} truncations");
 }

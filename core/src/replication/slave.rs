@@ -31,7 +31,8 @@ pub fn serve_slave(node: &Arc<Node>, mut stream: Stream, end: Position) -> Resul
     // An empty slave accepts the start of any segment.
     let next = if end == Position::ZERO { log.start() } else { end };
     let boundary = find_boundary(node, next)?;
-    let (own, mut writer) = (Arc::clone(node), stream.try_clone()?);
+    let own = Arc::clone(node);
+    let mut writer = stream.try_clone()?;
     let sender = spawn("slave", &node.engine.root, move || {
         let outcome = send_log(&own, &mut writer, epoch, next, boundary);
         outcome.unwrap_or_else(|error| log::info!("stopped sending to a slave: {error}"));
@@ -45,7 +46,8 @@ pub fn serve_slave(node: &Arc<Node>, mut stream: Stream, end: Position) -> Resul
 
 /// Returns the first position at or after the end of a slave where a record begins.
 fn find_boundary(node: &Node, end: Position) -> Result<Position> {
-    let (log, len) = (&node.engine.log, node.engine.options.segment_size);
+    let log = &node.engine.log;
+    let len = node.engine.options.segment_size;
     let refuse = |kind, text: &str, limit: Position| {
         let text = format!("the log of the RocketMQ slave {text}");
         Err(Error::new(kind, text).with_offset(end.get()).with_limit(limit.get()))
@@ -70,7 +72,8 @@ fn find_boundary(node: &Node, end: Position) -> Result<Position> {
 }
 
 fn read_acknowledgements(node: &Node, stream: &mut Stream, end: Position) {
-    let (address, mut position) = (stream.address(), end.get().to_be_bytes());
+    let address = stream.address();
+    let mut position = end.get().to_be_bytes();
     loop {
         let report = FollowerReport {
             address: address.to_string(),
@@ -102,7 +105,8 @@ fn send_log(
         if !bytes.is_empty() || heartbeat.remaining().is_zero() {
             let len = (bytes.len() as u32).to_be_bytes();
             stream.write_all(&[&next.get().to_be_bytes()[..], &len, &bytes].concat())?;
-            (next, heartbeat) = (next + bytes.len() as u64, Deadline::after(HEARTBEAT));
+            next = next + bytes.len() as u64;
+            heartbeat = Deadline::after(HEARTBEAT);
         }
     }
     Ok(())
@@ -111,9 +115,10 @@ fn send_log(
 /// Waits for bytes at `position` that a slave may have, and returns them.
 fn next_bytes(node: &Node, position: Position, timeout: Duration) -> Result<Vec<u8>> {
     let engine = &node.engine;
-    let end = match node.counts_everyone() || node.options.min_followers == 0 {
-        true => node.wait_for_records(position, timeout).map(|()| engine.log.flushed())?,
-        false => node.acks.wait_at_most(position + 1, timeout),
+    let end = if node.counts_everyone() || node.options.min_followers == 0 {
+        node.wait_for_records(position, timeout).map(|()| engine.log.flushed())?
+    } else {
+        node.acks.wait_at_most(position + 1, timeout)
     };
     engine.check_open()?;
     engine.log.check_unfenced()?;

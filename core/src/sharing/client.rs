@@ -1,8 +1,10 @@
-//! A process's access to a shared store or record queue: finds the owner, or becomes it.
+//! A process's access to a shared store or record queue. A [`Client`] finds the owner, or becomes
+//! it, and restores its [`Handle`]s in each new owner.
 
 use std::any::Any;
 use std::collections::HashMap;
 use std::net::Shutdown;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,17 +17,16 @@ use serde::de::DeserializeOwned;
 use spanlog_engine::background::{sleep, spawn};
 use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::sync::Mutex;
-use spanlog_engine::disk::{Deadline, Disk, Lock, OsDisk, is_denied, random_number};
+use spanlog_engine::disk::{Deadline, Disk, EventFd, Lock, OsDisk, is_denied, random_number};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{private_dir, socket_path};
 
 use crate::encoding::{decode, encode};
 use crate::sharing::connections::Connections;
-use crate::sharing::server::{Server, Session};
+use crate::sharing::server::{Server, Service, Session};
 use crate::sharing::socket::Socket;
 use crate::sharing::timer::{GRACE, TimedGuard, TimedMutex, Timer, is_nested, with_timeout};
-use crate::sharing::wire::{CALL, CLOSE, Frame, HELLO, ROOT, VERSION, WaitTime};
-use crate::sharing::{Handle, Service};
+use crate::sharing::wire::{CALL, CLOSE, EVENT, Frame, HELLO, OPEN, ROOT, VERSION, WaitTime};
 
 /// How long a store may be locked without having an owner. A killed owner releases its locks one by
 /// one, which at first looks like a process that does not share the store.
@@ -72,8 +73,8 @@ pub struct Client {
     /// The two things that the standby thread waits on.
     standby_socket: Mutex<Weak<Socket>>,
     closing: Notifier,
-    pub(super) handles: Mutex<HashMap<u64, Weak<Handle>>>,
-    pub(super) next_handle: AtomicU64,
+    handles: Mutex<HashMap<u64, Weak<Handle>>>,
+    next_handle: AtomicU64,
 }
 
 /// What a client has once it is the owner.
@@ -89,7 +90,8 @@ struct RunningCall<'a>(&'a AtomicUsize);
 
 impl Drop for RunningCall<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
+        let running = self.0.fetch_sub(1, Ordering::SeqCst);
+        debug_assert!(running > 0, "each call is counted before it runs");
     }
 }
 
@@ -128,8 +130,8 @@ impl Client {
         });
         if let Some(socket) = client.connect(&client.timer())? {
             client.was_connected.store(true, Ordering::Relaxed);
-            let own = Arc::clone(&client);
-            let thread = spawn("standby", &client.root, move || own.stand_by(socket))?;
+            let standby = Arc::clone(&client);
+            let thread = spawn("standby", &client.root, move || standby.stand_by(socket))?;
             *client.lock(&client.standby)? = Some(thread);
         }
         Ok(client)
@@ -176,7 +178,7 @@ impl Client {
     }
 
     /// Calls `wait` with parts of `timeout` until it returns true or the time has elapsed.
-    pub(super) fn wait_with(
+    fn wait_with(
         &self,
         timeout: Duration,
         wait: impl Fn(WaitTime) -> Result<bool>,
@@ -218,16 +220,13 @@ impl Client {
 
     /// Runs the calls that close a handle. They wait only briefly for an owner that is known to be
     /// silent, so that a program can exit.
-    pub(super) fn while_closing<T>(&self, calls: impl FnOnce() -> T) -> T {
+    fn while_closing<T>(&self, calls: impl FnOnce() -> T) -> T {
         let is_silent = self.silence.lock().is_some();
         if is_silent { with_timeout(Duration::ZERO, |_| calls()) } else { calls() }
     }
 
     /// Sends a request until an owner answers. Returns `None` if its handle is not open.
-    pub(super) fn exchange(
-        &self,
-        request: &dyn Fn(bool) -> Result<Frame>,
-    ) -> Result<Option<Vec<u8>>> {
+    fn exchange(&self, request: &dyn Fn(bool) -> Result<Frame>) -> Result<Option<Vec<u8>>> {
         self.running_calls.fetch_add(1, Ordering::SeqCst);
         let _running = RunningCall(&self.running_calls);
         self.check_open()?;
@@ -240,7 +239,8 @@ impl Client {
     ) -> Result<Option<Vec<u8>>> {
         let end_of_silence = Deadline::after(self.timeout);
         let outcome = self.repeat(request, &self.timer());
-        let is_silent = outcome.as_ref().is_err_and(|own| own.kind() == ErrorKind::Unresponsive);
+        let is_silent =
+            outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unresponsive);
         let mut silence = self.silence.lock();
         *silence = is_silent.then(|| silence.unwrap_or(end_of_silence));
         outcome
@@ -346,7 +346,9 @@ impl Client {
             // These have probably ended too.
             self.idle.lock().clear();
             next = self.reconnect();
-            self.open_handles().iter().for_each(|handle| handle.resume());
+            for handle in self.open_handles() {
+                handle.resume();
+            }
         }
     }
 
@@ -359,10 +361,16 @@ impl Client {
                 Err(error) => log::warn!("cannot take over the {}: {error}", self.noun),
             }
             // Callers that poll a descriptor get the error from their next call.
-            self.open_handles().iter().for_each(|handle| handle.raise());
+            self.raise_handles();
             self.closing.wait(TAKEOVER_RETRY);
         }
         None
+    }
+
+    fn raise_handles(&self) {
+        for handle in self.open_handles() {
+            handle.raise();
+        }
     }
 
     fn open_handles(&self) -> Vec<Arc<Handle>> {
@@ -371,10 +379,10 @@ impl Client {
 
     /// Fails with `Closed` if the client was closed.
     pub fn check_open(&self) -> Result<()> {
-        match self.is_closing.load(Ordering::SeqCst) {
-            false => Ok(()),
-            true => Err(Error::new(ErrorKind::Closed, format!("the {} was closed", self.noun))),
+        if self.is_closing.load(Ordering::SeqCst) {
+            return Err(Error::new(ErrorKind::Closed, format!("the {} was closed", self.noun)));
         }
+        Ok(())
     }
 
     /// Completes the running calls, closes all handles and sends `flush`. If this client is the
@@ -387,11 +395,15 @@ impl Client {
             return Ok(());
         }
         let outcome = self.while_closing(|| self.leave(flush));
-        self.open_handles().iter().for_each(|handle| handle.raise());
+        self.raise_handles();
         self.is_closed.store(true, Ordering::SeqCst);
-        self.standby_socket.lock().upgrade().inspect(|socket| socket.stop(Shutdown::Both));
+        if let Some(socket) = self.standby_socket.lock().upgrade() {
+            socket.stop(Shutdown::Both);
+        }
         self.closing.notify_always();
-        drop(standby.take().map(JoinHandle::join));
+        if let Some(thread) = standby.take() {
+            drop(thread.join());
+        }
         self.idle.lock().clear();
         outcome.and(self.owner.get().map_or(Ok(()), |owner| owner.connections.close()))
     }
@@ -442,7 +454,9 @@ fn try_connect(root: &Path, noun: &str, id: u64, timer: &Timer<'_>) -> Result<Op
     // An owner that cannot serve the connection sends the reason before it closes it.
     none_if_ended(root, hello.send(&socket, &keep_waiting))?;
     let response = none_if_ended(root, Frame::receive_response(&socket, &keep_waiting))?;
-    response.map(|response| response.into_outcome().map(|_| socket)).transpose()
+    let Some(response) = response else { return Ok(None) };
+    response.into_outcome()?;
+    Ok(Some(socket))
 }
 
 /// Receives the response to a call.
@@ -469,12 +483,181 @@ pub fn ask_owner<T: DeserializeOwned>(
     let timer = Timer::start(root, timeout, &is_closed);
     let keep_waiting = || timer.is_running();
     let Some(socket) = try_connect(root, noun, random_number(), &timer)? else {
-        return timer.check().map(|()| None);
+        timer.check()?;
+        return Ok(None);
     };
     let sent = Frame::new(CALL, ROOT, encode(request)?).send(&socket, &keep_waiting);
     let response = sent.and_then(|()| wait_for_result(&socket, root, noun, &timer));
-    match none_if_ended(root, response)? {
-        Some(response) => decode(&response.into_outcome()?.unwrap_or_default()).map(Some),
-        None => timer.check().map(|()| None),
+    let Some(response) = none_if_ended(root, response)? else {
+        timer.check()?;
+        return Ok(None);
+    };
+    decode(&response.into_outcome()?.unwrap_or_default()).map(Some)
+}
+
+/// Tells a new owner about the state of a handle.
+pub type Restore = Box<dyn Fn(&Handle) -> Result<()> + Send + Sync>;
+
+/// Refers to a cursor, watch or reader in the owner, and stays valid when the owner changes.
+/// Dropping it closes the object.
+pub struct Handle {
+    pub client: Arc<Client>,
+    id: u64,
+    /// The request that opens the object. It is sent to each new owner.
+    open: Vec<u8>,
+    restore: Option<Restore>,
+    /// The owner has a copy of this descriptor, which it raises and clears.
+    event: OnceLock<EventFd>,
+    /// Whether the current owner has it, or `None` while no caller polls it.
+    is_event_sent: TimedMutex<Option<bool>>,
+}
+
+impl Handle {
+    /// Opens an object with [`Service::open_handle`].
+    pub fn open(
+        client: &Arc<Client>,
+        request: &impl Serialize,
+        restore: Option<Restore>,
+    ) -> Result<Arc<Self>> {
+        client.check_open()?;
+        let id = client.next_handle.fetch_add(1, Ordering::Relaxed);
+        let open = encode(request)?;
+        let handle = Arc::new(Self {
+            client: Arc::clone(client),
+            id,
+            open,
+            restore,
+            event: OnceLock::new(),
+            is_event_sent: TimedMutex::default(),
+        });
+        let earlier = client.handles.lock().insert(id, Arc::downgrade(&handle));
+        assert!(earlier.is_none(), "a client never reuses the id of a handle");
+        handle.reopen()?;
+        Ok(handle)
+    }
+
+    /// Opens an object that has a descriptor.
+    pub fn with_event(client: &Arc<Client>, request: &impl Serialize) -> Result<Arc<Self>> {
+        let handle = Self::open(client, request, None)?;
+        EventFd::get_or_create(&handle.event)?;
+        Ok(handle)
+    }
+
+    fn reopen(&self) -> Result<()> {
+        self.client.exchange(&|_| Ok(Frame::new(OPEN, self.id, self.open.clone()))).map(drop)
+    }
+
+    /// Sends a request. If the owner is new, this opens the object first.
+    fn exchange(&self, request: &dyn Fn(bool) -> Result<Frame>) -> Result<Vec<u8>> {
+        loop {
+            match self.client.exchange(request)? {
+                Some(result) => return Ok(result),
+                None => self.reopen()?,
+            }
+        }
+    }
+
+    /// Calls the object. If the owner ends before it answers, the request is repeated.
+    pub fn call<T: DeserializeOwned>(&self, request: &impl Serialize) -> Result<T> {
+        decode(&self.exchange(&|_| Ok(Frame::new(CALL, self.id, encode(request)?)))?)
+    }
+
+    /// Like [`Client::wait`], for this object.
+    pub fn wait<R: Serialize>(
+        &self,
+        timeout: Duration,
+        request: fn(WaitTime) -> R,
+    ) -> Result<bool> {
+        self.client.wait_with(timeout, |time| self.call(&request(time)))
+    }
+
+    /// Returns the descriptor that the object signals.
+    pub fn event_fd(&self) -> Result<BorrowedFd<'_>> {
+        let mut is_sent = self.client.lock(&self.is_event_sent)?;
+        let event = EventFd::get_or_create(&self.event)?;
+        let is_sent = is_sent.get_or_insert(false);
+        if !*is_sent {
+            let copy = |event| Frame { event: Some(event), ..Frame::new(EVENT, self.id, vec![]) };
+            // After an error the caller must wake up, in order to try again.
+            self.exchange(&|_| event.try_clone().map(copy)).inspect_err(|_| event.raise())?;
+            *is_sent = true;
+        }
+        Ok(event.descriptor())
+    }
+
+    /// Makes sure that the owner has the descriptor, if a caller polls it.
+    pub fn send_event(&self) -> Result<()> {
+        let is_polled = self.client.lock(&self.is_event_sent)?.is_some();
+        if is_polled { self.event_fd().map(drop) } else { Ok(()) }
+    }
+
+    /// Makes the descriptor readable, if there is one.
+    pub fn raise(&self) {
+        if let Some(event) = self.event.get() {
+            event.raise();
+        }
+    }
+
+    /// Returns the descriptor without asking the owner to signal it. Requires: the handle was
+    /// opened by [`Handle::with_event`].
+    pub fn descriptor(&self) -> BorrowedFd<'_> {
+        self.event.get().expect("created with the handle").descriptor()
+    }
+
+    /// Continues with a new owner.
+    fn resume(&self) {
+        if let Some(restore) = &self.restore {
+            log_failure(restore(self));
+        }
+        log_failure(self.resend_event());
+    }
+
+    /// Also wakes the callers that wait, which may have missed events.
+    fn resend_event(&self) -> Result<()> {
+        if let Some(is_sent) = self.client.lock(&self.is_event_sent)?.as_mut() {
+            *is_sent = false;
+            self.raise();
+        }
+        self.send_event()
+    }
+
+    /// Closes the object. Does nothing if it or the client is closed.
+    pub fn close(&self) -> Result<()> {
+        let request = |_| Ok(Frame::new(CLOSE, self.id, Vec::new()));
+        match self.client.while_closing(|| self.client.exchange(&request)) {
+            Err(error) if error.kind() != ErrorKind::Closed => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Reports the error of a call that has no caller to return it to.
+fn log_failure(outcome: Result<()>) {
+    match outcome {
+        Err(error) if error.kind() != ErrorKind::Closed => {
+            log::warn!("a call of the owner failed: {error}");
+        }
+        _ => {}
+    }
+}
+
+/// Requires: the handle was opened by [`Handle::with_event`].
+impl AsFd for Handle {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        log_failure(self.event_fd().map(drop));
+        self.descriptor()
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.client.handles.lock().remove(&self.id);
+        log_failure(self.close());
+    }
+}
+
+impl fmt::Debug for Handle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Handle").field(&self.client).field(&self.id).finish()
     }
 }

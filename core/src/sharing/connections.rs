@@ -77,8 +77,8 @@ impl Connections {
             bytes_in_transfer: AtomicU64::new(0),
         });
         let listener = connections.bind()?;
-        let own = Arc::clone(&connections);
-        let thread = spawn("accept", root, move || own.accept(listener))?;
+        let acceptor = Arc::clone(&connections);
+        let thread = spawn("accept", root, move || acceptor.accept(listener))?;
         *connections.acceptor.lock() = Some(thread);
         Ok(connections)
     }
@@ -110,7 +110,9 @@ impl Connections {
                     Err(Error::io("accept a connection", &socket_path(&self.root), error))
                 }
             };
-            if let (Err(error), false) = (&outcome, is_reported) {
+            if let Err(error) = &outcome
+                && !is_reported
+            {
                 log::warn!("{error}");
             }
             is_reported = outcome.is_err();
@@ -139,10 +141,10 @@ impl Connections {
             return Err(Error::new(ErrorKind::Full, text).at(&self.root).with_limit(limit as u64));
         }
         let socket = Arc::new(socket);
-        let own = Arc::clone(self);
-        let own_socket = Arc::clone(&socket);
+        let connections = Arc::clone(self);
+        let served = Arc::clone(&socket);
         // An error of the socket means that the client has ended or has given up.
-        match spawn("serve", &self.root, move || drop(own.serve(&own_socket))) {
+        match spawn("serve", &self.root, move || drop(connections.serve(&served))) {
             Ok(thread) => {
                 open.push(Connection { socket: Arc::downgrade(&socket), process, thread })
             }
@@ -154,12 +156,13 @@ impl Connections {
     /// Answers the requests of a connection until either side ends.
     fn serve(&self, socket: &Socket) -> io::Result<()> {
         let hello = self.receive(socket, MAX_HELLO_BYTES)?;
-        let client = hello.and_then(|own| self.server.check_hello(&own.payload).map(|()| own.id));
+        let client =
+            hello.and_then(|hello| self.server.check_hello(&hello.payload).map(|()| hello.id));
         let session = match client {
             Ok(client) => self.server.session(client),
             Err(error) => {
-                return self
-                    .send(socket, &Frame::response(Err(error.at(&socket_path(&self.root)))));
+                let error = error.at(&socket_path(&self.root));
+                return self.send(socket, &Frame::response(Err(error)));
             }
         };
         self.send(socket, &Frame::response(Ok(Some(Vec::new()))))?;
@@ -172,7 +175,10 @@ impl Connections {
         let is_awaited = socket.wait_idle()?;
         let mut request = match self.receive(socket, self.server.root.max_request_bytes())? {
             Ok(request) => request,
-            Err(error) => return self.send(socket, &Frame::response(Err(error))).map(|()| true),
+            Err(error) => {
+                self.send(socket, &Frame::response(Err(error)))?;
+                return Ok(true);
+            }
         };
         // The caller has been told that the call failed, and may have repeated it.
         if !is_awaited && request.kind != CLOSE {
@@ -180,11 +186,11 @@ impl Connections {
         }
         // Without a response, the client repeats the request with the next owner.
         let Some(response) = self.server.respond(session, &mut request) else { return Ok(false) };
-        let sent = self.send(socket, &response);
-        if sent.is_err() {
+        if let Err(error) = self.send(socket, &response) {
             self.server.withdraw(session, &request, &response);
+            return Err(error);
         }
-        sent.map(|()| true)
+        Ok(true)
     }
 
     /// Receives a request. The inner error is the response to one of more than `limit` bytes.
@@ -216,7 +222,8 @@ impl Connections {
         };
         self.bytes_in_transfer.fetch_add(len, Ordering::Relaxed);
         let outcome = run(&keep_waiting);
-        self.bytes_in_transfer.fetch_sub(len, Ordering::Relaxed);
+        let total = self.bytes_in_transfer.fetch_sub(len, Ordering::Relaxed);
+        debug_assert!(total >= len, "the total includes every running transfer");
         outcome
     }
 
@@ -234,8 +241,12 @@ impl Connections {
             }
         });
         let open = mem::take(&mut *self.open.lock());
-        open.iter().for_each(Connection::stop);
-        open.into_iter().for_each(|connection| drop(connection.thread.join()));
+        for connection in &open {
+            connection.stop();
+        }
+        for connection in open {
+            drop(connection.thread.join());
+        }
         outcome
     }
 }
@@ -243,7 +254,9 @@ impl Connections {
 impl Connection {
     /// Ends the connection once its running call has been answered.
     fn stop(&self) {
-        self.socket.upgrade().inspect(|socket| socket.stop(Shutdown::Read));
+        if let Some(socket) = self.socket.upgrade() {
+            socket.stop(Shutdown::Read);
+        }
     }
 }
 
@@ -254,10 +267,12 @@ fn make_room(open: &[Connection], process: Option<i32>) -> bool {
     for connection in open {
         *counts.entry(connection.process).or_insert(0) += 1;
     }
-    let own_count = counts.get(&process).copied().unwrap_or(0);
+    let process_count = counts.get(&process).copied().unwrap_or(0);
     let busiest = open.iter().max_by_key(|connection| counts[&connection.process]);
-    let evicted = busiest.filter(|connection| counts[&connection.process] > own_count + 1);
-    evicted.inspect(|connection| connection.stop()).is_some()
+    let evicted = busiest.filter(|connection| counts[&connection.process] > process_count + 1);
+    let Some(evicted) = evicted else { return false };
+    evicted.stop();
+    true
 }
 
 fn directory_id(root: &Path) -> Result<Option<(u64, u64)>> {

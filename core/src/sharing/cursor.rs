@@ -14,7 +14,11 @@ use spanlog_engine::read::ReadLimits;
 
 use crate::cursor::{CursorOptions, Delivery, MAX_PENDING, Member, Seek};
 use crate::encoding::{decode, encode};
-use crate::sharing::{Client, Handle, Service, TimedMutex, WaitTime, client_limits};
+use crate::filter::PropertyFilter;
+use crate::sharing::client::{Client, Handle, Restore};
+use crate::sharing::server::Service;
+use crate::sharing::timer::TimedMutex;
+use crate::sharing::wire::{WaitTime, client_limits};
 
 /// A handle that a client opens in the owner of a store. Topics come before names.
 #[derive(Serialize, Deserialize)]
@@ -42,7 +46,7 @@ struct SentOptions {
     keep_leases: bool,
     tags: TagFilter,
     #[serde(skip)]
-    condition: Option<crate::filter::PropertyFilter>,
+    condition: Option<PropertyFilter>,
 }
 
 /// What a client asks of its member. Most are the methods of [`Cursor`](crate::Cursor).
@@ -91,10 +95,14 @@ impl RemoteCursor {
     ) -> Result<Self> {
         let condition = options.condition.as_ref().map(|condition| condition.as_str().to_owned());
         let visibility = Duration::from_millis(options.visibility_ms);
-        let (visibility, held) = ((!options.keep_leases).then_some(visibility), Arc::default());
+        let visibility = (!options.keep_leases).then_some(visibility);
+        let held = Arc::default();
         let request = OpenRequest::Cursor(topic, name, options, condition);
-        let own = Arc::clone(&held);
-        let handle = Handle::open(client, &request, Some(Box::new(move |to| reclaim(to, &own))))?;
+        let restore: Restore = {
+            let held = Arc::clone(&held);
+            Box::new(move |handle| reclaim(handle, &held))
+        };
+        let handle = Handle::open(client, &request, Some(restore))?;
         Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, visibility, held })
     }
 
@@ -120,9 +128,10 @@ impl RemoteCursor {
         let mut held = self.handle.client.lock(&self.held)?;
         let (delivery, seen): (Delivery, u64) = self.call(CursorRequest::Poll(limits))?;
         let Some(visibility) = self.visibility else { return Ok((delivery, seen)) };
-        let (before, deadline) = (held.len(), Deadline::after(visibility));
-        for one in delivery.iter() {
-            held.insert((one.queue(), one.queue_offset()), (one.attempt(), deadline));
+        let before = held.len();
+        let deadline = Deadline::after(visibility);
+        for message in delivery.iter() {
+            held.insert((message.queue(), message.queue_offset()), (message.attempt(), deadline));
         }
         // Messages that other handles have finished would otherwise accumulate.
         if held.len() / MAX_PENDING > before / MAX_PENDING {
@@ -142,7 +151,9 @@ impl RemoteCursor {
                 held.remove(&(queue, offset));
             }
             CursorRequest::Extend(queue, offset, time) => {
-                held.entry((queue, offset)).and_modify(|one| one.1 = Deadline::after(time));
+                if let Some((_, deadline)) = held.get_mut(&(queue, offset)) {
+                    *deadline = Deadline::after(time);
+                }
             }
             CursorRequest::AckUpTo(queue, end) => held.retain(|at, _| at.0 != queue || at.1 >= end),
             CursorRequest::Seek(Seek::Offset { queue, .. }) => held.retain(|at, _| at.0 != queue),

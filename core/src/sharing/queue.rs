@@ -15,9 +15,12 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::encoding::{Bytes, decode, encode};
 use crate::queue::{LeasingReader, LocalQueue, OnFull, QueueOptions, ReaderStat, RecordQueue};
+use crate::sharing::client::{Client, Handle};
 use crate::sharing::reader::{ReaderRequest, RemoteReader};
+use crate::sharing::server::Service;
 use crate::sharing::space::{serve_space, space_fd};
-use crate::sharing::{Client, Handle, Service, TimedMutex, WAIT_SLICE, WaitTime, is_interrupted};
+use crate::sharing::timer::{TimedMutex, is_interrupted};
+use crate::sharing::wire::{WAIT_SLICE, WaitTime};
 
 /// Limit on a request to a queue without a capacity, in bytes.
 const MAX_REQUEST_BYTES: u64 = 4 << 30;

@@ -15,7 +15,10 @@ use spanlog_engine::error::Result;
 
 use crate::encoding::{decode, encode};
 use crate::queue::{LeasingReader, QueueBatch, QueueRecord, ReaderStat, not_popped};
-use crate::sharing::{Handle, MAX_RESULT_BYTES, Service, TimedMutex, WaitTime};
+use crate::sharing::client::Handle;
+use crate::sharing::server::Service;
+use crate::sharing::timer::TimedMutex;
+use crate::sharing::wire::{MAX_RESULT_BYTES, WaitTime};
 
 /// What a client asks of a reader. See [`QueueReader`](crate::QueueReader).
 #[derive(Serialize, Deserialize)]
@@ -72,7 +75,9 @@ impl RemoteReader {
         let dropped = popped.iter().take_while(|(end, _)| *end <= start).count();
         popped.drain(..dropped);
         for record in records {
-            popped.extend(advance.then(|| (record.end, Some(record.with_payload(())))));
+            if advance {
+                popped.push_back((record.end, Some(record.with_payload(()))));
+            }
             batch.add_copy(record);
         }
         Ok(batch.len())
@@ -81,14 +86,14 @@ impl RemoteReader {
     pub fn commit(&self, end: Position) -> Result<()> {
         let mut popped = self.handle.client.lock(&self.popped)?;
         let mut committed = self.committed.lock();
-        let Some(last) = popped.iter().position(|own| own.0 == end) else {
+        let Some(last) = popped.iter().position(|(popped_end, _)| *popped_end == end) else {
             let stat: ReaderStat = self.call(ReaderRequest::Stat)?;
             let is_done = end <= stat.committed.max(*committed);
             return if is_done { Ok(()) } else { Err(not_popped(end, stat.reading)) };
         };
-        let records = popped.range(..=last).filter_map(|own| own.1).collect();
+        let records = popped.range(..=last).filter_map(|(_, record)| *record).collect();
         self.call::<()>(ReaderRequest::Commit(records))?;
-        *committed = popped.drain(..=last).map(|own| own.0).fold(*committed, Ord::max);
+        *committed = popped.drain(..=last).map(|(end, _)| end).fold(*committed, Ord::max);
         Ok(())
     }
 
@@ -99,13 +104,17 @@ impl RemoteReader {
 
     pub fn rewind(&self) -> Result<()> {
         let mut popped = self.handle.client.lock(&self.popped)?;
-        self.call(ReaderRequest::Rewind).map(|()| popped.clear())
+        self.call::<()>(ReaderRequest::Rewind)?;
+        popped.clear();
+        Ok(())
     }
 
     pub fn skip_damaged(&self) -> Result<Option<Range<u64>>> {
         let mut popped = self.handle.client.lock(&self.popped)?;
         let skipped: Option<Range<u64>> = self.call(ReaderRequest::SkipDamaged)?;
-        popped.extend(skipped.iter().map(|range| (Position::new(range.end), None)));
+        if let Some(range) = &skipped {
+            popped.push_back((Position::new(range.end), None));
+        }
         Ok(skipped)
     }
 }
@@ -127,7 +136,9 @@ impl Service for LeasingReader {
     fn withdraw(&self, request: &[u8], result: &[u8]) -> Result<()> {
         let ReaderRequest::Take { advance: true, .. } = decode(request)? else { return Ok(()) };
         let (records, _): (Vec<QueueRecord>, Position) = decode(result)?;
-        self.give_back(|number| records.binary_search_by_key(&number, |own| own.number).is_ok())
+        self.give_back(|number| {
+            records.binary_search_by_key(&number, |record| record.number).is_ok()
+        })
     }
 
     fn set_event(&self, event: EventFd) -> Result<()> {

@@ -17,7 +17,7 @@ use crate::sharing::wire::{CALL, CLOSE, EVENT, Frame, OPEN, ROOT, VALUE, VERSION
 const MAX_HANDLES: usize = 1 << 16;
 
 /// An object of the owner that clients call. A request that waits for an event has a
-/// [`WaitTime`](crate::sharing::WaitTime).
+/// [`WaitTime`](crate::sharing::wire::WaitTime).
 pub trait Service: Any + Debug + Send + Sync {
     /// Executes an encoded request and returns the encoded result.
     fn call(&self, _request: &[u8]) -> Result<Vec<u8>> {
@@ -122,7 +122,10 @@ impl Server {
         let payload = &request.payload;
         match request.kind {
             CALL if id == ROOT => return self.root.call(payload).map(Some),
-            CALL => return service(session, id).map(|handle| handle.call(payload)).transpose(),
+            CALL => {
+                let Some(handle) = service(session, id) else { return Ok(None) };
+                return handle.call(payload).map(Some);
+            }
             OPEN => self.open_handle(session, id, payload)?,
             EVENT => {
                 let event = request.event.take().ok_or_else(EventFd::not_received)?;
@@ -170,7 +173,8 @@ impl Server {
     pub fn withdraw(&self, session: &Session, request: &Frame, response: &Frame) {
         let ownership = self.ownership.read();
         if ownership.is_some()
-            && (request.kind, response.kind) == (CALL, VALUE)
+            && request.kind == CALL
+            && response.kind == VALUE
             && let Some(handle) = service(session, request.id)
             && let Err(error) = handle.withdraw(&request.payload, &response.payload)
         {
@@ -187,6 +191,7 @@ impl Server {
         let sessions: Vec<_> = self.sessions.lock().values().filter_map(Weak::upgrade).collect();
         let lock = ownership.take();
         drop(ownership);
+        assert!(lock.is_some(), "a server is closed once");
         let outcome = self.root.shut_down();
         // A socket that remains tells the next owner to expect clients with messages in process.
         if sessions.iter().all(|session| session.lock().is_empty()) {

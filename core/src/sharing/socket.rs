@@ -1,10 +1,6 @@
 //! Unix sockets, which carry bytes and event descriptors between the processes that share a store.
 #![allow(clippy::disallowed_methods, reason = "a socket is not a file of the store's disk")]
 
-#[cfg_attr(all(target_os = "linux", not(feature = "_fallbacks")), path = "socket/linux.rs")]
-#[cfg_attr(any(not(target_os = "linux"), feature = "_fallbacks"), path = "socket/fallbacks.rs")]
-mod system;
-
 use std::fs;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -27,6 +23,10 @@ use spanlog_engine::disk::{
 };
 
 use self::system::{RECEIVE_CLOSE_ON_EXEC, SEND_WITHOUT_SIGNAL, SOCKET_CLOSE_ON_EXEC};
+
+#[cfg_attr(all(target_os = "linux", not(feature = "_fallbacks")), path = "socket/linux.rs")]
+#[cfg_attr(any(not(target_os = "linux"), feature = "_fallbacks"), path = "socket/fallbacks.rs")]
+mod system;
 
 /// Maximum time between two calls of a [`KeepWaiting`] function.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -82,8 +82,8 @@ impl Listener {
     pub fn next(&self, stop: &EventFd, timeout_ms: i32) -> io::Result<Option<Socket>> {
         let both = [self.socket.as_fd(), stop.descriptor()];
         let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);
-        let [pending, stopped] = poll(both, PollFlags::IN, timeout)?;
-        if pending.is_empty() || !stopped.is_empty() {
+        let [incoming, stopped] = poll(both, PollFlags::IN, timeout)?;
+        if incoming.is_empty() || !stopped.is_empty() {
             return Ok(None);
         }
         let socket = CloseOnFork::new(|| Ok(self.socket.accept()?.0))?;

@@ -8,7 +8,8 @@ use spanlog_engine::directory::SpaceSignal;
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::Result;
 
-use crate::sharing::{Client, Handle, Service};
+use crate::sharing::client::{Client, Handle};
+use crate::sharing::server::Service;
 
 /// Returns the descriptor of the handle in `cell`, which `request` opens on first use.
 pub fn space_fd<'a>(
@@ -17,21 +18,27 @@ pub fn space_fd<'a>(
     request: &impl Serialize,
 ) -> Result<BorrowedFd<'a>> {
     client.check_open()?;
-    let open = || Handle::with_event(client, request).map(|handle| cell.get_or_init(|| handle));
-    cell.get().map_or_else(open, Ok)?.event_fd()
+    if let Some(handle) = cell.get() {
+        return handle.event_fd();
+    }
+    let handle = Handle::with_event(client, request)?;
+    cell.get_or_init(|| handle).event_fd()
 }
 
 /// Returns the owner's side of that handle.
 pub fn serve_space(signal: &Arc<SpaceSignal>) -> Arc<dyn Service> {
-    Arc::new(SpaceWatch(Arc::clone(signal), OnceLock::new()))
+    Arc::new(SpaceWatch { signal: Arc::clone(signal), event: OnceLock::new() })
 }
 
 #[derive(Debug)]
-struct SpaceWatch(Arc<SpaceSignal>, OnceLock<Arc<EventFd>>);
+struct SpaceWatch {
+    signal: Arc<SpaceSignal>,
+    event: OnceLock<Arc<EventFd>>,
+}
 
 impl Service for SpaceWatch {
     fn set_event(&self, event: EventFd) -> Result<()> {
-        self.1.get_or_init(|| self.0.subscribe(event));
+        self.event.get_or_init(|| self.signal.subscribe(event));
         Ok(())
     }
 }
@@ -39,6 +46,8 @@ impl Service for SpaceWatch {
 impl Drop for SpaceWatch {
     fn drop(&mut self) {
         // A closing client raises the event too, but a refused write may have cleared it since.
-        self.1.get().inspect(|event| self.0.unsubscribe(event));
+        if let Some(event) = self.event.get() {
+            self.signal.unsubscribe(event);
+        }
     }
 }

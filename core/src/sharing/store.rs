@@ -16,6 +16,7 @@ use spanlog_engine::directory::current_directories;
 use spanlog_engine::disk::{Clock, Deadline, Disk};
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::socket_path;
+use spanlog_engine::options::Durability;
 use spanlog_engine::read::{KeyQuery, ReadLimits};
 use spanlog_engine::record::{Message, MessageView, UniqueIds, property};
 use spanlog_engine::recovery::{Recovery, find_root, unique_ids};
@@ -23,9 +24,12 @@ use spanlog_engine::recovery::{Recovery, find_root, unique_ids};
 use crate::delay::record::{destination, is_parking_topic};
 use crate::encoding::{Bytes, encode};
 use crate::options::Options;
+use crate::sharing::client::{Client, Handle};
 use crate::sharing::cursor::OpenRequest;
+use crate::sharing::server::Service;
 use crate::sharing::space::space_fd;
-use crate::sharing::{Client, Handle, Service, WaitTime, with_long_call};
+use crate::sharing::timer::with_long_call;
+use crate::sharing::wire::WaitTime;
 use crate::store::LocalStore;
 
 /// How long a client uses the last end of the log that it learned. A repeated append makes the
@@ -36,7 +40,7 @@ const END_LIFETIME: Duration = Duration::from_secs(1);
 /// arguments; `store_service.rs` calls them.
 #[derive(Serialize, Deserialize)]
 pub enum Request<'a> {
-    /// Returns the result of recovery, the lengths of files, and what an append waits for.
+    /// Returns a [`Description`].
     Describe,
     /// Returns the end of the log.
     End,
@@ -66,6 +70,17 @@ pub enum Request<'a> {
     WaitSpace(WaitTime),
     /// A row of the table of operations: its name and its encoded arguments.
     Operation(&'a str, Bytes<'a>),
+}
+
+/// What a client learns about the store when it opens it.
+#[derive(Serialize, Deserialize)]
+pub struct Description {
+    pub recovery: Recovery,
+    pub segment_size: u64,
+    pub queue_file_size: u64,
+    pub durability: Durability,
+    /// How long the owner may wait for followers before it answers an append.
+    pub replication_time: Duration,
 }
 
 /// A [`Message`] that owns its lists, so that it can be decoded.
@@ -128,7 +143,7 @@ impl<'a> SentMessage<'a> {
 
     /// Returns true if the record has this message's queue and body, and its id if it has one.
     pub fn is_stored_as(&self, view: &MessageView<'_>) -> bool {
-        let parked_for = is_parking_topic(view.topic()).then(|| destination(view)).flatten();
+        let parked_for = if is_parking_topic(view.topic()) { destination(view) } else { None };
         [Some((view.topic(), view.queue())), parked_for].contains(&Some((self.topic, self.queue)))
             && view.stored_body() == self.body.0
             && unique_id(&self.properties).is_none_or(|id| view.unique_id() == Some(id))
@@ -157,8 +172,8 @@ pub struct RemoteStore {
 }
 
 impl RemoteStore {
-    /// Opens a shared store. `is_inherited` is
-    /// true if the parent process has already opened it with these options.
+    /// Opens a shared store. `is_inherited` is true if the parent process has already opened it
+    /// with these options.
     pub fn open(
         disk: &Arc<dyn Disk>,
         clock: &Arc<Clock>,
@@ -180,25 +195,24 @@ impl RemoteStore {
         let client = Client::open(root, "store", options.owner_timeout, Box::new(opener))?;
         let options = options.clone();
         let clock = Arc::clone(clock);
-        let (ids, end) = (
-            unique_ids(&options.for_engine(), &clock),
-            (Position::ZERO, Deadline::after(Duration::ZERO)),
-        );
-        let (recovery, end) = (Recovery::default(), Mutex::new(end));
+        let ids = unique_ids(&options.for_engine(), &clock);
+
         let mut store = Self {
             client,
             space: OnceLock::new(),
             options,
-            recovery,
+            recovery: Recovery::default(),
             replication_time: Duration::ZERO,
             clock,
             ids,
-            end,
+            end: Mutex::new((Position::ZERO, Deadline::after(Duration::ZERO))),
         };
-        let described = store.call(Request::Describe)?;
-        let Options { segment_size, queue_file_size, durability, .. } = &mut store.options;
-        (store.recovery, *segment_size, *queue_file_size, *durability, store.replication_time) =
-            described;
+        let owner: Description = store.call(Request::Describe)?;
+        store.recovery = owner.recovery;
+        store.options.segment_size = owner.segment_size;
+        store.options.queue_file_size = owner.queue_file_size;
+        store.options.durability = owner.durability;
+        store.replication_time = owner.replication_time;
         Ok(store)
     }
 
@@ -265,10 +279,12 @@ impl RemoteStore {
 
     fn recent_end(&self) -> Result<Position> {
         let (end, deadline) = *self.end.lock();
-        match deadline.remaining().is_zero() {
-            true => self.call(Request::End).inspect(|&end| self.learn_end(end)),
-            false => Ok(end),
+        if !deadline.remaining().is_zero() {
+            return Ok(end);
         }
+        let end = self.call(Request::End)?;
+        self.learn_end(end);
+        Ok(end)
     }
 
     fn learn_end(&self, end: Position) {

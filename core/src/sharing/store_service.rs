@@ -10,10 +10,11 @@ use spanlog_engine::error::{ErrorKind, Result};
 
 use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
-use crate::options::Options;
 use crate::sharing::cursor::OpenRequest;
-use crate::sharing::store::{Request, SentMessage, unique_id};
-use crate::sharing::{Service, client_limits, serve_space};
+use crate::sharing::server::Service;
+use crate::sharing::space::serve_space;
+use crate::sharing::store::{Description, Request, SentMessage, unique_id};
+use crate::sharing::wire::client_limits;
 use crate::store::LocalStore;
 
 /// Room in a request for anything but messages, such as a value of the state, in bytes.
@@ -24,10 +25,15 @@ impl Service for LocalStore {
         let options = &self.options;
         match decode(request)? {
             Request::Describe => {
-                let Options { segment_size, queue_file_size, durability, .. } = options;
                 let waits = options.min_followers > 0;
                 let time = if waits { options.replication_timeout } else { Duration::ZERO };
-                encode(&(&self.recovery, segment_size, queue_file_size, durability, time))
+                encode(&Description {
+                    recovery: self.recovery.clone(),
+                    segment_size: options.segment_size,
+                    queue_file_size: options.queue_file_size,
+                    durability: options.durability,
+                    replication_time: time,
+                })
             }
             Request::End => encode(&self.engine.log.visible().end()),
             Request::Append { messages, durable, repeated } => {
@@ -44,7 +50,8 @@ impl Service for LocalStore {
                 encode(&self.read_filtered(topic, queue, from, &tags, client_limits(limits))?)
             }
             Request::Read(topic, queue, from, tags, Some(text), limits) => {
-                let (condition, limits) = (PropertyFilter::parse(text)?, client_limits(limits));
+                let condition = PropertyFilter::parse(text)?;
+                let limits = client_limits(limits);
                 encode(&self.read_where(topic, queue, from, &tags, &condition, limits)?)
             }
             Request::Get(position) => encode(&self.get(position)?),
@@ -115,7 +122,8 @@ impl LocalStore {
         if let Some(from) = repeated
             && let Some(receipt) = find_appended(&self.engine, sent, from)?
         {
-            return self.confirm().map(|()| receipt);
+            self.confirm()?;
+            return Ok(receipt);
         }
         let messages: Vec<_> = sent.iter().map(SentMessage::message).collect();
         self.append(&messages, durable)
@@ -123,10 +131,12 @@ impl LocalStore {
 
     fn prepare_once(&self, sent: &SentMessage<'_>, repeated: Option<Position>) -> Result<String> {
         let message = sent.message();
-        if let Some((from, id)) = repeated.zip(unique_id(message.properties))
+        if let Some(from) = repeated
+            && let Some(id) = unique_id(message.properties)
             && find_appended(&self.engine, std::slice::from_ref(sent), from)?.is_some()
         {
-            return self.confirm().map(|()| id.to_owned());
+            self.confirm()?;
+            return Ok(id.to_owned());
         }
         self.prepare(&message)
     }
@@ -136,7 +146,8 @@ impl LocalStore {
         let outcome = if commits { self.commit(id) } else { self.rollback(id) };
         let is_unknown = outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Invalid);
         let Some(from) = repeated.filter(|_| is_unknown) else { return outcome };
-        let (log, mut is_committed) = (&self.engine.log, false);
+        let log = &self.engine.log;
+        let mut is_committed = false;
         log.walk(from..log.visible().end(), &mut |view| {
             is_committed |= view.is_commit() && view.unique_id() == Some(id);
         })?;
@@ -150,18 +161,22 @@ fn find_appended(
     sent: &[SentMessage<'_>],
     from: Position,
 ) -> Result<Option<Receipt>> {
-    let (mut found, mut count) = (None, 0);
+    let mut found = None;
+    let mut count = 0;
     engine.log.walk(from..engine.log.visible().end(), &mut |view| {
         if sent.get(count).is_some_and(|next| !next.is_stored_as(view)) {
-            (found, count) = (None, 0);
+            found = None;
+            count = 0;
         }
         if sent.get(count).is_some_and(|next| next.is_stored_as(view)) {
-            let (position, store_ms) = (Position::new(view.position()), view.store_ms());
+            let position = Position::new(view.position());
+            let store_ms = view.store_ms();
             let queue_offset = QueueOffset::new(view.queue_offset());
             let end = position + u64::from(view.size());
             found.get_or_insert(Receipt { position, queue_offset, end, store_ms }).end = end;
             count += 1;
         }
     })?;
+    debug_assert!(count <= sent.len(), "each record matches at most one message");
     Ok(found.filter(|_| count == sent.len()))
 }

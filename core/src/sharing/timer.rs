@@ -121,8 +121,8 @@ pub struct Timer<'a> {
 impl<'a> Timer<'a> {
     /// Starts a timer that ends after `timeout`, or once `is_closed` is set.
     pub fn start(root: &'a Path, timeout: Duration, is_closed: &'a AtomicBool) -> Self {
-        let own = Deadline::after(timeout);
-        let deadline = DEADLINE.get().map_or(own, |outer| own.earlier(outer.extended(GRACE)));
+        let end = Deadline::after(timeout);
+        let deadline = DEADLINE.get().map_or(end, |outer| end.earlier(outer.extended(GRACE)));
         Self {
             root,
             timeout,
@@ -235,6 +235,7 @@ impl<T> DerefMut for TimedGuard<'_, T> {
 impl<T> Drop for TimedGuard<'_, T> {
     fn drop(&mut self) {
         let mut state = self.mutex.state.lock();
+        debug_assert!(state.is_locked, "a guard exists only while the lock is held");
         state.is_locked = false;
         if state.waiters > 0 {
             self.mutex.released.notify_one();

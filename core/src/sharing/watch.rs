@@ -8,7 +8,8 @@ use spanlog_engine::error::Result;
 use spanlog_engine::read::Watcher;
 
 use crate::encoding::{decode, encode};
-use crate::sharing::{Service, WaitTime};
+use crate::sharing::server::Service;
+use crate::sharing::wire::WaitTime;
 
 /// What a client of a shared store asks of its watch.
 #[derive(Serialize, Deserialize)]

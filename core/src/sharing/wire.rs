@@ -87,6 +87,7 @@ impl Frame {
     }
 
     pub fn send(&self, socket: &Socket, keep_waiting: KeepWaiting<'_>) -> io::Result<()> {
+        debug_assert!(self.event.is_none() || self.kind == EVENT, "only `EVENT` has a descriptor");
         let id = self.id.to_be_bytes();
         let len = (self.payload.len() as u64).to_be_bytes();
         let bytes = [&[self.kind][..], &id, &len, &self.payload].concat();

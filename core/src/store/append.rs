@@ -66,7 +66,8 @@ impl LocalStore {
         let engine = &self.engine;
         engine.check_appendable()?;
         let queue = engine.queues.find_or_claim(view.topic(), view.queue())?;
-        let (queue_offset, store_ms) = (view.queue_offset(), view.store_ms());
+        let queue_offset = view.queue_offset();
+        let store_ms = view.store_ms();
         let taken = if view.has_index_entry() { queue_offset + 1 } else { 0 };
         if view.has_index_entry() && queue_offset < queue.next() {
             let text = format!(

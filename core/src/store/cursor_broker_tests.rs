@@ -81,7 +81,8 @@ fn any_handle_that_unblocks_an_ordered_queue_wakes_the_watch() {
     ];
     for (call, count) in calls.into_iter().flat_map(|call| [(call, 1), (call, 2)]) {
         let (world, cursor) = filled(3, ordered());
-        let (other, watch) = (world.cursor(leasing()), cursor.watch().unwrap());
+        let other = world.cursor(leasing());
+        let watch = cursor.watch().unwrap();
         for &(_, offset, _) in &poll(&cursor, count)[1..] {
             cursor.nack(0, QueueOffset::new(offset), Duration::ZERO).unwrap();
         }

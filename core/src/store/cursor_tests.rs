@@ -40,13 +40,15 @@ fn options() -> Options {
 }
 
 fn open(disk: &Arc<MemDisk>, clock: &Arc<Clock>) -> Store {
-    let (disk, clock) = (Arc::clone(disk) as Arc<dyn Disk>, Arc::clone(clock));
+    let disk = Arc::clone(disk) as Arc<dyn Disk>;
+    let clock = Arc::clone(clock);
     Store::open_on(disk, clock, "/store", options()).unwrap()
 }
 
 impl World {
     fn new() -> Self {
-        let (disk, clock) = (Arc::new(MemDisk::new()), Arc::new(Clock::manual(NOW_MS)));
+        let disk = Arc::new(MemDisk::new());
+        let clock = Arc::new(Clock::manual(NOW_MS));
         let store = open(&disk, &clock);
         Self { disk, clock, store }
     }
@@ -198,14 +200,16 @@ fn unacknowledged_messages_are_delivered_again() {
 
 #[test]
 fn poll_delivers_nothing_while_window_is_full() {
-    let (disk, clock) = (Arc::new(MemDisk::new()), Arc::new(Clock::system()));
+    let disk = Arc::new(MemDisk::new());
+    let clock = Arc::new(Clock::system());
     let store = Store::open_on(disk, clock, "/store", options().background(true)).unwrap();
     for _ in 0..9 {
         store.append(&Message::new("orders", 0, b"x")).unwrap();
     }
     store.wait_indexed().unwrap();
     // No message is due again during this test.
-    let (max_pending, visibility_ms) = (4, 24 * 60 * 60 * 1000);
+    let max_pending = 4;
+    let visibility_ms = 24 * 60 * 60 * 1000;
     let narrow = CursorOptions { max_pending, visibility_ms, ..CursorOptions::default() };
     let cursor = store.cursor("billing", "orders", narrow).unwrap();
     assert_eq!(poll(&cursor, 9).len(), 4);
@@ -221,7 +225,8 @@ fn poll_delivers_nothing_while_window_is_full() {
 
 #[test]
 fn poll_waits_for_any_queue_until_timeout() {
-    let (disk, clock) = (Arc::new(MemDisk::new()), Arc::new(Clock::system()));
+    let disk = Arc::new(MemDisk::new());
+    let clock = Arc::new(Clock::system());
     let store = Store::open_on(disk, clock, "/store", options().background(true)).unwrap();
     let brief = CursorOptions { visibility_ms: 1, ..CursorOptions::default() };
     let cursor = store.cursor("billing", "orders", brief).unwrap();
@@ -361,7 +366,8 @@ fn hold_lasts_until_another_one_is_given() {
 fn handles_of_a_cursor_share_its_messages() {
     let world = World::new();
     world.append(0, 6);
-    let (one, two) = (world.cursor(quick()), world.cursor(quick()));
+    let one = world.cursor(quick());
+    let two = world.cursor(quick());
     assert_eq!(poll(&one, 3), [(0, 0, 1), (0, 1, 1), (0, 2, 1)]);
     assert_eq!(poll(&two, 2), [(0, 3, 1), (0, 4, 1)]);
     ack(&one, 0, 0).unwrap();
@@ -387,7 +393,8 @@ fn returned_message_wakes_the_other_handles() {
     let world = World::new();
     world.append(0, 1);
     let options = CursorOptions { visibility_ms: 1 << 40, ..CursorOptions::default() };
-    let (one, two) = (world.cursor(options.clone()), world.cursor(options));
+    let one = world.cursor(options.clone());
+    let two = world.cursor(options);
     assert_eq!(poll(&one, 1), [(0, 0, 1)]);
     let wait = || summary(&two.poll(ReadLimits::default(), Duration::from_secs(600)).unwrap());
     thread::scope(|scope| {
@@ -638,7 +645,8 @@ fn seek_accepts_only_kept_offsets() {
     world.clean(2);
     let bounds = world.store.bounds("orders", 0).unwrap().unwrap();
     let to = |queue, offset: u64| Seek::Offset { queue, offset: QueueOffset::new(offset) };
-    let (min, max) = (bounds.min.get(), bounds.max.get());
+    let min = bounds.min.get();
+    let max = bounds.max.get();
     let first = |seek| {
         cursor.seek(seek).unwrap();
         poll(&cursor, 1).first().map(|row| row.1)
@@ -962,7 +970,8 @@ fn shortened_time_wakes_the_other_handles() {
     let world = World::new();
     world.append(0, 1);
     let options = CursorOptions { visibility_ms: 1 << 40, ..CursorOptions::default() };
-    let (one, two) = (world.cursor(options.clone()), world.cursor(options));
+    let one = world.cursor(options.clone());
+    let two = world.cursor(options);
     assert_eq!(poll(&one, 1), [(0, 0, 1)]);
     let shorten = || one.extend(0, QueueOffset::ZERO, Duration::ZERO).unwrap();
     assert_eq!(poll_during(&world, &two, shorten), [(0, 0, 2)]);
@@ -976,7 +985,8 @@ fn acknowledgement_wakes_handles_with_a_smaller_window() {
     world.append(0, 3);
     let wide = CursorOptions { visibility_ms: 1 << 40, ..CursorOptions::default() };
     let narrow = CursorOptions { max_pending: 1, ..wide.clone() };
-    let (wide, narrow) = (world.cursor(wide), world.cursor(narrow));
+    let wide = world.cursor(wide);
+    let narrow = world.cursor(narrow);
     assert_eq!(poll(&wide, 2).len(), 2);
     let acknowledge = || [0, 1].into_iter().for_each(|offset| ack(&wide, 0, offset).unwrap());
     assert_eq!(poll_during(&world, &narrow, acknowledge), [(0, 2, 1)]);
@@ -1017,7 +1027,8 @@ fn dead_letters_are_moved_once() {
     let world = World::new();
     world.append(0, 2);
     let once = CursorOptions { max_attempts: Some(1), ..quick() };
-    let (one, two) = (world.cursor(once.clone()), world.cursor(once));
+    let one = world.cursor(once.clone());
+    let two = world.cursor(once);
     poll(&one, 2);
     world.clock.advance(1000);
     let (mut delivery, _) = member(&one).collect(ReadLimits::default());

@@ -75,7 +75,8 @@ fn log_cannot_continue_in_read_only_directory() {
 fn checkpoints_are_written_one_at_a_time() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options::new().segment_size(1 << 20).background(false);
-    let (disk, clock) = (Arc::new(OsDisk::new()), Arc::new(Clock::system()));
+    let disk = Arc::new(OsDisk::new());
+    let clock = Arc::new(Clock::system());
     let store = Store::open_on(disk, clock, dir.path(), options).unwrap();
     std::thread::scope(|scope| {
         for _ in 0..2 {

@@ -36,7 +36,8 @@ fn both(options: &Options) -> Both {
     let disk = Arc::new(MemDisk::new());
     let clock = Arc::new(Clock::manual(1_700_000_000_000));
     let open = |options: Options| {
-        let (disk, clock) = (Arc::clone(&disk) as Arc<dyn Disk>, Arc::clone(&clock));
+        let disk = Arc::clone(&disk) as Arc<dyn Disk>;
+        let clock = Arc::clone(&clock);
         Store::open_on(disk, clock, "/store", options).unwrap()
     };
     let writer = open(options.clone());
@@ -247,12 +248,14 @@ fn lookups_refresh_if_segments_were_deleted() {
 #[test]
 fn reader_descriptor_becomes_readable_without_refresh() {
     let both = both(&options());
-    let (disk, clock) = (both.writer.local().unwrap().engine.disk.clone(), Arc::clone(&both.clock));
+    let disk = both.writer.local().unwrap().engine.disk.clone();
+    let clock = Arc::clone(&both.clock);
     let own = options().read_only(true).background(true);
     let reader = Store::open_on(disk, clock, "/store", own).unwrap();
     let watch = reader.watch("orders", None).unwrap();
     let tail = reader.watch_appended().unwrap();
-    let (fd, tail_fd) = (watch.event_fd().unwrap(), tail.event_fd().unwrap());
+    let fd = watch.event_fd().unwrap();
+    let tail_fd = tail.event_fd().unwrap();
     for round in 0..5 {
         assert!(!polls_readable(fd, 0));
         both.append(3 * round, 3);

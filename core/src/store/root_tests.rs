@@ -45,7 +45,8 @@ fn copy(disk: &dyn Disk, from: &Path, to: &Path, attributes: bool) {
         disk.set_label(to, Some(&label)).unwrap();
     }
     for entry in disk.list(from).unwrap() {
-        let (from, to) = (from.join(&entry.name), to.join(&entry.name));
+        let from = from.join(&entry.name);
+        let to = to.join(&entry.name);
         match entry.kind {
             EntryKind::Directory => copy(disk, &from, &to, attributes),
             _ => disk.replace(&to, &disk.read(&from).unwrap().unwrap()).unwrap(),

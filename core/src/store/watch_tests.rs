@@ -28,7 +28,8 @@ pub(super) fn polls_readable(fd: BorrowedFd<'_>, timeout_ms: i32) -> bool {
 
 fn open(options: Options) -> Store {
     let options = options.segment_size(1 << 16).queue_file_size(2000);
-    let (disk, clock) = (Arc::new(MemDisk::new()), Arc::new(Clock::system()));
+    let disk = Arc::new(MemDisk::new());
+    let clock = Arc::new(Clock::system());
     Store::open_on(disk, clock, "/store", options).unwrap()
 }
 

@@ -36,9 +36,10 @@ pub(super) fn check(file: &StoreFile, survey: &Survey, log: LogEnd) -> Result<Ve
     }
     let mut found = Vec::new();
     for (path, entry) in entries {
-        let checked = match entry == EntryKind::File || file.kind == FileKind::Socket {
-            true => decode(file.kind, &path, survey, log),
-            false => Err(Error::new(ErrorKind::Corrupt, "not a regular file").at(&path)),
+        let checked = if entry == EntryKind::File || file.kind == FileKind::Socket {
+            decode(file.kind, &path, survey, log)
+        } else {
+            Err(Error::new(ErrorKind::Corrupt, "not a regular file").at(&path))
         };
         found.extend(checked.or_else(|error| unusable(file, &path, survey, error))?);
     }

@@ -168,13 +168,11 @@ impl KeyAudit {
 
     /// Returns `error` if this process lacks resources. Otherwise the file is defective.
     fn fail_to_read(&mut self, summary: Summary, error: Error, report: &mut Report) -> Result<()> {
-        match is_out_of_resources(&error) {
-            true => Err(error),
-            false => {
-                self.fail(summary, "the index file cannot be read", report);
-                Ok(())
-            }
+        if is_out_of_resources(&error) {
+            return Err(error);
         }
+        self.fail(summary, "the index file cannot be read", report);
+        Ok(())
     }
 
     /// Checks the entries of the next record of the log.
@@ -192,9 +190,10 @@ impl KeyAudit {
         self.expected.clear();
         self.expected.extend(self.hashes.iter().map(|&hash| (hash, false)));
         while let Some(entry) = self.next_up_to(position, report)? {
-            match entry.position < position {
-                true => self.check_unmatched(&entry, u64::MAX, report),
-                false => self.compare(&entry, view.store_ms(), report),
+            if entry.position < position {
+                self.check_unmatched(&entry, u64::MAX, report)
+            } else {
+                self.compare(&entry, view.store_ms(), report)
             }
         }
         let has_tag = self.is_foreign && view.tags().is_some();
@@ -220,7 +219,8 @@ impl KeyAudit {
     /// Compares an entry with the record that it points to.
     fn compare(&mut self, entry: &KeyEntry, store_ms: i64, report: &mut Report) {
         let Some(scan) = &mut self.scan else { return };
-        let (number, bytes) = (scan.summary().number, scan.bytes_of(entry));
+        let number = scan.summary().number;
+        let bytes = scan.bytes_of(entry);
         let has_record_time = scan.check_time(entry, store_ms);
         let own = self.expected.iter_mut().filter(|(hash, _)| *hash == entry.hash);
         let is_own = own.map(|(_, is_found)| *is_found = true).count() > 0;
@@ -238,7 +238,8 @@ impl KeyAudit {
         let is_unavailable = position < report.start() || report.is_unreadable(position);
         let is_newer = !report.is_closed && entry.position >= end;
         if let Some(scan) = self.scan.as_ref().filter(|_| !is_unavailable && !is_newer) {
-            let (number, bytes) = (scan.summary().number, scan.bytes_of(entry));
+            let number = scan.summary().number;
+            let bytes = scan.bytes_of(entry);
             report.extend(self.finding(number, bytes, WRONG_RECORD));
         }
     }
@@ -261,7 +262,8 @@ impl KeyAudit {
             if entry.position > position && !is_misplaced {
                 return Ok(None);
             }
-            let (is_linked, bytes) = (scan.advance(&entry), scan.bytes_of(&entry));
+            let is_linked = scan.advance(&entry);
+            let bytes = scan.bytes_of(&entry);
             if !is_linked {
                 report.extend(self.finding(summary.number, bytes.clone(), BROKEN_LINK));
             }

@@ -65,7 +65,8 @@ struct QueueScan {
 impl QueueAudit {
     /// Opens the files of all queues, and reports defects of the files themselves.
     pub(super) fn begin(queues: &Queues, report: &mut Report) -> Result<Self> {
-        let (by_topic, gap_limit) = (HashMap::default(), GapLimit::default());
+        let by_topic = HashMap::default();
+        let gap_limit = GapLimit::default();
         let mut audit = Self { queues: Vec::new(), by_topic, gap_limit, finished: 0 };
         for (topic, id) in queues.on_disk()? {
             let mut scan = QueueScan::new(queues.queue_dir(&topic, id), &topic);
@@ -163,13 +164,11 @@ impl QueueScan {
 
     /// Returns `error` if this process lacks resources. Otherwise the files are defective.
     fn fail_to_read(&mut self, error: Error, report: &mut Report) -> Result<()> {
-        match is_out_of_resources(&error) {
-            true => Err(error),
-            false => {
-                self.fail(&error, report);
-                Ok(())
-            }
+        if is_out_of_resources(&error) {
+            return Err(error);
         }
+        self.fail(&error, report);
+        Ok(())
     }
 
     fn covered(&self) -> Range<u64> {
@@ -183,7 +182,8 @@ impl QueueScan {
         gap_limit: &mut GapLimit,
         report: &mut Report,
     ) -> Result<()> {
-        let (offset, next) = (view.queue_offset(), self.next);
+        let offset = view.queue_offset();
+        let next = self.next;
         let is_definite = report.is_closed || view.position() < report.indexed.get();
         if !self.is_checked {
             return Ok(());

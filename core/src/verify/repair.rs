@@ -137,7 +137,8 @@ impl fmt::Display for RepairAction {
                 write!(f, "abandon the missing segments from position {start} to {end}")
             }
             Self::Pad { path, range } => {
-                let (count, at) = (bytes(range), range.start);
+                let count = bytes(range);
+                let at = range.start;
                 write!(
                     f,
                     "save {count} bytes at position {at} and overwrite them with padding: {}",
@@ -145,7 +146,8 @@ impl fmt::Display for RepairAction {
                 )
             }
             Self::TruncateTail { path, range } => {
-                let (count, at) = (bytes(range), range.start);
+                let count = bytes(range);
+                let at = range.start;
                 write!(
                     f,
                     "save {count} bytes after position {at} and truncate the log there: {}",
@@ -317,7 +319,8 @@ impl RepairPlan {
         };
         let clock = Arc::new(Clock::system());
         let open = |options| {
-            let (disk, clock) = (Arc::clone(&self.survey.disk), Arc::clone(&clock));
+            let disk = Arc::clone(&self.survey.disk);
+            let clock = Arc::clone(&clock);
             Store::open_on(disk, clock, &self.survey.root, options)
         };
         if self.actions.iter().any(|action| matches!(action, RepairAction::Abandon { .. })) {
@@ -380,8 +383,8 @@ impl RepairPlan {
             RepairAction::RebuildKeys => self.remove_catalogue()?,
             RepairAction::RepairCursors { path } => saved.extend(self.repair_cursors(path)?),
             RepairAction::RewriteState => {
-                let (disk, path) =
-                    (self.survey.disk.as_ref(), private_dir(&self.survey.root).join(STATE));
+                let disk = self.survey.disk.as_ref();
+                let path = private_dir(&self.survey.root).join(STATE);
                 Journal::replace(disk, &path, Journal::read(disk, &path)?)?;
             }
             RepairAction::Abandon { .. }
@@ -399,7 +402,8 @@ impl RepairPlan {
 
     /// Removes the catalogue, so that the next open rebuilds the key index.
     fn remove_catalogue(&self) -> Result<()> {
-        let (disk, path) = (self.survey.disk.as_ref(), self.survey.catalogue_path());
+        let disk = self.survey.disk.as_ref();
+        let path = self.survey.catalogue_path();
         if disk.stat(&path)?.is_none() {
             return Ok(());
         }
@@ -451,7 +455,8 @@ fn parts<'a>(
     range: &'a Range<u64>,
 ) -> impl Iterator<Item = (Arc<Segment>, Range<u64>)> + 'a {
     snapshot.segments().iter().filter_map(move |segment| {
-        let (base, end) = (segment.base().get(), segment.end().get());
+        let base = segment.base().get();
+        let end = segment.end().get();
         let part = range.start.max(base)..range.end.min(end);
         (part.start < part.end).then(|| (Arc::clone(segment), part.start - base..part.end - base))
     })

@@ -38,9 +38,10 @@ impl Report {
 
     pub(super) fn add(&mut self, finding: Finding) {
         self.result.is_sound &= !finding.is_damage;
-        match self.result.findings.len() < MAX_FINDINGS {
-            true => self.result.findings.push(finding),
-            false => self.result.more_findings += 1,
+        if self.result.findings.len() < MAX_FINDINGS {
+            self.result.findings.push(finding)
+        } else {
+            self.result.more_findings += 1
         }
     }
 

@@ -70,7 +70,8 @@ impl<'a> StoreCopy<'a> {
         target.wait_indexed()?;
         let Engine { log, queues, .. } = &*source.local()?.engine;
         let queue_ends = source.local()?.queue_ends()?;
-        let (limit, snapshot) = (log.visible(), log.snapshot());
+        let limit = log.visible();
+        let snapshot = log.snapshot();
         if queues.bounds().values().any(|bounds| bounds.min > QueueOffset::ZERO) {
             target.local()?.prepare_for_later_offsets()?;
         }
@@ -90,7 +91,8 @@ impl<'a> StoreCopy<'a> {
         if self.is_done {
             return Ok(None);
         }
-        let (target, records) = (self.target.local()?, &mut self.records);
+        let target = self.target.local()?;
+        let records = &mut self.records;
         let stopped = self.scan.step(STEP_BYTES, &mut |view| {
             if target.has_deleted_copy(self.source.local()?, &view) {
                 return Ok(());
@@ -194,7 +196,8 @@ fn copied_end(source: &Store, target: &Store) -> Result<Position> {
         let last = QueueOffset::new(queue.bounds.max.get() - 1);
         let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
         let read = |store: &Store| store.read(&queue.topic, queue.queue, last, one);
-        let (copied, original) = (read(target)?, read(source)?);
+        let copied = read(target)?;
+        let original = read(source)?;
         if original.status() == ReadStatus::TooSmall {
             continue;
         }

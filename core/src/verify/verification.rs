@@ -241,9 +241,10 @@ impl Verification {
         let end = self.survey.snapshot.last().map_or(known, |last| last.base());
         for gap in self.survey.snapshot.gaps_in(self.start..end) {
             let overlaps = |other: &Range<Position>| other.start < gap.end && gap.start < other.end;
-            match self.earlier_gaps.as_ref().is_none_or(|gaps| gaps.iter().any(overlaps)) {
-                true => self.report_gap(gap),
-                false => self.report.add_unreadable(gap),
+            if self.earlier_gaps.as_ref().is_none_or(|gaps| gaps.iter().any(overlaps)) {
+                self.report_gap(gap)
+            } else {
+                self.report.add_unreadable(gap)
             }
         }
     }
@@ -256,9 +257,10 @@ impl Verification {
         if !faults.any(|fault| gap.contains(&fault.found.base)) {
             let range = gap.start.get()..gap.end.get();
             let is_lost = self.survey.is_lost(&range);
-            let text = match is_lost {
-                true => "segments were abandoned with their directory",
-                false => "segments are missing: a directory may be missing from the options",
+            let text = if is_lost {
+                "segments were abandoned with their directory"
+            } else {
+                "segments are missing: a directory may be missing from the options"
             };
             let finding = Finding::new(FindingKind::Missing, &self.survey.root, text);
             let is_damage = !is_lost && !self.survey.options.allow_offline;
@@ -278,9 +280,11 @@ impl Verification {
             Ok(Some(stop)) => self.handle_stop(&stop),
             Err(error) => Err(error),
         };
-        outcome.or_else(|error| match is_out_of_resources(&error) {
-            true => Err(error),
-            false => self.skip_unreadable(error),
+        outcome.or_else(|error| {
+            if is_out_of_resources(&error) {
+                return Err(error);
+            }
+            self.skip_unreadable(error)
         })
     }
 
@@ -404,12 +408,11 @@ impl Verification {
     /// Fails if damage was found in a closed store that was opened during the verification.
     fn check_not_opened(&self) -> Result<()> {
         let is_open = self.survey.disk.stat(&self.survey.abort_path())?.is_some();
-        match self.survey.clean && is_open && !self.is_sound() {
-            false => Ok(()),
-            true => {
-                let text = "the store was opened during the verification: verify it again";
-                Err(Error::new(ErrorKind::Locked, text).at(&self.survey.root))
-            }
+        if self.survey.clean && is_open && !self.is_sound() {
+            let text = "the store was opened during the verification: verify it again";
+            Err(Error::new(ErrorKind::Locked, text).at(&self.survey.root))
+        } else {
+            Ok(())
         }
     }
 }
@@ -417,7 +420,8 @@ impl Verification {
 /// Returns the finding about a file that is named like a segment but cannot be one.
 fn segment_finding(fault: &Fault) -> Finding {
     let finding = Finding::new(FindingKind::Segment, &fault.found.path, fault.error.message());
-    let (base, file_len) = (fault.found.base.get(), fault.found.len);
+    let base = fault.found.base.get();
+    let file_len = fault.found.len;
     let len = fault.error.limit().filter(|_| file_len > 0).unwrap_or(file_len);
     finding.with_bytes(file_len..file_len.max(len)).with_range(base..base.saturating_add(len))
 }

@@ -173,16 +173,19 @@ fn between(
     low: &Expr,
     high: &Expr,
 ) -> Parsed<Condition> {
-    let (value, low, high) = (number(value)?, number(low)?, number(high)?);
+    let value = number(value)?;
+    let low = number(low)?;
+    let high = number(high)?;
     if let (Some(low), Some(high)) = (low.constant(), high.constant())
         && low > high
     {
         return unsupported("the lower bound of BETWEEN exceeds the upper bound", expression);
     }
     let side = |orders, bound| Condition::Compare(value.clone(), orders, bound);
-    Ok(match is_negated {
-        false => Condition::All(vec![side(GREATER_OR_EQUAL, low), side(LESS_OR_EQUAL, high)]),
-        true => Condition::Any(vec![side(LESS, low), side(GREATER, high)]),
+    Ok(if is_negated {
+        Condition::Any(vec![side(LESS, low), side(GREATER, high)])
+    } else {
+        Condition::All(vec![side(GREATER_OR_EQUAL, low), side(LESS_OR_EQUAL, high)])
     })
 }
 

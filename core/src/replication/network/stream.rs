@@ -71,7 +71,8 @@ impl Stream {
 
     /// Starts TLS if it is configured: as a client of `host`, or without it as the server.
     pub(super) fn start_tls(&mut self, host: Option<&str>) -> Result<()> {
-        let (socket, deadline) = (&self.connection.socket, Deadline::after(self.timeout));
+        let socket = &self.connection.socket;
+        let deadline = Deadline::after(self.timeout);
         let session = self.tls.as_ref().map(|tls| tls.start(host, socket, deadline)).transpose();
         self.session =
             session.map_err(|source| failure("start TLS with", self.address(), source))?;
@@ -104,7 +105,8 @@ impl Stream {
     pub fn set_timeout(&mut self, timeout: Duration) -> Result<()> {
         // The system has no timeout of zero.
         self.timeout = timeout.max(Duration::from_millis(1));
-        let (socket, timeout) = (&self.connection.socket, self.timeout);
+        let socket = &self.connection.socket;
+        let timeout = self.timeout;
         (socket.set_nodelay(true))
             .and_then(|()| socket.set_read_timeout(Some(timeout)))
             .and_then(|()| socket.set_write_timeout(Some(timeout)))

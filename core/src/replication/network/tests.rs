@@ -68,7 +68,8 @@ fn check_transfers([mut one, mut other]: [Stream; 2]) {
 
 /// Checks that `close` ends calls whose peers stay open and silent.
 fn check_close(node: &Network, peer: &Network) {
-    let ([mut reader, _first], [_second, mut writer]) = (pair(node, peer), pair(peer, node));
+    let [mut reader, _first] = pair(node, peer);
+    let [_second, mut writer] = pair(peer, node);
     scope(|threads| {
         threads.spawn(|| assert!(node.accept().is_none()));
         threads.spawn(|| reader.read_exact(&mut [0]).unwrap_err());

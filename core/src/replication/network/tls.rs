@@ -51,7 +51,8 @@ impl Tls {
             .with_root_certificates(roots)
             .with_client_cert_resolver(identity);
         // Every connection verifies the certificates again.
-        (server.send_tls13_tickets, client.resumption) = (0, Resumption::disabled());
+        server.send_tls13_tickets = 0;
+        client.resumption = Resumption::disabled();
         let plain = options.peer_allow_plain.clone();
         Ok(Some(Self { client: client.into(), server: server.into(), plain }))
     }

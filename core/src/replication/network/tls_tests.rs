@@ -71,7 +71,8 @@ fn nodes_of_one_authority_exchange_bytes() {
 fn close_ends_all_calls_and_handshakes() {
     let certificates = Certificates::new();
     check_close(&certificates.network(&[]), &certificates.network(&[]));
-    let (node, silent) = (certificates.network(&[]), network(&[]));
+    let node = certificates.network(&[]);
+    let silent = network(&[]);
     let _client = silent.connect(&address(&node)).unwrap();
     let mut accepted = node.accept().unwrap();
     scope(|threads| {
@@ -87,7 +88,8 @@ fn close_ends_all_calls_and_handshakes() {
 #[test]
 fn certificates_of_another_authority_are_refused() {
     let certificates = Certificates::new();
-    let (node, stranger) = (certificates.network(&[]), certificates.stranger());
+    let node = certificates.network(&[]);
+    let stranger = certificates.stranger();
     let unknown = rustls::Error::from(rustls::CertificateError::UnknownIssuer);
     let [client, server] = meet(&stranger, || node.connect(&address(&stranger)));
     assert_eq!(tls_error(client), unknown);
@@ -136,7 +138,8 @@ fn plain_connections_must_be_allowed() {
         let node = certificates.network(&[&format!("peer_allow_plain={allowed}")]);
         let mut client = node.connect_plain(&address(&node)).unwrap();
         client.write_all(&[0, 7]).unwrap();
-        let (mut server, mut bytes) = (node.accept().unwrap(), [1; 2]);
+        let mut server = node.accept().unwrap();
+        let mut bytes = [1; 2];
         assert_eq!(server.handshake().is_ok(), is_accepted, "{allowed}");
         assert!(!server.is_trusted() && !client.is_trusted());
         if is_accepted {

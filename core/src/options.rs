@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::options::table::parsed;
+use spanlog_engine::options::value::parsed;
 use spanlog_engine::options::{
     DeleteHours, DirectoryOptions, Durability, OnDamage, OptionKind, Options as EngineOptions,
     Placement, Quantifier, Thresholds,

@@ -56,5 +56,6 @@ macro_rules! choices {
 /// Returns the names as "a, b or c".
 pub fn one_of(names: &[&str]) -> String {
     let (last, others) = names.split_last().expect("an enumeration has values");
+    debug_assert!(!others.is_empty(), "a choice has at least two values");
     format!("{} or {last}", others.join(", "))
 }

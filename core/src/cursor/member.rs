@@ -103,7 +103,7 @@ impl Member {
     pub(super) fn time_after(&self, delay: Duration) -> i64 {
         let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
         let clock = &self.engine.clock;
-        let start_ms = if delay_ms == 0 { clock.now_ms() } else { clock.delay_start_ms() };
+        let start_ms = if delay_ms == 0 { clock.now_ms() } else { clock.precise_now_ms() };
         start_ms.saturating_add_unsigned(delay_ms)
     }
 

@@ -19,7 +19,7 @@ const RESERVED: &str = "00000000000000000000000000000000000000000000000000000000
 pub fn write_delayed(engine: &Engine, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
     engine.check_writable()?;
     check_batch(messages)?;
-    let now_ms = engine.clock.delay_start_ms();
+    let now_ms = engine.clock.precise_now_ms();
     let times = messages.iter().map(|message| due_ms(message, now_ms));
     let times = times.collect::<Result<Vec<_>>>()?;
     if times.iter().all(|&due_ms| due_ms == now_ms) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use spanlog_engine::directory::NO_QUEUE_FILES;
 use spanlog_engine::error::Result;
-use spanlog_engine::options::table::duration;
+use spanlog_engine::options::value::duration;
 use spanlog_engine::options::{
     DirectoryOptions, OptionKind, Placement, Thresholds, check_range, multiple,
 };

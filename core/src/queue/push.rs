@@ -179,7 +179,7 @@ impl RecordQueue {
             }
             pushed => pushed,
         }?;
-        if self.readable.has_pending() {
+        if self.readable.has_waiters() {
             let appended = self.appended.load();
             self.readable.notify(|reader| reader.check(appended));
         }

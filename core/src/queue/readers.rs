@@ -180,7 +180,7 @@ impl RecordQueue {
 
     /// Wakes pushes that wait for space and the thread that preallocates segments.
     fn notify_space(&self) {
-        if self.space.has_pending() {
+        if self.space.has_waiters() {
             let limit = self.limit.load(Ordering::Acquire);
             self.space.notify(|&end| end <= limit);
         }

@@ -240,7 +240,7 @@ fn poll_waits_for_any_queue_until_timeout() {
         assert_eq!(summary(&poll(600_000)), [(5, 0, 2)]);
         ack(&cursor, 5, 0).unwrap();
         let waits = scope.spawn(|| cursor.poll(ReadLimits::default(), Duration::MAX));
-        while !store.local().unwrap().engine.waiting.has_pending() && !waits.is_finished() {
+        while !store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
             thread::yield_now();
         }
         store.close().unwrap();
@@ -399,7 +399,7 @@ fn returned_message_wakes_the_other_handles() {
     let wait = || summary(&two.poll(ReadLimits::default(), Duration::from_secs(600)).unwrap());
     thread::scope(|scope| {
         let waits = scope.spawn(wait);
-        while !world.store.local().unwrap().engine.waiting.has_pending() && !waits.is_finished() {
+        while !world.store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
             thread::yield_now();
         }
         one.nack(0, QueueOffset::ZERO, Duration::ZERO).unwrap();
@@ -956,7 +956,7 @@ fn poll_during(world: &World, waiting: &Cursor, change: impl FnOnce()) -> Vec<(u
     let wait = || summary(&waiting.poll(ReadLimits::default(), Duration::from_secs(600)).unwrap());
     thread::scope(|scope| {
         let waits = scope.spawn(wait);
-        while !world.store.local().unwrap().engine.waiting.has_pending() && !waits.is_finished() {
+        while !world.store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
             thread::yield_now();
         }
         change();

@@ -291,7 +291,7 @@ fn waiting_reader_sees_appends_of_another_process() {
         both.append(0, 3);
         waits.into_iter().for_each(|wait| assert!(wait.join().unwrap().unwrap()));
         let closed = scope.spawn(|| both.reader.wait_appended(Position::new(1 << 40), long));
-        while !both.reader.local().unwrap().engine.waiting.has_pending() && !closed.is_finished() {
+        while !both.reader.local().unwrap().engine.waiting.has_waiters() && !closed.is_finished() {
             thread::yield_now();
         }
         both.reader.close().unwrap();

@@ -83,7 +83,7 @@ fn waiting_reader_sees_every_append() {
             }
             reader.join().unwrap();
         });
-        assert!(!store.local().unwrap().engine.waiting.has_pending());
+        assert!(!store.local().unwrap().engine.waiting.has_waiters());
     }
 }
 
@@ -182,7 +182,7 @@ fn thousand_watches_are_notified_and_removed() {
     for (queue, watch) in watches.iter().enumerate() {
         assert_eq!(watch.wait(Duration::ZERO).unwrap(), queue % 2 == 0, "{queue}");
     }
-    assert!(store.local().unwrap().engine.waiting.has_pending());
+    assert!(store.local().unwrap().engine.waiting.has_waiters());
     drop(watches);
-    assert!(!store.local().unwrap().engine.waiting.has_pending());
+    assert!(!store.local().unwrap().engine.waiting.has_waiters());
 }

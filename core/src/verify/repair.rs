@@ -14,7 +14,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{check_ownership, find_aside, set_aside};
 use spanlog_engine::disk::{Access, Clock, Disk, File};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{LOCK, REPLICATION, STATE, discard, private_dir};
+use spanlog_engine::layout::{CURSORS, LOCK, REPLICATION, STATE, discard, private_dir};
 use spanlog_engine::log::{fill, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::recovery::Survey;
@@ -414,7 +414,7 @@ impl RepairPlan {
     fn repair_cursors(&self, path: &Path) -> Result<Option<PathBuf>> {
         let disk = self.survey.disk.as_ref();
         let Some(bytes) = disk.read(path)? else { return Ok(None) };
-        let saved = save_file(disk, &bytes, &self.survey.saved_dir())?;
+        let saved = save_file(disk, CURSORS, &bytes, &self.survey.saved_dir())?;
         replace_corrupt_journal(disk, path, &bytes)?;
         Ok(Some(saved))
     }

@@ -16,7 +16,7 @@ impl Engine {
     /// enough records have gathered.
     #[inline]
     pub fn notify_appended(&self) {
-        if self.waiting.has_pending() {
+        if self.waiting.has_waiters() {
             self.notifiers.index.notify_always()
         } else {
             self.notifiers.index.notify()

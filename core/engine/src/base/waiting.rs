@@ -3,7 +3,7 @@
 //! *Protocol.* A waiter registers first, then checks its condition; a thread that changes something
 //! notifies the list afterwards. Both take the list's lock: either the waiter sees the change, or
 //! the other thread sees the waiter, so no wakeup is lost. An appender does not even take that
-//! lock: it loads [`Waiters::has_pending`] after it has released the append lock, and a waiter that
+//! lock: it loads [`Waiters::has_waiters`] after it has released the append lock, and a waiter that
 //! has just registered acquires the append lock once before it checks its condition.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::base::sync::{AtomicU64, Condvar, Mutex, Ordering, wait_while};
 #[derive(Debug)]
 pub struct Waiters<T> {
     /// Number of registered waiters that have not been notified.
-    pending: AtomicU64,
+    unnotified: AtomicU64,
     /// `None` after [`Waiters::close`].
     list: Mutex<Option<Vec<Arc<Waiter<T>>>>>,
 }
@@ -33,15 +33,15 @@ pub struct Waiter<T> {
 
 impl<T> Default for Waiters<T> {
     fn default() -> Self {
-        Self { pending: AtomicU64::new(0), list: Mutex::new(Some(Vec::new())) }
+        Self { unnotified: AtomicU64::new(0), list: Mutex::new(Some(Vec::new())) }
     }
 }
 
 impl<T> Waiters<T> {
     /// Returns true if any waiter has not been notified yet. Costs one atomic load.
     #[must_use]
-    pub fn has_pending(&self) -> bool {
-        self.pending.load(Ordering::Relaxed) > 0
+    pub fn has_waiters(&self) -> bool {
+        self.unnotified.load(Ordering::Relaxed) > 0
     }
 
     /// Registers a waiter. The caller must check the condition afterwards.
@@ -50,7 +50,7 @@ impl<T> Waiters<T> {
         let changes = Mutex::new(u64::from(list.is_none()));
         let waiter = Arc::new(Waiter { condition, changes, notified: Condvar::new() });
         if let Some(waiters) = list.as_mut() {
-            self.pending.fetch_add(1, Ordering::Relaxed);
+            self.unnotified.fetch_add(1, Ordering::Relaxed);
             waiters.push(Arc::clone(&waiter));
         }
         waiter
@@ -67,7 +67,7 @@ impl<T> Waiters<T> {
         let mut changes = waiter.changes.lock();
         if is_notified(*changes) {
             *changes += 1;
-            self.pending.fetch_add(1, Ordering::Relaxed);
+            self.unnotified.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -87,10 +87,16 @@ impl<T> Waiters<T> {
     fn notify_if(&self, waiter: &Waiter<T>, is_met: &impl Fn(&T) -> bool) {
         let mut changes = waiter.changes.lock();
         if !is_notified(*changes) && is_met(&waiter.condition) {
-            self.pending.fetch_sub(1, Ordering::Relaxed);
+            self.uncount();
             *changes += 1;
             waiter.notified.notify_all();
         }
+    }
+
+    /// Counts one waiter less. Requires: the list's lock is held.
+    fn uncount(&self) {
+        let before = self.unnotified.fetch_sub(1, Ordering::Relaxed);
+        debug_assert!(before > 0, "every waiter that was not notified is counted");
     }
 
     /// Removes a waiter from the list.
@@ -100,7 +106,7 @@ impl<T> Waiters<T> {
             waiters.retain(|other| !Arc::ptr_eq(other, waiter));
         }
         if !is_notified(*waiter.changes.lock()) {
-            self.pending.fetch_sub(1, Ordering::Relaxed);
+            self.uncount();
         }
     }
 
@@ -147,17 +153,17 @@ mod tests {
     fn a_notified_waiter_blocks_again_after_rearming() {
         let waiters = Waiters::default();
         let waiter = waiters.register(7);
-        assert!(waiters.has_pending());
+        assert!(waiters.has_waiters());
         assert!(!waiter.wait(Duration::ZERO));
         waiters.notify(|&number| number > 7);
         assert!(!waiter.wait(Duration::from_millis(1)));
         waiters.notify(|&number| number == 7);
         assert!(waiter.wait(LONG) && waiter.wait(LONG));
-        assert!(!waiters.has_pending(), "a notified waiter is not pending");
+        assert!(!waiters.has_waiters(), "a notified waiter does not count");
         waiters.rearm(&waiter, |_| {});
-        assert!(waiters.has_pending());
+        assert!(waiters.has_waiters());
         waiters.unregister(&waiter);
-        assert!(!waiters.has_pending());
+        assert!(!waiters.has_waiters());
     }
 
     #[test]
@@ -171,7 +177,7 @@ mod tests {
         });
         waiters.rearm(&waiter, |()| {});
         assert!(waiter.wait(LONG) && waiters.register(()).wait(LONG));
-        assert!(!waiters.has_pending());
+        assert!(!waiters.has_waiters());
     }
 }
 
@@ -197,7 +203,7 @@ mod loom_tests {
             let lock = self.appending.lock();
             self.appended.store(1, Ordering::Release);
             drop(lock);
-            if self.waiters.has_pending() {
+            if self.waiters.has_waiters() {
                 self.notify();
             }
         }
@@ -244,7 +250,7 @@ mod loom_tests {
             world.wait();
             appender.join().expect("the appender does not panic");
             index.join().expect("the index step does not panic");
-            assert!(!world.waiters.has_pending());
+            assert!(!world.waiters.has_waiters());
         });
     }
 

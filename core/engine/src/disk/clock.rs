@@ -55,9 +55,9 @@ impl Clock {
         self.manual_ms.is_some()
     }
 
-    /// Returns the time from which delays count. From [`Clock::now_ms`], they would end early.
+    /// Like [`Clock::now_ms`], but never late: a time span that starts now cannot end early.
     #[doc(hidden)]
-    pub fn delay_start_ms(&self) -> i64 {
+    pub fn precise_now_ms(&self) -> i64 {
         if self.is_manual() { self.now_ms() } else { precise_ms() }
     }
 

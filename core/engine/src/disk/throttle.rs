@@ -106,7 +106,7 @@ impl Throttle {
 
     #[cold]
     fn pace_bytes(&self, bytes: u64, backlog: u64) -> Pace {
-        let now_ms = self.clock.delay_start_ms();
+        let now_ms = self.clock.precise_now_ms();
         let mut state = self.state.lock();
         let rate = state.current_rate(now_ms);
         let limit = self.limit(rate);
@@ -134,12 +134,12 @@ impl Throttle {
 
     /// Records that a flush of `bytes` begins. Requires: no other one is running.
     pub fn begin_flush(&self, bytes: u64) {
-        self.state.lock().flush = Some((self.clock.delay_start_ms(), bytes));
+        self.state.lock().flush = Some((self.clock.precise_now_ms(), bytes));
     }
 
     /// Records that the flush has ended, and the `backlog` that is left.
     pub fn end_flush(&self, backlog: u64) {
-        let now_ms = self.clock.delay_start_ms();
+        let now_ms = self.clock.precise_now_ms();
         let mut state = self.state.lock();
         let (began_ms, bytes) = state.flush.take().expect("a flush has begun");
         let elapsed_ms = elapsed(began_ms, now_ms);

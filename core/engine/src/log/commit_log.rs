@@ -209,7 +209,7 @@ impl Log {
 
     /// Advances a read-only log to `end`, which another process has written, and to `flushed`,
     /// which that process has made durable.
-    pub(crate) fn follow(&self, end: Position, flushed: Position) {
+    pub(crate) fn advance_to(&self, end: Position, flushed: Position) {
         self.appended.publish(end);
         self.flushed.publish(flushed.min(end).max(self.flushed()));
     }

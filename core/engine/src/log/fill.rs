@@ -141,10 +141,10 @@ pub fn save_bytes(
     Ok(path)
 }
 
-/// Saves the content of the cursors' journal in a new file in `dir`, durably. Returns its path.
-pub fn save_file(disk: &dyn Disk, bytes: &[u8], dir: &Path) -> Result<PathBuf> {
+/// Saves `bytes`, the content of the file `name`, durably in a new file in `dir`. Returns its path.
+pub fn save_file(disk: &dyn Disk, name: &str, bytes: &[u8], dir: &Path) -> Result<PathBuf> {
     disk.make_dir(dir)?;
-    let path = unused_path(disk, dir, Position::ZERO, "progress")?;
+    let path = unused_path(disk, dir, Position::ZERO, name)?;
     disk.replace(&path, bytes)?;
     Ok(path)
 }

@@ -1,12 +1,13 @@
 //! The values of the options that control where segments are stored and when they are deleted.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
 use crate::choices;
 use crate::error::{Error, ErrorKind, Result};
+use crate::quantity::{parse_ratio, parse_size_bytes};
 
 /// How a directory is used.
 ///
@@ -155,6 +156,35 @@ impl Thresholds {
             floor_bytes: self.floor_bytes.max(other.floor_bytes),
             hysteresis: self.hysteresis.max(other.hysteresis),
         }
+    }
+
+    /// Changes the thresholds that `text` names. Returns `None` if it is invalid.
+    pub(super) fn change(&mut self, text: &str) -> Option<()> {
+        for part in text.split(',') {
+            let (name, value) = part.split_once(':')?;
+            let ratio = match name {
+                "clean" => &mut self.clean,
+                "force" => &mut self.force,
+                "refuse" => &mut self.refuse,
+                "hysteresis" => &mut self.hysteresis,
+                "floor" => {
+                    self.floor_bytes = parse_size_bytes(value).ok()?;
+                    continue;
+                }
+                _ => return None,
+            };
+            *ratio = parse_ratio(value).ok()?;
+        }
+        Some(())
+    }
+}
+
+impl Display for Thresholds {
+    /// Formats the thresholds as the option `thresholds` accepts them.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { clean, force, refuse, floor_bytes, hysteresis } = self;
+        write!(f, "clean:{clean},force:{force},refuse:{refuse},floor:{floor_bytes}")?;
+        write!(f, ",hysteresis:{hysteresis}")
     }
 }
 

@@ -1,15 +1,12 @@
-//! The table that defines the options of a store or a record queue: `option_table!`.
+//! [`option_table!`](crate::option_table), and the functions that its expansion calls.
 
 use std::ffi::OsStr;
-use std::fmt::{self, Debug, Display};
-use std::net::SocketAddr;
+use std::fmt::Debug;
 use std::os::unix::ffi::OsStrExt;
-use std::time::Duration;
 
-use super::{DeleteHours, Durability, OnDamage, Placement, Quantifier, Thresholds};
+use super::value::{OptionKind, Value};
 use crate::choices::one_of;
 use crate::error::{Error, ErrorKind, Result};
-use crate::quantity::{parse_duration_ms, parse_ratio, parse_size_bytes};
 
 /// The description of an option, for reference documentation and for programs that accept options
 /// by name.
@@ -31,27 +28,6 @@ pub struct OptionInfo {
     pub range: Option<[&'static str; 2]>,
     /// What the option does, in one sentence.
     pub text: &'static str,
-}
-
-/// The type of an option's values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OptionKind {
-    /// `true` or `false`.
-    Flag,
-    /// A whole number.
-    Number,
-    /// A size, as in [`parse_size_bytes`].
-    Size,
-    /// A duration, as in [`parse_duration_ms`].
-    Duration,
-    /// One of these names. In a name such as `block=DURATION`, the word in capitals stands for a
-    /// value: DURATION, SIZE or NUMBER.
-    Choice(&'static [&'static str]),
-    /// Disk usage thresholds, as in `clean:75%,force:85%,refuse:90%,floor:10GiB`. Those that are
-    /// not given keep their value.
-    Thresholds,
-    /// Text of this form.
-    Text(&'static str),
 }
 
 impl OptionInfo {
@@ -79,134 +55,11 @@ impl OptionInfo {
     where
         T: Value<Table> + PartialOrd + Debug,
     {
-        let parse = |text| T::parse(text).expect("the table contains valid values");
-        let is_valid = (parse(low)..=parse(high)).contains(value) || *value == parse(self.default);
+        let parse = literal::<Table, T>;
+        let range = parse(low)..=parse(high);
+        debug_assert!(!range.is_empty(), "the range of option {} has values", self.name);
+        let is_valid = range.contains(value) || *value == parse(self.default);
         if is_valid { Ok(()) } else { Err(self.error(value)) }
-    }
-}
-
-/// The type of an option in the structure `Table`. The parameter allows another crate to add types
-/// of the standard library for its own table.
-pub trait Value<Table>: Sized {
-    /// Description of the type.
-    const KIND: OptionKind;
-
-    /// Parses a value. Returns `None` if it is invalid.
-    fn parse(text: &str) -> Option<Self>;
-
-    /// Changes the value. Returns `None` if the text is invalid.
-    fn update(&mut self, text: &str) -> Option<()> {
-        *self = Self::parse(text)?;
-        Some(())
-    }
-}
-
-/// Implements [`Value`] for types, given their descriptions and functions that parse them: for one
-/// table, or for all.
-#[macro_export]
-macro_rules! values {
-    (for all; $($type:ty: $kind:expr, $parse:expr;)*) => {
-        $($crate::values!(@impl [Table] Table, $type, $kind, $parse);)*
-    };
-    (for $table:ty; $($type:ty: $kind:expr, $parse:expr;)*) => {
-        $($crate::values!(@impl [] $table, $type, $kind, $parse);)*
-    };
-    (@impl [$($any:ident)?] $table:ty, $type:ty, $kind:expr, $parse:expr) => {
-        impl<$($any)?> $crate::options::table::Value<$table> for $type {
-            const KIND: $crate::options::table::OptionKind = $kind;
-
-            fn parse(text: &str) -> Option<Self> {
-                $parse(text)
-            }
-        }
-    };
-}
-
-/// Parses a value with [`FromStr`](std::str::FromStr).
-pub fn parsed<T: std::str::FromStr>(text: &str) -> Option<T> {
-    text.parse().ok()
-}
-
-fn number_or_auto(text: &str) -> Option<Option<u32>> {
-    if text == "auto" { Some(None) } else { parsed(text).map(Some) }
-}
-
-fn size(text: &str) -> Option<u64> {
-    parse_size_bytes(text).ok()
-}
-
-/// Parses a duration with a unit.
-pub fn duration(text: &str) -> Option<Duration> {
-    parse_duration_ms(text).ok().map(Duration::from_millis)
-}
-
-/// The number of delay levels whose messages a store can deliver.
-pub(super) const MAX_DELAY_LEVELS: usize = 64;
-
-fn delay_levels(text: &str) -> Option<Vec<Duration>> {
-    let levels: Vec<_> = text.split_whitespace().map(duration).collect::<Option<_>>()?;
-    (1..=MAX_DELAY_LEVELS).contains(&levels.len()).then_some(levels)
-}
-
-values! {
-    for all;
-    bool: OptionKind::Flag, parsed;
-    u32: OptionKind::Number, parsed;
-    usize: OptionKind::Number, parsed;
-    Option<u32>: OptionKind::Number, number_or_auto;
-    u64: OptionKind::Size, size;
-    Duration: OptionKind::Duration, duration;
-    Vec<Duration>: OptionKind::Text("1 to 64 durations separated by spaces"), delay_levels;
-    Placement: OptionKind::Choice(Self::NAMES), parsed;
-    Quantifier: OptionKind::Choice(Self::NAMES), parsed;
-    OnDamage: OptionKind::Choice(Self::NAMES), parsed;
-    Durability: OptionKind::Choice(&["group", "async", "async=DURATION,SIZE"]), Self::from_text;
-    DeleteHours: OptionKind::Text("hours from 0 to 23 separated by ';', or never"), parsed;
-    SocketAddr: OptionKind::Text("an IP address and a port"), parsed;
-}
-
-impl<Table> Value<Table> for Thresholds {
-    const KIND: OptionKind = OptionKind::Thresholds;
-
-    fn parse(text: &str) -> Option<Self> {
-        let mut thresholds = Self::default();
-        thresholds.change(text)?;
-        Some(thresholds)
-    }
-
-    fn update(&mut self, text: &str) -> Option<()> {
-        self.change(text)
-    }
-}
-
-impl Thresholds {
-    /// Changes the thresholds that `text` names. Returns `None` if it is invalid.
-    pub(super) fn change(&mut self, text: &str) -> Option<()> {
-        for part in text.split(',') {
-            let (name, value) = part.split_once(':')?;
-            let ratio = match name {
-                "clean" => &mut self.clean,
-                "force" => &mut self.force,
-                "refuse" => &mut self.refuse,
-                "hysteresis" => &mut self.hysteresis,
-                "floor" => {
-                    self.floor_bytes = parse_size_bytes(value).ok()?;
-                    continue;
-                }
-                _ => return None,
-            };
-            *ratio = parse_ratio(value).ok()?;
-        }
-        Some(())
-    }
-}
-
-impl Display for Thresholds {
-    /// Formats the thresholds as the option `thresholds` accepts them.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { clean, force, refuse, floor_bytes, hysteresis } = self;
-        write!(f, "clean:{clean},force:{force},refuse:{refuse},floor:{floor_bytes}")?;
-        write!(f, ",hysteresis:{hysteresis}")
     }
 }
 
@@ -215,7 +68,18 @@ impl Display for Thresholds {
 /// all languages from it.
 ///
 /// Each row contains one sentence of documentation, the name, the type, the default, and the
-/// smallest and largest value if the type allows others. The default may be out of range.
+/// smallest and largest value if the type allows others. The default may be out of range. The
+/// field `directories` has no row, so its documentation follows the name of the structure:
+///
+/// ```text
+/// /// The documentation of the structure.
+/// MyOptions, directories: "The documentation of the field.";
+///
+/// /// Maximum length of a record.
+/// max_record: u64 = "4MiB" from "1B" to "1GiB";
+/// /// Whether to create the files.
+/// create: bool = "true";
+/// ```
 #[macro_export]
 macro_rules! option_table {
     (
@@ -240,10 +104,10 @@ macro_rules! option_table {
 
         impl Default for $options {
             fn default() -> Self {
-                use $crate::options::table::Value;
+                use $crate::options::table::literal;
                 Self {
                     directories: Vec::new(),
-                    $($name: Value::<Self>::parse($default).expect("the table contains valid values"),)*
+                    $($name: literal::<Self, _>($default),)*
                 }
             }
         }
@@ -253,7 +117,7 @@ macro_rules! option_table {
             pub const LIST: &'static [$crate::options::OptionInfo] = &[$(
                 $crate::options::OptionInfo {
                     name: stringify!($name),
-                    kind: <$type as $crate::options::table::Value<Self>>::KIND,
+                    kind: <$type as $crate::options::value::Value<Self>>::KIND,
                     default: $default,
                     range: $crate::options::table::range(&[$($low, $high)?]),
                     text: concat!($($text),+).trim_ascii(),
@@ -293,7 +157,7 @@ macro_rules! option_table {
             /// `Invalid` if there is no such option, or if the value is invalid. The message
             /// contains what is valid.
             pub fn set(&mut self, name: &str, value: &str) -> $crate::error::Result<()> {
-                use $crate::options::table::Value;
+                use $crate::options::value::Value;
                 let info = $crate::options::table::find(Self::LIST, name)?;
                 let mut changed = self.clone();
                 let updated = match name {
@@ -314,7 +178,8 @@ macro_rules! option_table {
             pub fn parse<T: AsRef<std::ffi::OsStr>>(
                 texts: impl IntoIterator<Item = T>,
             ) -> $crate::error::Result<Self> {
-                let (mut options, mut directories) = (Self::new(), Vec::new());
+                let mut options = Self::new();
+                let mut directories = Vec::new();
                 for text in texts {
                     match $crate::options::table::split(text.as_ref())? {
                         ("directory", path) => directories.push(path.to_owned()),
@@ -333,11 +198,19 @@ macro_rules! option_table {
             /// Checks that every value is in the range that the table states.
             fn check_ranges(&self) -> $crate::error::Result<()> {
                 use $crate::options::table::find;
-                $($(find(Self::LIST, stringify!($name))?.check::<Self, _>(&self.$name, $low, $high)?;)?)*
+                $($(
+                    let info = find(Self::LIST, stringify!($name))?;
+                    info.check::<Self, _>(&self.$name, $low, $high)?;
+                )?)*
                 Ok(())
             }
         }
     };
+}
+
+/// Parses a value that is written in a table.
+pub fn literal<Table, T: Value<Table>>(text: &str) -> T {
+    T::parse(text).expect("the table contains valid values")
 }
 
 /// Returns a range, or `None` without limits.
@@ -350,13 +223,14 @@ pub const fn range(limits: &[&'static str]) -> Option<[&'static str; 2]> {
 
 /// Splits `name=value`.
 pub fn split(text: &OsStr) -> Result<(&str, &OsStr)> {
+    let invalid = || {
+        let message = format!("option is {text:?}: it must have the form name=value");
+        Error::new(ErrorKind::Invalid, message)
+    };
     let bytes = text.as_bytes();
-    let at = bytes.iter().position(|&byte| byte == b'=');
-    let parts = at.and_then(|at| {
-        Some((str::from_utf8(&bytes[..at]).ok()?, OsStr::from_bytes(&bytes[at + 1..])))
-    });
-    let message = || format!("option is {text:?}: it must have the form name=value");
-    parts.ok_or_else(|| Error::new(ErrorKind::Invalid, message()))
+    let at = bytes.iter().position(|&byte| byte == b'=').ok_or_else(invalid)?;
+    let name = str::from_utf8(&bytes[..at]).map_err(|_| invalid())?;
+    Ok((name, OsStr::from_bytes(&bytes[at + 1..])))
 }
 
 /// Returns the description of the option `name`.

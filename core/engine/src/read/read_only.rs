@@ -102,7 +102,7 @@ impl ReadOnlyView {
 
     /// Polls the writer while any caller waits.
     fn poll(&self, now_ms: i64) -> Result<Next> {
-        if !self.engine.waiting.has_pending() {
+        if !self.engine.waiting.has_waiters() {
             return Ok(Next::Idle);
         }
         self.refresh()?;
@@ -190,7 +190,7 @@ impl ReadOnlyView {
     ) -> Result<()> {
         let engine = &self.engine;
         if end > engine.log.appended() {
-            engine.log.follow(end, flushed);
+            engine.log.advance_to(end, flushed);
             engine.queues.publish();
             engine.indexer.publish(end, last);
             engine.queues.evict_persisted()?;

@@ -1,13 +1,105 @@
-//! Lists of directories in one path, as RocketMQ's configuration has them.
+//! The options of one directory, and lists of directories in one path as RocketMQ's configuration
+//! has them.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
+
+use super::{Role, Thresholds};
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::DirectoryOptions;
+
+/// A directory for segment files, with its own options.
+///
+/// ```
+/// use spanlog::{DirectoryOptions, Role};
+/// let old = DirectoryOptions::new("/mnt/old").role(Role::Draining);
+/// assert_eq!(old.role, Some(Role::Draining));
+/// ```
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct DirectoryOptions {
+    /// Path of the directory. Relative paths, symbolic links and trailing slashes are resolved.
+    /// It may be a list separated by `:` or `,`; a directory with these characters in its name
+    /// must exist.
+    pub path: PathBuf,
+    /// How the directory is used: `read-write`, `draining` or `read-only`. Default: its registered
+    /// role, or `read-write` for a new directory.
+    pub role: Option<Role>,
+    /// Disk usage thresholds of this directory. Default: the store's `thresholds`.
+    pub thresholds: Option<Thresholds>,
+}
 
 impl DirectoryOptions {
+    /// Creates the options of the directory at `path`, with its registered role and the store's
+    /// thresholds.
+    #[must_use]
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        Self { path: path.into(), role: None, thresholds: None }
+    }
+
+    /// Sets the field `role`.
+    #[must_use]
+    pub fn role(mut self, role: Role) -> Self {
+        self.role = Some(role);
+        self
+    }
+
+    /// Sets the field `thresholds`.
+    #[must_use]
+    pub fn thresholds(mut self, thresholds: Thresholds) -> Self {
+        self.thresholds = Some(thresholds);
+        self
+    }
+
+    /// Checks that the path is not empty and the thresholds are in range.
+    #[doc(hidden)]
+    pub fn validate(&self) -> Result<()> {
+        if self.path.as_os_str().is_empty() {
+            return Err(Error::new(ErrorKind::Invalid, "the directory path is empty"));
+        }
+        match &self.thresholds {
+            Some(thresholds) => thresholds.validate().map_err(|error| error.at(&self.path)),
+            None => Ok(()),
+        }
+    }
+
+    /// Parses `PATH` or `PATH=SETTING,...`, where a setting is a role or a threshold, as in
+    /// `/mnt/a=draining,force:80%`. Other thresholds are those of `defaults`. The text after the
+    /// last `=` is part of the path if it contains a slash: to use a directory named `a=b`, write
+    /// `a=b/`.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`] for an empty path or an unknown setting.
+    ///
+    /// ```
+    /// use spanlog::{DirectoryOptions, Role, Thresholds};
+    /// let old = DirectoryOptions::parse("/mnt/old=draining", Thresholds::default())?;
+    /// assert_eq!(old, DirectoryOptions::new("/mnt/old").role(Role::Draining));
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
+    pub fn parse(text: impl AsRef<OsStr>, defaults: Thresholds) -> Result<Self> {
+        let bytes = text.as_ref().as_bytes();
+        let at = bytes.iter().rposition(|&byte| byte == b'=');
+        let settings = at.map(|at| &bytes[at + 1..]).filter(|settings| !settings.contains(&b'/'));
+        let path = settings.map_or(bytes, |settings| &bytes[..bytes.len() - settings.len() - 1]);
+        let mut directory = Self::new(OsStr::from_bytes(path));
+        directory.validate()?;
+        let mut thresholds = defaults;
+        for setting in settings.iter().flat_map(|settings| settings.split(|&byte| byte == b',')) {
+            let setting = String::from_utf8_lossy(setting);
+            if !setting.contains(':') {
+                directory.role = Some(setting.parse()?);
+            } else if thresholds.change(&setting).is_none() {
+                let expected = "clean:RATIO, force:RATIO, refuse:RATIO or floor:SIZE";
+                let message = format!("threshold is {setting:?}: it must be {expected}");
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+        }
+        directory.thresholds = (thresholds != defaults).then_some(thresholds);
+        Ok(directory)
+    }
+
     /// Splits a path that is a list separated by `:` or `,`. All directories get the same role and
     /// thresholds. A separator is part of a name if `exists` is true for the directory of that
     /// name. Stores and queues do this with every directory that they are given.
@@ -36,6 +128,12 @@ impl DirectoryOptions {
         check_list(&paths, exists)
             .map_err(|text| Error::new(ErrorKind::Invalid, text).at(&self.path))?;
         Ok(paths.into_iter().map(|path| Self { path: path.into(), ..self.clone() }).collect())
+    }
+}
+
+impl<P: AsRef<Path>> From<P> for DirectoryOptions {
+    fn from(path: P) -> Self {
+        Self::new(path.as_ref())
     }
 }
 

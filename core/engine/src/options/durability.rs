@@ -1,0 +1,77 @@
+//! The values of the options that control when records are flushed, and what happens to corrupt
+//! ones.
+
+use crate::choices;
+use crate::quantity::{parse_duration_ms, parse_size_bytes};
+
+/// When appended records are flushed to disk. `append_durable` always returns after its own record
+/// is flushed.
+///
+/// ```
+/// use spanlog::Durability;
+/// let group = Durability::Group;
+/// assert_ne!(group, Durability::default());
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+pub enum Durability {
+    /// Appends return immediately, and a flush starts when either limit is reached. A power failure
+    /// can lose records that were not flushed yet; a crash of the process loses none.
+    Async {
+        /// Time after the last flush at which the next one starts, in milliseconds. Default: 500,
+        /// as in RocketMQ; range: 1 to 86,400,000 (one day).
+        interval_ms: u64,
+        /// Number of bytes appended after the last flush at which the next one starts. Default: 16
+        /// MiB; range: 1 to 2^63 - 1.
+        bytes: u64,
+    },
+    /// Appends return after their records are flushed. Concurrent appends share one flush.
+    Group,
+}
+
+impl Default for Durability {
+    fn default() -> Self {
+        Self::Async { interval_ms: 500, bytes: 16 << 20 }
+    }
+}
+
+impl Durability {
+    /// Parses `group`, `async`, or `async=` with both limits.
+    pub(super) fn from_text(text: &str) -> Option<Self> {
+        match text.split_once('=') {
+            None if text == "group" => Some(Self::Group),
+            None if text == "async" => Some(Self::default()),
+            Some(("async", limits)) => {
+                let (interval, bytes) = limits.split_once(',')?;
+                Some(Self::Async {
+                    interval_ms: parse_duration_ms(interval).ok()?,
+                    bytes: parse_size_bytes(bytes).ok()?,
+                })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// How a store handles corrupt records before the end of the log, when it is opened and when it is
+/// read.
+///
+/// ```
+/// use spanlog::OnDamage;
+/// assert_eq!("skip".parse::<OnDamage>()?, OnDamage::Skip);
+/// # Ok::<(), spanlog::Error>(())
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum OnDamage {
+    /// Fails with [`ErrorKind::Corrupt`](crate::error::ErrorKind::Corrupt) and the path and
+    /// position of the corrupt record.
+    #[default]
+    Refuse,
+    /// Skips corrupt records and keeps those before and after them. If the disk cannot read a
+    /// range, the first read fails with that range, and later reads skip it.
+    Skip,
+    /// Truncates the log before the first corrupt record, as RocketMQ does. All later records are
+    /// lost.
+    Truncate,
+}
+
+choices!(OnDamage, "on_damage": Refuse = "refuse", Skip = "skip", Truncate = "truncate");

@@ -1,0 +1,128 @@
+//! The types that options can have, and how their values are parsed.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::{DeleteHours, Durability, OnDamage, Placement, Quantifier, Thresholds};
+use crate::quantity::{parse_duration_ms, parse_size_bytes};
+
+/// The type of an option's values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OptionKind {
+    /// `true` or `false`.
+    Flag,
+    /// A whole number.
+    Number,
+    /// A size, as in [`parse_size_bytes`].
+    Size,
+    /// A duration, as in [`parse_duration_ms`].
+    Duration,
+    /// One of these names. In a name such as `block=DURATION`, the word in capitals stands for a
+    /// value: DURATION, SIZE or NUMBER.
+    Choice(&'static [&'static str]),
+    /// Disk usage thresholds, as in `clean:75%,force:85%,refuse:90%,floor:10GiB`. Those that are
+    /// not given keep their value.
+    Thresholds,
+    /// Text of this form.
+    Text(&'static str),
+}
+
+/// A type that an option of the structure `Table` can have.
+///
+/// No method uses `Table`. It exists because of the orphan rule: another crate may implement the
+/// trait for a type such as `Option<PathBuf>` only if it names a type of its own too.
+pub trait Value<Table>: Sized {
+    /// Description of the type.
+    const KIND: OptionKind;
+
+    /// Parses a value. Returns `None` if it is invalid.
+    fn parse(text: &str) -> Option<Self>;
+
+    /// Changes the value. Returns `None` if the text is invalid.
+    fn update(&mut self, text: &str) -> Option<()> {
+        *self = Self::parse(text)?;
+        Some(())
+    }
+}
+
+/// Implements [`Value`] for several types. Each row is `TYPE: KIND, PARSE;`.
+///
+/// The rows follow `for TABLE;`, or `for all;` if every table may use the types.
+#[macro_export]
+macro_rules! values {
+    (for all; $($type:ty: $kind:expr, $parse:expr;)*) => {$(
+        impl<Table> $crate::options::value::Value<Table> for $type {
+            const KIND: $crate::options::OptionKind = $kind;
+
+            fn parse(text: &str) -> Option<Self> {
+                $parse(text)
+            }
+        }
+    )*};
+    (for $table:ty; $($type:ty: $kind:expr, $parse:expr;)*) => {$(
+        impl $crate::options::value::Value<$table> for $type {
+            const KIND: $crate::options::OptionKind = $kind;
+
+            fn parse(text: &str) -> Option<Self> {
+                $parse(text)
+            }
+        }
+    )*};
+}
+
+/// Parses a value with [`FromStr`](std::str::FromStr).
+pub fn parsed<T: std::str::FromStr>(text: &str) -> Option<T> {
+    text.parse().ok()
+}
+
+fn number_or_auto(text: &str) -> Option<Option<u32>> {
+    if text == "auto" { Some(None) } else { parsed(text).map(Some) }
+}
+
+fn size(text: &str) -> Option<u64> {
+    parse_size_bytes(text).ok()
+}
+
+/// Parses a duration with a unit.
+pub fn duration(text: &str) -> Option<Duration> {
+    parse_duration_ms(text).ok().map(Duration::from_millis)
+}
+
+/// The maximum number of RocketMQ's delay levels.
+pub(super) const MAX_DELAY_LEVELS: usize = 64;
+
+fn delay_levels(text: &str) -> Option<Vec<Duration>> {
+    let levels: Vec<_> = text.split_whitespace().map(duration).collect::<Option<_>>()?;
+    (1..=MAX_DELAY_LEVELS).contains(&levels.len()).then_some(levels)
+}
+
+values! {
+    for all;
+    bool: OptionKind::Flag, parsed;
+    u32: OptionKind::Number, parsed;
+    usize: OptionKind::Number, parsed;
+    Option<u32>: OptionKind::Number, number_or_auto;
+    u64: OptionKind::Size, size;
+    Duration: OptionKind::Duration, duration;
+    Vec<Duration>: OptionKind::Text("1 to 64 durations separated by spaces"), delay_levels;
+    Placement: OptionKind::Choice(Self::NAMES), parsed;
+    Quantifier: OptionKind::Choice(Self::NAMES), parsed;
+    OnDamage: OptionKind::Choice(Self::NAMES), parsed;
+    Durability: OptionKind::Choice(&["group", "async", "async=DURATION,SIZE"]), Self::from_text;
+    DeleteHours: OptionKind::Text("hours from 0 to 23 separated by ';', or never"), parsed;
+    SocketAddr: OptionKind::Text("an IP address and a port"), parsed;
+}
+
+impl<Table> Value<Table> for Thresholds {
+    const KIND: OptionKind = OptionKind::Thresholds;
+
+    fn parse(text: &str) -> Option<Self> {
+        let mut thresholds = Self::default();
+        thresholds.change(text)?;
+        Some(thresholds)
+    }
+
+    fn update(&mut self, text: &str) -> Option<()> {
+        self.change(text)
+    }
+}

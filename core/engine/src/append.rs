@@ -1,4 +1,9 @@
-//! Appending messages: encode them first, then stamp and copy them under the append lock.
+//! Appending messages.
+//!
+//! A message is encoded without a lock. The log then takes the append lock, starts a new segment if
+//! necessary, has position, queue offset, time and checksum stamped into the record, copies it and
+//! publishes `appended`. Callers that need durability wait for `flushed`; one of them flushes for
+//! all. A writer that is faster than the disk is throttled.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -88,6 +93,7 @@ impl Engine {
     /// must be durable, wakes readers and background steps, and throttles the caller.
     #[inline]
     pub fn complete(&self, written: Range<Position>, durable: bool) -> Result<()> {
+        debug_assert!(written.end <= self.log.appended(), "only written records are completed");
         let flush_bytes = match self.options.durability {
             Durability::Async { bytes, .. } if !durable => Some(bytes),
             _ => None,
@@ -124,6 +130,7 @@ impl Engine {
         encoding: &Encoding,
         durable: bool,
     ) -> Result<Receipt> {
+        debug_assert!(check_batch(messages).is_ok(), "the caller has checked the batch");
         self.check_topic(messages[0].topic)?;
         DRAFT.with_borrow_mut(|draft| {
             // A caller may have caught a panic during an earlier append, which left data in the
@@ -200,8 +207,8 @@ impl Engine {
     }
 
     /// Passes the records to the index step, which then need not read them from the log. Requires:
-    /// the records are not published yet, and are not in the delay topic, whose tag codes are
-    /// delivery times and do not only depend on the tags.
+    /// the records are not published yet, and are not in RocketMQ's delay topic, whose tag codes are
+    /// times and not hashes of the tags.
     #[inline]
     fn pass_to_index(&self, records: &[Drafted], hashes: &[u32], first: Stamp, queue: Option<u32>) {
         let infos = records.iter().enumerate().map(|(number, record)| RecordInfo {
@@ -256,6 +263,10 @@ fn crosses(written: &Range<Position>, bytes: u64) -> bool {
 
 /// Completes the records, given the stamp of the first one. Requires: the append lock is held.
 fn stamp_all(bytes: &mut [u8], records: &[Drafted], first: Stamp, numbered: bool) {
+    debug_assert!(
+        records.last().is_some_and(|last| last.range.end == bytes.len()),
+        "the records fill the buffer"
+    );
     for (number, Drafted { range, .. }) in records.iter().enumerate() {
         let queue_offset = if numbered { first.queue_offset + number as u64 } else { 0 };
         let position = first.position + range.start as u64;
@@ -279,11 +290,12 @@ pub fn check_batch(messages: &[Message<'_>]) -> Result<()> {
             "the batch is empty: expected at least one message",
         ));
     };
-    let same = |other: &Message<'_>| {
-        (other.topic, other.queue, takes_offset(other))
-            == (first.topic, first.queue, takes_offset(first))
+    let is_alike = |other: &Message<'_>| {
+        other.topic == first.topic
+            && other.queue == first.queue
+            && takes_offset(other) == takes_offset(first)
     };
-    if !rest.iter().all(same) {
+    if !rest.iter().all(is_alike) {
         return Err(Error::new(
             ErrorKind::Invalid,
             "the messages of a batch must have the same topic, queue and transaction type",

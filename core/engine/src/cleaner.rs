@@ -1,5 +1,8 @@
-//! Layer 6: cleaning. Deletes segments from the front of the log, one at a time and off the append
-//! path.
+//! Cleaning: deletes segments from the front of the log, one at a time and off the append path.
+//!
+//! The probe step measures the disks, and [`retention`](crate::retention) decides which segments to
+//! delete. For each of them, the clean step flushes and indexes its records, advances `start`,
+//! saves the watermarks, and only then removes the file.
 
 use std::fmt::Debug;
 use std::path::PathBuf;
@@ -128,8 +131,10 @@ impl Cleaner {
         self.remove_files()?;
         self.move_held_records(now_ms, false, before);
         let plan = self.plan_for(now_ms, false, before, &self.holds);
-        let mut trimmed = plan.deleted().iter().take_while(|own| own.reason == Reason::Trimmed);
-        trimmed.try_for_each(|decision| self.delete_first(decision, now_ms))?;
+        let is_trimmed = |decision: &&SegmentDecision| decision.reason == Reason::Trimmed;
+        for decision in plan.deleted().iter().take_while(is_trimmed) {
+            self.delete_first(decision, now_ms)?;
+        }
         self.engine.probe();
         Ok(())
     }
@@ -200,8 +205,9 @@ impl Cleaner {
             // Even if the clock was set back, no segment is older than the records before it.
             let before = times.high_before(segment.base()..segment.end(), now_ms);
             // After a jump back, it may be much younger than they are. Later segments date it.
-            let applies =
-                |&high_ms: &i64| last_store_ms.is_some_and(|own| !is_jump(own, high_ms, options));
+            let applies = |&high_ms: &i64| {
+                last_store_ms.is_some_and(|last_ms| !is_jump(last_ms, high_ms, options))
+            };
             let last_store_ms = last_store_ms.max(before.filter(applies));
             let is_young = |time| time <= now_ms && now_ms.abs_diff(time) < retention_ms;
             young += u32::from(last_store_ms.is_some_and(is_young));
@@ -284,6 +290,7 @@ impl Cleaner {
             Err(error) => return Err(error),
         };
         for segment in deleted {
+            assert!(segment.end() <= engine.log.start(), "a deleted segment is below the start");
             log::info!("deleted segment {}: {}", segment.path().display(), decision.text);
             self.remember(&segment, decision, now_ms);
             self.to_remove.lock().push(segment);
@@ -312,7 +319,7 @@ impl Cleaner {
     fn is_on_root_disk(&self, base: Position) -> bool {
         let snapshot = self.engine.log.snapshot();
         let segment = snapshot.find(base);
-        segment.is_some_and(|own| self.engine.directories.shares_root(own.directory()))
+        segment.is_some_and(|segment| self.engine.directories.shares_root(segment.directory()))
     }
 
     /// Removes the files of deleted segments. Saves the start of the log first, so that a file that
@@ -328,10 +335,9 @@ impl Cleaner {
 
     fn try_remove_files(&self) {
         self.to_remove.lock().retain(|segment| {
-            segment
-                .remove_durably()
-                .inspect_err(|error| log::warn!("cannot remove a segment file yet: {error}"))
-                .is_err()
+            let Err(error) = segment.remove_durably() else { return false };
+            log::warn!("cannot remove a segment file yet: {error}");
+            true
         });
     }
 }
@@ -384,8 +390,8 @@ fn trim_derived(engine: &Engine) -> Result<()> {
 }
 
 fn directory_index(directories: &[Directory], segment: &Segment) -> usize {
-    let is_own = |directory: &Directory| directory.id == segment.directory();
-    directories.iter().position(is_own).unwrap_or(usize::MAX)
+    let has_segment = |directory: &Directory| directory.id == segment.directory();
+    directories.iter().position(has_segment).unwrap_or(usize::MAX)
 }
 
 /// Returns the store time of a segment's last record. If that record was not read yet, uses the

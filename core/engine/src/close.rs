@@ -1,8 +1,7 @@
 //! Closing an engine, so that the next open needs no recovery.
 //!
-//! The steps are [`Engine::close`], [`Engine::seal`], [`Engine::mark_clean`] and
-//! [`Engine::close_files`]. The caller stops the background steps after the first, and saves its
-//! own files after the second.
+//! [`Engine::close`] refuses further calls. The caller then stops the background steps, and
+//! [`Engine::shut_down`] makes everything durable and closes the files.
 
 use std::sync::atomic::Ordering;
 
@@ -22,9 +21,32 @@ impl Engine {
         is_first
     }
 
+    /// Makes everything durable, marks the store as closed cleanly, and closes all files except
+    /// for those that batches and slices use. Requires: the engine is closed, and no step runs.
+    ///
+    /// `was_clean` is [`Recovery::was_clean`](crate::recovery::Recovery::was_clean). `save` writes
+    /// the caller's own files, after the log has become durable and before the store is marked. In
+    /// a read-only store it is not called.
+    ///
+    /// # Errors
+    /// Those of the disk and of `save`. The files are closed anyway, and the next open recovers the
+    /// store.
+    pub fn shut_down(&self, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
+        assert!(self.is_closed(), "an engine is closed before it is shut down");
+        let persist = || {
+            self.seal()?;
+            save()?;
+            self.mark_clean(was_clean)
+        };
+        let outcome = if self.options.read_only { Ok(()) } else { persist() };
+        self.log.close_files();
+        self.keys.close_files();
+        self.budget.close();
+        outcome
+    }
+
     /// Waits for running appends and accepts no more. Then makes the log durable and indexes it.
-    pub fn seal(&self) -> Result<()> {
-        assert!(self.is_closed(), "only a closed engine is sealed");
+    fn seal(&self) -> Result<()> {
         self.log.seal();
         let end = self.log.appended();
         self.log.flush_to(end)?;
@@ -39,7 +61,8 @@ impl Engine {
 
     /// Writes the last checkpoint, and marks the store as closed cleanly unless it needs recovery.
     /// `was_clean` is true if it needed none when it was opened. Requires: the engine is sealed.
-    pub fn mark_clean(&self, was_clean: bool) -> Result<()> {
+    fn mark_clean(&self, was_clean: bool) -> Result<()> {
+        debug_assert_eq!(self.log.flushed(), self.log.appended(), "a sealed log is durable");
         self.write_checkpoint(true)?;
         if self.log.no_appends.is_some() && !was_clean {
             // The log must be recovered once its end is back online.
@@ -54,12 +77,5 @@ impl Engine {
         // Refill the reserve: the next open needs an inode.
         self.directories.refill_reserve();
         Ok(())
-    }
-
-    /// Closes and unmaps all files, except for those that batches and slices use.
-    pub fn close_files(&self) {
-        self.log.close_files();
-        self.keys.close_files();
-        self.budget.close();
     }
 }

@@ -1,4 +1,4 @@
-//! The state that the background steps and the store share.
+//! [`Engine`], the parts of an open store.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -22,7 +22,33 @@ use crate::options::Options;
 use crate::record::{Encoding, UniqueIds};
 use crate::segment::Budget;
 
-/// The parts of one open store, shared by its handle and its steps.
+/// The parts of one open store, shared by callers and background steps.
+///
+/// [`recovery::open`](crate::recovery::open()) creates it. Its methods are grouped by subject, in
+/// `append.rs`, `close.rs` and the files of [`background`](crate::background). The parts themselves
+/// do not know the engine.
+///
+/// # Lock order
+///
+/// Locks are taken in this order, outermost first. `Watermark::wait_or_run` lets one thread at a
+/// time do the work, so its *turn* counts as a lock.
+///
+/// 1. `Directories::locks`, which a change of the directories holds while it waits for appends and
+///    flushes. `Cleaner::deleting`. In a read-only store, `ReadOnlyView::scan`.
+/// 2. The caller's locks that a [`Hold`](crate::cleaner::Hold) takes, or that are held during an
+///    append or a read.
+/// 3. Checkpoints: `Checkpoints::floors`.
+/// 4. Indexing: turn of `indexed`, `Indexer::state`, `KeyIndex::active`, `IndexFile::storing`.
+/// 5. Flushing: turn of `flushed`, `Log::flushing`, `Log::tail` (the append lock). Never flush
+///    while you hold `tail`.
+/// 6. Saved watermarks: `Log::watermarks_file`, `Log::saved`.
+/// 7. Directories: `probing`, `preallocated`, `state`. They come after 5 because appends create
+///    segments and flushes move them.
+/// 8. Other state: `Cleaner::deleted` before `Cleaner::held`, `Cleaner::to_remove`,
+///    `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of waiters.
+/// 9. Consume queues: `synced_dirs`, `gap_limit`, `unpublished`, `unsynced`, then `state` of one
+///    queue.
+/// 10. Segments: `Budget`, then `Segment::map` and `Segment::file`. `Log::segments` is always last.
 #[derive(Debug)]
 pub struct Engine {
     /// The root directory of the store.
@@ -64,11 +90,17 @@ pub struct Engine {
 /// The notifier that wakes each background step.
 #[derive(Debug, Default)]
 pub struct Notifiers {
+    /// Notified when enough bytes wait for a flush, or a writer is throttled.
     pub flush: Arc<Notifier>,
+    /// Notified when there are new records, or a caller waits for them.
     pub index: Arc<Notifier>,
+    /// Wakes the step that writes checkpoints.
     pub checkpoint: Arc<Notifier>,
+    /// Wakes the step that measures the disks.
     pub probe: Arc<Notifier>,
+    /// Notified when a caller requests a round of cleaning.
     pub clean: Arc<Notifier>,
+    /// Notified as the log grows, and when it begins a segment.
     pub prepare: Arc<Notifier>,
 }
 

@@ -1,4 +1,95 @@
-//! The storage engine of spanlog.
+//! The storage engine of spanlog: a log of messages in RocketMQ's file format, on any number of
+//! disks.
+//!
+//! The engine appends messages, makes them durable, indexes and reads them, deletes old ones, and
+//! recovers after a crash or the failure of a disk. It knows nothing of sockets, consumers, delayed
+//! messages or replication: the crate `spanlog` builds those on the [hooks](#hooks) below.
+//! Applications use that crate, because this one has no stable interface.
+//!
+//! # Example
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use spanlog_engine::disk::{Clock, Disk, MemDisk};
+//! use spanlog_engine::options::Options;
+//! use spanlog_engine::read::{ReadLimits, read_queue};
+//! use spanlog_engine::record::Message;
+//! use spanlog_engine::recovery::{Opened, open};
+//!
+//! let disk: Arc<dyn Disk> = Arc::new(MemDisk::new());
+//! let clock = Arc::new(Clock::system());
+//! let options = Options::default().segment_size(1 << 20);
+//! let Opened { engine, recovery, lock, .. } =
+//!     open(&disk, &clock, "/store".as_ref(), &options, None, &|_| Ok(()))?;
+//!
+//! let durable = true;
+//! let receipt = engine.append(&[Message::new("orders", 0, b"tea")], durable)?;
+//! assert_eq!(engine.log.flushed(), receipt.end);
+//!
+//! let batch = read_queue(&engine, ("orders", 0), receipt.queue_offset, ReadLimits::default())?;
+//! assert_eq!(batch.get(0).unwrap().decode()?.body(), b"tea");
+//!
+//! engine.close();
+//! engine.shut_down(recovery.was_clean, || Ok(()))?;
+//! drop(lock);
+//! # Ok::<(), spanlog_engine::error::Error>(())
+//! ```
+//!
+//! No background thread ran here: a caller that needs a flush or an index entry does the work
+//! itself.
+//!
+//! # Idea
+//!
+//! The log is one sequence of bytes. A record is addressed by its **position**, a 64-bit byte
+//! offset that is never reused. The bytes are stored in **segments**, files of equal length in any
+//! number of directories. Progress is described by **watermarks**, positions that only increase:
+//!
+//! ```text
+//!             start          flushed     indexed  appended
+//!             |                 |           |        |
+//!  (deleted)  [  3  ][  4  ][  5  ][  6  ][  7  ][  8  ]    segments
+//!              dir a  dir b  dir c  dir a  dir b  dir c     directories
+//! ```
+//!
+//! | Watermark | Meaning | Advanced by |
+//! |---|---|---|
+//! | `start` | first byte kept | cleaning |
+//! | `flushed` | everything below is durable | flushing |
+//! | `indexed` | everything below is in its consume queue | the index step |
+//! | `appended` | everything below is written | appending |
+//!
+//! A message can be read from its queue once it is below `indexed`. With group durability,
+//! `indexed` never passes `flushed`. Consume queues and the key index are **derived** from the log
+//! and can be rebuilt from it.
+//!
+//! # Modules
+//!
+//! In reading order. No module uses one from a later row.
+//!
+//! | Modules | Contents |
+//! |---|---|
+//! | [`base`], [`error`], [`choices`], [`quantity`] | positions, watermarks, locks; errors; values |
+//! | [`disk`], [`record`], [`options`] | the operating system; the encoding of a message; settings |
+//! | [`segment`], [`layout`], [`retention`] | one file of the log; file names; disk policy |
+//! | [`directory`] | which directory has which segment |
+//! | [`log`](mod@crate::log) | the commit log: append, flush, read, scan, failover |
+//! | [`consume_queue`], [`key_index`] | what is derived from the log |
+//! | [`checkpoint`], `indexer`, [`condition`] | saved progress; indexing; what callers wait for |
+//! | [`Engine`] | all these parts of one open store, and their lock order |
+//! | [`background`] | flushing, indexing and checkpoints as steps |
+//! | [`append`], [`read`], [`cleaner`], `close` | operations on an open store |
+//! | [`recovery`] | opening a store |
+//!
+//! # Hooks
+//!
+//! - **Files.** [`recovery::open()`] calls `load` once the log is recovered, and
+//!   [`Engine::shut_down`] calls `save` once it is durable. They read and write the caller's files.
+//! - **Holds.** A [`Hold`](cleaner::Hold) keeps the segments of needed records from being deleted.
+//! - **The fence.** A [fenced](crate::log::Log::set_fenced) log refuses messages, and only accepts
+//!   the bytes of another log.
+//! - **Steps.** The caller decides where the [steps](background::Step) run: on
+//!   [`Workers`](background::Workers), together with steps of its own, or in its own loop.
 #![deny(unsafe_code)]
 #![allow(missing_docs)]
 

@@ -210,8 +210,8 @@ impl LocalStore {
         let handed_over = self.delay.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories.close();
-        let outcome = if self.engine.options.read_only { Ok(()) } else { self.close_cleanly() };
-        self.engine.close_files();
+        let save = || self.cursors.registry.close();
+        let outcome = self.engine.shut_down(self.recovery.was_clean, save);
         drop(locks);
         *lock = None;
         outcome.and(handed_over)
@@ -224,13 +224,6 @@ impl LocalStore {
         {
             log::warn!("cannot write the second copy of the state: {error}");
         }
-    }
-
-    /// Makes everything durable and marks the store as closed cleanly.
-    fn close_cleanly(&self) -> Result<()> {
-        self.engine.seal()?;
-        self.cursors.registry.close()?;
-        self.engine.mark_clean(self.recovery.was_clean)
     }
 }
 

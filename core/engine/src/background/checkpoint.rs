@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::background::{Next, Step};
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
-use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, encode_catalogue};
+use crate::checkpoint::{OffsetTable, RocketmqCheckpoint, encode_catalogue};
 use crate::consume_queue::{IndexEntry, Times};
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
@@ -35,19 +35,20 @@ impl Engine {
         // The order matters: first the position, then the queue offsets, then the flushes. The
         // offset table then covers records that were indexed before it was built and are durable
         // before it is written.
-        let (position, last, times, keys) = {
-            // With the index lock held, the key index is never ahead of the queues.
-            let _indexing = self.indexer.lock();
-            let (position, last) = self.indexer.progress();
-            self.retry_queues();
-            // If index entries are only in memory, the next open has to rebuild the queues.
-            let last = last.filter(|_| self.queues.unpublished() == 0);
-            (position, last, self.queues.times().saved(), self.keys.begin_sync(clean))
-        };
+        // With the index lock held, the key index is never ahead of the queues.
+        let indexing = self.indexer.lock();
+        let (position, last) = self.indexer.progress();
+        self.retry_queues();
+        // If index entries are only in memory, the next open has to rebuild the queues.
+        let last = last.filter(|_| self.queues.unpublished() == 0);
+        let times = self.queues.times().saved();
+        let keys = self.keys.begin_sync(clean);
+        drop(indexing);
         let queues = self.queues.bounds();
         let reservations = self.queues.reservations();
         self.queues.sync()?;
         self.log.flush_to(self.log.appended())?;
+        debug_assert!(position <= self.log.flushed(), "a checkpoint covers only durable records");
         // An offset table without a last record matches no log, so the next open rebuilds the
         // queues. See `Checkpoints::built_with_gaps`.
         let known = last.filter(|_| !checkpoints.built_with_gaps && !self.queues.has_lost_file());
@@ -61,8 +62,9 @@ impl Engine {
         checkpoints.offset_table.store(position.get(), Ordering::Release);
         // This is only a second copy: the table has the offsets of empty queues, and other
         // reservations were saved when they were made.
-        let keep = |file: &mut Floors| file.keep(disk, position, &reservations, offset_table.len());
-        if let Some(Err(error)) = floors.as_mut().map(keep) {
+        if let Some(file) = floors.as_mut()
+            && let Err(error) = file.keep(disk, position, &reservations, offset_table.len())
+        {
             log::debug!("cannot update the offset floors: {error}");
         }
         let index_ms = keys.and_then(|keys| self.write_catalogue(&keys));
@@ -103,18 +105,20 @@ impl Engine {
     /// Returns the store time of the last entry in a full index file. A failure only means that the
     /// next open reads more of the log, so it is logged and the checkpoint continues.
     fn write_catalogue(&self, catalogue: &Catalogue) -> Option<i64> {
-        let write = || {
+        let write = || -> Result<()> {
             self.keys.sync()?;
             if !self.checkpoints.built_with_gaps {
                 let path = private_dir(&self.root).join(CATALOGUE);
                 self.disk.replace(&path, &encode_catalogue(catalogue))?;
             }
             self.keys.set_synced(catalogue);
-            Ok::<_, crate::error::Error>(catalogue.full_ms)
+            Ok(())
         };
-        let written = write();
-        let warn = |error: &_| log::warn!("cannot write the key index catalogue: {error}");
-        written.inspect_err(warn).ok()
+        if let Err(error) = write() {
+            log::warn!("cannot write the key index catalogue: {error}");
+            return None;
+        }
+        Some(catalogue.full_ms)
     }
 
     /// Discards a corrupt key index, so that the index step rebuilds it.
@@ -144,6 +148,7 @@ impl Engine {
     /// # Errors
     /// An error of flushing, indexing or writing a checkpoint. The segments must be kept then.
     pub fn persist_below(&self, start: Position) -> Result<()> {
+        assert!(start <= self.log.appended(), "the start of the log never passes its end");
         self.log.flush_to(start)?;
         self.sync_last_name()?;
         self.index_to(start)?;
@@ -186,7 +191,9 @@ impl Engine {
     /// appends.
     pub fn reserve_offsets(&self, ends: &NextOffsets) -> Result<()> {
         let mut floors = self.checkpoints.floors.lock();
-        ends.iter().for_each(|((topic, id), &end)| self.queues.raise_next(topic, *id, end));
+        for ((topic, id), &end) in ends {
+            self.queues.raise_next(topic, *id, end);
+        }
         let table = OffsetTable::of_ends(self.log.flushed(), &self.queues.reservations());
         let file = floors.as_mut().expect("a store that reserves offsets is writable");
         self.directories.write_with_reserve(|| file.write(self.disk.as_ref(), &table))
@@ -226,21 +233,43 @@ impl Engine {
 
 /// Returns the step that makes the log and the queues durable up to one position and saves it, for
 /// spanlog and for RocketMQ.
+///
+/// A checkpoint takes about twenty blocks, and more for each queue, so a slow stream gets one only
+/// now and then. In between, only the watermarks are saved: they let recovery distinguish
+/// corruption from a torn tail.
 pub fn checkpoint_step(engine: Arc<Engine>) -> Step {
-    let mut schedule = Schedule::default();
-    Box::new(move |now_ms| schedule.run(&engine, now_ms))
-}
-
-/// Decides when a checkpoint is written. It takes about twenty blocks, and more for each queue, so
-/// a slow stream gets one only now and then. In between, only the watermarks are saved: they let
-/// recovery distinguish corruption from a torn tail.
-#[derive(Debug, Default)]
-struct Schedule {
-    /// The state at the last checkpoint.
-    written: Option<Progress>,
-    /// When the step last ran, and when it last saved the watermarks.
-    ran_ms: Option<i64>,
-    saved_ms: Option<i64>,
+    // The state at the last checkpoint.
+    let mut written: Option<Progress> = None;
+    // When the step last ran, and when it last saved the watermarks.
+    let mut ran_ms: Option<i64> = None;
+    let mut saved_ms: Option<i64> = None;
+    Box::new(move |now_ms| {
+        let interval = millis(engine.options.checkpoint_interval);
+        // A background thread runs its step every second, however long the interval is.
+        if let Some(ran_ms) = ran_ms
+            && ran_ms.abs_diff(now_ms) < interval
+            && engine.options.background
+        {
+            return Ok(Next::At(ran_ms.saturating_add_unsigned(interval)));
+        }
+        let has_recovered = {
+            let _indexing = engine.indexer.lock();
+            engine.retry_queues()
+        };
+        if has_recovered {
+            written = None;
+        }
+        let progress = Progress::of(&engine);
+        if written.is_none_or(|written| is_checkpoint_due(&engine, written, progress)) {
+            engine.write_checkpoint(false)?;
+            written = Some(progress);
+        } else if are_watermarks_due(&engine, saved_ms, now_ms) {
+            engine.log.save_watermarks(false)?;
+            saved_ms = Some(now_ms);
+        }
+        ran_ms = Some(now_ms);
+        Ok(Next::At(now_ms.saturating_add_unsigned(interval)))
+    })
 }
 
 /// What a checkpoint saves.
@@ -252,52 +281,29 @@ struct Progress {
     jump: Option<ClockJump>,
 }
 
-impl Schedule {
-    fn run(&mut self, engine: &Engine, now_ms: i64) -> Result<Next> {
-        let interval = millis(engine.options.checkpoint_interval);
-        // A background thread runs its step every second, however long the interval is.
-        let recent = self.ran_ms.filter(|ran_ms| ran_ms.abs_diff(now_ms) < interval);
-        if let Some(ran_ms) = recent.filter(|_| engine.options.background) {
-            return Ok(Next::At(ran_ms.saturating_add_unsigned(interval)));
-        }
-        let has_recovered = {
-            let _indexing = engine.indexer.lock();
-            engine.retry_queues()
-        };
-        if has_recovered {
-            self.written = None;
-        }
-        let progress = Progress {
+impl Progress {
+    fn of(engine: &Engine) -> Self {
+        Self {
             start: engine.log.start(),
             indexed: engine.indexed(),
             keys: engine.keys.indexed(),
             jump: engine.queues.times().jump,
-        };
-        if self.is_checkpoint_due(engine, progress) {
-            engine.write_checkpoint(false)?;
-            self.written = Some(progress);
-        } else if self.are_watermarks_due(engine, now_ms) {
-            engine.log.save_watermarks(false)?;
-            self.saved_ms = Some(now_ms);
         }
-        self.ran_ms = Some(now_ms);
-        Ok(Next::At(now_ms.saturating_add_unsigned(interval)))
     }
+}
 
-    fn is_checkpoint_due(&self, engine: &Engine, now: Progress) -> bool {
-        let Some(written) = self.written else { return true };
-        if now.start != written.start || now.jump != written.jump {
-            return true;
-        }
-        let growth = now.indexed.since(written.indexed).max(now.keys.since(written.keys));
-        // RocketMQ recovers only a few segments, so a whole one always justifies a checkpoint.
-        now != written && growth >= engine.checkpoint_cost().min(engine.options.segment_size)
+fn is_checkpoint_due(engine: &Engine, written: Progress, now: Progress) -> bool {
+    if now.start != written.start || now.jump != written.jump {
+        return true;
     }
+    let growth = now.indexed.since(written.indexed).max(now.keys.since(written.keys));
+    // RocketMQ recovers only a few segments, so a whole one always justifies a checkpoint.
+    now != written && growth >= engine.checkpoint_cost().min(engine.options.segment_size)
+}
 
-    fn are_watermarks_due(&self, engine: &Engine, now_ms: i64) -> bool {
-        let saved = engine.log.saved.lock().flushed;
-        let growth = engine.log.flushed().since(saved);
-        let is_old = self.saved_ms.is_none_or(|ms| ms.abs_diff(now_ms) >= WATERMARKS_MS);
-        growth >= Slots::WORTHWHILE_BYTES || growth > 0 && is_old
-    }
+fn are_watermarks_due(engine: &Engine, saved_ms: Option<i64>, now_ms: i64) -> bool {
+    let saved = engine.log.saved.lock().flushed;
+    let growth = engine.log.flushed().since(saved);
+    let is_old = saved_ms.is_none_or(|ms| ms.abs_diff(now_ms) >= WATERMARKS_MS);
+    growth >= Slots::WORTHWHILE_BYTES || growth > 0 && is_old
 }

@@ -1,5 +1,7 @@
-//! Saves and loads the queue offsets below which messages were deleted with their topic. The file
-//! has the format of the offset table, but cannot be rebuilt from the log.
+//! Deleting the messages of a topic: the log is flushed, the end of each queue is saved, and the
+//! queues hide their messages below it.
+//!
+//! The file has the format of the offset table, but cannot be rebuilt from the log.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,9 +25,10 @@ impl Engine {
     /// other thread deletes a topic.
     pub fn delete_messages(&self, topic: &str) -> Result<()> {
         self.flush_and_index_to(self.log.appended())?;
-        let queues = self.queues.of_topic(topic);
-        let ends = queues.iter().map(|own| ((topic.to_owned(), own.id()), own.bounds().max.get()));
-        let ends = ends.collect();
+        let mut ends = BTreeMap::new();
+        for queue in self.queues.of_topic(topic) {
+            ends.insert((topic.to_owned(), queue.id()), queue.bounds().max.get());
+        }
         // Otherwise a power failure could assign these offsets again.
         self.log.flush_to(self.log.appended())?;
         self.add_deletions(ends)

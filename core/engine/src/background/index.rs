@@ -82,12 +82,11 @@ impl Engine {
     /// # Errors
     /// An error of the key index. The remaining keys are added later.
     pub fn wait_keys_indexed(&self) -> Result<()> {
-        if self.keys.is_writable() {
-            let mut indexing = self.indexer.lock();
-            indexing.add_keys(&self.log, &self.keys, self.indexed(), usize::MAX)
-        } else {
-            Ok(())
+        if !self.keys.is_writable() {
+            return Ok(());
         }
+        let mut indexing = self.indexer.lock();
+        indexing.add_keys(&self.log, &self.keys, self.indexed(), usize::MAX)
     }
 
     /// Adds the keys that the index step has deferred, so that lookups need not read the log.

@@ -1,5 +1,19 @@
-//! Layer 5: background work as bounded steps. Background threads, callers that wait for a result,
+//! Background work as bounded [steps](Step). Background threads, callers that wait for a result,
 //! and the simulator all run the same steps.
+//!
+//! | Step | Work |
+//! |---|---|
+//! | [`flush_step`] | advances `flushed` |
+//! | [`Engine::run_index_step`] | advances `indexed`, notifies waiters, adds keys |
+//! | [`checkpoint_step`] | saves the watermarks and the offsets of the queues |
+//! | [`prepare_step`] | creates pages and the next segment ahead of the appender |
+//! | [`Engine::probe`] | measures the disks, and wakes callers that wait for space |
+//! | [`clean_step`](crate::cleaner::clean_step) | advances `start` |
+//!
+//! [`Workers`] runs each step on a thread of its own.
+//!
+//! [`Engine::run_index_step`]: crate::Engine::run_index_step
+//! [`Engine::probe`]: crate::Engine::probe
 
 mod checkpoint;
 mod deletions;

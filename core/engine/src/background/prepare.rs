@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use crate::background::{Next, Step};
-use crate::base::offsets::Position;
 use crate::disk::{Access, GAUGE_PERIOD_MS};
 use crate::engine::Engine;
 use crate::log::WritePath;
@@ -14,22 +13,6 @@ pub const STEP_BYTES: u64 = 4 << 20;
 /// Delay in milliseconds before a failed preallocation is tried again.
 const RETRY_MS: i64 = 1000;
 
-/// Measures how much was appended within the last second or so.
-struct RecentAppends {
-    since_ms: i64,
-    from: Position,
-}
-
-impl RecentAppends {
-    fn bytes(&mut self, now_ms: i64, appended: Position) -> u64 {
-        let bytes = appended.since(self.from);
-        if now_ms.abs_diff(self.since_ms) >= GAUGE_PERIOD_MS.unsigned_abs() {
-            *self = Self { since_ms: now_ms, from: appended };
-        }
-        bytes
-    }
-}
-
 /// Returns the step that creates pages ahead of the appender, so that appends do not have to, and
 /// preallocates the next segment when the current one is nearly full.
 pub fn prepare_step(engine: Arc<Engine>) -> Step {
@@ -37,12 +20,18 @@ pub fn prepare_step(engine: Arc<Engine>) -> Step {
     let mut populated = engine.log.appended();
     // Time before which the next segment is not tried again after a failure.
     let mut retry_ms = i64::MIN;
-    let mut recent = RecentAppends { since_ms: engine.clock.now_ms(), from: populated };
+    // When the current period of about a second began, and where the log ended then.
+    let mut period_ms = engine.clock.now_ms();
+    let mut period_start = populated;
     Box::new(move |now_ms| {
         let log = &engine.log;
         let appended = log.appended();
         // Prefaulted pages are dirty: the disk receives their zeros unless records follow soon.
-        let justified = recent.bytes(now_ms, appended) / 2;
+        let justified = appended.since(period_start) / 2;
+        if now_ms.abs_diff(period_ms) >= GAUGE_PERIOD_MS.unsigned_abs() {
+            period_ms = now_ms;
+            period_start = appended;
+        }
         let prefault = if log.gauge.is_fast() { engine.options.prefault.min(justified) } else { 0 };
         let snapshot = log.snapshot();
         let Some(segment) = snapshot.last().filter(|last| appended < last.end()) else {
@@ -62,6 +51,7 @@ pub fn prepare_step(engine: Arc<Engine>) -> Step {
         let target = (appended + prefault).min(segment.increment_end(appended + ahead));
         if from < target && log.write_path() != WritePath::Staged {
             let to = (from + STEP_BYTES).min(target);
+            assert!(to <= end, "no increment ends past its segment");
             // If the segment cannot grow, the append that needs the space reports it.
             if segment.grow(appended, to).unwrap_or(false) {
                 segment.map()?.populate(from - base..to - base, Access::Write)?;

@@ -1,4 +1,6 @@
 //! Notices when a store runs out of space, and when it has space again.
+//!
+//! A refused append clears the directories' space signal. The probe step sets it again.
 
 use crate::base::counters::count;
 use crate::base::offsets::Position;

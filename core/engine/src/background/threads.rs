@@ -1,5 +1,4 @@
-//! Background threads, one per step. No other file spawns threads
-//! or sleeps.
+//! Background threads, one per step. No other file spawns threads or sleeps.
 #![allow(clippy::disallowed_methods)]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -33,7 +32,7 @@ const RETRY_MS: u64 = 1000;
 /// How often a thread checks during that delay whether it has to stop, in milliseconds.
 const STOP_CHECK_MS: u64 = 20;
 
-/// The background threads of one store or queue.
+/// The background threads of one store.
 #[derive(Debug)]
 pub struct Workers {
     root: PathBuf,
@@ -58,7 +57,7 @@ struct Worker {
 }
 
 impl Workers {
-    /// Prepares to work for the store or queue at `root`. `poison` is set when a step panics.
+    /// Prepares to work for the store at `root`. `poison` is set when a step panics.
     #[must_use]
     pub fn new(root: &Path, clock: &Arc<Clock>, poison: &Poison) -> Self {
         let root = root.to_owned();
@@ -190,7 +189,7 @@ impl Worker {
     }
 }
 
-/// Starts a thread for the store or queue at `root`.
+/// Starts a thread for the store at `root`.
 ///
 /// # Errors
 /// `Io` if the system cannot start a thread.

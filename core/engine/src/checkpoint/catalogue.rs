@@ -28,6 +28,7 @@ pub fn encode_catalogue(catalogue: &Catalogue) -> Vec<u8> {
         out.extend_from_slice(&file.begin.get().to_be_bytes());
         out.extend_from_slice(&file.end.get().to_be_bytes());
     }
+    assert_eq!(out.len(), HEAD_BYTES + FILE_BYTES * catalogue.files.len(), "rows are whole");
     let checksum = checksum(&out);
     out.extend_from_slice(&checksum.to_be_bytes());
     out

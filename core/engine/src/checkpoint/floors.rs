@@ -86,6 +86,7 @@ impl Floors {
             // Each table contains all offsets, so the old file can be replaced.
             return self.replace(disk, 0, &content);
         }
+        assert!(self.next == 0 || self.next == self.half, "a table begins at the start of a half");
         let file = open_or_take_over(disk, &self.path)?;
         let written = file.write_at(self.next as u64, &content).and_then(|()| file.sync());
         // After a failed flush, the file must not be flushed again.

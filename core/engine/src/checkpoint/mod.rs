@@ -1,4 +1,4 @@
-//! Layer 4: state that is saved so that reopening a store is fast.
+//! State that is saved so that reopening a store is fast.
 //!
 //! Without it, the whole log is read. A watermark is saved only after every file that it covers was
 //! flushed.

@@ -39,7 +39,7 @@ impl OffsetTable {
     /// Returns true if no queue of `ends` ends earlier in this table.
     #[must_use]
     pub fn covers(&self, ends: &NextOffsets) -> bool {
-        ends.iter().all(|(key, end)| self.queues.get(key).is_some_and(|own| own.max >= *end))
+        ends.iter().all(|(key, end)| self.queues.get(key).is_some_and(|bounds| bounds.max >= *end))
     }
 
     /// Encodes the table (`FORMAT.md`, section 9).
@@ -120,7 +120,8 @@ fn number(from: &mut &[u8]) -> Option<u64> {
 fn run(from: &mut &[u8]) -> Option<TimeRun> {
     let start = Position::new(number(from)?);
     let end = Position::new(number(from)?);
-    let [low_ms, high_ms] = [array(from)?, array(from)?].map(i64::from_be_bytes);
+    let low_ms = i64::from_be_bytes(array(from)?);
+    let high_ms = i64::from_be_bytes(array(from)?);
     Some(TimeRun { start, end, low_ms, high_ms })
 }
 

@@ -20,7 +20,7 @@ pub struct IndexEntry {
     pub position: Position,
     /// Length of the whole record in bytes.
     pub size: u32,
-    /// Java hash of the message's tags; in the delay topic, the delivery time.
+    /// Java hash of the message's tags; in RocketMQ's delay topic, the delivery time.
     pub tag_code: i64,
 }
 
@@ -117,7 +117,8 @@ pub(super) fn visit_tagged(bytes: &[u8], codes: &[i32], visit: &mut dyn FnMut(u6
 
 #[inline]
 fn visit_where(bytes: &[u8], is_wanted: &impl Fn(i32) -> bool, visit: &mut dyn FnMut(u64, &[u8])) {
-    let (entries, _) = bytes.as_chunks::<{ INDEX_ENTRY_BYTES as usize }>();
+    let (entries, rest) = bytes.as_chunks::<{ INDEX_ENTRY_BYTES as usize }>();
+    debug_assert!(rest.is_empty(), "entries are visited whole");
     for (number, entry) in (0..).zip(entries) {
         let word = |at: usize| {
             i32::from_be_bytes([entry[at], entry[at + 1], entry[at + 2], entry[at + 3]])

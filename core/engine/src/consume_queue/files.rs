@@ -18,7 +18,7 @@ use crate::segment::{Budget, Segment, SegmentList, SegmentLocation};
 
 /// The store creates the last two directories of a queue's path: that of the topic and that of the
 /// queue.
-const OWN_DEPTH: usize = 2;
+const CREATED_DEPTH: usize = 2;
 
 /// Length of an entry's position and size. An entry without a size counts as unwritten.
 const ENTRY_HEAD_BYTES: usize = 12;
@@ -99,7 +99,7 @@ impl EntryFiles {
     /// `Io` if one is inaccessible. The caller then rebuilds the queue.
     pub(super) fn open(storage: &QueueStorage, dir: PathBuf) -> Result<Self> {
         let mut found = Vec::new();
-        if store_dir_exists(storage.disk.as_ref(), &dir, OWN_DEPTH)? {
+        if store_dir_exists(storage.disk.as_ref(), &dir, CREATED_DEPTH)? {
             for entry in storage.disk.list(&dir)? {
                 if let Some(base) = parse_file_base(&entry) {
                     check_access(storage.disk.as_ref(), &dir.join(&entry.name), storage.access)?;
@@ -191,7 +191,8 @@ impl EntryFiles {
         visit: &mut impl FnMut(u64, Option<IndexEntry>),
     ) -> Result<()> {
         self.visit_bytes(from, to, &mut |first, bytes| {
-            let (entries, _) = bytes.as_chunks::<{ INDEX_ENTRY_BYTES as usize }>();
+            let (entries, rest) = bytes.as_chunks::<{ INDEX_ENTRY_BYTES as usize }>();
+            debug_assert!(rest.is_empty(), "entries are visited whole");
             for (offset, entry) in (first..).zip(entries) {
                 visit(offset, IndexEntry::decode(entry));
             }
@@ -213,7 +214,7 @@ impl EntryFiles {
         let mut offset = from;
         while offset < to {
             let segment = snapshot.from(Position::new(offset * INDEX_ENTRY_BYTES));
-            let Some(segment) = segment.filter(|own| own.base().get() / INDEX_ENTRY_BYTES < to)
+            let Some(segment) = segment.filter(|file| file.base().get() / INDEX_ENTRY_BYTES < to)
             else {
                 return Ok(());
             };
@@ -281,6 +282,10 @@ impl EntryFiles {
 
     /// Writes entries from `offset` on, and creates files as needed. Returns the changed files.
     pub(super) fn write(&self, mut offset: u64, mut entries: &[u8]) -> Result<Vec<Arc<Segment>>> {
+        debug_assert!(
+            entries.len().is_multiple_of(INDEX_ENTRY_BYTES as usize),
+            "entries are whole"
+        );
         let mut changed = Vec::new();
         while !entries.is_empty() {
             let at = offset * INDEX_ENTRY_BYTES;
@@ -304,12 +309,12 @@ impl EntryFiles {
     /// Overwrites the entries of a range with `filler` where files exist. Returns the changed
     /// files.
     pub(super) fn fill(&self, range: Range<u64>, filler: IndexEntry) -> Result<Vec<Arc<Segment>>> {
-        let [from, to] =
-            [range.start, range.end].map(|offset| Position::new(offset * INDEX_ENTRY_BYTES));
+        let from = Position::new(range.start * INDEX_ENTRY_BYTES);
+        let to = Position::new(range.end * INDEX_ENTRY_BYTES);
         let snapshot = self.snapshot();
         let segments = snapshot.segments().iter();
         let changed: Vec<_> =
-            segments.filter(|own| own.base() < to && from < own.end()).cloned().collect();
+            segments.filter(|file| file.base() < to && from < file.end()).cloned().collect();
         for segment in &changed {
             let base = segment.base();
             let range = from.max(base) - base..to.min(segment.end()) - base;
@@ -332,7 +337,7 @@ impl EntryFiles {
         }
         // The next checkpoint makes the name durable: see `Queues::sync`.
         self.storage.disk.make_dir_unsynced(&self.dir)?;
-        store_dir_exists(self.storage.disk.as_ref(), &self.dir, OWN_DEPTH)?;
+        store_dir_exists(self.storage.disk.as_ref(), &self.dir, CREATED_DEPTH)?;
         let file = self.storage.disk.create(&self.dir, self.storage.file_len)?;
         let location = self.location(base);
         if base < at && self.snapshot().last().is_none() {
@@ -446,7 +451,7 @@ fn write_fillers(file: &dyn File, range: Range<u64>, filler: IndexEntry) -> Resu
 }
 
 fn parse_file_base(entry: &Entry) -> Option<Position> {
-    (entry.kind == EntryKind::File).then(|| parse_segment_name(&entry.name))?
+    if entry.kind == EntryKind::File { parse_segment_name(&entry.name) } else { None }
 }
 
 /// Checks that all files have the same length and that none between two others is missing.

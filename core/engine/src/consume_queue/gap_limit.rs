@@ -8,9 +8,11 @@ use crate::consume_queue::entry::INDEX_ENTRY_BYTES;
 /// name.
 pub(super) const MAX_OFFSET: u64 = Position::MAX_STORED.get() / INDEX_ENTRY_BYTES;
 
-/// The widest gap between two messages of a queue that is filled, without and with a checksum over
-/// the record's header.
-const MAX_GAP: [u64; 2] = [1 << 20, 1 << 24];
+/// The widest gap between two messages of a queue that is filled.
+const MAX_GAP: u64 = 1 << 20;
+
+/// The widest gap that is filled if a checksum covers the record's header.
+const MAX_CHECKED_GAP: u64 = 1 << 24;
 
 /// The widest gap that is filled if saved offsets confirm it.
 pub(super) const MAX_EXPECTED_GAP: u64 = 1 << 27;
@@ -31,7 +33,7 @@ pub struct GapLimit {
 
 impl Default for GapLimit {
     fn default() -> Self {
-        Self { remaining: MAX_GAP[0], end: None }
+        Self { remaining: MAX_GAP, end: None }
     }
 }
 
@@ -42,6 +44,7 @@ impl GapLimit {
     /// Adds the record at `start..end`. Raises the limit by the number of messages that fit between
     /// the end of the previous record and `end`.
     pub fn advance(&mut self, start: Position, end: Position) {
+        debug_assert!(start <= end, "a record ends after its start");
         let skipped = end.since(self.end.unwrap_or(start));
         self.remaining = self.remaining.saturating_add(skipped / MIN_MESSAGE_BYTES);
         self.end = self.end.max(Some(end));
@@ -52,7 +55,8 @@ impl GapLimit {
     #[must_use]
     pub fn allows(&self, end: u64, offset: u64, has_checksum: bool) -> bool {
         let gap = if end == 0 { 0 } else { offset.saturating_sub(end) };
-        offset <= MAX_OFFSET && gap <= MAX_GAP[usize::from(has_checksum)].min(self.remaining)
+        let max_gap = if has_checksum { MAX_CHECKED_GAP } else { MAX_GAP };
+        offset <= MAX_OFFSET && gap <= max_gap.min(self.remaining)
     }
 
     /// Counts missing messages against the limit.

@@ -1,7 +1,9 @@
-//! Layer 4: the consume queues and the key index, which are derived from the log and can be
-//! rebuilt.
+//! The consume queues, which map the offsets of each topic's queues to records of the log. They are
+//! derived from the log and can be rebuilt.
 //!
-//! Live indexing and recovery apply records to the consume queues with the same function.
+//! [`Queues`] has all queues of a store. A [`ConsumeQueue`] is an array of [`IndexEntry`]: the
+//! older entries are in [`EntryFiles`], the newest ones in memory. Live indexing and recovery apply
+//! records with the same function.
 
 mod entry;
 mod files;
@@ -9,7 +11,6 @@ mod gap_limit;
 mod queue;
 mod queues;
 mod spelling;
-mod table;
 mod tags;
 #[cfg(test)]
 mod tests;

@@ -2,10 +2,9 @@
 
 mod delete;
 mod end;
-mod publish;
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
@@ -15,7 +14,7 @@ use crate::base::sync::{CachePadded, Mutex};
 use crate::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry, visit_tagged};
 use crate::consume_queue::files::{EntryFile, EntryFiles, QueueStorage};
 use crate::consume_queue::gap_limit::{GapLimit, MAX_EXPECTED_GAP, MAX_OFFSET};
-use crate::error::Result;
+use crate::error::{ErrorKind, Result};
 use crate::record::DELAY_TOPIC;
 use crate::segment::Segment;
 
@@ -54,13 +53,13 @@ pub struct ConsumeQueue {
     next: CachePadded<AtomicU64>,
     /// Entries below this offset are in the files.
     written: AtomicU64,
-    state: CachePadded<Mutex<PendingEntries>>,
+    state: CachePadded<Mutex<Unwritten>>,
 }
 
 /// Entries that are not in files yet, and files that are not durable yet.
 #[derive(Debug, Default)]
-struct PendingEntries {
-    /// Offset of the first pending entry.
+struct Unwritten {
+    /// Offset of the first entry in `entries`.
     first: u64,
     entries: Vec<u8>,
     /// The number of stale entries before `first` to overwrite, and the filler to write there.
@@ -77,7 +76,8 @@ struct PendingEntries {
 impl ConsumeQueue {
     /// Creates a queue whose files contain the entries below `max`. Later entries are replayed.
     pub(super) fn new(topic: &str, id: u32, files: EntryFiles, bounds: Bounds) -> Self {
-        let pending = PendingEntries { first: bounds.max.get(), ..PendingEntries::default() };
+        assert!(bounds.min <= bounds.max, "the bounds of a queue are in order");
+        let unwritten = Unwritten { first: bounds.max.get(), ..Unwritten::default() };
         Self {
             topic: topic.into(),
             id,
@@ -90,7 +90,7 @@ impl ConsumeQueue {
             reserved: AtomicU64::new(0),
             next: CachePadded(AtomicU64::new(bounds.max.get())),
             written: AtomicU64::new(bounds.max.get()),
-            state: CachePadded(Mutex::new(pending)),
+            state: CachePadded(Mutex::new(unwritten)),
         }
     }
 
@@ -181,7 +181,7 @@ impl ConsumeQueue {
     /// gap before it.
     fn accepts(
         &self,
-        state: &mut PendingEntries,
+        state: &mut Unwritten,
         offset: u64,
         entry: &IndexEntry,
         has_checksum: bool,
@@ -220,17 +220,19 @@ impl ConsumeQueue {
                 state.entries.extend_from_slice(&filler.encode());
             }
         }
+        debug_assert_eq!(state.end(), offset, "an entry directly follows the one before it");
         true
     }
 
-    /// Returns true if the queue has no messages, neither visible nor pending.
-    fn is_empty(&self, state: &PendingEntries) -> bool {
+    /// Returns true if the queue has no messages, visible or not.
+    fn is_empty(&self, state: &Unwritten) -> bool {
         let Bounds { min, max } = self.entry_bounds();
         min == max && state.entries.is_empty()
     }
 
     /// Sets the first offset of an empty queue.
-    fn start_at(&self, state: &mut PendingEntries, offset: u64) {
+    fn start_at(&self, state: &mut Unwritten, offset: u64) {
+        assert!(state.entries.is_empty(), "only an empty queue starts at another offset");
         state.first = offset;
         self.min.store(offset, Ordering::Release);
         self.written.store(offset, Ordering::Release);
@@ -238,9 +240,88 @@ impl ConsumeQueue {
 
     /// If the first file contains stale entries from before a rebuild, schedules them to be
     /// overwritten with `filler`: RocketMQ reads a file from its start.
-    fn fill_before(&self, state: &mut PendingEntries, offset: u64, filler: IndexEntry) {
+    fn fill_before(&self, state: &mut Unwritten, offset: u64, filler: IndexEntry) {
         let (first, end) = self.files.covered();
         state.overwrite = (first < offset && offset < end).then(|| (offset - first, filler));
+    }
+
+    /// Makes all added entries visible. If `write` is true, also writes them to the files; after a
+    /// failed write, only if `retry` is true as well.
+    ///
+    /// Returns `Some(true)` if the queue now needs a flush and did not before. Returns `None` if
+    /// its entries could not be written; they are then read from memory.
+    pub(super) fn publish(&self, write: bool, retry: bool) -> Option<bool> {
+        let mut state = self.state.0.lock();
+        let was_clean = state.dirty.is_empty();
+        if write && (retry || state.failure.is_none()) {
+            let failure = self.write(&mut state).err().map(|error| error.to_string());
+            if let Some(why) = failure.as_ref().filter(|_| failure != state.failure) {
+                log::warn!(
+                    "queue {}/{}: cannot write index entries, keeping them in memory: {why}",
+                    self.topic,
+                    self.id
+                );
+            }
+            state.failure = failure;
+        }
+        let max = state.end();
+        self.raise_next(max);
+        self.max.store(max, Ordering::Release);
+        state.is_listed = state.failure.is_some();
+        (!state.is_listed).then_some(was_clean && !state.dirty.is_empty())
+    }
+
+    fn write(&self, state: &mut Unwritten) -> Result<()> {
+        if state.entries.is_empty() {
+            return Ok(());
+        }
+        let mut changed = Vec::new();
+        if let Some((count, filler)) = state.overwrite {
+            changed = self.files.fill(state.first - count..state.first, filler)?;
+            state.overwrite = None;
+        }
+        changed.extend(self.files.write(state.first, &state.entries)?);
+        for segment in changed {
+            if !state.dirty.iter().any(|dirty| Arc::ptr_eq(dirty, &segment)) {
+                state.dirty.push(segment);
+            }
+        }
+        state.first = state.end();
+        self.written.store(state.first, Ordering::Release);
+        state.entries.clear();
+        Ok(())
+    }
+
+    /// Returns why entries cannot be written to files, if an attempt failed. They are kept in
+    /// memory.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        self.state.0.lock().failure.clone()
+    }
+
+    /// Makes the written entries durable, but not the names of new files.
+    ///
+    /// After an error the call can be repeated, unless it has set `failed`.
+    pub(super) fn sync(&self, failed: &AtomicBool) -> Result<()> {
+        let mut dirty = std::mem::take(&mut self.state.0.lock().dirty);
+        while let Some(segment) = dirty.pop() {
+            let file = match segment.file() {
+                Ok(file) => file,
+                // If the disk is full, a file may be deleted before it is durable.
+                Err(error) if error.kind() == ErrorKind::Gone => continue,
+                Err(error) => {
+                    dirty.push(segment);
+                    self.state.0.lock().dirty.append(&mut dirty);
+                    return Err(error);
+                }
+            };
+            segment.close_file();
+            if let Err(error) = file.sync() {
+                failed.store(true, Ordering::Release);
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 
     /// Calls `visit` for each entry of `from..to` that can be read, in order.
@@ -272,7 +353,7 @@ impl ConsumeQueue {
             let written = self.written.load(Ordering::Acquire).min(to);
             visit_files(at, written)?;
             at = at.max(written);
-            if let Some(entries) = self.pending_entries(at, to) {
+            if let Some(entries) = self.unwritten_entries(at, to) {
                 return Ok(entries);
             }
         }
@@ -280,7 +361,7 @@ impl ConsumeQueue {
 
     /// Returns the entries of `from..to` from memory, or `None` if they have been moved to files in
     /// the meantime.
-    fn pending_entries(&self, from: u64, to: u64) -> Option<Vec<(u64, Option<IndexEntry>)>> {
+    fn unwritten_entries(&self, from: u64, to: u64) -> Option<Vec<(u64, Option<IndexEntry>)>> {
         let state = self.state.0.lock();
         if from < to && from < state.first {
             return None;
@@ -312,6 +393,7 @@ impl ConsumeQueue {
             }
         })?;
         let mut state = self.state.0.lock();
+        debug_assert_eq!(state.first, first, "one thread at a time changes a queue");
         state.entries.drain(..matching);
         state.first += matching as u64 / INDEX_ENTRY_BYTES;
         self.written.store(state.first, Ordering::Release);
@@ -319,7 +401,7 @@ impl ConsumeQueue {
     }
 
     /// Like [`ConsumeQueue::visit`], but skips entries whose message cannot have one of the tag
-    /// codes `codes`. In the delay topic, tag codes are delivery times, and no entry is skipped.
+    /// codes `codes`. In RocketMQ's delay topic, tag codes are times, and no entry is skipped.
     pub fn visit_tagged(
         &self,
         from: QueueOffset,
@@ -358,7 +440,7 @@ impl ConsumeQueue {
     /// Discards all messages. The next message may have any offset.
     pub(super) fn reset(&self) {
         let mut state = self.state.0.lock();
-        *state = PendingEntries::default();
+        *state = Unwritten::default();
         let max = self.max.load(Ordering::Acquire);
         self.min.store(max, Ordering::Release);
     }
@@ -390,7 +472,10 @@ impl ConsumeQueue {
             let middle = low + (high - low) / 2;
             match self.next_entry(middle, high)? {
                 Some((offset, entry)) if entry.position < start => low = offset + 1,
-                Some((offset, _)) => (first, high) = (offset, middle),
+                Some((offset, _)) => {
+                    first = offset;
+                    high = middle;
+                }
                 None => high = middle,
             }
         }
@@ -436,8 +521,12 @@ impl ConsumeQueue {
     }
 }
 
-impl PendingEntries {
+impl Unwritten {
     fn end(&self) -> u64 {
+        debug_assert!(
+            self.entries.len().is_multiple_of(INDEX_ENTRY_BYTES as usize),
+            "entries are whole"
+        );
         self.first + self.entries.len() as u64 / INDEX_ENTRY_BYTES
     }
 }
@@ -445,7 +534,6 @@ impl PendingEntries {
 #[cfg(test)]
 mod tests {
     use std::sync::Barrier;
-    use std::sync::atomic::AtomicBool;
 
     use super::*;
     use crate::disk::{Access, MemDisk};

@@ -1,10 +1,20 @@
 //! The consume queues of a store. Records are applied to them in log order.
+//!
+//! The queues are in a hash table by topic and number, and lookups take no lock.
+//!
+//! Appenders and the index step look up a queue for every message, on different cores. A read-write
+//! lock and a reference count would each write to a shared cache line twice per message, and moving
+//! these cache lines between cores took a third of the time of a small append. A lookup in this
+//! table only loads: chains grow at their ends, and no queue is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use rustc_hash::FxHasher;
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{Mutex, MutexGuard};
@@ -12,12 +22,15 @@ use crate::consume_queue::entry::IndexEntry;
 use crate::consume_queue::files::{EntryFiles, QueueStorage};
 use crate::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
 use crate::consume_queue::queue::{Bounds, ConsumeQueue};
-use crate::consume_queue::table::CHAINS;
 use crate::consume_queue::times::Times;
 use crate::disk::{Access, EntryKind, is_inaccessible};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::is_unreadable;
 use crate::record::{MessageView, is_directory_name};
+use crate::segment::name::parse_segment_name;
+
+/// Number of hash chains, which take 64 KiB of memory. Stores have a few thousand queues at most.
+const CHAINS: usize = 4096;
 
 /// Number of directories that may be created for a queue: its own, its topic's, and the parent of
 /// all topics.
@@ -34,13 +47,13 @@ pub struct Queues {
     batch_topics: BTreeSet<String>,
     /// On a case-insensitive file system, the topics by their names in lower case.
     pub(super) spellings: Option<Mutex<BTreeMap<String, String>>>,
-    /// The delay levels, which determine the tag codes in the delay topic.
+    /// The delay levels, which determine the tag codes in RocketMQ's delay topic.
     delay_levels: Vec<Duration>,
     storage: QueueStorage,
     /// The first queue of each hash chain. The others follow in [`ConsumeQueue::next_in_chain`].
-    pub(super) chains: Box<[OnceLock<Arc<ConsumeQueue>>]>,
+    chains: Box<[OnceLock<Arc<ConsumeQueue>>]>,
     /// The number of queues. The lock is held while a queue is added.
-    pub(super) count: Mutex<u32>,
+    count: Mutex<u32>,
     times: Mutex<Times>,
     gap_limit: Mutex<GapLimit>,
     /// Queues with entries that are not visible or not in files yet.
@@ -122,6 +135,62 @@ impl Queues {
         self.times.lock()
     }
 
+    /// Returns the queue, or else the end of the chain to which it must be added.
+    fn search(
+        &self,
+        topic: &str,
+        id: u32,
+    ) -> Result<&Arc<ConsumeQueue>, &OnceLock<Arc<ConsumeQueue>>> {
+        let mut hasher = FxHasher::default();
+        (topic, id).hash(&mut hasher);
+        let mut link = &self.chains[hasher.finish() as usize % CHAINS];
+        while let Some(queue) = link.get() {
+            if queue.id() == id && queue.topic() == topic {
+                return Ok(queue);
+            }
+            link = &queue.next_in_chain;
+        }
+        Err(link)
+    }
+
+    /// Returns the queue if it exists.
+    #[must_use]
+    pub fn find(&self, topic: &str, id: u32) -> Option<&Arc<ConsumeQueue>> {
+        self.search(topic, id).ok()
+    }
+
+    /// Returns the queue. Creates it with `make` if it does not exist.
+    fn find_or_add(
+        &self,
+        topic: &str,
+        id: u32,
+        make: impl FnOnce() -> ConsumeQueue,
+    ) -> &Arc<ConsumeQueue> {
+        if let Ok(queue) = self.search(topic, id) {
+            return queue;
+        }
+        let mut count = self.count.lock();
+        self.search(topic, id).unwrap_or_else(|end| {
+            let mut queue = make();
+            queue.number = *count;
+            *count += 1;
+            end.get_or_init(|| Arc::new(queue))
+        })
+    }
+
+    /// Returns the number of queues.
+    #[must_use]
+    pub fn count(&self) -> u32 {
+        *self.count.lock()
+    }
+
+    /// Returns all queues, in no particular order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<ConsumeQueue>> {
+        let first = self.chains.iter().filter_map(OnceLock::get);
+        first
+            .flat_map(|queue| std::iter::successors(Some(queue), |queue| queue.next_in_chain.get()))
+    }
+
     /// Returns the queue, and creates it if it does not exist. Files are created with the first
     /// entry.
     #[must_use]
@@ -133,10 +202,10 @@ impl Queues {
     /// Returns the queues of a topic, ordered by number.
     #[must_use]
     pub fn of_topic(&self, topic: &str) -> Vec<Arc<ConsumeQueue>> {
-        let own = self.iter().filter(|queue| queue.topic() == topic);
-        let mut own: Vec<_> = own.cloned().collect();
-        own.sort_by_key(|queue| queue.id());
-        own
+        let queues = self.iter().filter(|queue| queue.topic() == topic);
+        let mut queues: Vec<_> = queues.cloned().collect();
+        queues.sort_by_key(|queue| queue.id());
+        queues
     }
 
     /// Returns all queues, indexed by [`ConsumeQueue::number`].
@@ -146,6 +215,7 @@ impl Queues {
         for queue in self.iter() {
             let at = queue.number() as usize;
             numbered.resize(numbered.len().max(at + 1), None);
+            debug_assert!(numbered[at].is_none(), "each queue has a number of its own");
             numbered[at] = Some(Arc::clone(queue));
         }
         numbered
@@ -238,7 +308,10 @@ impl Queues {
         let sync = |queue: &Arc<ConsumeQueue>| self.isolate_inaccessible(queue.sync(&self.failed));
         let synced = unsynced.iter().try_for_each(sync);
         let synced = synced.and_then(|()| self.sync_names(&unsynced, &mut synced_dirs));
-        synced.inspect_err(|_| self.unsynced.lock().append(&mut unsynced))
+        if synced.is_err() {
+            self.unsynced.lock().append(&mut unsynced);
+        }
+        synced
     }
 
     /// Drops the error of a file that has become inaccessible, so that one queue does not stop the
@@ -280,13 +353,13 @@ impl Queues {
         synced: &mut BTreeSet<PathBuf>,
     ) -> Result<()> {
         let unnamed: Vec<_> = queues.iter().flat_map(|queue| queue.files.unnamed()).collect();
-        let own: BTreeSet<&Path> = unnamed.iter().map(|file| parent(file.path())).collect();
-        let above = own.iter().flat_map(|dir| dir.ancestors().take(LEVELS));
+        let dirs: BTreeSet<&Path> = unnamed.iter().map(|file| parent(file.path())).collect();
+        let above = dirs.iter().flat_map(|dir| dir.ancestors().take(LEVELS));
         let new: BTreeSet<&Path> = above.filter(|dir| !synced.contains(*dir)).collect();
-        let changed: BTreeSet<&Path> = new.iter().map(|dir| parent(dir)).chain(own).collect();
-        changed
-            .into_iter()
-            .try_for_each(|dir| self.isolate_inaccessible(self.storage.disk.sync_dir(dir)))?;
+        let changed: BTreeSet<&Path> = new.iter().map(|dir| parent(dir)).chain(dirs).collect();
+        for dir in changed {
+            self.isolate_inaccessible(self.storage.disk.sync_dir(dir))?;
+        }
         synced.extend(new.into_iter().map(Path::to_owned));
         unnamed.iter().for_each(|file| file.set_name_durable());
         Ok(())
@@ -421,7 +494,10 @@ impl Queues {
         let mut removed = 0;
         self.times().remove_before(start);
         for queue in self.all() {
-            self.isolate_unreadable(queue.remove_before(start).map(|count| removed += count))?;
+            match queue.remove_before(start) {
+                Ok(count) => removed += count,
+                Err(error) => self.isolate_unreadable(Err(error))?,
+            }
         }
         Ok(removed)
     }
@@ -471,12 +547,12 @@ impl Queues {
 
     pub(super) fn directories(&self, dir: &Path) -> Result<Vec<String>> {
         let disk = &self.storage.disk;
-        let entries =
-            match disk.stat(dir).and_then(|found| found.map(|_| disk.list(dir)).transpose()) {
-                // The queues in it are rebuilt in memory.
-                Err(error) if is_inaccessible(&error) => return Ok(Vec::new()),
-                entries => entries?.unwrap_or_default().into_iter(),
-            };
+        let list = || if disk.stat(dir)?.is_some() { disk.list(dir) } else { Ok(Vec::new()) };
+        let entries = match list() {
+            // The queues in it are rebuilt in memory.
+            Err(error) if is_inaccessible(&error) => return Ok(Vec::new()),
+            entries => entries?.into_iter(),
+        };
         let directories = entries.filter(|entry| entry.kind == EntryKind::Directory);
         Ok(directories.map(|entry| entry.name).collect())
     }
@@ -488,7 +564,7 @@ impl Queues {
             return Ok(());
         }
         for entry in self.storage.disk.list(&dir)? {
-            if crate::segment::name::parse_segment_name(&entry.name).is_some() {
+            if parse_segment_name(&entry.name).is_some() {
                 self.storage.disk.remove(&dir.join(entry.name))?;
             }
         }

@@ -43,7 +43,10 @@ impl Queues {
     /// Like [`Queues::find_or_create`], but calls [`Queues::claim`] for a new queue.
     #[inline]
     pub fn find_or_claim(&self, topic: &str, id: u32) -> Result<&Arc<ConsumeQueue>> {
-        let create = || self.claim(topic).map(|()| self.find_or_create(topic, id));
-        self.find(topic, id).map_or_else(create, Ok)
+        if let Some(queue) = self.find(topic, id) {
+            return Ok(queue);
+        }
+        self.claim(topic)?;
+        Ok(self.find_or_create(topic, id))
     }
 }

@@ -72,6 +72,7 @@ impl Times {
     /// ignored.
     pub fn add(&mut self, records: impl Iterator<Item = (Position, Position, i64)>) {
         for (position, end, store_ms) in records {
+            debug_assert!(position < end, "a record ends after its start");
             if position < self.end {
                 continue;
             }
@@ -87,6 +88,7 @@ impl Times {
 
     fn add_step(&mut self, position: Position) {
         let last = self.steps.last();
+        debug_assert!(last.is_none_or(|(last, _)| *last < position), "steps are in log order");
         if last.is_some_and(|(last, _)| position.since(*last) < self.min_distance) {
             return;
         }

@@ -60,6 +60,7 @@ impl Indexer {
     ///
     /// Requires: no other thread indexes.
     pub fn publish(&self, position: Position, last: Option<(Position, i64)>) {
+        debug_assert!(last.is_none_or(|(begin, _)| begin < position), "the last record is indexed");
         let mut current = self.last.lock();
         *current = last.or(*current);
         self.indexed.publish(position);

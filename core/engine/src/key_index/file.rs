@@ -1,16 +1,15 @@
 //! An index file: a header, slots and entries, all made of 32-bit words (`FORMAT.md`, section 5).
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::disk::Map;
+use crate::disk::{Access, Disk, Map};
 use crate::error::{Error, ErrorKind, Result};
-use crate::key_index::index::KeyIndexStorage;
 use crate::key_index::name::index_name;
-use crate::segment::{Segment, SegmentLocation};
+use crate::segment::{Budget, Segment, SegmentLocation};
 
 /// Length of the header of an index file in bytes.
 pub const INDEX_HEADER_BYTES: u64 = 40;
@@ -257,7 +256,8 @@ impl IndexFile {
         let first = self.entry(&map, 1)?;
         let last = self.entry(&map, count - 1)?;
         let is_consistent = first.position == begin && last.position == end && begin <= end;
-        let [begin, end] = [begin, end].map(Position::new);
+        let begin = Position::new(begin);
+        let end = Position::new(end);
         Ok(is_consistent.then_some(Summary { number: self.number, count, begin, end }))
     }
 
@@ -271,6 +271,21 @@ impl IndexFile {
         let text = format!("the key index is corrupt: {what}");
         Error::new(ErrorKind::Corrupt, text).at(self.path()).with_offset(at)
     }
+}
+
+/// Storage parameters of the key index.
+#[derive(Clone, Debug)]
+pub struct KeyIndexStorage {
+    /// The disk.
+    pub disk: Arc<dyn Disk>,
+    /// The store's budget for mappings.
+    pub budget: Arc<Budget>,
+    /// `<root>/index`.
+    pub dir: PathBuf,
+    /// The shape of the files.
+    pub shape: Shape,
+    /// Whether files may be written.
+    pub access: Access,
 }
 
 impl KeyIndexStorage {

@@ -41,7 +41,7 @@ impl KeyKind {
             return false;
         }
         match self {
-            Self::Key => view.keys().any(|own| own == key),
+            Self::Key => view.keys().any(|found| found == key),
             Self::UniqueId => view.unique_id() == Some(key),
             Self::Tag => view.tags() == Some(key),
         }
@@ -81,8 +81,8 @@ pub fn hash_message(
         return 0;
     }
     let before = into.len();
-    let own = message.properties.iter().rfind(|(name, _)| *name == property::UNIQ_KEY);
-    into.push(hash_key(topic_hash, own.map_or(unique_id.as_str(), |(_, id)| id)));
+    let given = message.properties.iter().rfind(|(name, _)| *name == property::UNIQ_KEY);
+    into.push(hash_key(topic_hash, given.map_or(unique_id.as_str(), |(_, id)| id)));
     into.extend(message.keys.iter().map(|key| hash_key(topic_hash, key)));
     into.extend(message.tags.map(|tags| hash_tags(topic_hash, tags)));
     (into.len() - before) as u32
@@ -130,13 +130,13 @@ mod tests {
     fn message_and_record_hashes_agree() {
         let id = UniqueIds::new(IpAddr::from([10, 0, 0, 1]), 1, 2, 3).next(4);
         let plain = Message::new("orders", 0, b"tea");
-        let own = [("UNIQ_KEY", "first"), ("a", "b"), ("UNIQ_KEY", "last")];
+        let properties = [("UNIQ_KEY", "first"), ("a", "b"), ("UNIQ_KEY", "last")];
         let keys = ["k1", "\u{4f60}\u{597d}", "k1"];
         let rows = [
             (plain.clone(), 1),
             (plain.clone().keys(&keys), 4),
             (plain.clone().tags("A || B").keys(&keys), 5),
-            (plain.clone().properties(&own), 1),
+            (plain.clone().properties(&properties), 1),
             (plain.clone().sys_flag(sys_flag::PREPARED).keys(&keys), 4),
             (plain.clone().sys_flag(sys_flag::ROLLBACK).keys(&keys), 0),
         ];

@@ -1,7 +1,7 @@
 //! The key index of a store: its files, and how much of the log they cover.
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
@@ -9,32 +9,16 @@ use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, RwLock};
 use crate::disk::{Access, Disk, EntryKind, check_access, is_inaccessible};
 use crate::error::{ErrorKind, Result};
+use crate::key_index::active::Active;
 use crate::key_index::chain::KeyChain;
-use crate::key_index::file::{IndexFile, Shape, Summary};
+use crate::key_index::file::{IndexFile, KeyIndexStorage, Shape, Summary};
 use crate::key_index::hash::KeyKind;
 use crate::key_index::name::parse_index_name;
-use crate::key_index::writer::{Active, KeyWriter};
-use crate::segment::Budget;
 
 /// Bytes of log between two flushes of the index. New entries modify pages all over the slots, and
 /// each flush write-protects these pages again. Reading this much of the log after a crash takes
 /// about a tenth of a second.
 const SYNC_BYTES: u64 = 256 << 20;
-
-/// Storage parameters of the key index.
-#[derive(Clone, Debug)]
-pub struct KeyIndexStorage {
-    /// The disk.
-    pub disk: Arc<dyn Disk>,
-    /// The store's budget for mappings.
-    pub budget: Arc<Budget>,
-    /// `<root>/index`.
-    pub dir: PathBuf,
-    /// The shape of the files.
-    pub shape: Shape,
-    /// Whether files may be written.
-    pub access: Access,
-}
 
 /// The durable index files, which contain the keys of all records below a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +44,7 @@ pub struct KeyIndex {
     full_ms: AtomicI64,
     /// spanlog wrote the files, which contain the keys of all records below `indexed`. Otherwise
     /// each file contains those of the records between its first and its last entry.
-    is_own: bool,
+    is_native: bool,
     /// The directory may contain index files that are not in the list.
     has_stray_files: AtomicBool,
     /// The files are corrupt, and lookups read the log instead.
@@ -91,21 +75,27 @@ impl KeyIndex {
     /// `is_clean` is true if no program was interrupted while the store was open.
     ///
     /// Without a valid catalogue, a writable store rebuilds the index from `start` on. A read-only
-    /// store then uses the files only if RocketMQ wrote them (`is_own` is false).
+    /// store then uses the files only if RocketMQ wrote them (`is_native` is false).
     pub fn open(
         mut storage: KeyIndexStorage,
         catalogue: Option<&Catalogue>,
         is_clean: bool,
         start: Position,
-        is_own: bool,
+        is_native: bool,
     ) -> Result<Self> {
         if let Some(catalogue) = catalogue {
             storage.shape = catalogue.shape;
-            let files = own_files(&storage, catalogue, is_clean, start).or_else(|error| {
-                log::warn!("cannot open the key index: {error}");
-                if is_inaccessible(&error) { Ok(None) } else { Err(error) }
-            });
-            if let Some(files) = files? {
+            let files = match listed_files(&storage, catalogue, is_clean, start) {
+                Ok(files) => files,
+                Err(error) => {
+                    log::warn!("cannot open the key index: {error}");
+                    if !is_inaccessible(&error) {
+                        return Err(error);
+                    }
+                    None
+                }
+            };
+            if let Some(files) = files {
                 let index = Self::with(storage, files, catalogue.position, true);
                 index.synced.store(catalogue.position.get(), Ordering::Relaxed);
                 index.set_full_ms(catalogue.full_ms);
@@ -114,7 +104,7 @@ impl KeyIndex {
         }
         match storage.access {
             Access::Write => Ok(Self::with(storage, Vec::new(), start, true)),
-            Access::Read if is_own => Ok(Self::none(storage)),
+            Access::Read if is_native => Ok(Self::none(storage)),
             Access::Read => {
                 let files = foreign_files(&storage)?;
                 Ok(Self::with(storage, files, Position::new(u64::MAX), false))
@@ -126,7 +116,7 @@ impl KeyIndex {
         storage: KeyIndexStorage,
         files: Vec<Arc<IndexFile>>,
         indexed: Position,
-        is_own: bool,
+        is_native: bool,
     ) -> Self {
         Self {
             storage,
@@ -134,7 +124,7 @@ impl KeyIndex {
             active: Mutex::default(),
             indexed: AtomicU64::new(indexed.get()),
             full_ms: AtomicI64::new(0),
-            is_own,
+            is_native,
             has_stray_files: AtomicBool::new(true),
             is_corrupt: AtomicBool::new(false),
             synced: AtomicU64::new(0),
@@ -148,6 +138,7 @@ impl KeyIndex {
 
     pub(super) fn push(&self, file: Arc<IndexFile>) {
         let mut files = self.files.write();
+        assert!(files.last().is_none_or(|last| last.number < file.number), "files are in order");
         *files = Arc::new(files.iter().cloned().chain([file]).collect());
     }
 
@@ -162,9 +153,9 @@ impl KeyIndex {
             return Ok(());
         }
         let KeyIndexStorage { disk, dir, .. } = &self.storage;
-        let own = self.files();
+        let listed = self.files();
         for (number, _) in index_files(disk.as_ref(), dir)? {
-            if own.iter().all(|file| file.number != number) {
+            if listed.iter().all(|file| file.number != number) {
                 disk.remove(&self.storage.location(number).path)?;
             }
         }
@@ -187,14 +178,14 @@ impl KeyIndex {
     /// Returns true if keys are added to the index.
     #[must_use]
     pub fn is_writable(&self) -> bool {
-        self.is_own && self.storage.access == Access::Write
+        self.is_native && self.storage.access == Access::Write
     }
 
     /// Returns true if spanlog wrote the entries. An entry that does not match its record is then
     /// corrupt.
     #[must_use]
-    pub fn is_own(&self) -> bool {
-        self.is_own
+    pub fn is_native(&self) -> bool {
+        self.is_native
     }
 
     /// Returns the position below which all records are in the index.
@@ -212,11 +203,6 @@ impl KeyIndex {
         self.indexed.fetch_max(to.get(), Ordering::AcqRel);
     }
 
-    /// Locks the index to add entries.
-    pub fn writer(&self) -> KeyWriter<'_> {
-        KeyWriter::new(self)
-    }
-
     /// Returns where to look for the records of `range` that have a key, newest first. A record may
     /// be in two of the sources.
     ///
@@ -229,10 +215,10 @@ impl KeyIndex {
         let files = self.files();
         let start = range.start;
         let live = files.iter().rev().filter(|file| file.end() >= start);
-        if self.is_corrupt.load(Ordering::Acquire) || !self.is_own && kind == KeyKind::Tag {
+        if self.is_corrupt.load(Ordering::Acquire) || !self.is_native && kind == KeyKind::Tag {
             return vec![Source::Log(range)];
         }
-        if !self.is_own {
+        if !self.is_native {
             return foreign_sources(live, range);
         }
         let rest = (indexed < range.end).then(|| Source::Log(indexed..range.end));
@@ -259,8 +245,8 @@ impl KeyIndex {
         }
         let removed: Vec<_> = {
             let mut files = self.files.write();
-            let count = files.iter().take(files.len().saturating_sub(1));
-            let count = count.take_while(|file| file.end() < start).count();
+            let older = files.iter().take(files.len().saturating_sub(1));
+            let count = older.take_while(|file| file.end() < start).count();
             let (removed, kept) = files.split_at(count);
             let removed = removed.to_vec();
             let kept = kept.to_vec();
@@ -313,7 +299,10 @@ impl KeyIndex {
             }
             let synced = file.segment.sync();
             file.segment.close_file();
-            synced.inspect_err(|_| self.failed.store(true, Ordering::Release))?;
+            if synced.is_err() {
+                self.failed.store(true, Ordering::Release);
+                return synced;
+            }
         }
         Ok(())
     }
@@ -322,7 +311,8 @@ impl KeyIndex {
     /// read-only store it is not used any more. Requires: the catalogue on disk was deleted.
     pub fn rebuild_from(&self, start: Position) {
         if !self.is_writable() {
-            return self.is_corrupt.store(true, Ordering::Release);
+            self.is_corrupt.store(true, Ordering::Release);
+            return;
         }
         let mut active = self.active.lock();
         *active = None;
@@ -346,6 +336,7 @@ impl KeyIndex {
 
     /// Records that `catalogue` was written.
     pub fn set_synced(&self, catalogue: &Catalogue) {
+        debug_assert!(catalogue.position <= self.indexed(), "a catalogue covers only added keys");
         self.synced.store(catalogue.position.get(), Ordering::Relaxed);
     }
 }
@@ -369,7 +360,7 @@ fn foreign_sources<'a>(
 }
 
 /// Returns the files in the catalogue, or `None` if a required one is missing.
-fn own_files(
+fn listed_files(
     storage: &KeyIndexStorage,
     catalogue: &Catalogue,
     is_clean: bool,

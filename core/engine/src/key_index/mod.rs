@@ -5,6 +5,7 @@
 //! behind the consume queues, for example after files were lost or could not be written. Lookups
 //! then read the rest from the log.
 
+mod active;
 mod chain;
 mod file;
 mod hash;
@@ -15,9 +16,11 @@ mod scan;
 mod tests;
 mod writer;
 
-pub use file::{INDEX_HEADER_BYTES, IndexFile, IndexHeader, KeyEntry, Shape, Summary};
+pub use file::{
+    INDEX_HEADER_BYTES, IndexFile, IndexHeader, KeyEntry, KeyIndexStorage, Shape, Summary,
+};
 pub use hash::{KeyKind, hash_message, hash_record, hash_topic};
-pub use index::{Catalogue, KeyIndex, KeyIndexStorage, Source, index_files};
+pub use index::{Catalogue, KeyIndex, Source, index_files};
 pub use name::index_name;
 pub use scan::FileScan;
 pub use writer::KeyWriter;

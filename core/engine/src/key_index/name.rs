@@ -41,8 +41,8 @@ fn digits_of(ms: u64) -> u64 {
     let day_of_year = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day_of_year + 2) / 153;
     let day_of_month = day_of_year - (153 * month + 2) / 5 + 1;
-    let (year, month) =
-        if month < 10 { (era * 400 + year, month + 3) } else { (era * 400 + year + 1, month - 9) };
+    let month = if month < 10 { month + 3 } else { month - 9 };
+    let year = era * 400 + year + u64::from(month <= 2);
     let seconds = ms % DAY_MS / 1000;
     let millis = ms % 1000;
     let hour = seconds / 3600;

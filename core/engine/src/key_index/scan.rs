@@ -90,6 +90,7 @@ impl FileScan {
 
     /// Moves past the entry. Returns true if its link is correct.
     pub fn advance(&mut self, entry: &KeyEntry) -> bool {
+        debug_assert_eq!(entry.number, self.next, "entries are read in order");
         let slot = self.file.shape.slot_of(entry.hash) as usize;
         let before = std::mem::replace(&mut self.newest[slot], entry.number);
         self.next = entry.number + 1;

@@ -60,8 +60,8 @@ fn check(index: &KeyIndex, range: std::ops::Range<u64>) {
         assert_eq!(found(index, hashes(n)[0]).unwrap(), [n]);
     }
     for digit in 0..10 {
-        let own: Vec<_> = range.clone().rev().filter(|n| n % 10 == digit).collect();
-        assert_eq!(found(index, digit as u32).unwrap(), own, "digit {digit}");
+        let expected: Vec<_> = range.clone().rev().filter(|n| n % 10 == digit).collect();
+        assert_eq!(found(index, digit as u32).unwrap(), expected, "digit {digit}");
     }
     assert_eq!(found(index, 999).unwrap(), [0; 0]);
 }
@@ -297,14 +297,14 @@ fn read_only_index_covers_only_known_records() {
             })
             .collect::<Vec<_>>()
     };
-    let own =
+    let native =
         KeyIndex::open(storage(&disk, Access::Read), Some(&catalogue), false, range.start, true);
-    let own = own.unwrap();
+    let native = native.unwrap();
     let lost =
         KeyIndex::open(storage(&disk, Access::Read), None, false, range.start, true).unwrap();
     assert_eq!(ranges(&lost), [(0, 2000)], "its own files are not used without a catalogue");
-    assert_eq!(ranges(&own), [(1200, 2000)]);
-    check(&own, 0..12);
+    assert_eq!(ranges(&native), [(1200, 2000)]);
+    check(&native, 0..12);
     let foreign =
         KeyIndex::open(storage(&disk, Access::Read), None, false, range.start, false).unwrap();
     // More keys of the last record may be missing from the file, so the log is read from there.
@@ -388,8 +388,8 @@ fn byte_flips_never_return_wrong_entries() {
         for flip in [0x01_u8, 0x80, 0xFF] {
             disk.flip(&path, at, flip).unwrap();
             for hash in (0..10).chain(1000..1009) {
-                let is_own = |n: &u64| hashes(*n).contains(&hash);
-                let whole: Vec<u64> = (0..9).rev().filter(is_own).collect();
+                let has_hash = |n: &u64| hashes(*n).contains(&hash);
+                let whole: Vec<u64> = (0..9).rev().filter(has_hash).collect();
                 let is_link = at < entry_at(0) || (at - entry_at(0)) % 20 >= 16;
                 let is_position = (4..12).contains(&(at.saturating_sub(entry_at(0)) % 20));
                 match found(&index, hash) {

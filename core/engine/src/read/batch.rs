@@ -64,7 +64,7 @@ pub struct Batch {
     pub(super) reader: LogReader,
     /// The queue offset and the bytes of each message.
     pub(super) messages: Vec<(QueueOffset, Span)>,
-    /// Number of deliveries of each message. Empty if no cursor delivered them.
+    /// The values of [`Stored::attempt`]. Empty unless the caller has set them.
     attempts: Vec<u32>,
     /// Total length of the records.
     pub(super) bytes: u64,
@@ -75,7 +75,7 @@ pub struct Batch {
     pub(super) bounds: Bounds,
     /// The queue that was read, if it ever had a message.
     pub(super) queue: Option<Arc<ConsumeQueue>>,
-    /// In a batch from another process, the bytes of each message, its queue and position, and the
+    /// In a deserialized batch, the bytes of each message, its queue and position, and the
     /// path of its segment. Otherwise empty.
     copies: Vec<(Slice, u32, Position, OsString)>,
 }
@@ -94,14 +94,18 @@ impl Batch {
         next: QueueOffset,
         bounds: Bounds,
     ) -> Self {
-        let reader = engine.log.reader();
-        let messages = Vec::new();
-        let attempts = Vec::new();
-        let bytes = 0;
-        let kept_from = bounds.min;
-        let queue = None;
-        let copies = Vec::new();
-        Self { reader, messages, attempts, bytes, status, next, kept_from, bounds, queue, copies }
+        Self {
+            reader: engine.log.reader(),
+            messages: Vec::new(),
+            attempts: Vec::new(),
+            bytes: 0,
+            status,
+            next,
+            kept_from: bounds.min,
+            bounds,
+            queue: None,
+            copies: Vec::new(),
+        }
     }
 
     /// Adds a record that the reader has located.
@@ -136,6 +140,8 @@ impl Batch {
     }
 
     /// Returns an offset before which retention has deleted all messages.
+    #[doc(hidden)]
+    #[must_use]
     pub fn kept_from(&self) -> QueueOffset {
         self.kept_from
     }
@@ -169,8 +175,10 @@ impl Batch {
         (0..self.messages.len()).map(|at| Stored { batch: self, at })
     }
 
-    /// Sets the number of deliveries of each message, and removes the messages without one.
+    /// Sets [`Stored::attempt`] of the first messages, and removes the others.
+    #[doc(hidden)]
     pub fn set_attempts(&mut self, attempts: Vec<u32>) {
+        debug_assert!(attempts.len() <= self.len(), "each attempt belongs to a message");
         self.messages.truncate(attempts.len());
         self.bytes = self.messages.iter().map(|(_, span)| u64::from(span.len)).sum();
         self.attempts = attempts;
@@ -253,7 +261,7 @@ impl<'a> Stored<'a> {
         }
         let view = self.decode()?;
         view.verify().map_err(|damage| self.corrupt(&damage.to_string()))?;
-        let queue = self.batch.queue.as_ref().filter(|queue| has_own_records(queue.topic()));
+        let queue = self.batch.queue.as_ref().filter(|queue| !is_light_topic(queue.topic()));
         if queue.is_some_and(|queue| queue.topic() != view.topic()) {
             return Err(self.corrupt("its topic differs from that of the queue"));
         }
@@ -283,18 +291,18 @@ const AHEAD_BYTES: u32 = 768;
 pub(super) const QUEUE: usize = 12;
 pub(super) const QUEUE_OFFSET: usize = 20;
 
-/// Returns false for RocketMQ's light queues, which refer to records of other topics.
-pub(super) fn has_own_records(topic: &str) -> bool {
-    !topic.starts_with("%LMQ%")
+/// Returns true for RocketMQ's light queues, which refer to records of other topics.
+pub(super) fn is_light_topic(topic: &str) -> bool {
+    topic.starts_with("%LMQ%")
 }
 
-/// For the clients of a shared store.
+/// A serialized batch contains copies of its records.
 #[doc(hidden)]
 impl Serialize for Batch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let copies = self
-            .iter()
-            .map(|one| (one.slice(), one.queue(), one.position(), one.path().as_os_str()));
+        let copies = self.iter().map(|stored| {
+            (stored.slice(), stored.queue(), stored.position(), stored.path().as_os_str())
+        });
         let copies: Vec<_> = copies.collect();
         let Self { messages, attempts, bytes, status, next, kept_from, bounds, .. } = self;
         (messages, attempts, bytes, status, next, kept_from, bounds, copies).serialize(serializer)
@@ -306,10 +314,8 @@ impl<'de> Deserialize<'de> for Batch {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let (messages, attempts, bytes, status, next, kept_from, bounds, copies) =
             Deserialize::deserialize(from)?;
-        let reader = LogReader::empty();
-        let queue = None;
         Ok(Self {
-            reader,
+            reader: LogReader::empty(),
             messages,
             attempts,
             bytes,
@@ -317,7 +323,7 @@ impl<'de> Deserialize<'de> for Batch {
             next,
             kept_from,
             bounds,
-            queue,
+            queue: None,
             copies,
         })
     }

@@ -30,7 +30,7 @@ pub fn read_filtered(
         return read_queue(engine, queue, from, limits);
     }
     let is_wanted = |view: &MessageView<'_>| filter.matches(view.tags());
-    read_matching(engine, queue, from, limits, (filter, MAX_ENTRIES), is_wanted)
+    read_matching(engine, queue, from, limits, filter, MAX_ENTRIES, is_wanted)
 }
 
 /// Reads the messages of a queue whose tags match `filter` and that meet `condition`.
@@ -44,7 +44,7 @@ pub fn read_where(
 ) -> Result<Batch> {
     let max_checked = if filter.is_all() { MAX_RECORDS } else { MAX_ENTRIES };
     let is_wanted = |view: &MessageView<'_>| filter.matches(view.tags()) && condition(view);
-    read_matching(engine, queue, from, limits, (filter, max_checked), is_wanted)
+    read_matching(engine, queue, from, limits, filter, max_checked, is_wanted)
 }
 
 /// Checks up to `max_checked` index entries, and returns the wanted messages among those whose tag
@@ -54,7 +54,8 @@ fn read_matching(
     queue: (&str, u32),
     from: QueueOffset,
     limits: ReadLimits,
-    (filter, max_checked): (&TagFilter, u64),
+    filter: &TagFilter,
+    max_checked: u64,
     is_wanted: impl Fn(&MessageView<'_>) -> bool,
 ) -> Result<Batch> {
     // The last message may be the only match.

@@ -104,17 +104,17 @@ fn find_by_position(
     host: SocketAddr,
     position: Position,
 ) -> Result<Batch> {
-    let mut none = no_match(engine);
-    let is_one = |view: MessageView<'_>| {
+    let mut batch = no_match(engine);
+    let is_match = |view: MessageView<'_>| {
         view.topic() == topic && view.store_host() == host && !engine.queues.is_deleted(&view)
     };
-    match none.reader.record(position) {
-        Ok(Some(span)) if MessageView::parse(none.reader.bytes(span)).is_ok_and(is_one) => {
-            none.push(span);
-            Ok(none)
+    match batch.reader.record(position) {
+        Ok(Some(span)) if MessageView::parse(batch.reader.bytes(span)).is_ok_and(is_match) => {
+            batch.push(span);
+            Ok(batch)
         }
         Err(error) if !matches!(error.kind(), ErrorKind::Gone | ErrorKind::Invalid) => Err(error),
-        _ => Ok(none),
+        _ => Ok(batch),
     }
 }
 
@@ -167,6 +167,7 @@ impl<'a> Finder<'a> {
 
     /// Checks every record in a range, and adds the newest ones that match.
     fn search_log(&mut self, range: Range<Position>) -> Result<()> {
+        debug_assert!(!self.is_full(), "a lookup ends once its batch is full");
         let remaining = self.query.max_messages - self.batch.len();
         let mut found = VecDeque::new();
         let errors = self.engine.log.walk(range, &mut |view| {
@@ -177,7 +178,9 @@ impl<'a> Finder<'a> {
                 }
             }
         })?;
-        errors.into_iter().try_for_each(|error| self.tolerate(error))?;
+        for error in errors {
+            self.tolerate(error)?;
+        }
         for position in found.into_iter().rev() {
             self.check_record(position, |_| false)?;
         }
@@ -197,9 +200,9 @@ impl<'a> Finder<'a> {
                 Some(position) if position < start => break,
                 Some(position) if position >= end => {}
                 Some(position) => {
-                    let is_own = self.engine.keys.is_own();
+                    let is_native = self.engine.keys.is_native();
                     let is_wrong =
-                        |record: Option<&MessageView<'_>>| is_own && !has_hash(record, hash);
+                        |record: Option<&MessageView<'_>>| is_native && !has_hash(record, hash);
                     if !self.check_record(position, is_wrong)? {
                         self.record_corruption(Err(chain.mismatch_error(position)))?;
                     }
@@ -232,7 +235,10 @@ impl<'a> Finder<'a> {
             Ok(None) => return Ok(!is_wrong(None)),
             // No record can be at this position.
             Err(error) if error.kind() == ErrorKind::Invalid => return Ok(!is_wrong(None)),
-            Err(error) => return self.tolerate(error).map(|()| true),
+            Err(error) => {
+                self.tolerate(error)?;
+                return Ok(true);
+            }
         };
         let view =
             MessageView::parse(self.batch.reader.bytes(span)).expect("the reader has parsed it");
@@ -258,6 +264,8 @@ impl<'a> Finder<'a> {
 /// Returns true if `hash` is the hash of one of the record's keys.
 fn has_hash(record: Option<&MessageView<'_>>, hash: u32) -> bool {
     let mut hashes = Vec::new();
-    record.inspect(|view| hash_record(view, &mut hashes));
+    if let Some(view) = record {
+        hash_record(view, &mut hashes);
+    }
     hashes.contains(&hash)
 }

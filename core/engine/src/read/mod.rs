@@ -1,4 +1,8 @@
-//! Layer 6: reading queues, finding messages by key and time, and waiting for new ones.
+//! Reading queues, finding messages by key and time, and waiting for new ones.
+//!
+//! [`read_queue`] takes index entries from the consume queue and maps their records. It waits for
+//! no append, except while a new segment is added to the list of segments. A [`Batch`] owns its
+//! mappings: it stays valid after its segments are deleted or the store is closed.
 
 mod batch;
 mod filtered;
@@ -9,8 +13,7 @@ mod seek_time;
 mod watch;
 
 pub use batch::{Batch, ReadLimits, ReadStatus, Stored};
-pub use filtered::read_filtered;
-pub use filtered::read_where;
+pub use filtered::{read_filtered, read_where};
 pub use lookup::{KeyQuery, find_by_id, query, query_from};
 pub use queue::read_queue;
 pub use read_only::{ReadOnlyView, retry_reading};

@@ -11,7 +11,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::QUEUES;
 use crate::options::OnDamage;
-use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, has_own_records};
+use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
 use crate::record::MIN_RECORD_BYTES;
 
 /// Reads a queue. The statuses are those of RocketMQ's `getMessage`.
@@ -54,9 +54,7 @@ pub(super) fn read_with(
     }
     let queue = engine.queues.find(topic, queue);
     let Some(queue) = queue.filter(|queue| queue.had_messages()) else {
-        let next = QueueOffset::ZERO;
-        let bounds = Bounds::default();
-        return Ok(Batch::empty(engine, ReadStatus::NoQueue, next, bounds));
+        return Ok(Batch::empty(engine, ReadStatus::NoQueue, QueueOffset::ZERO, Bounds::default()));
     };
     engine.index_queue(queue, from.get().saturating_add(limits.max_messages as u64));
     // Loaded before the reader is created, so that the reader covers all records of the queue.
@@ -71,6 +69,11 @@ pub(super) fn read_with(
             batch.queue = Some(Arc::clone(queue));
             match fill(&mut batch, queue) {
                 Ok(status) => {
+                    debug_assert!(batch.len() <= limits.max_messages, "a batch keeps its limit");
+                    debug_assert!(
+                        (from..=bounds.max).contains(&batch.next),
+                        "a read moves forward"
+                    );
                     batch.status = if batch.is_empty() { status } else { ReadStatus::Found };
                     return Ok(batch);
                 }
@@ -95,6 +98,7 @@ const HEADER_BYTES: u32 = 36;
 impl Batch {
     /// Continues at `to`. Requires: everything before it was checked.
     pub(super) fn advance_to(&mut self, to: QueueOffset) {
+        debug_assert!(self.next <= to, "a read moves forward");
         self.next = to;
     }
 
@@ -170,7 +174,8 @@ impl Batch {
         };
         let record = self.reader.bytes(span);
         let is_match = matches_entry(record, entry) && self.has_offset(record, offset);
-        match is_match.then(|| is_wanted(record)).flatten() {
+        let wanted = if is_match { is_wanted(record) } else { None };
+        match wanted {
             Some(true) => self.add(offset, span),
             Some(false) => {}
             None => {
@@ -208,7 +213,7 @@ impl Batch {
 
     /// Returns true if the record contains the queue and the offset at which it was found.
     fn has_offset(&self, record: &[u8], offset: QueueOffset) -> bool {
-        let Some(queue) = self.queue.as_ref().filter(|own| has_own_records(own.topic())) else {
+        let Some(queue) = self.queue.as_ref().filter(|queue| !is_light_topic(queue.topic())) else {
             return true;
         };
         let id = bytes::read_i32(record, QUEUE).and_then(|id| u32::try_from(id).ok());

@@ -46,7 +46,7 @@ pub fn retry_reading<T>(mut read: impl FnMut() -> Result<T>) -> Result<T> {
     read()
 }
 
-/// Follows the process that writes to the store. One thread at a time refreshes.
+/// Picks up the changes of the process that writes to the store. One thread at a time refreshes.
 #[derive(Debug)]
 pub struct ReadOnlyView {
     engine: Arc<Engine>,
@@ -64,6 +64,7 @@ pub struct ReadOnlyView {
 impl ReadOnlyView {
     /// Continues where opening the store ended.
     pub fn new(engine: &Arc<Engine>) -> Self {
+        assert!(engine.options.read_only, "a store that writes has no other writer to watch");
         let log = &engine.log;
         let scan = Scan::new(log.snapshot(), log.appended());
         Self {
@@ -93,8 +94,8 @@ impl ReadOnlyView {
             return Ok(());
         }
         let mut started = Workers::new(&engine.root, &engine.clock, engine.log.poison());
-        let own = Arc::clone(self);
-        let poll = Box::new(move |now_ms| own.poll(now_ms));
+        let view = Arc::clone(self);
+        let poll = Box::new(move |now_ms| view.poll(now_ms));
         started.spawn("follow", &engine.notifiers.index, poll)?;
         *worker = Some(started);
         Ok(())
@@ -111,6 +112,7 @@ impl ReadOnlyView {
 
     /// Stops the polling thread. Requires: the store is closed.
     pub fn stop(&self) {
+        assert!(self.engine.is_closed(), "only a closed store cannot start polling again");
         if let Some(mut worker) = self.worker.lock().take() {
             worker.stop();
         }
@@ -165,10 +167,10 @@ impl ReadOnlyView {
             let stop = scan.run(&mut |view| {
                 self.engine.queues.apply(&view);
                 count += 1;
-                match count % PUBLISH_RECORDS {
-                    0 => self.publish(end_of(&view), flushed, None),
-                    _ => Ok(()),
+                if count % PUBLISH_RECORDS == 0 {
+                    self.publish(end_of(&view), flushed, None)?;
                 }
+                Ok(())
             })?;
             self.publish(scan.position(), flushed, scan.last())?;
             let start = self.engine.log.start();
@@ -253,8 +255,9 @@ impl ReadOnlyView {
     /// Returns the known segment whose file is now in another place.
     fn moved(&self, found: &SegmentLocation) -> Option<Arc<Segment>> {
         let snapshot = self.engine.log.snapshot();
-        let own = snapshot.find(found.base).filter(|own| own.path() != found.path);
-        own.filter(|own| (own.base(), own.len_bytes()) == (found.base, found.len)).cloned()
+        let known = snapshot.find(found.base)?;
+        let is_same = known.base() == found.base && known.len_bytes() == found.len;
+        (is_same && known.path() != found.path).then(|| Arc::clone(known))
     }
 
     /// Finds new segments without reading them: the first half of a refresh, for tests of races.

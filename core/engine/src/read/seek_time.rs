@@ -43,7 +43,7 @@ pub fn offset_at(
     boundary: Boundary,
 ) -> Result<QueueOffset> {
     loop {
-        match seek(engine, (topic, queue), time_ms, boundary) {
+        match seek(engine, topic, queue, time_ms, boundary) {
             // Retention deleted index entries in the meantime: the queue starts later now.
             Err(error) if error.kind() == ErrorKind::Gone => {}
             found => return found,
@@ -53,7 +53,8 @@ pub fn offset_at(
 
 fn seek(
     engine: &Engine,
-    (topic, queue): (&str, u32),
+    topic: &str,
+    queue: u32,
     time_ms: i64,
     boundary: Boundary,
 ) -> Result<QueueOffset> {
@@ -76,6 +77,7 @@ fn seek(
         Boundary::Lower => seeker.lower(time_ms)?,
         Boundary::Upper => seeker.upper(time_ms)?,
     };
+    debug_assert!((seeker.min..=seeker.max).contains(&found), "the offset is in the queue");
     Ok(QueueOffset::new(found))
 }
 
@@ -101,9 +103,11 @@ fn narrow(range: &mut Range<u64>, at: u64, is_reached: bool) {
 /// Interpolates the offset of `value`, given the values at both ends of the range. For a time, this
 /// is the middle between the messages of the previous millisecond and its own.
 fn interpolate(range: &Range<u64>, low: i64, value: i64, high: i64) -> u64 {
-    let [low, value, high] = [low, value, high].map(i128::from);
     let len = len(range);
-    let share = i128::from(len) * (2 * (value - low) - 1) / (2 * (high - low)).max(1);
+    debug_assert!(len > 0, "only a range with offsets is searched");
+    let rise = i128::from(value) - i128::from(low);
+    let whole_rise = i128::from(high) - i128::from(low);
+    let share = i128::from(len) * (2 * rise - 1) / (2 * whole_rise).max(1);
     range.start + u64::try_from(share).unwrap_or(0).min(len - 1)
 }
 
@@ -228,7 +232,11 @@ impl Seeker<'_> {
             let at = interpolate(range, low, value, high);
             let seen = measure(self, at)?;
             is_reached = seen >= value;
-            *(if is_reached { &mut high } else { &mut low }) = seen;
+            if is_reached {
+                high = seen;
+            } else {
+                low = seen;
+            }
             narrow(range, at, is_reached);
         }
         let mut stride = STRIDE;

@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::read::ReadOnlyView;
 use crate::read::read_only::POLL_INTERVAL;
 
-/// Waits for a condition. It uses no thread of its own.
+/// Waits for a [`WaitCondition`]. It uses no thread of its own.
 pub struct Watcher {
     engine: Arc<Engine>,
     waiter: Arc<Waiter<WaitCondition>>,

@@ -37,8 +37,8 @@ impl Survey {
                 && offset_table.is_some_and(|at| catalogue.position <= at.position)
         };
         let catalogue = catalogue.filter(fits);
-        let is_own = self.watermarks.is_some();
-        let index = KeyIndex::open(storage, catalogue.as_ref(), self.clean, start, is_own)?;
+        let is_native = self.watermarks.is_some();
+        let index = KeyIndex::open(storage, catalogue.as_ref(), self.clean, start, is_native)?;
         let is_stale = catalogue.is_none_or(|catalogue| !index.continues_from(&catalogue));
         if found.is_some() && is_stale && access == Access::Write {
             // Otherwise a later offset table or rebuilt index files could make it look valid again.

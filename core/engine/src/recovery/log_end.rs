@@ -29,7 +29,8 @@ impl Survey {
             // segment.
             None => {
                 let slack = if self.clean { end } else { last_end };
-                self.queues.records_end().map(|queued| if queued > slack { queued } else { end })?
+                let queued = self.queues.records_end()?;
+                if queued > slack { queued } else { end }
             }
         };
         let missing = last_end.get()..expected.get();
@@ -52,7 +53,7 @@ impl Survey {
         let offline = self.directories.offline();
         let last = self.inventory.segments.last();
         let is_copied = |watermarks: &SavedWatermarks| {
-            last.is_some_and(|own| watermarks.has_failed(own.directory, own.base))
+            last.is_some_and(|last| watermarks.has_failed(last.directory, last.base))
         };
         let is_end = |watermarks: &SavedWatermarks| {
             self.clean && watermarks.clean && watermarks.flushed == end && !is_copied(watermarks)
@@ -77,6 +78,7 @@ impl Survey {
 
     /// Moves the end of the log to `base`, after an abandoned range.
     pub fn continue_at(&self, base: Position, report: &mut Recovery) -> Result<()> {
+        assert!(report.end < base, "no position is assigned twice");
         if let Some(last) = self.snapshot.last().filter(|last| last.covers(report.end)) {
             fill(self.disk.as_ref(), last, report.end - last.base()..last.len_bytes(), 0)?;
         }
@@ -89,10 +91,9 @@ impl Survey {
     pub fn check_end(&self, end: Position) -> Result<()> {
         let mut tail = self.snapshot.segments().iter().filter(|segment| end < segment.end());
         let fixed = tail.find(|segment| !self.directories.is_writable(segment.directory()));
-        fixed.map_or(Ok(()), |last| {
-            let text = "the end of the log is in a read-only directory: change its role, or open \
-                        the store read-only";
-            Err(Error::new(ErrorKind::Invalid, text).at(last.path()).with_offset(end.get()))
-        })
+        let Some(last) = fixed else { return Ok(()) };
+        let text = "the end of the log is in a read-only directory: change its role, or open \
+                    the store read-only";
+        Err(Error::new(ErrorKind::Invalid, text).at(last.path()).with_offset(end.get()))
     }
 }

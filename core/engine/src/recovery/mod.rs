@@ -1,5 +1,9 @@
-//! Layer 6: opening a store. Finds the end of the log, distinguishes a torn tail from corruption,
-//! and completes the queues.
+//! Opening a store.
+//!
+//! [`open()`] locks the root, identifies the directories and lists their segments ([`Survey`]). It
+//! then scans the log from the last checkpoint, completes the queues, and decides whether the scan
+//! stopped at a torn tail or at corruption. Records are changed only after that, so a failed open
+//! changes none.
 
 mod keys;
 mod log_end;

@@ -16,7 +16,9 @@ impl Survey {
     /// Announces the gaps that earlier recoveries have left in the queues, before the log is read.
     pub fn expect_gaps(&self) {
         for ((topic, id), bounds) in self.floors.iter().flat_map(|table| &table.queues) {
-            self.queues.find(topic, *id).inspect(|queue| queue.expect_gap(bounds.max));
+            if let Some(queue) = self.queues.find(topic, *id) {
+                queue.expect_gap(bounds.max);
+            }
         }
     }
 
@@ -30,7 +32,8 @@ impl Survey {
         floors: Option<&mut Floors>,
     ) -> Result<()> {
         let mut ends = self.saved_ends(end)?;
-        for queue in self.queues.all().iter().filter(|_| checks_files) {
+        let checked = if checks_files { self.queues.all() } else { Vec::new() };
+        for queue in &checked {
             if let Some(found) = queue.end_in_files(end)? {
                 raise(&mut ends, &(queue.topic().to_owned(), queue.id()), found);
             }
@@ -38,12 +41,14 @@ impl Survey {
         ends.retain(|(topic, id), end| !self.follows_from_log(topic, *id, *end));
         if let Some(floors) = floors {
             self.save_floors(floors, &ends, end)?;
-            for queue in self.queues.all().iter().filter(|_| checks_files) {
+            for queue in &checked {
                 let floor = ends.get(&(queue.topic().to_owned(), queue.id()));
                 queue.trim(floor.copied().unwrap_or_default(), self.first_base())?;
             }
         }
-        ends.iter().for_each(|((topic, id), &end)| self.queues.raise_next(topic, *id, end));
+        for ((topic, id), &end) in &ends {
+            self.queues.raise_next(topic, *id, end);
+        }
         Ok(())
     }
 
@@ -63,11 +68,17 @@ impl Survey {
         let mut ends = NextOffsets::new();
         let tables = self.offset_table.iter().chain(&self.floors).chain(&deletions);
         for table in tables.filter(|table| self.applies(table, end)) {
-            table.queues.iter().for_each(|(key, bounds)| raise(&mut ends, key, bounds.max));
+            for (key, bounds) in &table.queues {
+                raise(&mut ends, key, bounds.max);
+            }
         }
         // Not even a truncation releases the offsets of expired messages.
-        for table in self.offset_table.iter().filter(|_| !self.options.read_only) {
-            table.queues.iter().for_each(|(key, bounds)| raise(&mut ends, key, bounds.min));
+        if !self.options.read_only
+            && let Some(table) = &self.offset_table
+        {
+            for (key, bounds) in &table.queues {
+                raise(&mut ends, key, bounds.min);
+            }
         }
         Ok(ends)
     }
@@ -75,7 +86,8 @@ impl Survey {
     /// Returns false if the table describes records that were truncated on request. Only that
     /// lowers the saved position up to which the log was durable.
     fn applies(&self, table: &OffsetTable, end: Position) -> bool {
-        let was_durable = self.watermarks.as_ref().is_none_or(|own| table.position <= own.flushed);
+        let was_durable =
+            self.watermarks.as_ref().is_none_or(|saved| table.position <= saved.flushed);
         table.position <= end || was_durable && self.options.on_damage != OnDamage::Truncate
     }
 
@@ -85,7 +97,9 @@ impl Survey {
             return Ok(());
         }
         let mut all = self.queues.reservations();
-        ends.iter().for_each(|(key, &end)| raise(&mut all, key, end));
+        for (key, &end) in ends {
+            raise(&mut all, key, end);
+        }
         // A power failure does not end the log before this position.
         let table = OffsetTable::of_ends(self.flushed().min(end), &all);
         self.directories.write_with_reserve(|| floors.write(self.disk.as_ref(), &table))

@@ -32,9 +32,11 @@ use crate::segment::Segment;
 
 /// A store that was opened and recovered. No background step runs yet.
 pub struct Opened<T> {
+    /// The parts of the store.
     pub engine: Arc<Engine>,
     /// What the caller has loaded.
     pub loaded: T,
+    /// What recovery found and repaired.
     pub recovery: Recovery,
     /// The lock on the root directory. `None` in a read-only store.
     pub lock: Option<Lock>,
@@ -65,13 +67,12 @@ pub fn open<T>(
     }
     let mut is_whole = false;
     let open = || Survey::checked(disk, &root, options)?.recover(clock, &mut is_whole, load);
-    let opened = rebuilding_bad_files(disk.as_ref(), &root, open).inspect_err(|_| {
+    let opened = rebuilding_bad_files(disk.as_ref(), &root, open);
+    if opened.is_err() && is_whole {
         // If the file cannot be removed, the next open only runs a recovery that it does not need.
-        if is_whole {
-            let _ = disk.remove(&root.join(ABORT));
-        }
-    })?;
-    Ok(Opened { lock: Some(lock), ..opened })
+        let _ = disk.remove(&root.join(ABORT));
+    }
+    Ok(Opened { lock: Some(lock), ..opened? })
 }
 
 fn open_read_only<T>(
@@ -107,10 +108,12 @@ impl Survey {
         let mut survey = Self::new(disk, root, options)?;
         survey.inventory.check_files()?;
         let is_complete = !options.allow_offline && survey.lost.is_empty();
-        if let Some(saved) = survey.watermarks.as_ref().filter(|_| is_complete) {
+        if is_complete && let Some(saved) = &survey.watermarks {
             survey.inventory.check_not_emptied(saved.start..saved.flushed)?;
         }
-        if let Some(gap) = survey.inventory.gaps.first().filter(|_| !options.allow_offline) {
+        if !options.allow_offline
+            && let Some(gap) = survey.inventory.gaps.first()
+        {
             let text = "segments are missing: check that all directories are listed";
             return Err(Error::new(ErrorKind::Offline, text)
                 .at(root)
@@ -142,6 +145,7 @@ impl Survey {
         // It keeps a segment mapped. If that is deleted below, its space must become free.
         drop(scan);
         let expected = self.expected_end(report.end)?;
+        assert!(report.end <= expected, "the log is expected to reach at least its last record");
         report.ignored = mem::take(&mut self.inventory.ignored);
         let start = self.start(report.end);
         self.warn_if_removed(start);
@@ -264,7 +268,8 @@ impl Survey {
     fn has_untrusted_pages(&self) -> bool {
         let segments = self.snapshot.segments();
         self.watermarks.as_ref().is_some_and(|saved| {
-            let is_failed = |own: &Arc<Segment>| saved.has_failed(own.directory(), own.base());
+            let is_failed =
+                |segment: &Arc<Segment>| saved.has_failed(segment.directory(), segment.base());
             saved.poisoned || segments.iter().any(is_failed)
         })
     }
@@ -318,6 +323,7 @@ impl Survey {
     /// Saves the result of recovery. After a crash at any point, the next open completes it.
     /// `is_whole` is true if the store was closed cleanly and there is nothing to truncate.
     fn save(&mut self, is_whole: bool, report: &mut Recovery) -> Result<()> {
+        assert!(!self.options.read_only, "a read-only store saves nothing");
         self.check_end(report.end)?;
         let disk = Arc::clone(&self.disk);
         let directories = Arc::clone(&self.directories);

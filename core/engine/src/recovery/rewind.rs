@@ -23,6 +23,7 @@ pub enum Rewind {
 impl Survey {
     /// Applies the change. Requires: the root is locked.
     pub fn rewind(self, rewind: Rewind) -> Result<()> {
+        assert!(!self.options.read_only, "a read-only store is not rewound");
         match rewind {
             Rewind::Truncate(end) => self.truncate(end),
             Rewind::SegmentLen(_) if self.snapshot.last().is_some() => Ok(()),
@@ -69,7 +70,8 @@ impl Survey {
         disk.replace(&self.abort_path(), b"")?;
         // Only the offsets of expired messages stay reserved.
         let queues = self.offset_table.iter().flat_map(|table| &table.queues);
-        let queues = queues.map(|(key, own)| (key.clone(), Bounds { min: own.min, max: own.min }));
+        let queues =
+            queues.map(|(key, bounds)| (key.clone(), Bounds { min: bounds.min, max: bounds.min }));
         let queues = BTreeMap::from_iter(queues);
         let times = Times::default();
         let table = OffsetTable { position: Position::ZERO, last: None, queues, times };

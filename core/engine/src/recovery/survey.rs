@@ -25,22 +25,31 @@ use crate::segment::{Budget, SegmentList};
 /// changes nothing on disk, except that missing directories are created for a new store.
 #[derive(Debug)]
 pub struct Survey {
+    /// The file system.
     pub disk: Arc<dyn Disk>,
+    /// The root directory of the store.
     pub root: PathBuf,
     /// The options with which the caller opens the store.
     pub options: Options,
+    /// Limits the number of mappings.
     pub budget: Arc<Budget>,
+    /// The directories of the segments.
     pub directories: Arc<Directories>,
+    /// The files that were found in them.
     pub inventory: Inventory,
     /// The segments of the log.
     pub snapshot: SegmentList,
+    /// The consume queues. None is open yet.
     pub queues: Queues,
     /// True if neither spanlog nor RocketMQ was interrupted.
     pub clean: bool,
+    /// The saved watermarks. `None` if spanlog has never written to the store.
     pub watermarks: Option<SavedWatermarks>,
+    /// The offset table of the last checkpoint, if it is valid.
     pub offset_table: Option<OffsetTable>,
     /// Queue offsets that the log may not show. They must not be assigned again.
     pub floors: Vec<OffsetTable>,
+    /// RocketMQ's checkpoint.
     pub rocketmq: RocketmqCheckpoint,
     /// True if parts of the log may be in offline directories.
     pub partial: bool,
@@ -53,13 +62,11 @@ pub struct Survey {
 /// Returns an error if the deletion of the store was begun and not finished.
 fn refuse_partly_destroyed(disk: &dyn Disk, root: &Path) -> Result<()> {
     let marker = private_dir(root).join(DESTROYING);
-    match disk.stat(&marker)? {
-        None => Ok(()),
-        Some(_) => {
-            let text = "destroying the store was interrupted; destroy it again to finish";
-            Err(Error::new(ErrorKind::Invalid, text).at(root))
-        }
+    if disk.stat(&marker)?.is_none() {
+        return Ok(());
     }
+    let text = "destroying the store was interrupted; destroy it again to finish";
+    Err(Error::new(ErrorKind::Invalid, text).at(root))
 }
 
 /// Returns the canonical path of the store's root. Creates the directory if the options allow it.
@@ -122,7 +129,7 @@ impl Survey {
         let watermarks = read_watermarks(disk.as_ref(), root)?;
         let inventory = directories.inventory(watermarks.as_ref())?;
         directories.detect_file_lengths(&inventory, &root.join(QUEUES))?;
-        let own = private_dir(root);
+        let private = private_dir(root);
         let registry = directories.registry();
         let storage = QueueStorage {
             disk: Arc::clone(disk),
@@ -133,14 +140,15 @@ impl Survey {
         };
         let queues = Queues::new(&root.join(QUEUES), storage);
         let queues = queues.with_delay_levels(options.delay_levels.clone());
-        let offset_table = disk.read(&own.join(OFFSET_TABLE))?;
+        let offset_table = disk.read(&private.join(OFFSET_TABLE))?;
         let mut survey = Self {
             snapshot: directories.segments(&inventory),
-            queues: queues.with_batch_topics(batch_topics(disk.as_ref(), root)?, own.join(QUEUES)),
+            queues: queues
+                .with_batch_topics(batch_topics(disk.as_ref(), root)?, private.join(QUEUES)),
             clean: disk.stat(&root.join(ABORT))?.is_none(),
             watermarks,
             offset_table: offset_table.and_then(|bytes| OffsetTable::decode(&bytes)),
-            floors: Floors::read(disk.as_ref(), &own.join(FLOORS))?,
+            floors: Floors::read(disk.as_ref(), &private.join(FLOORS))?,
             rocketmq: RocketmqCheckpoint::read(disk.as_ref(), root)?,
             partial: false,
             lost: registry.lost,
@@ -160,10 +168,8 @@ impl Survey {
     /// files are not errors.
     ///
     /// # Errors
-    /// `Invalid` if no store exists; `Foreign` and `Version` as for [`Store::open`]; `Corrupt` if
-    /// the registry is corrupt and the options do not name the directories.
-    ///
-    /// [`Store::open`]: crate::Store::open
+    /// `Invalid` if no store exists; `Foreign` and `Version` as for [`open`](super::open());
+    /// `Corrupt` if the registry is corrupt and the options do not name the directories.
     pub fn read_only(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
         options.validate()?;
         let reading = options.clone().read_only(true).create(false).allow_offline(true);
@@ -223,10 +229,11 @@ impl Survey {
 
     /// Returns the end of the last record that any queue on disk refers to.
     pub fn records_end(&self) -> Result<Position> {
-        match self.records_end.get() {
-            Some(&end) => Ok(end),
-            None => self.queues.records_end().map(|end| *self.records_end.get_or_init(|| end)),
+        if let Some(&end) = self.records_end.get() {
+            return Ok(end);
         }
+        let end = self.queues.records_end()?;
+        Ok(*self.records_end.get_or_init(|| end))
     }
 
     /// Invalidates the saved offset table, because the queues have to be rebuilt. Keeps their
@@ -248,8 +255,9 @@ impl Survey {
     /// path.
     pub fn files_aside(&self) -> Result<Vec<(Position, PathBuf)>> {
         let mut files = Vec::new();
-        for own in self.directories.registry().directories.iter().filter(|own| own.is_online()) {
-            files.extend(files_aside(self.disk.as_ref(), &own.path)?);
+        let registry = self.directories.registry();
+        for directory in registry.directories.iter().filter(|directory| directory.is_online()) {
+            files.extend(files_aside(self.disk.as_ref(), &directory.path)?);
         }
         Ok(files)
     }
@@ -262,18 +270,22 @@ impl Survey {
         }
     }
 
+    /// Returns the path of the saved watermarks.
     pub fn watermarks_path(&self) -> PathBuf {
         private_dir(&self.root).join(WATERMARKS)
     }
 
+    /// Returns the path of the offset table.
     pub fn offset_table_path(&self) -> PathBuf {
         private_dir(&self.root).join(OFFSET_TABLE)
     }
 
+    /// Returns the path of the key index's catalogue.
     pub fn catalogue_path(&self) -> PathBuf {
         private_dir(&self.root).join(CATALOGUE)
     }
 
+    /// Returns the directory of the key index.
     pub fn keys_dir(&self) -> PathBuf {
         self.root.join(KEYS)
     }

@@ -26,7 +26,9 @@ impl Queues {
     #[must_use]
     pub fn deletions(&self) -> BTreeMap<(String, u32), u64> {
         let deleted = self.iter().filter(|queue| queue.deleted_below() > 0);
-        deleted.map(|own| ((own.topic().to_owned(), own.id()), own.deleted_below())).collect()
+        deleted
+            .map(|queue| ((queue.topic().to_owned(), queue.id()), queue.deleted_below()))
+            .collect()
     }
 
     /// Sets [`ConsumeQueue::deleted_below`] of the given queues.

@@ -98,6 +98,7 @@ impl ConsumeQueue {
     fn fill_reserved(&self, filler: IndexEntry) -> bool {
         let mut state = self.state.0.lock();
         let end = self.reserved_end().get();
+        assert!(end > 0, "a queue that lacks an entry has an offset");
         if self.is_empty(&state) && state.first == end {
             state.first = end - 1;
             self.written.store(end - 1, Ordering::Release);

@@ -91,7 +91,6 @@
 //! - **Steps.** The caller decides where the [steps](background::Step) run: on
 //!   [`Workers`](background::Workers), together with steps of its own, or in its own loop.
 #![deny(unsafe_code)]
-#![allow(missing_docs)]
 
 pub mod append;
 pub mod background;

@@ -147,7 +147,7 @@ impl Engine {
     ///
     /// # Errors
     /// An error of flushing, indexing or writing a checkpoint. The segments must be kept then.
-    pub fn persist_below(&self, start: Position) -> Result<()> {
+    pub(crate) fn persist_below(&self, start: Position) -> Result<()> {
         assert!(start <= self.log.appended(), "the start of the log never passes its end");
         self.log.flush_to(start)?;
         self.sync_last_name()?;
@@ -166,7 +166,7 @@ impl Engine {
     ///
     /// # Errors
     /// An error of flushing, indexing or writing the offsets. The log is unchanged then.
-    pub fn remove_without_checkpoint(&self, start: Position) -> Result<Vec<Arc<Segment>>> {
+    pub(crate) fn remove_without_checkpoint(&self, start: Position) -> Result<Vec<Arc<Segment>>> {
         // A concurrent checkpoint would erase these offsets after writing an older offset table.
         let mut floors = self.checkpoints.floors.lock();
         let queues = self.queues.ends();
@@ -226,7 +226,7 @@ impl Engine {
     ///
     /// # Errors
     /// An error of the disk.
-    pub fn sync_last_name(&self) -> Result<()> {
+    pub(crate) fn sync_last_name(&self) -> Result<()> {
         self.log.snapshot().last().map_or(Ok(()), |last| last.sync_name())
     }
 }

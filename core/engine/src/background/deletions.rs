@@ -59,7 +59,7 @@ impl Engine {
 
     /// Loads the deletions of a store that is being opened, and limits them to the ends of the
     /// queues before anything is appended.
-    pub fn recover_deletions(&self) -> Result<()> {
+    pub(crate) fn recover_deletions(&self) -> Result<()> {
         let exists = self.load_deletions(&mut None)?;
         if !exists || self.options.read_only || self.log.no_appends.is_some() {
             return Ok(());
@@ -71,7 +71,7 @@ impl Engine {
 
     /// Loads the deletions unless the file still has the content `known`, which this updates.
     /// Returns true if they have changed.
-    pub fn load_deletions(&self, known: &mut Option<Vec<u8>>) -> Result<bool> {
+    pub(crate) fn load_deletions(&self, known: &mut Option<Vec<u8>>) -> Result<bool> {
         let path = self.deletions_path();
         let bytes = self.disk.read(&path)?.filter(|bytes| known.as_ref() != Some(bytes));
         let Some(bytes) = bytes else { return Ok(false) };

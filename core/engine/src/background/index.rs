@@ -90,7 +90,7 @@ impl Engine {
     }
 
     /// Adds the keys that the index step has deferred, so that lookups need not read the log.
-    pub fn add_deferred_keys(&self) {
+    pub(crate) fn add_deferred_keys(&self) {
         if self.key_lag() > 0
             && self.defers_keys()
             && let Err(error) = self.wait_keys_indexed()

@@ -24,7 +24,7 @@ impl Engine {
     }
 
     /// Notifies all waiters whose condition is met.
-    pub fn notify_waiters(&self) {
+    pub(crate) fn notify_waiters(&self) {
         self.waiting.notify(|condition| self.raise_if_met(condition));
     }
 
@@ -42,13 +42,13 @@ impl Engine {
     }
 
     /// Rearms `waiter`, which then waits for anything newer than what exists now.
-    pub fn rearm_waiter(&self, waiter: &Waiter<WaitCondition>) {
+    pub(crate) fn rearm_waiter(&self, waiter: &Waiter<WaitCondition>) {
         self.waiting.rearm(waiter, |condition| condition.mark_seen(&self.log, &self.queues));
         self.check_waiter(waiter);
     }
 
     /// Sets the descriptor of a condition, unless it has one.
-    pub fn set_event(&self, condition: &WaitCondition, event: &Arc<EventFd>) {
+    pub(crate) fn set_event(&self, condition: &WaitCondition, event: &Arc<EventFd>) {
         if condition.set_event(event) && (self.is_met(condition) || self.is_closed()) {
             event.raise();
         }

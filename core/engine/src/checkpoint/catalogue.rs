@@ -14,7 +14,7 @@ const FILE_BYTES: usize = 28;
 
 /// Encodes the catalogue (`FORMAT.md`, section 10).
 #[must_use]
-pub fn encode_catalogue(catalogue: &Catalogue) -> Vec<u8> {
+pub(crate) fn encode_catalogue(catalogue: &Catalogue) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.extend_from_slice(&catalogue.position.get().to_be_bytes());
     out.extend_from_slice(&catalogue.shape.slots.to_be_bytes());

@@ -32,7 +32,7 @@ pub struct Floors {
 
 impl Floors {
     /// Opens the file at `path`. If it does not exist, it is created, unless the disk is full.
-    pub fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self> {
+    pub(crate) fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self> {
         let page = disk.read(&path)?.unwrap_or_default();
         let half = page.len() / 2;
         let [first, second] = halves(&page);
@@ -57,7 +57,7 @@ impl Floors {
     /// Makes sure that the file contains `ends`, which were assigned below `position`, and has
     /// space for a table of twice `len` bytes. May discard all other offsets. Requires: the log is
     /// durable up to `position`, and `ends` are all offsets that it does not show.
-    pub fn keep(
+    pub(crate) fn keep(
         &mut self,
         disk: &dyn Disk,
         position: Position,
@@ -79,7 +79,7 @@ impl Floors {
     /// # Errors
     /// `Full` if the table is longer than the allocated space and the disk is full. The previous
     /// tables remain valid.
-    pub fn write(&mut self, disk: &dyn Disk, offset_table: &OffsetTable) -> Result<()> {
+    pub(crate) fn write(&mut self, disk: &dyn Disk, offset_table: &OffsetTable) -> Result<()> {
         let content = encode(offset_table);
         self.kept = None;
         if content.len() > self.half {

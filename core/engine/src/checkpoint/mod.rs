@@ -9,7 +9,8 @@ mod offset_table;
 mod rocketmq;
 mod state;
 
-pub use catalogue::{decode_catalogue, encode_catalogue};
+pub use catalogue::decode_catalogue;
+pub(crate) use catalogue::encode_catalogue;
 pub use floors::Floors;
 pub use offset_table::OffsetTable;
 pub use rocketmq::RocketmqCheckpoint;

@@ -31,14 +31,14 @@ pub struct OffsetTable {
 impl OffsetTable {
     /// Creates a table that only contains offsets. They were assigned below `position`.
     #[must_use]
-    pub fn of_ends(position: Position, ends: &NextOffsets) -> Self {
+    pub(crate) fn of_ends(position: Position, ends: &NextOffsets) -> Self {
         let queues = ends.iter().map(|(key, &end)| (key.clone(), Bounds { min: end, max: end }));
         Self { position, last: None, queues: queues.collect(), times: Times::default() }
     }
 
     /// Returns true if no queue of `ends` ends earlier in this table.
     #[must_use]
-    pub fn covers(&self, ends: &NextOffsets) -> bool {
+    pub(crate) fn covers(&self, ends: &NextOffsets) -> bool {
         ends.iter().all(|(key, end)| self.queues.get(key).is_some_and(|bounds| bounds.max >= *end))
     }
 

@@ -34,7 +34,7 @@ pub struct RocketmqCheckpoint {
 
 impl RocketmqCheckpoint {
     /// Reads the file in `root`. Missing and invalid values are 0.
-    pub fn read(disk: &dyn Disk, root: &Path) -> Result<Self> {
+    pub(crate) fn read(disk: &dyn Disk, root: &Path) -> Result<Self> {
         Ok(Self::decode(&disk.read(&root.join(CHECKPOINT))?.unwrap_or_default()))
     }
 
@@ -57,7 +57,7 @@ impl RocketmqCheckpoint {
     ///
     /// Without `index_ms`, the previous value is kept. Fields that spanlog does not use are never
     /// changed. After an error, the file is unchanged.
-    pub fn write(
+    pub(crate) fn write(
         disk: &dyn Disk,
         root: &Path,
         last: Option<(Position, i64)>,

@@ -25,7 +25,7 @@ pub struct Checkpoints {
 impl Checkpoints {
     /// Creates the state of an open store. `floors` is `None` if it is read-only.
     #[must_use]
-    pub fn new(floors: Option<Floors>, built_with_gaps: bool) -> Self {
+    pub(crate) fn new(floors: Option<Floors>, built_with_gaps: bool) -> Self {
         Self { floors: Mutex::new(floors), offset_table: AtomicU64::new(0), built_with_gaps }
     }
 }

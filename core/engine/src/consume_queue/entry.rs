@@ -27,7 +27,7 @@ pub struct IndexEntry {
 impl IndexEntry {
     /// The filler that RocketMQ writes before the first entry of a queue that starts in the middle
     /// of a file.
-    pub const FILLER: Self =
+    pub(crate) const FILLER: Self =
         Self { position: Position::ZERO, size: i32::MAX.unsigned_abs(), tag_code: 0 };
 
     /// Returns the index entry of a record. `levels` are the delay levels.
@@ -52,7 +52,7 @@ impl IndexEntry {
     /// delivery times, RocketMQ would deliver the repeated message early. It skips no other entries
     /// there, so [`Self::FILLER`] is used.
     #[must_use]
-    pub fn filler_before(next: Self, segment_len: u64) -> Self {
+    pub(crate) fn filler_before(next: Self, segment_len: u64) -> Self {
         let segment = next.position.get() / segment_len * segment_len;
         match segment.checked_sub(1) {
             Some(last) => Self { position: Position::new(last), size: 2, tag_code: GAP_TAG },
@@ -86,7 +86,7 @@ impl IndexEntry {
 
     /// Encodes the entry.
     #[must_use]
-    pub fn encode(self) -> [u8; INDEX_ENTRY_BYTES as usize] {
+    pub(crate) fn encode(self) -> [u8; INDEX_ENTRY_BYTES as usize] {
         let mut out = [0; INDEX_ENTRY_BYTES as usize];
         bytes::put(&mut out, 0, &self.position.get().to_be_bytes());
         bytes::put(&mut out, 8, &self.size.to_be_bytes());

@@ -34,22 +34,22 @@ pub struct EntryFiles {
 
 /// Storage parameters of the consume queues.
 #[derive(Clone, Debug)]
-pub struct QueueStorage {
+pub(crate) struct QueueStorage {
     /// The disk.
-    pub disk: Arc<dyn Disk>,
+    pub(crate) disk: Arc<dyn Disk>,
     /// The store's budget for mappings.
-    pub budget: Arc<Budget>,
+    pub(crate) budget: Arc<Budget>,
     /// Length of every queue file in bytes, a multiple of 20.
-    pub file_len: u64,
+    pub(crate) file_len: u64,
     /// Length of the log's segments in bytes.
-    pub segment_len: u64,
+    pub(crate) segment_len: u64,
     /// Whether files may be written.
-    pub access: Access,
+    pub(crate) access: Access,
 }
 
 /// A mapped file, for callers that read single entries.
 #[derive(Debug)]
-pub struct EntryFile {
+pub(crate) struct EntryFile {
     segment: Arc<Segment>,
     map: Arc<Map>,
 }

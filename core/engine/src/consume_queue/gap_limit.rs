@@ -39,7 +39,7 @@ impl Default for GapLimit {
 
 impl GapLimit {
     /// No limit, for records that this process appended.
-    pub const UNLIMITED: Self = Self { remaining: u64::MAX, end: None };
+    pub(crate) const UNLIMITED: Self = Self { remaining: u64::MAX, end: None };
 
     /// Adds the record at `start..end`. Raises the limit by the number of messages that fit between
     /// the end of the previous record and `end`.

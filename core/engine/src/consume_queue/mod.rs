@@ -17,9 +17,12 @@ mod tests;
 mod times;
 
 pub use entry::{INDEX_ENTRY_BYTES, IndexEntry};
-pub use files::{EntryFile, EntryFiles, QueueStorage};
+pub use files::EntryFiles;
+pub(crate) use files::{EntryFile, QueueStorage};
 pub use gap_limit::GapLimit;
 pub use queue::{Bounds, ConsumeQueue};
-pub use queues::{Queues, is_valid_queue, needs_rebuild};
+pub(crate) use queues::is_valid_queue;
+pub use queues::{Queues, needs_rebuild};
 pub use tags::TagFilter;
-pub use times::{TimeRun, Times};
+pub(crate) use times::TimeRun;
+pub use times::Times;

@@ -101,7 +101,7 @@ impl ConsumeQueue {
 
     /// Returns the queue's number within the store. It is stable while the store is open.
     #[must_use]
-    pub fn number(&self) -> u32 {
+    pub(crate) fn number(&self) -> u32 {
         self.number
     }
 
@@ -402,7 +402,7 @@ impl ConsumeQueue {
 
     /// Like [`ConsumeQueue::visit`], but skips entries whose message cannot have one of the tag
     /// codes `codes`. In RocketMQ's delay topic, tag codes are times, and no entry is skipped.
-    pub fn visit_tagged(
+    pub(crate) fn visit_tagged(
         &self,
         from: QueueOffset,
         to: QueueOffset,
@@ -484,7 +484,7 @@ impl ConsumeQueue {
 
     /// Returns the entry at `offset` if it is in a file. `file` caches the file that was used last,
     /// for callers that read many single entries.
-    pub fn entry_in(
+    pub(crate) fn entry_in(
         &self,
         file: &mut Option<EntryFile>,
         offset: u64,
@@ -497,7 +497,7 @@ impl ConsumeQueue {
     }
 
     /// Returns the first entry of `from..to` that is not a filler, with its offset.
-    pub fn next_entry(&self, mut from: u64, to: u64) -> Result<Option<(u64, IndexEntry)>> {
+    pub(crate) fn next_entry(&self, mut from: u64, to: u64) -> Result<Option<(u64, IndexEntry)>> {
         let mut step = 1;
         let mut found = None;
         while from < to && found.is_none() {

@@ -71,7 +71,7 @@ pub struct Queues {
 
 /// Returns true if a saved queue is valid. Topics are used as directory names.
 #[must_use]
-pub fn is_valid_queue(topic: &str, id: u32, bounds: Bounds) -> bool {
+pub(crate) fn is_valid_queue(topic: &str, id: u32, bounds: Bounds) -> bool {
     is_directory_name(topic.as_bytes())
         && id <= i32::MAX.unsigned_abs()
         && bounds.min <= bounds.max
@@ -87,7 +87,7 @@ pub fn needs_rebuild(error: &Error) -> bool {
 impl Queues {
     /// Creates an empty set of queues. Their files are below `dir`.
     #[must_use]
-    pub fn new(dir: &Path, storage: QueueStorage) -> Self {
+    pub(crate) fn new(dir: &Path, storage: QueueStorage) -> Self {
         Self {
             dir: dir.to_owned(),
             batch_dir: PathBuf::new(),
@@ -111,7 +111,11 @@ impl Queues {
     /// entries. RocketMQ refuses to start if a topic has both kinds of queues in its own
     /// directories.
     #[must_use]
-    pub fn with_batch_topics(mut self, batch_topics: BTreeSet<String>, batch_dir: PathBuf) -> Self {
+    pub(crate) fn with_batch_topics(
+        mut self,
+        batch_topics: BTreeSet<String>,
+        batch_dir: PathBuf,
+    ) -> Self {
         self.batch_dir = batch_dir;
         self.batch_topics = batch_topics;
         self
@@ -119,7 +123,7 @@ impl Queues {
 
     /// Sets the delay levels.
     #[must_use]
-    pub fn with_delay_levels(self, delay_levels: Vec<Duration>) -> Self {
+    pub(crate) fn with_delay_levels(self, delay_levels: Vec<Duration>) -> Self {
         Self { delay_levels, ..self }
     }
 
@@ -131,7 +135,7 @@ impl Queues {
     }
 
     /// Locks the store times of the applied records.
-    pub fn times(&self) -> MutexGuard<'_, Times> {
+    pub(crate) fn times(&self) -> MutexGuard<'_, Times> {
         self.times.lock()
     }
 
@@ -180,7 +184,7 @@ impl Queues {
 
     /// Returns the number of queues.
     #[must_use]
-    pub fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         *self.count.lock()
     }
 
@@ -194,7 +198,7 @@ impl Queues {
     /// Returns the queue, and creates it if it does not exist. Files are created with the first
     /// entry.
     #[must_use]
-    pub fn find_or_create(&self, topic: &str, id: u32) -> &Arc<ConsumeQueue> {
+    pub(crate) fn find_or_create(&self, topic: &str, id: u32) -> &Arc<ConsumeQueue> {
         let make = || ConsumeQueue::empty(topic, id, &self.storage, self.queue_dir(topic, id));
         self.find_or_add(topic, id, make)
     }
@@ -210,7 +214,7 @@ impl Queues {
 
     /// Returns all queues, indexed by [`ConsumeQueue::number`].
     #[must_use]
-    pub fn by_number(&self) -> Vec<Option<Arc<ConsumeQueue>>> {
+    pub(crate) fn by_number(&self) -> Vec<Option<Arc<ConsumeQueue>>> {
         let mut numbered = Vec::new();
         for queue in self.iter() {
             let at = queue.number() as usize;
@@ -223,7 +227,7 @@ impl Queues {
 
     /// Adds the entries of consecutive messages, starting at offset `first`. They become visible
     /// with [`Queues::publish`].
-    pub fn add(&self, queue: &Arc<ConsumeQueue>, first: u64, entries: &[IndexEntry]) {
+    pub(crate) fn add(&self, queue: &Arc<ConsumeQueue>, first: u64, entries: &[IndexEntry]) {
         if queue.add(first, entries, true, &mut GapLimit::UNLIMITED.clone()) {
             self.unpublished.lock().push(Arc::clone(queue));
         }
@@ -239,7 +243,7 @@ impl Queues {
 
     /// Adds the store time and the index entry of a record. The entry becomes visible with
     /// [`Queues::publish`].
-    pub fn apply(&self, view: &MessageView<'_>) {
+    pub(crate) fn apply(&self, view: &MessageView<'_>) {
         let position = Position::new(view.position());
         let end = position + u64::from(view.size());
         self.times().add(std::iter::once((position, end, view.store_ms())));
@@ -260,12 +264,12 @@ impl Queues {
     ///
     /// If the files of a queue cannot be written, its entries are read from memory until
     /// [`Queues::retry`] succeeds. Other queues are not affected.
-    pub fn publish(&self) {
+    pub(crate) fn publish(&self) {
         self.publish_all(false);
     }
 
     /// Like [`Queues::publish`], but also retries queues whose files could not be written.
-    pub fn retry(&self) {
+    pub(crate) fn retry(&self) {
         self.publish_all(true);
     }
 
@@ -283,13 +287,13 @@ impl Queues {
 
     /// Returns the number of queues that the next [`Queues::publish`] processes.
     #[must_use]
-    pub fn unpublished(&self) -> usize {
+    pub(crate) fn unpublished(&self) -> usize {
         self.unpublished.lock().len()
     }
 
     /// Returns true if a file has become inaccessible. The next open has to rebuild the queues.
     #[must_use]
-    pub fn has_lost_file(&self) -> bool {
+    pub(crate) fn has_lost_file(&self) -> bool {
         self.has_lost_file.load(Ordering::Acquire)
     }
 
@@ -298,7 +302,7 @@ impl Queues {
     /// # Errors
     /// `Poisoned` if an earlier flush of a file failed. Such a file must not be flushed again: the
     /// entries are rebuilt when the store is reopened.
-    pub fn sync(&self) -> Result<()> {
+    pub(crate) fn sync(&self) -> Result<()> {
         if self.failed.load(Ordering::Acquire) {
             let text = "an earlier flush of the consume queues failed: reopen the store";
             return Err(Error::new(ErrorKind::Poisoned, text).at(&self.dir));
@@ -341,7 +345,7 @@ impl Queues {
 
     /// Returns the number of queues that [`Queues::sync`] would flush.
     #[must_use]
-    pub fn unsynced(&self) -> usize {
+    pub(crate) fn unsynced(&self) -> usize {
         self.unsynced.lock().len()
     }
 
@@ -374,7 +378,7 @@ impl Queues {
 
     /// Like [`Queues::bounds`], but as if all messages so far were deleted.
     #[must_use]
-    pub fn ends(&self) -> BTreeMap<(String, u32), Bounds> {
+    pub(crate) fn ends(&self) -> BTreeMap<(String, u32), Bounds> {
         self.each_bounds(|queue| {
             let next = QueueOffset::new(queue.next());
             Bounds { min: next, max: next }
@@ -392,7 +396,11 @@ impl Queues {
     /// # Errors
     /// An error for which [`needs_rebuild`] is true if the files of a queue do not contain its
     /// entries or are inaccessible. No queue is open then.
-    pub fn resume(&self, known: &BTreeMap<(String, u32), Bounds>, start: Position) -> Result<()> {
+    pub(crate) fn resume(
+        &self,
+        known: &BTreeMap<(String, u32), Bounds>,
+        start: Position,
+    ) -> Result<()> {
         let open = |((topic, id), bounds): (&(String, u32), &Bounds)| {
             self.open_durable(topic, *id, *bounds, start)
         };
@@ -432,13 +440,13 @@ impl Queues {
 
     /// Opens the queues on disk that are not open yet, with their entries that point below `start`.
     /// The log is replayed from there. A queue with corrupt files is rebuilt.
-    pub fn resume_below(&self, start: Position) -> Result<()> {
+    pub(crate) fn resume_below(&self, start: Position) -> Result<()> {
         self.open_found(&|topic, id, files| expired_part(topic, id, files, start))
     }
 
     /// Opens the queues on disk that are not in the offset table. They were created after it, so
     /// all their messages are replayed, and none of their entries are known to be durable.
-    pub fn resume_unlisted(&self) -> Result<()> {
+    pub(crate) fn resume_unlisted(&self) -> Result<()> {
         let bounds = Bounds { min: QueueOffset::ZERO, max: QueueOffset::ZERO };
         self.open_found(&|topic, id, files| Ok(ConsumeQueue::new(topic, id, files, bounds)))
     }
@@ -484,13 +492,13 @@ impl Queues {
     }
 
     /// Raises the minimum offsets to the first messages at or after `start`. Deletes no files.
-    pub fn raise_min(&self, start: Position) -> Result<()> {
+    pub(crate) fn raise_min(&self, start: Position) -> Result<()> {
         self.all().iter().try_for_each(|queue| self.isolate_unreadable(queue.raise_min(start)))
     }
 
     /// Raises the minimum offsets to the first messages at or after `start`, and deletes the files
     /// wholly below them. Returns the number of deleted files.
-    pub fn remove_before(&self, start: Position) -> Result<usize> {
+    pub(crate) fn remove_before(&self, start: Position) -> Result<usize> {
         let mut removed = 0;
         self.times().remove_before(start);
         for queue in self.all() {
@@ -511,19 +519,19 @@ impl Queues {
     }
 
     /// Evicts entries from memory that the writer's files contain. Used by read-only stores.
-    pub fn evict_persisted(&self) -> Result<()> {
+    pub(crate) fn evict_persisted(&self) -> Result<()> {
         self.iter().try_for_each(|queue| queue.evict_persisted())
     }
 
     /// Raises the minimum offsets after the writer has moved the start of the log, and closes files
     /// that it has deleted. Used by read-only stores.
-    pub fn refresh(&self, start: Position) -> Result<()> {
+    pub(crate) fn refresh(&self, start: Position) -> Result<()> {
         self.iter().try_for_each(|queue| queue.refresh(start))
     }
 
     /// Discards the messages of all queues. The next message of each queue may have any offset.
     /// Used by read-only stores.
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.iter().for_each(|queue| queue.reset());
     }
 

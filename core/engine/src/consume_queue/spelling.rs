@@ -12,7 +12,7 @@ use crate::error::{Error, ErrorKind, Result};
 
 impl Queues {
     /// Enables [`Queues::claim`] if the file system of the store's `root` is case-insensitive.
-    pub fn detect_case(&mut self, disk: &dyn Disk, root: &Path) -> Result<()> {
+    pub(crate) fn detect_case(&mut self, disk: &dyn Disk, root: &Path) -> Result<()> {
         let Some(upper) = disk.stat(&root.join("LOCK"))? else { return Ok(()) };
         if disk.stat(&root.join("lock"))?.is_none_or(|lower| lower.inode != upper.inode) {
             return Ok(());
@@ -36,7 +36,7 @@ impl Queues {
     }
 
     /// Calls [`Queues::claim`] for the topics of all queues.
-    pub fn claim_all(&self) -> Result<()> {
+    pub(crate) fn claim_all(&self) -> Result<()> {
         self.iter().try_for_each(|queue| self.claim(queue.topic()))
     }
 

@@ -32,13 +32,13 @@ pub struct TimeRun {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Times {
     /// Records below this position are covered.
-    pub end: Position,
+    pub(crate) end: Position,
     /// The latest store time of these records, in milliseconds.
     pub high_ms: i64,
     /// The runs in log order. They never touch each other.
     pub runs: Vec<TimeRun>,
     /// The last jump of the clock that cleaning has noticed.
-    pub jump: Option<ClockJump>,
+    pub(crate) jump: Option<ClockJump>,
     /// Positions at which the latest store time increased, in log order, each with that time. A
     /// lookup by time searches between two of them.
     ///
@@ -58,19 +58,19 @@ impl Default for Times {
 impl Times {
     /// Restores saved store times.
     #[must_use]
-    pub fn new(end: Position, high_ms: i64, runs: Vec<TimeRun>) -> Self {
+    pub(crate) fn new(end: Position, high_ms: i64, runs: Vec<TimeRun>) -> Self {
         Self { end, high_ms, runs, jump: None, steps: Vec::new(), min_distance: 0 }
     }
 
     /// Returns a copy of the part that is saved.
     #[must_use]
-    pub fn saved(&self) -> Self {
+    pub(crate) fn saved(&self) -> Self {
         Self { jump: self.jump, ..Self::new(self.end, self.high_ms, self.runs.clone()) }
     }
 
     /// Adds records in log order: start, end and store time of each. Those below [`Times::end`] are
     /// ignored.
-    pub fn add(&mut self, records: impl Iterator<Item = (Position, Position, i64)>) {
+    pub(crate) fn add(&mut self, records: impl Iterator<Item = (Position, Position, i64)>) {
         for (position, end, store_ms) in records {
             debug_assert!(position < end, "a record ends after its start");
             if position < self.end {
@@ -106,7 +106,7 @@ impl Times {
     /// Returns two positions between which the latest store time reached `time_ms`: after the first
     /// one, and at or before the second one. A position is `None` if it was not observed.
     #[must_use]
-    pub fn around(&self, time_ms: i64) -> (Option<Position>, Option<Position>) {
+    pub(crate) fn around(&self, time_ms: i64) -> (Option<Position>, Option<Position>) {
         let reached = self.steps.partition_point(|(_, high_ms)| *high_ms < time_ms);
         let at = |number: usize| self.steps.get(number).map(|(position, _)| *position);
         (reached.checked_sub(1).and_then(at), at(reached))
@@ -140,7 +140,7 @@ impl Times {
     }
 
     /// Removes runs and steps below `start`, the start of the log.
-    pub fn remove_before(&mut self, start: Position) {
+    pub(crate) fn remove_before(&mut self, start: Position) {
         self.runs.retain(|run| run.end > start);
         self.steps.retain(|(position, _)| *position >= start);
     }
@@ -148,7 +148,7 @@ impl Times {
     /// Returns the latest store time, up to `now_ms`, that precedes a run in `range`. The records
     /// of the run have earlier times although they were stored later.
     #[must_use]
-    pub fn high_before(&self, range: Range<Position>, now_ms: i64) -> Option<i64> {
+    pub(crate) fn high_before(&self, range: Range<Position>, now_ms: i64) -> Option<i64> {
         let overlaps = |run: &&TimeRun| run.start < range.end && range.start < run.end;
         let runs = self.runs.iter().filter(overlaps);
         runs.map(|run| run.high_ms).filter(|&high_ms| high_ms <= now_ms).max()
@@ -156,7 +156,7 @@ impl Times {
 
     /// Returns the run that contains `position`.
     #[must_use]
-    pub fn run_at(&self, position: Position) -> Option<&TimeRun> {
+    pub(crate) fn run_at(&self, position: Position) -> Option<&TimeRun> {
         let after = self.runs.partition_point(|run| run.start <= position);
         self.runs.get(after.checked_sub(1)?).filter(|run| position < run.end)
     }

@@ -35,7 +35,7 @@ pub struct Indexer {
 impl Indexer {
     /// Continues at `indexed`. `last` is the last record below it.
     #[must_use]
-    pub fn new(indexed: Position, last: Option<(Position, i64)>) -> Self {
+    pub(crate) fn new(indexed: Position, last: Option<(Position, i64)>) -> Self {
         Self {
             indexed: Watermark::new(indexed),
             last: Mutex::new(last),
@@ -59,7 +59,7 @@ impl Indexer {
     /// it.
     ///
     /// Requires: no other thread indexes.
-    pub fn publish(&self, position: Position, last: Option<(Position, i64)>) {
+    pub(crate) fn publish(&self, position: Position, last: Option<(Position, i64)>) {
         debug_assert!(last.is_none_or(|(begin, _)| begin < position), "the last record is indexed");
         let mut current = self.last.lock();
         *current = last.or(*current);

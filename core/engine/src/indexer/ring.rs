@@ -26,27 +26,27 @@ const NO_QUEUE: u32 = u32::MAX;
 
 /// Metadata of an appended record that is not indexed yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecordInfo {
+pub(crate) struct RecordInfo {
     /// Position of its first byte.
-    pub position: Position,
+    pub(crate) position: Position,
     /// Its length in bytes.
-    pub size: u32,
+    pub(crate) size: u32,
     /// The store-wide number of its queue; `None` for a record without an index entry.
-    pub queue: Option<u32>,
+    pub(crate) queue: Option<u32>,
     /// Its queue offset.
-    pub offset: u64,
+    pub(crate) offset: u64,
     /// Its tag code.
-    pub tag_code: i64,
+    pub(crate) tag_code: i64,
     /// Its store time in milliseconds.
-    pub store_ms: i64,
+    pub(crate) store_ms: i64,
     /// Number of its hashes.
-    pub hashes: u32,
+    pub(crate) hashes: u32,
 }
 
 impl RecordInfo {
     /// Returns the position after the record.
     #[must_use]
-    pub fn end(&self) -> Position {
+    pub(crate) fn end(&self) -> Position {
         self.position + u64::from(self.size)
     }
 }
@@ -55,7 +55,7 @@ impl RecordInfo {
 /// at a time, with the append lock held, and one thread takes at a time. Neither ever waits for the
 /// other.
 #[derive(Debug)]
-pub struct RecordRing<const WORDS: usize = MAX_WORDS> {
+pub(crate) struct RecordRing<const WORDS: usize = MAX_WORDS> {
     /// Each record as numbers, followed by its hashes. They need no memory ordering of their own:
     /// the counters publish them. Allocated with the first record: a read-only store never needs
     /// it.
@@ -79,7 +79,7 @@ impl<const WORDS: usize> RecordRing<WORDS> {
     /// them if there is not enough room.
     ///
     /// Requires: the append lock is held.
-    pub fn add(&self, records: impl ExactSizeIterator<Item = RecordInfo>, hashes: &[u32]) {
+    pub(crate) fn add(&self, records: impl ExactSizeIterator<Item = RecordInfo>, hashes: &[u32]) {
         let mut at = self.added.0.load(Ordering::Relaxed);
         let len = records.len() * RECORD_WORDS + hashes.len();
         if at + len as u64 - self.taken.0.load(Ordering::Acquire) > WORDS as u64 {
@@ -102,7 +102,7 @@ impl<const WORDS: usize> RecordRing<WORDS> {
 
     /// Returns how many batches of other work the index step may do before it takes records again:
     /// none while the ring is close to full.
-    pub fn spare_batches(&self) -> usize {
+    pub(crate) fn spare_batches(&self) -> usize {
         let added = self.added.0.load(Ordering::Relaxed);
         let waiting = added.saturating_sub(self.taken.0.load(Ordering::Relaxed));
         if waiting < WORDS as u64 * 3 / 4 { 2 } else { 0 }
@@ -110,7 +110,7 @@ impl<const WORDS: usize> RecordRing<WORDS> {
 
     /// Moves waiting records into `records`, at most as many as one step can use, and the hashes of
     /// their keys into `hashes`.
-    pub fn take(&self, records: &mut Vec<RecordInfo>, hashes: &mut Vec<u32>) {
+    pub(crate) fn take(&self, records: &mut Vec<RecordInfo>, hashes: &mut Vec<u32>) {
         let Some(words) = self.words.get() else { return };
         let word = |at| words[index::<WORDS>(at)].load(Ordering::Relaxed);
         let mut at = self.taken.0.load(Ordering::Relaxed);

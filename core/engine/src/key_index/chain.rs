@@ -11,7 +11,7 @@ use crate::key_index::file::{IndexFile, SLOT_BYTES};
 /// Follows the chain of a slot. Each step leads to an entry with a lower number, so the chain
 /// always ends, even in a corrupt file.
 #[derive(Debug)]
-pub struct KeyChain {
+pub(crate) struct KeyChain {
     file: Arc<IndexFile>,
     map: Arc<Map>,
     hash: u32,
@@ -50,7 +50,7 @@ impl KeyChain {
     ///
     /// # Errors
     /// `Corrupt` if an entry is invalid.
-    pub fn next(&mut self) -> Result<Option<Position>> {
+    pub(crate) fn next(&mut self) -> Result<Option<Position>> {
         while self.next != 0 {
             let number = self.next;
             let entry = self.file.entry(&self.map, number)?;
@@ -76,7 +76,7 @@ impl KeyChain {
 
     /// Returns the error for an entry that points to a record without its key.
     #[must_use]
-    pub fn mismatch_error(&self, position: Position) -> Error {
+    pub(crate) fn mismatch_error(&self, position: Position) -> Error {
         let text = format!("an entry points to {position}, where no record has its key");
         self.file.corrupt(self.file.shape.slot_at(self.file.shape.slot_of(self.hash)), &text)
     }

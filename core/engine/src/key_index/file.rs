@@ -42,11 +42,11 @@ pub struct Shape {
 
 impl Shape {
     /// RocketMQ's defaults, for segments of 1 GiB.
-    pub const DEFAULT: Self = Self { slots: 5_000_000, entries: 20_000_000 };
+    pub(crate) const DEFAULT: Self = Self { slots: 5_000_000, entries: 20_000_000 };
 
     /// Returns the default shape scaled to segments of this length.
     #[must_use]
-    pub fn for_segments(segment_len: u64) -> Self {
+    pub(crate) fn for_segments(segment_len: u64) -> Self {
         let scaled = |whole: u32| {
             let scaled = (u64::from(whole) * segment_len) >> 30;
             u32::try_from(scaled.max(16)).expect("a segment is shorter than 2 GiB")
@@ -80,7 +80,7 @@ impl Shape {
     /// Returns how many bytes the disk may receive after entries were added through the mapping:
     /// all slots, and two huge pages of entries. It is 0 for a file of a few blocks.
     #[must_use]
-    pub fn dirty_bytes(self) -> u64 {
+    pub(crate) fn dirty_bytes(self) -> u64 {
         let dirty = self.file_len().min(self.slot_at(self.slots) + (4 << 20));
         if dirty <= 64 << 10 { 0 } else { dirty }
     }

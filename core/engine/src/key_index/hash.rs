@@ -50,7 +50,7 @@ impl KeyKind {
 
 /// Returns the common part of the hashes of all keys of a topic.
 #[must_use]
-pub fn hash_topic(topic: &str) -> i32 {
+pub(crate) fn hash_topic(topic: &str) -> i32 {
     extend_java_hash(extend_java_hash(0, topic), "#")
 }
 
@@ -71,7 +71,7 @@ fn magnitude(hash: i32) -> u32 {
 /// Appends the hashes of a message to `into`, in the order in which RocketMQ writes the entries.
 /// Returns their number. `topic_hash` is that of [`hash_topic`]. `unique_id` is used if the message
 /// has no unique ID of its own.
-pub fn hash_message(
+pub(crate) fn hash_message(
     topic_hash: i32,
     message: &Message<'_>,
     unique_id: &UniqueId,

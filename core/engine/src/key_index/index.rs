@@ -57,7 +57,7 @@ pub struct KeyIndex {
 
 /// Where to look for records with a key.
 #[derive(Debug)]
-pub enum Source {
+pub(crate) enum Source {
     /// The records in a range of the log.
     Log(Range<Position>),
     /// An index file.
@@ -67,7 +67,7 @@ pub enum Source {
 impl KeyIndex {
     /// Returns an index without files. Lookups read the log instead.
     #[must_use]
-    pub fn none(storage: KeyIndexStorage) -> Self {
+    pub(crate) fn none(storage: KeyIndexStorage) -> Self {
         Self::with(storage, Vec::new(), Position::new(u64::MAX), false)
     }
 
@@ -76,7 +76,7 @@ impl KeyIndex {
     ///
     /// Without a valid catalogue, a writable store rebuilds the index from `start` on. A read-only
     /// store then uses the files only if RocketMQ wrote them (`is_native` is false).
-    pub fn open(
+    pub(crate) fn open(
         mut storage: KeyIndexStorage,
         catalogue: Option<&Catalogue>,
         is_clean: bool,
@@ -165,32 +165,32 @@ impl KeyIndex {
 
     /// Returns true if the index continues from `catalogue` and is not being rebuilt.
     #[must_use]
-    pub fn continues_from(&self, catalogue: &Catalogue) -> bool {
+    pub(crate) fn continues_from(&self, catalogue: &Catalogue) -> bool {
         self.synced.load(Ordering::Relaxed) == catalogue.position.get()
     }
 
     /// Returns the shape of the files.
     #[must_use]
-    pub fn shape(&self) -> Shape {
+    pub(crate) fn shape(&self) -> Shape {
         self.storage.shape
     }
 
     /// Returns true if keys are added to the index.
     #[must_use]
-    pub fn is_writable(&self) -> bool {
+    pub(crate) fn is_writable(&self) -> bool {
         self.is_native && self.storage.access == Access::Write
     }
 
     /// Returns true if spanlog wrote the entries. An entry that does not match its record is then
     /// corrupt.
     #[must_use]
-    pub fn is_native(&self) -> bool {
+    pub(crate) fn is_native(&self) -> bool {
         self.is_native
     }
 
     /// Returns the position below which all records are in the index.
     #[must_use]
-    pub fn indexed(&self) -> Position {
+    pub(crate) fn indexed(&self) -> Position {
         Position::new(self.indexed.load(Ordering::Acquire))
     }
 
@@ -208,7 +208,7 @@ impl KeyIndex {
     ///
     /// RocketMQ before 5.4 writes no entries for tags, so tags are not looked up in its files.
     #[must_use]
-    pub fn sources(&self, range: Range<Position>, kind: KeyKind) -> Vec<Source> {
+    pub(crate) fn sources(&self, range: Range<Position>, kind: KeyKind) -> Vec<Source> {
         // Load `indexed` before the list: the records below it are in files that are already
         // listed.
         let indexed = self.indexed().max(range.start);
@@ -230,7 +230,7 @@ impl KeyIndex {
     ///
     /// # Errors
     /// `Corrupt` if the slot of the hash is invalid.
-    pub fn chain(file: &Arc<IndexFile>, hash: u32) -> Result<Option<KeyChain>> {
+    pub(crate) fn chain(file: &Arc<IndexFile>, hash: u32) -> Result<Option<KeyChain>> {
         match KeyChain::of(Arc::clone(file), hash) {
             Err(error) if matches!(error.kind(), ErrorKind::Gone | ErrorKind::Offline) => Ok(None),
             chain => chain.map(Some),
@@ -239,7 +239,7 @@ impl KeyIndex {
 
     /// Deletes the files wholly below `start`, the start of the log, except the last file. Returns
     /// their number.
-    pub fn remove_before(&self, start: Position) -> Result<usize> {
+    pub(crate) fn remove_before(&self, start: Position) -> Result<usize> {
         if !self.is_writable() {
             return Ok(0);
         }
@@ -262,7 +262,7 @@ impl KeyIndex {
     /// Returns the catalogue that may be written after [`KeyIndex::sync`]. Returns `None` if
     /// nothing was added, or so little that it can wait; with `at_once`, it does not wait.
     #[must_use]
-    pub fn begin_sync(&self, at_once: bool) -> Option<Catalogue> {
+    pub(crate) fn begin_sync(&self, at_once: bool) -> Option<Catalogue> {
         let indexed = self.indexed();
         let synced = self.synced.load(Ordering::Relaxed);
         let can_wait = !at_once && indexed.get().saturating_sub(synced) < SYNC_BYTES;
@@ -285,7 +285,7 @@ impl KeyIndex {
     ///
     /// After a failed flush, no more catalogues are written. When the store is reopened, the index
     /// continues from the last one.
-    pub fn sync(&self) -> Result<()> {
+    pub(crate) fn sync(&self) -> Result<()> {
         for file in self.files().iter().filter(|file| file.is_dirty.load(Ordering::Relaxed)) {
             // These two steps can be retried, but a failed flush cannot.
             match file.segment.sync_name().and_then(|()| file.segment.file()) {
@@ -309,7 +309,7 @@ impl KeyIndex {
 
     /// Discards all files because they are corrupt. The index is rebuilt from `start` on; in a
     /// read-only store it is not used any more. Requires: the catalogue on disk was deleted.
-    pub fn rebuild_from(&self, start: Position) {
+    pub(crate) fn rebuild_from(&self, start: Position) {
         if !self.is_writable() {
             self.is_corrupt.store(true, Ordering::Release);
             return;
@@ -324,18 +324,18 @@ impl KeyIndex {
     }
 
     /// Closes the file that entries are added to. Requires: no more entries are added.
-    pub fn close_files(&self) {
+    pub(crate) fn close_files(&self) {
         *self.active.lock() = None;
     }
 
     /// Stops writing catalogues because the index is incomplete. When the store is reopened, the
     /// index continues from the last catalogue.
-    pub fn mark_incomplete(&self) {
+    pub(crate) fn mark_incomplete(&self) {
         self.failed.store(true, Ordering::Release);
     }
 
     /// Records that `catalogue` was written.
-    pub fn set_synced(&self, catalogue: &Catalogue) {
+    pub(crate) fn set_synced(&self, catalogue: &Catalogue) {
         debug_assert!(catalogue.position <= self.indexed(), "a catalogue covers only added keys");
         self.synced.store(catalogue.position.get(), Ordering::Relaxed);
     }

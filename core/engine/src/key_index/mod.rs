@@ -19,8 +19,10 @@ mod writer;
 pub use file::{
     INDEX_HEADER_BYTES, IndexFile, IndexHeader, KeyEntry, KeyIndexStorage, Shape, Summary,
 };
-pub use hash::{KeyKind, hash_message, hash_record, hash_topic};
-pub use index::{Catalogue, KeyIndex, Source, index_files};
+pub use hash::{KeyKind, hash_record};
+pub(crate) use hash::{hash_message, hash_topic};
+pub use index::{Catalogue, index_files};
+pub(crate) use index::{KeyIndex, Source};
 pub use name::index_name;
 pub use scan::FileScan;
-pub use writer::KeyWriter;
+pub(crate) use writer::KeyWriter;

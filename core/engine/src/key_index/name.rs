@@ -26,7 +26,7 @@ pub fn index_name(number: u64) -> String {
 
 /// Returns the number in a name, or `None` if it is not the name of an index file.
 #[must_use]
-pub fn parse_index_name(name: &str) -> Option<u64> {
+pub(crate) fn parse_index_name(name: &str) -> Option<u64> {
     let is_valid = name.len() == NAME_DIGITS && name.bytes().all(|byte| byte.is_ascii_digit());
     name.parse().ok().filter(|_| is_valid)
 }

@@ -14,7 +14,7 @@ use crate::segment::Segment;
 
 /// Adds entries to the key index. It holds a lock, so there is only one at a time.
 #[derive(Debug)]
-pub struct KeyWriter<'a> {
+pub(crate) struct KeyWriter<'a> {
     index: &'a KeyIndex,
     active: MutexGuard<'a, Option<Active>>,
     is_sparing: bool,
@@ -22,7 +22,7 @@ pub struct KeyWriter<'a> {
 
 impl KeyIndex {
     /// Locks the index to add entries.
-    pub fn writer(&self) -> KeyWriter<'_> {
+    pub(crate) fn writer(&self) -> KeyWriter<'_> {
         debug_assert!(self.is_writable(), "keys are only added to a writable index");
         KeyWriter { index: self, active: self.active.lock(), is_sparing: false }
     }
@@ -32,7 +32,7 @@ impl KeyWriter<'_> {
     /// Sets whether entries are written by system calls, which change single blocks instead of huge
     /// pages. This is for few entries: it takes much longer.
     #[must_use]
-    pub fn sparing(self, is_sparing: bool) -> Self {
+    pub(crate) fn sparing(self, is_sparing: bool) -> Self {
         Self { is_sparing, ..self }
     }
 
@@ -40,7 +40,7 @@ impl KeyWriter<'_> {
     /// ignored.
     ///
     /// After an error, the call can be repeated. It skips the entries that were already added.
-    pub fn add(&mut self, position: Position, store_ms: i64, hashes: &[u32]) -> Result<()> {
+    pub(crate) fn add(&mut self, position: Position, store_ms: i64, hashes: &[u32]) -> Result<()> {
         if position < self.index.indexed() {
             return Ok(());
         }
@@ -57,7 +57,7 @@ impl KeyWriter<'_> {
 
     /// Prefetches the slots of these hashes. Does not block.
     #[inline]
-    pub fn prefetch(&self, hashes: &[u32]) {
+    pub(crate) fn prefetch(&self, hashes: &[u32]) {
         let Some(active) = &*self.active else { return };
         for &hash in hashes {
             let at = active.file.shape.slot_at(active.file.shape.slot_of(hash));
@@ -66,7 +66,7 @@ impl KeyWriter<'_> {
     }
 
     /// Sets the position below which all records are in the index.
-    pub fn advance(&mut self, to: Position) {
+    pub(crate) fn advance(&mut self, to: Position) {
         self.index.advance(to);
     }
 

@@ -19,7 +19,7 @@ use crate::record::MessageView;
 use crate::segment::{Segment, SegmentLocation};
 
 /// How often a store opened read-only polls the writer while a caller waits.
-pub const POLL_INTERVAL: Duration = Duration::from_millis(5);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Number of attempts to read files while the writer is changing them.
 const MAX_ATTEMPTS: u32 = 8;

@@ -15,7 +15,7 @@ impl Survey {
     /// Opens the key index as far as its catalogue is valid. The index step adds the rest.
     /// `is_table_valid` is true if the offset table matches a complete log, so that files derived
     /// from the log up to its position are valid.
-    pub fn keys(&self, is_table_valid: bool, start: Position) -> Result<KeyIndex> {
+    pub(crate) fn keys(&self, is_table_valid: bool, start: Position) -> Result<KeyIndex> {
         let access = if self.options.read_only { Access::Read } else { Access::Write };
         let path = self.catalogue_path();
         let found = self.disk.read(&path)?;
@@ -49,7 +49,7 @@ impl Survey {
     }
 
     /// Returns the options with the file lengths of the existing store.
-    pub fn options_in_effect(&self, index: Shape) -> Options {
+    pub(crate) fn options_in_effect(&self, index: Shape) -> Options {
         let registry = self.directories.registry();
         Options {
             segment_size: registry.segment_len,

@@ -18,7 +18,7 @@ impl Survey {
     ///
     /// # Errors
     /// `Offline` if segments are missing, unless the options allow it or they were abandoned.
-    pub fn expected_end(&self, end: Position) -> Result<Position> {
+    pub(crate) fn expected_end(&self, end: Position) -> Result<Position> {
         if self.options.on_damage == OnDamage::Truncate {
             return Ok(end);
         }
@@ -45,7 +45,7 @@ impl Survey {
 
     /// Returns why the store must not accept appends, if records may be missing at the end. This
     /// includes a last segment whose flush had failed: its valid copy may be offline.
-    pub fn why_no_appends(&self, expected: Position, report: &Recovery) -> Option<String> {
+    pub(crate) fn why_no_appends(&self, expected: Position, report: &Recovery) -> Option<String> {
         if self.end_of_lost(report.end).is_some() {
             return None;
         }
@@ -71,13 +71,13 @@ impl Survey {
     }
 
     /// Returns the position at which the log continues if it ends in an abandoned range.
-    pub fn end_of_lost(&self, end: Position) -> Option<Position> {
+    pub(crate) fn end_of_lost(&self, end: Position) -> Option<Position> {
         let lost = self.directories.registry().lost.last().map(|lost| Position::new(lost.end));
         lost.filter(|&lost| end < lost && self.directories.offline().is_empty())
     }
 
     /// Moves the end of the log to `base`, after an abandoned range.
-    pub fn continue_at(&self, base: Position, report: &mut Recovery) -> Result<()> {
+    pub(crate) fn continue_at(&self, base: Position, report: &mut Recovery) -> Result<()> {
         assert!(report.end < base, "no position is assigned twice");
         if let Some(last) = self.snapshot.last().filter(|last| last.covers(report.end)) {
             fill(self.disk.as_ref(), last, report.end - last.base()..last.len_bytes(), 0)?;
@@ -88,7 +88,7 @@ impl Survey {
     }
 
     /// Returns an error if the log ends in a read-only directory, where it cannot continue.
-    pub fn check_end(&self, end: Position) -> Result<()> {
+    pub(crate) fn check_end(&self, end: Position) -> Result<()> {
         let mut tail = self.snapshot.segments().iter().filter(|segment| end < segment.end());
         let fixed = tail.find(|segment| !self.directories.is_writable(segment.directory()));
         let Some(last) = fixed else { return Ok(()) };

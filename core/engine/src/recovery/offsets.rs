@@ -14,7 +14,7 @@ use crate::recovery::survey::Survey;
 
 impl Survey {
     /// Announces the gaps that earlier recoveries have left in the queues, before the log is read.
-    pub fn expect_gaps(&self) {
+    pub(crate) fn expect_gaps(&self) {
         for ((topic, id), bounds) in self.floors.iter().flat_map(|table| &table.queues) {
             if let Some(queue) = self.queues.find(topic, *id) {
                 queue.expect_gap(bounds.max);
@@ -25,7 +25,7 @@ impl Survey {
     /// Reserves all offsets that were assigned, in a log that was read up to `end`. `floors` is
     /// `None` in a read-only store. `checks_files` is true if the files of a queue may have entries
     /// after its last message, which are then removed.
-    pub fn reserve_offsets(
+    pub(crate) fn reserve_offsets(
         &self,
         end: Position,
         checks_files: bool,

@@ -22,7 +22,7 @@ pub enum Rewind {
 
 impl Survey {
     /// Applies the change. Requires: the root is locked.
-    pub fn rewind(self, rewind: Rewind) -> Result<()> {
+    pub(crate) fn rewind(self, rewind: Rewind) -> Result<()> {
         assert!(!self.options.read_only, "a read-only store is not rewound");
         match rewind {
             Rewind::Truncate(end) => self.truncate(end),

@@ -55,7 +55,7 @@ pub struct Recovery {
 impl Survey {
     /// Restores the queues from the offset table. Returns the position from which to read the log,
     /// or `None` if the table does not match the files.
-    pub fn restore_queues(&self) -> Result<Option<Position>> {
+    pub(crate) fn restore_queues(&self) -> Result<Option<Position>> {
         let Some(offset_table) = &self.offset_table else { return Ok(None) };
         if !self.fits(offset_table)? {
             return Ok(None);
@@ -107,7 +107,7 @@ impl Survey {
 
     /// Returns true if ranges of the log may be offline that the queues need, given the result of
     /// [`Survey::restore_queues`]. They are rebuilt once the log is complete.
-    pub fn builds_with_gaps(&self, restored: Option<Position>) -> bool {
+    pub(crate) fn builds_with_gaps(&self, restored: Option<Position>) -> bool {
         let start = self.first_base();
         let from = restored.unwrap_or(start);
         let has_gap = self.snapshot.gaps().last().is_some_and(|gap| from < gap.end);
@@ -120,7 +120,7 @@ impl Survey {
     ///
     /// # Errors
     /// `Corrupt` if the log is corrupt before its end and `on_damage` is `Refuse`.
-    pub fn read_log(&self, scan: &mut Scan, report: &mut Recovery) -> Result<bool> {
+    pub(crate) fn read_log(&self, scan: &mut Scan, report: &mut Recovery) -> Result<bool> {
         report.was_clean = self.clean;
         report.scanned_from = scan.position();
         let truncate = loop {

@@ -32,7 +32,7 @@ pub struct Survey {
     /// The options with which the caller opens the store.
     pub options: Options,
     /// Limits the number of mappings.
-    pub budget: Arc<Budget>,
+    pub(crate) budget: Arc<Budget>,
     /// The directories of the segments.
     pub directories: Arc<Directories>,
     /// The files that were found in them.
@@ -48,13 +48,13 @@ pub struct Survey {
     /// The offset table of the last checkpoint, if it is valid.
     pub offset_table: Option<OffsetTable>,
     /// Queue offsets that the log may not show. They must not be assigned again.
-    pub floors: Vec<OffsetTable>,
+    pub(crate) floors: Vec<OffsetTable>,
     /// RocketMQ's checkpoint.
     pub rocketmq: RocketmqCheckpoint,
     /// True if parts of the log may be in offline directories.
     pub partial: bool,
     /// Ranges that were abandoned with their directories.
-    pub lost: Vec<Range<u64>>,
+    pub(crate) lost: Vec<Range<u64>>,
     /// Caches [`Survey::records_end`].
     records_end: OnceLock<Position>,
 }
@@ -118,7 +118,7 @@ fn batch_topics(disk: &dyn Disk, root: &Path) -> Result<BTreeSet<String>> {
 impl Survey {
     /// Finds the directories of the store at `root` and the segments in them, and reads the saved
     /// state.
-    pub fn new(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
+    pub(crate) fn new(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
         refuse_partly_destroyed(disk.as_ref(), root)?;
         let registry = match read_registry(disk.as_ref(), root) {
             Err(error) if error.kind() == ErrorKind::Corrupt && options.adopt => None,
@@ -199,7 +199,7 @@ impl Survey {
     }
 
     /// Returns the start of the first segment.
-    pub fn first_base(&self) -> Position {
+    pub(crate) fn first_base(&self) -> Position {
         self.snapshot.segments().first().map_or(Position::ZERO, |first| first.base())
     }
 

@@ -10,7 +10,7 @@ use crate::record::MessageView;
 impl ConsumeQueue {
     /// Returns the offset below which all messages were deleted with their topic.
     #[must_use]
-    pub fn deleted_below(&self) -> u64 {
+    pub(crate) fn deleted_below(&self) -> u64 {
         self.deleted_below.load(Ordering::Acquire)
     }
 
@@ -32,7 +32,7 @@ impl Queues {
     }
 
     /// Sets [`ConsumeQueue::deleted_below`] of the given queues.
-    pub fn set_deletions(&self, deletions: &BTreeMap<(String, u32), u64>) {
+    pub(crate) fn set_deletions(&self, deletions: &BTreeMap<(String, u32), u64>) {
         for ((topic, id), &end) in deletions {
             self.find_or_create(topic, *id).deleted_below.store(end, Ordering::Release);
         }

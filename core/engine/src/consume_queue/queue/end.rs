@@ -47,7 +47,7 @@ impl ConsumeQueue {
 
     /// Reserves the offsets below `floor`, which are not assigned again. An empty queue then starts
     /// at `floor`.
-    pub fn reserve_below(&self, floor: QueueOffset) {
+    pub(crate) fn reserve_below(&self, floor: QueueOffset) {
         let mut state = self.state.0.lock();
         if self.is_empty(&state) && self.bounds().max < floor {
             self.max.store(floor.get(), Ordering::Release);
@@ -58,7 +58,7 @@ impl ConsumeQueue {
     }
 
     /// Allows a gap before the message with offset `floor`, even if it exceeds the usual limit.
-    pub fn expect_gap(&self, floor: QueueOffset) {
+    pub(crate) fn expect_gap(&self, floor: QueueOffset) {
         let mut state = self.state.0.lock();
         state.gap_end = state.gap_end.max(floor.get());
     }
@@ -68,7 +68,7 @@ impl ConsumeQueue {
     ///
     /// The queue is about to continue at `floor` or later, in a log that begins at `start`. If it
     /// is empty, its files are only kept if they lead up to that offset with deleted messages.
-    pub fn trim(&self, floor: QueueOffset, start: Position) -> Result<()> {
+    pub(crate) fn trim(&self, floor: QueueOffset, start: Position) -> Result<()> {
         let state = self.state.0.lock();
         let end = state.end();
         if self.is_empty(&state) {
@@ -82,7 +82,7 @@ impl ConsumeQueue {
     }
 
     /// Returns the position of the last message, if its entry is in the files.
-    pub fn last_position(&self) -> Result<Option<Position>> {
+    pub(crate) fn last_position(&self) -> Result<Option<Position>> {
         let Some(last) = self.entry_bounds().max.get().checked_sub(1) else { return Ok(None) };
         Ok(self.files.get(last)?.filter(|entry| !entry.is_filler()).map(|entry| entry.position))
     }
@@ -114,7 +114,7 @@ impl Queues {
     /// Returns the next offsets that do not follow from the log: those of queues whose last
     /// messages were deleted or lost.
     #[must_use]
-    pub fn reservations(&self) -> NextOffsets {
+    pub(crate) fn reservations(&self) -> NextOffsets {
         let reservation = |queue: &Arc<ConsumeQueue>| {
             let Bounds { min, max } = queue.entry_bounds();
             let end = queue.reserved_end();
@@ -132,7 +132,7 @@ impl Queues {
     }
 
     /// Writes `filler` for the reserved offsets that the files do not show.
-    pub fn fill_reserved(&self, filler: IndexEntry) {
+    pub(crate) fn fill_reserved(&self, filler: IndexEntry) {
         for queue in self.iter().filter(|queue| queue.lacks_last_entry()) {
             if queue.fill_reserved(filler) {
                 self.unpublished.lock().push(Arc::clone(queue));

@@ -1,5 +1,6 @@
 //! The dependencies of the core become part of every host program, so each one needs a review.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use serde_json::Value;
@@ -25,7 +26,7 @@ const REVIEWED: &[(&str, &str)] = &[
     ("sqlparser", "the feature sql"),
 ];
 
-/// Returns the sorted names of the core's dependencies, without those that only tests use.
+/// Returns the sorted names of the dependencies of both crates, without those that only tests use.
 fn dependencies_of_core() -> Vec<String> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
@@ -34,15 +35,16 @@ fn dependencies_of_core() -> Vec<String> {
         .expect("cannot start cargo");
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("invalid JSON from cargo");
     let packages = metadata["packages"].as_array().expect("expected a list of packages");
-    let core = packages.iter().find(|package| package["name"] == "spanlog").expect("no core");
-    let dependencies = core["dependencies"].as_array().expect("expected an array");
-    let mut names: Vec<String> = dependencies
-        .iter()
-        .filter(|dependency| dependency["kind"] != "dev")
-        .map(|dependency| dependency["name"].as_str().expect("expected a name").to_owned())
-        .collect();
-    names.sort();
-    names
+    let is_core = |name: &Value| name == "spanlog" || name == "spanlog-engine";
+    let mut names = BTreeSet::new();
+    for package in packages.iter().filter(|package| is_core(&package["name"])) {
+        for dependency in package["dependencies"].as_array().expect("expected an array") {
+            if dependency["kind"] != "dev" && !is_core(&dependency["name"]) {
+                names.insert(dependency["name"].as_str().expect("expected a name").to_owned());
+            }
+        }
+    }
+    names.into_iter().collect()
 }
 
 #[test]

@@ -3,8 +3,9 @@
 mod dependencies;
 mod format;
 mod guarantees;
+mod imports;
+mod isolation;
 mod languages;
-mod layers;
 mod source;
 mod speed;
 mod tidy;

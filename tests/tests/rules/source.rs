@@ -32,15 +32,17 @@ pub fn read(name: &str) -> String {
 
 /// Returns every Rust file of the workspace, sorted by path. Panics if a file cannot be parsed.
 pub fn all() -> Vec<Source> {
-    texts(FOLDERS).iter().map(|(path, text)| Source::new(path, text)).collect()
+    parse(FOLDERS)
 }
 
 /// Returns the files of the core, sorted by path. Panics if a file cannot be parsed.
 pub fn core() -> Vec<Source> {
-    texts(&["core/engine/src", "core/src"])
-        .iter()
-        .map(|(path, text)| Source::new(path, text))
-        .collect()
+    parse(&["core/engine/src", "core/src"])
+}
+
+/// Returns the Rust files in the folders, sorted by path. Panics if a file cannot be parsed.
+pub fn parse(folders: &[&str]) -> Vec<Source> {
+    texts(folders).iter().map(|(path, text)| Source::new(path, text)).collect()
 }
 
 /// Returns the path and the text of every Rust file in the folders, sorted by path.
@@ -179,6 +181,27 @@ impl Source {
         let mut found = Vec::new();
         self.read_paths(self.tokens.clone(), &mut found);
         found
+    }
+
+    /// Like [`Source::paths`], without test code.
+    pub fn production_paths(&self) -> Vec<(usize, String)> {
+        let tests = self.test_lines();
+        let mut paths = self.paths();
+        paths.retain(|(line, _)| !tests.iter().any(|lines| lines.contains(line)));
+        paths
+    }
+
+    /// Returns the line ranges, from 1, of the imports that are visible to other modules.
+    pub fn export_lines(&self) -> Vec<Range<usize>> {
+        let mut ranges = Vec::new();
+        for item in &self.file.items {
+            if let syn::Item::Use(item) = item
+                && !matches!(item.vis, syn::Visibility::Inherited)
+            {
+                ranges.push(item.span().start().line..item.span().end().line + 1);
+            }
+        }
+        ranges
     }
 
     fn read_paths(&self, tokens: TokenStream, found: &mut Vec<(usize, String)>) {

@@ -85,7 +85,7 @@ fn count(store: &Store) -> u32 {
         if batch.is_empty() {
             return count;
         }
-        count = count + batch.len() as u32;
+        count += batch.len() as u32;
         from = batch.next();
     }
 }
@@ -124,8 +124,8 @@ fn check_store(home: &Path, durability: Durability, shortage: &mut dyn Shortage)
             ]
         };
         let (ok, errors) = write(shortage, before, write_one, others);
-        accepted = accepted + ok;
-        refused = refused + errors;
+        accepted += ok;
+        refused += errors;
         store.flush().unwrap();
         store.wait_indexed().unwrap();
         let rows = store.disks().unwrap();
@@ -149,8 +149,8 @@ fn check_queue(home: &Path, durability: QueueDurability, shortage: &mut dyn Shor
         let write_one = |number: u32| queue.push(&[number as u8; 5000]).map(drop);
         let others = || vec![queue.peek().map(drop), queue.flush()];
         let (ok, errors) = write(shortage, before, write_one, others);
-        accepted = accepted + ok;
-        refused = refused + errors;
+        accepted += ok;
+        refused += errors;
         queue.flush().unwrap();
         queue.close().unwrap();
     }

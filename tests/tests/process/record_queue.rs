@@ -281,7 +281,7 @@ fn read_pushes(queue: &Queue, from: u64) -> u64 {
         assert_eq!(*record.payload, *payload(number, member), "record {member} of push {number}");
         member += 1;
         if member == push_len(number) {
-            number = number + 1;
+            number += 1;
             member = 0;
         }
         last = Some(record.end);

@@ -16,7 +16,7 @@ CODE = {
     "TLS": r"rustls|webpki::|\bring(::|_core_)",
     "decompression": r"ruzstd::|miniz_oxide::|lz4_flex::",
     "verification and repair": r"spanlog::verify::",
-    "serialization and sharing": r"serde|postcard::|spanlog::ipc::|::(remote|serve)::",
+    "serialization and sharing": r"serde|postcard::|spanlog::sharing::",
     "engine and C interface": r"spanlog",
     "Rust's standard library and other code": r"",
 }

@@ -112,6 +112,18 @@ fn replication_benchmarks_run() {
     check_run(&["replication"], &names.collect::<Vec<_>>());
 }
 
+/// Runs only the children, because callgrind may not be installed.
+#[test]
+fn operations_for_instruction_counts_run() {
+    for operation in ["append", "index", "read", "push"] {
+        let scratch = tempfile::tempdir().unwrap();
+        let name = format!("instructions_{operation}");
+        let data = scratch.path().join("data");
+        let output = run(scratch.path(), &["--count", &name, data.to_str().unwrap()]);
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
 fn check_figures(names: &[&str]) {
     check_run(names, names);
 }

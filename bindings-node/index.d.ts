@@ -560,23 +560,6 @@ export class Store {
    * {@link Store.wait}.
    */
   waitAppended(after: Offset, options?: WaitOptions): Promise<boolean>;
-  /**
-   * Waits until all messages appended before the call are in their consume queues. Functions that
-   * read messages do this themselves.
-   *
-   * @throws `SPANLOG_CORRUPT`, `SPANLOG_OFFLINE` or `SPANLOG_IO` if a record cannot be read for
-   * indexing.
-   */
-  waitIndexed(): Promise<void>;
-  /**
-   * Makes all messages appended before the call durable.
-   *
-   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the flush failed. The store then accepts no more
-   * appends and must be reopened, unless the process only lacked a resource such as file
-   * descriptors: then call again.
-   * @throws `SPANLOG_POISONED` if an earlier flush failed.
-   */
-  flush(): Promise<void>;
 
   /**
    * Opens the cursor `name` of a topic. Creates it if it does not exist.
@@ -591,28 +574,7 @@ export class Store {
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the cursor cannot be saved.
    */
   cursor(name: string, topic: string, options?: CursorOptions): Promise<Cursor>;
-  /**
-   * Returns the state of all cursors, ordered by topic and name. In a store opened read-only, this
-   * is the state last saved.
-   */
-  cursors(): CursorReport[];
-  /**
-   * Deletes a cursor that is not open, durably.
-   *
-   * @throws `SPANLOG_INVALID` if the cursor does not exist.
-   * @throws `SPANLOG_LOCKED` if it is open.
-   * @throws `SPANLOG_CORRUPT` if the file with the progress of all cursors is corrupt.
-   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
-   */
-  deleteCursor(topic: string, name: string): Promise<void>;
 
-  /**
-   * Returns up to `maxMessages` (default: 256) delayed messages that were not delivered yet,
-   * earliest first: those of one topic, or of all.
-   */
-  delayed(options?: { topic?: string; maxMessages?: number }): ParkedMessage[];
-  /** Cancels the delayed messages with this key or unique id, and returns their number. */
-  cancel(topic: string, key: string): Promise<number>;
   /**
    * Stores a message that only appears in its topic after {@link Store.commit}. Returns the id of
    * the transaction: the message's property `UNIQ_KEY`, or else a new unique id.
@@ -635,18 +597,7 @@ export class Store {
    * @throws `SPANLOG_INVALID` if the transaction is unknown or was already decided.
    */
   rollback(id: string): Promise<void>;
-  /**
-   * Returns up to `maxMessages` (default: 256) open transactions that are at least `minAgeMs` old,
-   * oldest first. Call this periodically to decide those that were abandoned.
-   */
-  transactions(options?: { minAgeMs?: number; maxMessages?: number }): ParkedMessage[];
 
-  /** Returns the current watermarks. */
-  watermarks(): Watermarks;
-  /** Returns the complete state of the store. This measures the disks. */
-  inspect(): Inspection;
-  /** Returns counters, flush times, the lag of each cursor and the usage of each disk. */
-  metrics(): Metrics;
   /** Returns the metrics as OpenMetrics text, for Prometheus. */
   metricsText(): string;
   /**
@@ -673,99 +624,11 @@ export class Store {
   /** Returns the keys of the state that start with `prefix`, ordered by their bytes. */
   stateKeys(prefix?: string): string[];
   /**
-   * Deletes the segments that end at or before a position, durably and whatever their age. Resolves
-   * to the new start of the log.
-   *
-   * Like retention, this keeps the last segment, segments in read-only directories and those that a
-   * cursor holds, and all segments after them. Call again once they are released.
-   *
-   * @throws `SPANLOG_INVALID` if the position is past the end of the log.
-   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
-   */
-  trim(before: bigint | number): Promise<bigint>;
-  /**
-   * Deletes the messages and the cursors of a topic, durably. Later messages continue with the next
-   * queue offsets. The records stay in the log until their segments are deleted.
-   *
-   * @throws `SPANLOG_INVALID` if the topic is invalid or a system topic of RocketMQ.
-   * @throws `SPANLOG_LOCKED` if a cursor of the topic is open.
-   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved. Call again to finish.
-   */
-  deleteTopic(topic: string): Promise<void>;
-  /**
-   * Makes the store the leader of its group, and resolves when it accepts appends. It first copies
-   * what its `peers` have more. Each unreachable peer takes `peerTimeout`. After an error the group
-   * may have no leader until a promotion succeeds.
-   *
-   * With `force`, this succeeds although too many peers are unreachable. Acknowledged messages can
-   * then be lost, and an old leader can continue on the other side of a partition.
-   *
-   * @throws `SPANLOG_OFFLINE` if more than `minFollowers` nodes are unreachable or have an
-   * incomplete log. The first promotion of a group needs all nodes.
-   * @throws `SPANLOG_NOT_LEADER` if another node is being promoted.
-   * @throws `SPANLOG_INVALID` if the log has diverged from the most advanced one, or is read-only.
-   * @throws `SPANLOG_GONE` if the log ends before the most advanced one begins.
-   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if a connection or a write failed.
-   */
-  promote(options?: { force?: boolean }): Promise<void>;
-  /**
-   * Returns the role of the store and the progress of replication. A store without replication is a
-   * leader without followers.
-   */
-  replication(): Replication;
-  /**
-   * Returns up to `maxBytes` (default: 1 MiB) of the log as they are in its files. The result is
-   * cut anywhere, ends with its segment at the latest, and is empty at the end of the log.
-   * Checksums are not verified.
-   *
-   * @throws `SPANLOG_GONE` below the start of the log, and `SPANLOG_INVALID` past its end.
-   * @throws `SPANLOG_OFFLINE` or `SPANLOG_IO` if the segment cannot be read.
-   */
-  readLog(position: Offset, maxBytes?: number): Buffer;
-  /**
-   * Appends bytes that {@link Store.readLog} returned for `position` in another store with the same
-   * segment length. Returns the new end of the log.
-   *
-   * `position` must be the end of the log, or in a new store the start of any segment. A record
-   * that is cut waits in memory, and the next call may then continue after it. Nothing else may
-   * append at the same time, so open the store with `deliver: false`. After an error, the whole
-   * records before the failure are in the log.
-   *
-   * @throws `SPANLOG_INVALID` if the bytes do not continue the log, whose end is `limit`; if the
-   * segment lengths differ; or if the store is read-only, shared, or in a replication group.
-   * @throws `SPANLOG_CORRUPT` if a record is invalid, or was written for another position.
-   * @throws The errors of {@link Store.append}.
-   */
-  appendLog(position: Offset, bytes: Uint8Array): bigint;
-  /** Measures the disks and returns the state of all directories. */
-  disks(): DirectoryReport[];
-  /** Returns the queues, ordered by topic and number. */
-  queues(): QueueReport[];
-  /**
-   * Returns the segments, ordered by position. Deleted segments that are still in use come first.
-   */
-  segments(): SegmentReport[];
-  /**
-   * Returns the segments that retention has deleted since the store was opened, oldest first. Only
-   * the last 1000 are remembered.
-   */
-  deletedSegments(): DeletedSegment[];
-  /**
    * Reads and compares all files of the store, as {@link verify} does. The store can be used
    * meanwhile.
    */
   verify(options?: VerifyOptions): Promise<VerificationReport>;
 
-  /**
-   * Returns what a round of cleaning would do with each segment now, and why. Deletes nothing. With
-   * `manual`, it plans a round requested with {@link Store.cleanNow} rather than a scheduled one.
-   */
-  planClean(options?: { manual?: boolean }): CleanPlan;
-  /**
-   * Requests a round of cleaning now. It deletes expired segments regardless of `deleteHours`.
-   * Returns immediately; a background task deletes the segments.
-   */
-  cleanNow(): void;
   /**
    * Picks up new messages and deleted segments in a store that was opened read-only while another
    * process writes to it. Returns true if there were any. Methods that wait do this by themselves.
@@ -795,13 +658,6 @@ export class Store {
    */
   addDirectory(directory: string | URL | Directory): Promise<void>;
   /**
-   * Changes the role of a directory. If a flush had failed in it, it is put back into use.
-   *
-   * @throws `SPANLOG_INVALID` if the store has no such directory, or if the directory contains the
-   * end of the log and would become read-only.
-   */
-  setRole(path: string | URL, role: Role): Promise<void>;
-  /**
    * Overrides the disk usage of a directory, for quotas that its file system does not report.
    * Without `usage`, ends the override; closing the store does too. Meanwhile the directory counts
    * as a separate disk.
@@ -812,6 +668,144 @@ export class Store {
     path: string | URL,
     usage?: { usedBytes: number; availableBytes: number },
   ): Promise<void>;
+
+  // Generated from the operations (declarations):
+  /**
+   * Makes all messages appended before the call durable.
+   *
+   * @throws `SPANLOGIO` or `SPANLOGFULL` if the flush failed. The store then accepts no more
+   * appends and must be reopened, unless the process only lacked a resource such as file
+   * descriptors: then call again.
+   * @throws `SPANLOGPOISONED` if an earlier flush failed.
+   */
+  flush(): Promise<void>;
+  /**
+   * Waits until all messages appended before the call are in their consume queues. Functions that
+   * read messages do this themselves.
+   *
+   * @throws `SPANLOGCORRUPT`, `SPANLOGOFFLINE` or `SPANLOGIO` if a record cannot be read for
+   * indexing.
+   * @throws With group durability, any error of {@link Store.flush}.
+   */
+  waitIndexed(): Promise<void>;
+  /**
+   * Returns the delayed messages that were not delivered yet, earliest first.
+   *
+   * @param options.topic Their topic. Without it, all topics are listed.
+   * @param options.maxMessages Maximum number of messages. Default: 256.
+   * @throws Any error of {@link Store.read}.
+   */
+  delayed(options?: { topic?: string; maxMessages?: number }): ParkedMessage[];
+  /**
+   * Cancels delayed messages by key or unique id.
+   *
+   * This is as durable as an append. Messages that were delivered, and those with a delay level of
+   * a RocketMQ broker, are not affected.
+   *
+   * @param topic Their topic.
+   * @param key One of their keys, or a unique id.
+   * @returns The number of canceled messages.
+   * @throws Any error of {@link Store.append} or {@link Store.read}. Some of the messages may have
+   * been canceled.
+   */
+  cancel(topic: string, key: string): Promise<number>;
+  /**
+   * Returns the open transactions, oldest first. Call this periodically to decide those that were
+   * abandoned.
+   *
+   * @param options.minAgeMs Minimum time since their messages were created. Default: 0.
+   * @param options.maxMessages Maximum number of transactions. Default: 256.
+   * @throws Any error of {@link Store.read}.
+   */
+  transactions(options?: { minAgeMs?: number; maxMessages?: number }): ParkedMessage[];
+  /**
+   * Returns the state of all cursors, ordered by topic and name. In a store opened read-only, this
+   * is the state last saved.
+   *
+   * @throws `SPANLOGCORRUPT` if the file with the progress of all cursors is corrupt.
+   * @throws `SPANLOGIO` if that file or the consume queues cannot be read.
+   * @throws `SPANLOGFULL` if messages in use hold all `maxMaps` mappings.
+   */
+  cursors(): CursorReport[];
+  /**
+   * Deletes a cursor that is not open, durably.
+   *
+   * @param topic Topic of the cursor.
+   * @param name Name of the cursor.
+   * @throws `SPANLOGINVALID` if the cursor does not exist, or the store was opened read-only.
+   * @throws `SPANLOGLOCKED` if the cursor is open.
+   * @throws `SPANLOGCORRUPT` if the file with the progress of all cursors is corrupt.
+   * @throws `SPANLOGIO` or `SPANLOGFULL` if the change cannot be saved.
+   */
+  deleteCursor(topic: string, name: string): Promise<void>;
+  /**
+   * Returns the current watermarks.
+   *
+   * @throws In a shared store, any error of a call to the owner.
+   */
+  watermarks(): Watermarks;
+  /**
+   * Measures the disks and returns the state of all directories.
+   */
+  disks(): DirectoryReport[];
+  /**
+   * Returns the segments, ordered by position. Deleted segments that are still in use come first.
+   *
+   * @throws In a shared store, any error of a call to the owner.
+   */
+  segments(): SegmentReport[];
+  /**
+   * Returns the consume queues, ordered by topic and number.
+   *
+   * @throws In a shared store, any error of a call to the owner.
+   */
+  queues(): QueueReport[];
+  /**
+   * Returns the complete state of the store. This measures the disks.
+   */
+  inspect(): Inspection;
+  /**
+   * Returns counters, flush times, the lag of each cursor and the usage of each disk. This measures
+   * the disks, and reads the index entries of unacknowledged messages.
+   *
+   * With the option `shared`, these are the metrics of the owner, even in a read-only store.
+   *
+   * @throws Any error of {@link Store.cursors}.
+   */
+  metrics(): Metrics;
+  /**
+   * Requests a round of cleaning now. It deletes expired segments regardless of `deleteHours`.
+   *
+   * Returns immediately. The background task for cleaning deletes the segments.
+   *
+   * @throws `SPANLOGINVALID` if the store was opened read-only.
+   */
+  cleanNow(): void;
+  /**
+   * Returns what a round of cleaning would do with each segment now, and why. Deletes nothing.
+   *
+   * @param options.manual Whether to plan a round requested with {@link Store.cleanNow} rather than
+   * a scheduled one. Default: false.
+   */
+  planClean(options?: { manual?: boolean }): CleanPlan;
+  /**
+   * Returns the segments that retention has deleted since the store was opened, oldest first. Only
+   * the last 1000 are kept.
+   *
+   * @throws In a shared store, any error of a call to the owner.
+   */
+  deletedSegments(): DeletedSegment[];
+  /**
+   * Changes the role of a directory. If a flush had failed in it, it is put back into use.
+   *
+   * @param path Path of one of the store's directories.
+   * @param role How the directory is used. A draining one receives no new segments, and a read-only
+   * one is never changed.
+   * @throws `SPANLOGINVALID` if the store has no such directory or was opened read-only, or the
+   * directory contains the end of the log and would become read-only.
+   * @throws `SPANLOGIO` or `SPANLOGFULL` if the change cannot be saved.
+   */
+  setRole(path: string | URL, role: Role): Promise<void>;
   /**
    * Removes an empty directory or an offline one from the store.
    *
@@ -819,10 +813,83 @@ export class Store {
    * lost. Reopen the store afterwards. Reads then skip the lost messages, appends are accepted
    * again, and no position or queue offset is reused.
    *
-   * @throws `SPANLOG_INVALID` if the store has no such directory or no other one, or if the
-   * directory still contains segments: set it to `draining` and let retention empty it.
+   * @param path Path of one of the store's directories.
+   * @throws `SPANLOGINVALID` if the store was opened read-only, has no such directory or no other
+   * one, or the directory still contains segments: set it to draining and let retention empty it.
+   * @throws `SPANLOGIO` or `SPANLOGFULL` if the change cannot be saved, or only the label cannot be
+   * removed from the removed directory.
    */
   removeDirectory(path: string | URL): Promise<void>;
+  /**
+   * Deletes the segments that end at or before a position, durably and whatever their age.
+   *
+   * Like retention, this keeps the last segment, segments in read-only directories and those that a
+   * cursor holds, and all segments after them. The request is not remembered: call again once they
+   * are released. Messages between the new start and `before` can still be read.
+   *
+   * Each call moves up to half a segment of pending delayed and prepared messages to the end of the
+   * log. The remaining ones keep their segments.
+   *
+   * @param before A position in the log, such as that of a receipt.
+   * @returns The new start of the log.
+   * @throws `SPANLOGINVALID` if `before` is past the end of the log, or the store was opened
+   * read-only.
+   * @throws `SPANLOGIO`, `SPANLOGFULL` or `SPANLOGPOISONED` if the queue offsets or the new start
+   * cannot be saved. Some of the segments may have been deleted.
+   */
+  trim(before: bigint | number): Promise<bigint>;
+  /**
+   * Deletes the messages and the cursors of a topic, durably. Does nothing if there are none.
+   *
+   * Reads and lookups treat the messages like expired ones, and reports no longer list the queues.
+   * A later append recreates its queue, which continues with the next offset. Stores opened
+   * read-only see the change after their next {@link Store.refresh}.
+   *
+   * This frees no space and erases nothing. The records stay in the log until their segments are
+   * deleted, and {@link Store.get} and RocketMQ can still read them.
+   *
+   * @param topic The topic.
+   * @throws `SPANLOGINVALID` if the topic is invalid or a system topic of RocketMQ, or the store
+   * was opened read-only.
+   * @throws `SPANLOGLOCKED` if a cursor of the topic is open.
+   * @throws `SPANLOGOFFLINE` if the end of the log may be in an offline directory.
+   * @throws `SPANLOGCORRUPT` if the file with the progress of all cursors is corrupt.
+   * @throws `SPANLOGIO`, `SPANLOGFULL` or `SPANLOGPOISONED` if the change cannot be saved. Either
+   * all messages are deleted or none; call again to finish.
+   */
+  deleteTopic(topic: string): Promise<void>;
+  /**
+   * Makes this store the leader of its group, and returns when it accepts appends. Does nothing if
+   * it is the leader already and no peer knows a later one.
+   *
+   * All reachable `peers` first promise to ignore earlier leaders, and this store copies the
+   * records that it lacks from them. It then has every message whose append has returned with
+   * `minFollowers`. Each unreachable peer takes `peerTimeout`. After an error the group may have no
+   * leader until a promotion succeeds.
+   *
+   * A store opened with `readOnly` and `shared` asks the owner, and never becomes it.
+   *
+   * @param options.force Whether to succeed although too many peers are unreachable, `minFollowers`
+   * is lower than before, or a peer has another log. Acknowledged messages can then be lost, and an
+   * old leader can continue on the other side of a partition. Default: false.
+   * @throws `SPANLOGOFFLINE` if more than `minFollowers` nodes are unreachable or have an
+   * incomplete log. The first promotion of a group needs all nodes.
+   * @throws `SPANLOGNOTLEADER` if another node is being promoted.
+   * @throws `SPANLOGINVALID` if this log has diverged from the most advanced one, whose node the
+   * message names; `minFollowers` is lower than in the group; or the store is read-only and has no
+   * owner.
+   * @throws `SPANLOGGONE` if this log ends before the most advanced one begins.
+   * @throws `SPANLOGIO`, `SPANLOGFULL` or `SPANLOGPOISONED` if a connection or a write failed, as
+   * in {@link Store.append}.
+   */
+  promote(options?: { force?: boolean }): Promise<void>;
+  /**
+   * Returns the role of the store and the progress of replication. A store without replication is a
+   * leader without followers. A store opened read-only only knows the saved role, unless it has the
+   * option `shared` and an owner to ask.
+   */
+  replication(): Replication;
+  // End of the generated lines.
 
   /**
    * Closes this handle and its cursors. Closing the last handle makes everything durable and closes
@@ -1383,6 +1450,21 @@ export interface Options {
    */
   readOnly?: boolean;
   /**
+   * Whether to create the store if it does not exist. Default: `true`.
+   */
+  create?: boolean;
+  /**
+   * Whether the store runs its background tasks in threads of its own; otherwise the caller runs
+   * them by calling `run`. Default: `true`.
+   */
+  background?: boolean;
+  /**
+   * The delays of the levels with which a RocketMQ broker has stored messages, starting with level
+   * 1: its `messageDelayLevel`. Default: `1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h
+   * 2h`.
+   */
+  delayLevels?: string;
+  /**
    * Whether several processes may have the store open for writing; all of them must set it. One of
    * them serves the others, with its options, and another one takes over when it ends. Default:
    * `false`.
@@ -1394,25 +1476,10 @@ export interface Options {
    */
   ownerTimeout?: Duration;
   /**
-   * Whether to create the store if it does not exist. Default: `true`.
-   */
-  create?: boolean;
-  /**
-   * Whether the store runs its background tasks in threads of its own; otherwise the caller runs
-   * them by calling `run`. Default: `true`.
-   */
-  background?: boolean;
-  /**
    * Whether delayed messages are delivered when they are due; otherwise they stay pending, and
    * retention keeps the log from the first pending message on. Default: `true`.
    */
   deliver?: boolean;
-  /**
-   * The delays of the levels with which a RocketMQ broker has stored messages, starting with level
-   * 1: its `messageDelayLevel`. Default: `1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h
-   * 2h`.
-   */
-  delayLevels?: string;
   /**
    * The `peerListen` addresses of all nodes of a replication group, separated by commas. The store
    * follows the leader among them, until it is promoted itself. Default: `none`.

@@ -77,12 +77,12 @@
  *   allow_offline=false
  *   adopt=false
  *   read_only=false
- *   shared=false
- *   owner_timeout=20s (100ms to 1d)
  *   create=true
  *   background=true
- *   deliver=true
  *   delay_levels=1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h
+ *   shared=false
+ *   owner_timeout=20s (100ms to 1d)
+ *   deliver=true
  *   peers=none
  *   master=none
  *   min_followers=0 (0 to 64)
@@ -431,27 +431,6 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_open(
  * freed nevertheless, and the next open recovers the store.
  */
 SPANLOG_API spanlog_status spanlog_store_close(spanlog_store *store, spanlog_error **error);
-
-/**
- * Waits until all messages appended before the call are in their consume queues. Functions that
- * read messages do this themselves.
- *
- * Errors: SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_OFFLINE or SPANLOG_STATUS_IO if a record cannot
- * be read for indexing. With group durability also the errors of spanlog_store_flush().
- */
-SPANLOG_API spanlog_status spanlog_store_wait_indexed(spanlog_store *store, spanlog_error **error);
-
-/**
- * Makes all messages appended before the call durable.
- *
- * Errors:
- * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the flush failed. The store then accepts no more
- *   appends and must be reopened, unless the process only lacked a resource such as file
- *   descriptors: then call again.
- * - SPANLOG_STATUS_POISONED: an earlier flush failed.
- */
-SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_flush(
-    spanlog_store *store, spanlog_error **error);
 
 /**
  * Deletes the store at `root`: its segments, consume queues, indexes and metadata, in all
@@ -818,6 +797,29 @@ SPANLOG_API spanlog_status spanlog_message_property(
 SPANLOG_API spanlog_status spanlog_message_property_at(
     const spanlog_message_view *message, size_t index, spanlog_bytes *name, spanlog_bytes *value,
     spanlog_error **error);
+
+/**
+ * Makes all messages appended before the call durable.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the flush failed. The store then accepts no more
+ *   appends and must be reopened, unless the process only lacked a resource such as file
+ *   descriptors: then call again.
+ * - SPANLOG_STATUS_POISONED: an earlier flush failed.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_flush(
+    spanlog_store *store, spanlog_error **error);
+
+/**
+ * Waits until all messages appended before the call are in their consume queues. Functions that
+ * read messages do this themselves.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_OFFLINE, SPANLOG_STATUS_IO: a record cannot be read for
+ *   indexing.
+ * - With group durability, any error of spanlog_store_flush().
+ */
+SPANLOG_API spanlog_status spanlog_store_wait_indexed(spanlog_store *store, spanlog_error **error);
 
 /* 3. Record queues: open, push, pop, commit =================================================== */
 
@@ -1450,6 +1452,10 @@ SPANLOG_API void spanlog_delivery_free(spanlog_delivery *delivery);
 /**
  * Deletes a cursor that is not open, durably.
  *
+ * Arguments:
+ * - `topic`: topic of the cursor.
+ * - `name`: name of the cursor.
+ *
  * Errors:
  * - SPANLOG_STATUS_INVALID: the cursor does not exist, or the store was opened read-only.
  * - SPANLOG_STATUS_LOCKED: the cursor is open.
@@ -1460,27 +1466,6 @@ SPANLOG_API spanlog_status spanlog_store_delete_cursor(
     spanlog_store *store, const char *topic, const char *name, spanlog_error **error);
 
 /* 5. Delayed messages and transactions ======================================================== */
-
-typedef struct spanlog_report spanlog_report;
-
-/**
- * Returns a report with up to `max_messages` delayed messages that were not delivered yet,
- * earliest first. `topic` can be NULL for all topics.
- *
- * Errors: as spanlog_store_read().
- */
-SPANLOG_API spanlog_status spanlog_store_delayed(
-    spanlog_store *store, const char *topic, size_t max_messages, spanlog_report **report,
-    spanlog_error **error);
-
-/**
- * Cancels the delayed messages of `topic` that have `key` as one of their keys or as their unique
- * id. `count` receives their number, and can be NULL.
- *
- * Errors: as spanlog_store_append() and spanlog_store_read().
- */
-SPANLOG_API spanlog_status spanlog_store_cancel(
-    spanlog_store *store, const char *topic, const char *key, size_t *count, spanlog_error **error);
 
 /**
  * Stores a message that only appears in its topic after spanlog_store_commit(). `id` identifies
@@ -1511,11 +1496,52 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_commit(
 SPANLOG_API spanlog_status spanlog_store_rollback(
     spanlog_store *store, const char *id, spanlog_error **error);
 
+typedef struct spanlog_report spanlog_report;
+
 /**
- * Returns a report with up to `max_messages` open transactions whose messages were created at
- * least `min_age_ms` ago, oldest first. Call it periodically to decide those that were abandoned.
+ * Returns the delayed messages that were not delivered yet, earliest first.
  *
- * Errors: as spanlog_store_read().
+ * Arguments:
+ * - `topic`: their topic. Without it, all topics are listed. Can be NULL.
+ * - `max_messages`: maximum number of messages.
+ * - `report`: receives the result. Its JSON text is an array of ParkedMessage.
+ *
+ * Errors:
+ * - Any error of spanlog_store_read().
+ */
+SPANLOG_API spanlog_status spanlog_store_delayed(
+    spanlog_store *store, const char *topic, size_t max_messages, spanlog_report **report,
+    spanlog_error **error);
+
+/**
+ * Cancels delayed messages by key or unique id.
+ *
+ * This is as durable as an append. Messages that were delivered, and those with a delay level of a
+ * RocketMQ broker, are not affected.
+ *
+ * Arguments:
+ * - `topic`: their topic.
+ * - `key`: one of their keys, or a unique id.
+ * - `count`: receives the number of canceled messages. Can be NULL.
+ *
+ * Errors:
+ * - Any error of spanlog_store_append() or spanlog_store_read(). Some of the messages may have
+ *   been canceled.
+ */
+SPANLOG_API spanlog_status spanlog_store_cancel(
+    spanlog_store *store, const char *topic, const char *key, size_t *count, spanlog_error **error);
+
+/**
+ * Returns the open transactions, oldest first. Call this periodically to decide those that were
+ * abandoned.
+ *
+ * Arguments:
+ * - `min_age_ms`: minimum time since their messages were created.
+ * - `max_messages`: maximum number of transactions.
+ * - `report`: receives the result. Its JSON text is an array of ParkedMessage.
+ *
+ * Errors:
+ * - Any error of spanlog_store_read().
  */
 SPANLOG_API spanlog_status spanlog_store_transactions(
     spanlog_store *store, uint64_t min_age_ms, size_t max_messages, spanlog_report **report,
@@ -1834,35 +1860,6 @@ SPANLOG_API spanlog_status spanlog_store_add_directory(
     spanlog_store *store, const char *directory, spanlog_error **error);
 
 /**
- * Changes the role of a directory to a spanlog_role. If a flush had failed in it, it is put back
- * into use.
- *
- * Errors:
- * - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the
- *   directory contains the end of the log and would become read-only.
- * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
- */
-SPANLOG_API spanlog_status spanlog_store_set_role(
-    spanlog_store *store, const char *path, int32_t role, spanlog_error **error);
-
-/**
- * Removes an empty directory or an offline one from the store.
- *
- * Removing an offline directory abandons all missing segments: their messages are permanently
- * lost. Reopen the store afterwards. Reads then skip the lost messages, appends are accepted
- * again, and no position or queue offset is reused.
- *
- * Errors:
- * - SPANLOG_STATUS_INVALID: the store was opened read-only, has no such directory or no other one,
- *   or the directory still contains segments: set its role to SPANLOG_ROLE_DRAINING and let
- *   retention empty it.
- * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved. Also SPANLOG_STATUS_IO if
- *   only the label cannot be removed from the removed directory.
- */
-SPANLOG_API spanlog_status spanlog_store_remove_directory(
-    spanlog_store *store, const char *path, spanlog_error **error);
-
-/**
  * Overrides the disk usage of a directory, for quotas that its file system does not report.
  * Meanwhile the directory counts as a separate disk. Setting both numbers to 0 ends the override,
  * and so does closing the store.
@@ -1906,12 +1903,47 @@ SPANLOG_API spanlog_status spanlog_store_run(
 /**
  * Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
  *
- * Returns immediately. A background thread deletes the segments, or spanlog_store_run() with
- * SPANLOG_TASK_CLEAN.
+ * Returns immediately. The background task for cleaning deletes the segments.
  *
- * Errors: SPANLOG_STATUS_INVALID if the store was opened read-only.
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the store was opened read-only.
  */
 SPANLOG_API spanlog_status spanlog_store_clean_now(spanlog_store *store, spanlog_error **error);
+
+/**
+ * Changes the role of a directory. If a flush had failed in it, it is put back into use.
+ *
+ * Arguments:
+ * - `path`: path of one of the store's directories.
+ * - `role`: how the directory is used. A draining one receives no new segments, and a read-only
+ *   one is never changed. A spanlog_role.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the
+ *   directory contains the end of the log and would become read-only.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
+ */
+SPANLOG_API spanlog_status spanlog_store_set_role(
+    spanlog_store *store, const char *path, int32_t role, spanlog_error **error);
+
+/**
+ * Removes an empty directory or an offline one from the store.
+ *
+ * Removing an offline directory abandons all missing segments: their messages are permanently
+ * lost. Reopen the store afterwards. Reads then skip the lost messages, appends are accepted
+ * again, and no position or queue offset is reused.
+ *
+ * Arguments:
+ * - `path`: path of one of the store's directories.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the store was opened read-only, has no such directory or no other one,
+ *   or the directory still contains segments: set it to draining and let retention empty it.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved, or only the label cannot
+ *   be removed from the removed directory.
+ */
+SPANLOG_API spanlog_status spanlog_store_remove_directory(
+    spanlog_store *store, const char *path, spanlog_error **error);
 
 /* 9. State, deleting, names of topics, log messages =========================================== */
 
@@ -1943,43 +1975,6 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_set_state(
 SPANLOG_API spanlog_status spanlog_store_state(
     spanlog_store *store, const char *key, void *buffer, size_t capacity, size_t *len,
     spanlog_error **error);
-
-/**
- * Returns the keys of the state that start with `prefix`, as a sorted JSON array.
- *
- * Errors: SPANLOG_STATUS_CORRUPT or SPANLOG_STATUS_IO if the file of the state cannot be read.
- */
-SPANLOG_API spanlog_status spanlog_store_state_keys(
-    spanlog_store *store, const char *prefix, spanlog_report **keys, spanlog_error **error);
-
-/**
- * Deletes the segments that end at or before the position `before`, durably and whatever their
- * age. Writes the new start of the log to `start`, which can be NULL.
- *
- * Like retention, this keeps the last segment, segments in read-only directories and those that a
- * cursor holds, and all segments after them. Call again once they are released.
- *
- * Errors:
- * - SPANLOG_STATUS_INVALID: `before` is past the end of the log, or the store was opened
- *   read-only.
- * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the change cannot be saved.
- *   Some of the segments may have been deleted.
- */
-SPANLOG_API spanlog_status spanlog_store_trim(
-    spanlog_store *store, uint64_t before, uint64_t *start, spanlog_error **error);
-
-/**
- * Deletes the messages and the cursors of a topic, durably. Later messages continue with the next
- * queue offsets. The records stay in the log until their segments are deleted.
- *
- * Errors:
- * - SPANLOG_STATUS_INVALID: the topic is invalid or a system topic of RocketMQ, or the store was
- *   opened read-only.
- * - SPANLOG_STATUS_LOCKED: a cursor of the topic is open.
- * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved. Call again to finish.
- */
-SPANLOG_API spanlog_status spanlog_store_delete_topic(
-    spanlog_store *store, const char *topic, spanlog_error **error);
 
 /** A topic, or the name that it stands for. */
 typedef struct spanlog_name {
@@ -2028,57 +2023,98 @@ SPANLOG_ENUM(spanlog_log_level) {
  */
 SPANLOG_API void spanlog_set_logger(int32_t level, spanlog_logger logger, void *context);
 
+/**
+ * Returns the keys of the state that start with a prefix.
+ *
+ * Arguments:
+ * - `prefix`: the text with which the keys start.
+ * - `keys`: receives the keys, ordered by their bytes. Its JSON text is an array of strings.
+ *
+ * Errors:
+ * - Any error of spanlog_store_state().
+ */
+SPANLOG_API spanlog_status spanlog_store_state_keys(
+    spanlog_store *store, const char *prefix, spanlog_report **keys, spanlog_error **error);
+
+/**
+ * Deletes the segments that end at or before a position, durably and whatever their age.
+ *
+ * Like retention, this keeps the last segment, segments in read-only directories and those that a
+ * cursor holds, and all segments after them. The request is not remembered: call again once they
+ * are released. Messages between the new start and `before` can still be read.
+ *
+ * Each call moves up to half a segment of pending delayed and prepared messages to the end of the
+ * log. The remaining ones keep their segments.
+ *
+ * Arguments:
+ * - `before`: a position in the log, such as that of a receipt.
+ * - `start`: receives the new start of the log. Can be NULL.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: `before` is past the end of the log, or the store was opened
+ *   read-only.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the queue offsets or the new
+ *   start cannot be saved. Some of the segments may have been deleted.
+ */
+SPANLOG_API spanlog_status spanlog_store_trim(
+    spanlog_store *store, uint64_t before, uint64_t *start, spanlog_error **error);
+
+/**
+ * Deletes the messages and the cursors of a topic, durably. Does nothing if there are none.
+ *
+ * Reads and lookups treat the messages like expired ones, and reports no longer list the queues. A
+ * later append recreates its queue, which continues with the next offset. Stores opened read-only
+ * see the change after their next spanlog_store_refresh().
+ *
+ * This frees no space and erases nothing. The records stay in the log until their segments are
+ * deleted, and spanlog_store_get() and RocketMQ can still read them.
+ *
+ * Arguments:
+ * - `topic`: the topic.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the topic is invalid or a system topic of RocketMQ, or the store was
+ *   opened read-only.
+ * - SPANLOG_STATUS_LOCKED: a cursor of the topic is open.
+ * - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
+ * - SPANLOG_STATUS_CORRUPT: the file with the progress of all cursors is corrupt.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the change cannot be saved.
+ *   Either all messages are deleted or none; call again to finish.
+ */
+SPANLOG_API spanlog_status spanlog_store_delete_topic(
+    spanlog_store *store, const char *topic, spanlog_error **error);
+
 /* 10. Replication ============================================================================= */
 
 /**
- * Makes the store the leader of its group, and returns when it accepts appends. It first copies
- * what its `peers` have more. Each unreachable peer takes `peer_timeout`.
+ * Makes this store the leader of its group, and returns when it accepts appends. Does nothing if
+ * it is the leader already and no peer knows a later one.
  *
- * If `force` is not 0, this succeeds although too many peers are unreachable. Acknowledged
- * messages can then be lost, and an old leader can continue on the other side of a partition.
+ * All reachable `peers` first promise to ignore earlier leaders, and this store copies the records
+ * that it lacks from them. It then has every message whose append has returned with
+ * `min_followers`. Each unreachable peer takes `peer_timeout`. After an error the group may have
+ * no leader until a promotion succeeds.
  *
- * Errors, after which the group may have no leader until a promotion succeeds:
+ * A store opened with `read_only` and `shared` asks the owner, and never becomes it.
+ *
+ * Arguments:
+ * - `force`: whether to succeed although too many peers are unreachable, `min_followers` is lower
+ *   than before, or a peer has another log. Acknowledged messages can then be lost, and an old
+ *   leader can continue on the other side of a partition. 0 means false.
+ *
+ * Errors:
  * - SPANLOG_STATUS_OFFLINE: more than `min_followers` nodes are unreachable or have an incomplete
  *   log. The first promotion of a group needs all nodes.
  * - SPANLOG_STATUS_NOT_LEADER: another node is being promoted.
- * - SPANLOG_STATUS_INVALID: the log has diverged from the most advanced one, or the store was
- *   opened read-only.
- * - SPANLOG_STATUS_GONE: the log ends before the most advanced one begins.
- * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: as spanlog_store_append(), or
- *   a connection failed.
+ * - SPANLOG_STATUS_INVALID: this log has diverged from the most advanced one, whose node the
+ *   message names; `min_followers` is lower than in the group; or the store is read-only and has
+ *   no owner.
+ * - SPANLOG_STATUS_GONE: this log ends before the most advanced one begins.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: a connection or a write
+ *   failed, as in spanlog_store_append().
  */
 SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_promote(
     spanlog_store *store, int32_t force, spanlog_error **error);
-
-/**
- * Copies up to `capacity` bytes of the log from `position` on to `buffer`, and writes their number
- * to `len`. They are cut anywhere, and end with their segment at the latest. `len` is 0 at the end
- * of the log. Checksums are not verified.
- *
- * Errors: SPANLOG_STATUS_GONE below the start of the log, SPANLOG_STATUS_INVALID past its end;
- * SPANLOG_STATUS_OFFLINE or SPANLOG_STATUS_IO if the segment cannot be read.
- */
-SPANLOG_API spanlog_status spanlog_store_read_log(
-    spanlog_store *store, uint64_t position, void *buffer, size_t capacity, size_t *len,
-    spanlog_error **error);
-
-/**
- * Appends bytes that spanlog_store_read_log() returned for `position` in another store with the
- * same segment length. Writes the new end of the log to `end`, which can be NULL.
- *
- * `position` must be the end of the log, or in a new store the start of any segment. A record that
- * is cut waits in memory, and the next call may then continue after it. Nothing else may append at
- * the same time, so open the store with "deliver=false".
- *
- * Errors, after which the whole records before the failure are in the log:
- * - SPANLOG_STATUS_INVALID: the bytes do not continue the log, whose end is spanlog_error_limit();
- *   the segment lengths differ; or the store is read-only, shared, or in a replication group.
- * - SPANLOG_STATUS_CORRUPT: a record is invalid, or was written for another position.
- * - Otherwise as spanlog_store_append().
- */
-SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_append_log(
-    spanlog_store *store, uint64_t position, const void *bytes, size_t bytes_len, uint64_t *end,
-    spanlog_error **error);
 
 /* 11. Verification ============================================================================ */
 

@@ -174,6 +174,11 @@ inline const char *without_nul(const std::string &text) {
     return text.c_str();
 }
 
+/// Returns a duration as a number. A negative one becomes 0.
+inline std::uint64_t milliseconds(std::chrono::milliseconds time) noexcept {
+    return static_cast<std::uint64_t>(time.count() > 0 ? time.count() : 0);
+}
+
 inline std::string_view view(spanlog_bytes bytes) noexcept { return {bytes.data, bytes.len}; }
 
 }  // namespace detail
@@ -799,20 +804,6 @@ public:
         return Cursor(cursor);
     }
 
-    /// Returns the delayed messages of a topic or of all topics as JSON text, earliest first.
-    std::string delayed(const char *topic = nullptr, std::size_t max_messages = 256) {
-        return detail::report([&](auto report, auto error) {
-            return spanlog_store_delayed(store_.get(), topic, max_messages, report, error);
-        });
-    }
-    /// Cancels the delayed messages with this key or unique id, and returns their number.
-    std::size_t cancel(const std::string &topic, const std::string &key) {
-        std::size_t count = 0;
-        call([&](auto error) {
-            return spanlog_store_cancel(store_.get(), topic.c_str(), key.c_str(), &count, error);
-        });
-        return count;
-    }
     /// Stores a message that only appears in its topic after commit() with the same id.
     void prepare(const std::string &id, const Message &message) {
         const spanlog_message raw = message.raw();
@@ -828,39 +819,12 @@ public:
     void rollback(const std::string &id) {
         call([&](auto error) { return spanlog_store_rollback(store_.get(), id.c_str(), error); });
     }
-    /// Returns the open transactions that are at least `min_age` old as JSON text, oldest first.
-    std::string transactions(std::chrono::milliseconds min_age = {},
-                             std::size_t max_messages = 256) {
-        const auto age_ms = static_cast<std::uint64_t>(min_age.count() > 0 ? min_age.count() : 0);
-        return detail::report([&](auto report, auto error) {
-            return spanlog_store_transactions(store_.get(), age_ms, max_messages, report, error);
-        });
-    }
 
-    /// Deletes a cursor that is not open.
-    void delete_cursor(const std::string &topic, const std::string &name) {
-        call([&](auto error) {
-            return spanlog_store_delete_cursor(store_.get(), topic.c_str(), name.c_str(), error);
-        });
-    }
-    /// Makes all messages appended before the call durable.
-    void flush() {
-        call([&](auto error) { return spanlog_store_flush(store_.get(), error); });
-    }
-    /// Waits until all messages appended before the call are in their consume queues. Functions
-    /// that read messages do this themselves.
-    void wait_indexed() {
-        call([&](auto error) { return spanlog_store_wait_indexed(store_.get(), error); });
-    }
     /// Picks up the changes of the process that writes to the store, in a store that was opened
     /// read-only. Returns true if there were any.
     bool refresh() {
         return call([&](auto error) { return spanlog_store_refresh(store_.get(), error); }) ==
                SPANLOG_STATUS_OK;
-    }
-    /// Requests a round of cleaning now.
-    void clean_now() {
-        call([&](auto error) { return spanlog_store_clean_now(store_.get(), error); });
     }
     /// Runs one step of background work in a store without threads. Returns when to run it again,
     /// as described for spanlog_store_run().
@@ -876,24 +840,12 @@ public:
             return spanlog_store_add_directory(store_.get(), directory.c_str(), error);
         });
     }
-    /// Removes an empty directory, or an offline one whose messages are then lost.
-    void remove_directory(const std::string &path) {
-        call([&](auto error) {
-            return spanlog_store_remove_directory(store_.get(), path.c_str(), error);
-        });
-    }
     /// Overrides the disk usage of a directory. Setting both numbers to 0 ends the override.
     void set_usage(const std::string &path, std::uint64_t used_bytes,
                    std::uint64_t available_bytes) {
         call([&](auto error) {
             return spanlog_store_set_usage(store_.get(), path.c_str(), used_bytes, available_bytes,
                                            error);
-        });
-    }
-    /// Changes the role of a directory.
-    void set_role(const std::string &path, spanlog_role role) {
-        call([&](auto error) {
-            return spanlog_store_set_role(store_.get(), path.c_str(), role, error);
         });
     }
     /// Returns the current watermarks.
@@ -945,52 +897,8 @@ public:
             if (fits) return value;
         }
     }
-    /// Returns the keys of the state that start with `prefix`, as a sorted JSON array.
-    std::string state_keys(const std::string &prefix = "") {
-        return detail::report([&](auto keys, auto error) {
-            return spanlog_store_state_keys(store_.get(), detail::without_nul(prefix), keys, error);
-        });
-    }
-    /// Deletes the segments that end at or before a position, and returns the new start of the log.
-    /// See spanlog_store_trim().
-    std::uint64_t trim(std::uint64_t before) {
-        std::uint64_t start = 0;
-        call([&](auto error) { return spanlog_store_trim(store_.get(), before, &start, error); });
-        return start;
-    }
-    /// Deletes the messages and the cursors of a topic. See spanlog_store_delete_topic().
-    void delete_topic(const std::string &topic) {
-        call([&](auto error) {
-            return spanlog_store_delete_topic(store_.get(), detail::without_nul(topic), error);
-        });
-    }
-    /// Makes the store the leader of its group. See spanlog_store_promote().
-    void promote(bool force = false) {
-        call([&](auto error) { return spanlog_store_promote(store_.get(), force, error); });
-    }
     /// Returns the role of the store and the progress of replication as JSON text.
     std::string replication() { return report("replication"); }
-    /// Returns up to `max_bytes` of the log as raw bytes. See spanlog_store_read_log().
-    std::string read_log(std::uint64_t position, std::size_t max_bytes = 1 << 20) {
-        std::string bytes(max_bytes, '\0');
-        std::size_t len = 0;
-        call([&](auto error) {
-            return spanlog_store_read_log(store_.get(), position, bytes.data(), max_bytes, &len,
-                                          error);
-        });
-        bytes.resize(len);
-        return bytes;
-    }
-    /// Appends bytes from read_log() of another store, and returns the new end of the log. See
-    /// spanlog_store_append_log().
-    std::uint64_t append_log(std::uint64_t position, std::string_view bytes) {
-        std::uint64_t end = 0;
-        call([&](auto error) {
-            return spanlog_store_append_log(store_.get(), position, bytes.data(), bytes.size(),
-                                            &end, error);
-        });
-        return end;
-    }
     /// Returns a report as JSON text: "inspection", "recovery", "clean_plan", "deleted_segments" or
     /// "cursors". See spanlog_store_report().
     std::string report(const std::string &name) {
@@ -998,6 +906,107 @@ public:
             return spanlog_store_report(store_.get(), name.c_str(), report, error);
         });
     }
+
+    // Generated from the operations (C++):
+    /// Makes all messages appended before the call durable. See spanlog_store_flush().
+    void flush() {
+        call([&](auto error) {
+            return spanlog_store_flush(store_.get(), error);
+        });
+    }
+    /// Waits until all messages appended before the call are in their consume queues. Functions
+    /// that read messages do this themselves. See spanlog_store_wait_indexed().
+    void wait_indexed() {
+        call([&](auto error) {
+            return spanlog_store_wait_indexed(store_.get(), error);
+        });
+    }
+    /// Returns the delayed messages that were not delivered yet, earliest first. The result is JSON
+    /// text. See spanlog_store_delayed().
+    std::string delayed(const char *topic = nullptr, std::size_t max_messages = 256) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_delayed(store_.get(), topic, max_messages, report, error);
+        });
+    }
+    /// Cancels delayed messages by key or unique id. Returns the number of canceled messages. See
+    /// spanlog_store_cancel().
+    std::size_t cancel(const std::string &topic, const std::string &key) {
+        std::size_t count{};
+        call([&](auto error) {
+            return spanlog_store_cancel(store_.get(), detail::without_nul(topic),
+                                        detail::without_nul(key), &count, error);
+        });
+        return count;
+    }
+    /// Returns the open transactions, oldest first. Call this periodically to decide those that
+    /// were abandoned. The result is JSON text. See spanlog_store_transactions().
+    std::string transactions(std::chrono::milliseconds min_age = {},
+                             std::size_t max_messages = 256) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_transactions(store_.get(), detail::milliseconds(min_age),
+                                              max_messages, report, error);
+        });
+    }
+    /// Deletes a cursor that is not open, durably. See spanlog_store_delete_cursor().
+    void delete_cursor(const std::string &topic, const std::string &name) {
+        call([&](auto error) {
+            return spanlog_store_delete_cursor(store_.get(), detail::without_nul(topic),
+                                               detail::without_nul(name), error);
+        });
+    }
+    /// Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
+    /// See spanlog_store_clean_now().
+    void clean_now() {
+        call([&](auto error) {
+            return spanlog_store_clean_now(store_.get(), error);
+        });
+    }
+    /// Changes the role of a directory. If a flush had failed in it, it is put back into use. See
+    /// spanlog_store_set_role().
+    void set_role(const std::string &path, spanlog_role role) {
+        call([&](auto error) {
+            return spanlog_store_set_role(store_.get(), detail::without_nul(path), role, error);
+        });
+    }
+    /// Removes an empty directory or an offline one from the store. See
+    /// spanlog_store_remove_directory().
+    void remove_directory(const std::string &path) {
+        call([&](auto error) {
+            return spanlog_store_remove_directory(store_.get(), detail::without_nul(path), error);
+        });
+    }
+    /// Returns the keys of the state that start with a prefix. The result is JSON text. See
+    /// spanlog_store_state_keys().
+    std::string state_keys(const std::string &prefix = "") {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_state_keys(store_.get(), detail::without_nul(prefix), report,
+                                            error);
+        });
+    }
+    /// Deletes the segments that end at or before a position, durably and whatever their age.
+    /// Returns the new start of the log. See spanlog_store_trim().
+    std::uint64_t trim(std::uint64_t before) {
+        std::uint64_t start{};
+        call([&](auto error) {
+            return spanlog_store_trim(store_.get(), before, &start, error);
+        });
+        return start;
+    }
+    /// Deletes the messages and the cursors of a topic, durably. Does nothing if there are none.
+    /// See spanlog_store_delete_topic().
+    void delete_topic(const std::string &topic) {
+        call([&](auto error) {
+            return spanlog_store_delete_topic(store_.get(), detail::without_nul(topic), error);
+        });
+    }
+    /// Makes this store the leader of its group, and returns when it accepts appends. Does nothing
+    /// if it is the leader already and no peer knows a later one. See spanlog_store_promote().
+    void promote(bool force = false) {
+        call([&](auto error) {
+            return spanlog_store_promote(store_.get(), force, error);
+        });
+    }
+    // End of the generated lines.
 
     /// Returns the C handle, for functions that these classes do not have.
     spanlog_store *raw() const noexcept { return store_.get(); }

@@ -25,11 +25,11 @@ const STORE = [
   // Generated from Options::LIST (fields):
   'placement', 'segmentSize', 'keyIndex', 'durability', 'thresholds', 'cleanOn', 'forceOn',
   'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'recordChecksum', 'maxBody',
-  'storeHost', 'onDamage', 'allowOffline', 'adopt', 'readOnly', 'shared', 'ownerTimeout', 'create',
-  'background', 'deliver', 'delayLevels', 'peers', 'master', 'minFollowers', 'replicationTimeout',
-  'peerListen', 'peerTimeout', 'peerAllow', 'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain',
-  'queueFileSize', 'indexSlots', 'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval',
-  'checkpointBytes', 'probeInterval', 'cleanInterval', 'maxForcedPerRound',
+  'storeHost', 'onDamage', 'allowOffline', 'adopt', 'readOnly', 'create', 'background',
+  'delayLevels', 'shared', 'ownerTimeout', 'deliver', 'peers', 'master', 'minFollowers',
+  'replicationTimeout', 'peerListen', 'peerTimeout', 'peerAllow', 'peerCert', 'peerKey', 'peerCa',
+  'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries', 'maxMaps', 'prefault',
+  'checkpointInterval', 'checkpointBytes', 'probeInterval', 'cleanInterval', 'maxForcedPerRound',
   // End of the generated lines.
 ].join(' ');
 const QUEUE = [
@@ -61,11 +61,7 @@ const FIELDS = {
   PopLimits: fields(POP),
   // The types of these options have no name in index.d.ts.
   FindByIdOptions: fields('verify'),
-  PlanCleanOptions: fields('manual'),
-  PromoteOptions: fields('force'),
   Usage: fields('usedBytes availableBytes'),
-  DelayedOptions: fields('topic maxMessages'),
-  TransactionsOptions: fields('minAgeMs maxMessages'),
   PutFields: fields(MESSAGE),
   NackOptions: fields('delayMs'),
   CursorMessagesOptions: fields(`verify ${ITERATION}`),
@@ -124,4 +120,4 @@ function checkMessage(call, message) {
   }
 }
 
-module.exports = { FIELDS, checkFields, checkMessage, checkOptions };
+module.exports = { FIELDS, checkFields, checkMessage, checkOptions, fields };

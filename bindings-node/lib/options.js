@@ -2,7 +2,7 @@
 // Conversion of options and paths for the native module.
 
 const { fileURLToPath } = require('node:url');
-const { wrongType } = require('./errors');
+const { native, wrongType } = require('./errors');
 const { toJson } = require('./numbers');
 
 /** Recognizes URLs as Node.js does, including those of another context. */
@@ -12,7 +12,7 @@ function isUrl(value) {
 
 /** Converts a path or file URL to a path. */
 function toPath(name, path) {
-  if (isUrl(path)) return fileURLToPath(path);
+  if (isUrl(path)) return native(() => fileURLToPath(path));
   if (typeof path === 'string') return path;
   throw wrongType(`${name} must be a string or a file URL, not ${typeof path}`);
 }

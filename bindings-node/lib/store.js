@@ -7,7 +7,7 @@ const { createBatch, createMessage } = require('./batch');
 const { Batcher } = require('./batcher');
 const { Cursor } = require('./cursor');
 const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
-const { FIELDS, checkFields, checkOptions } = require('./fields');
+const { FIELDS, checkFields, checkOptions, fields } = require('./fields');
 const { MAX_U32, parseReport, toInteger, toJson, toOffset } = require('./numbers');
 const { checkBoolean, checkString, optionsToJson, toDirectory, toPath } = require('./options');
 const { Packer } = require('./packing');
@@ -79,14 +79,6 @@ class Store {
     return this.#batcher.addAll(messages, 'appendManyDurable');
   }
 
-  delayed(options) {
-    return this.#call('delayed', checkOptions('delayed', options, FIELDS.DelayedOptions));
-  }
-
-  cancel(topic, key) {
-    return this.#callAsync('cancel', () => ({ topic, key }));
-  }
-
   async prepare(message) {
     this.#packer.begin();
     this.#packer.add(message, 'prepare');
@@ -95,18 +87,12 @@ class Store {
     return JSON.parse(await nativeAsync(() => this.#native.prepare(...packed)));
   }
 
-  commit(id) {
-    return this.#callAsync('commit', () => ({ id }));
+  async commit(id) {
+    return this.#callAsync('commit', { id });
   }
 
-  rollback(id) {
-    return this.#callAsync('rollback', () => ({ id }));
-  }
-
-  transactions(options) {
-    const { minAgeMs = 0, maxMessages } =
-      checkOptions('transactions', options, FIELDS.TransactionsOptions);
-    return this.#call('transactions', { minAgeMs, maxMessages });
+  async rollback(id) {
+    return this.#callAsync('rollback', { id });
   }
 
   /** Looks up messages. `create` creates the result: a batch or a message. */
@@ -125,10 +111,10 @@ class Store {
     return parseReport(native(() => this.#native.call(method, json)));
   }
 
-  /** `args` is a function, so that invalid arguments reject the promise instead of throwing. */
-  #callAsync(method, args = () => ({})) {
-    return nativeAsync(async () =>
-      parseReport(await this.#native.callAsync(method, toJson(args()))));
+  /** The caller must be `async`, so that invalid arguments reject instead of throwing. */
+  async #callAsync(method, args = {}) {
+    const json = toJson(args);
+    return parseReport(await nativeAsync(() => this.#native.callAsync(method, json)));
   }
 
   read(topic, queue, from, options) {
@@ -176,30 +162,6 @@ class Store {
     return this.#call('bounds', { topic, queue: toInteger('queue', queue, 0, MAX_U32) });
   }
 
-  watermarks() {
-    return this.#call('watermarks');
-  }
-
-  inspect() {
-    return this.#call('inspect');
-  }
-
-  disks() {
-    return this.#call('disks');
-  }
-
-  queues() {
-    return this.#call('queues');
-  }
-
-  segments() {
-    return this.#call('segments');
-  }
-
-  deletedSegments() {
-    return this.#call('deletedSegments');
-  }
-
   async setState(key, value) {
     checkName('key', key);
     if (value !== null && typeof value !== 'string' && !isUint8Array(value)) {
@@ -223,42 +185,6 @@ class Store {
 
   stateKeys(prefix = '') {
     return this.#call('stateKeys', { prefix: checkName('prefix', prefix) });
-  }
-
-  async trim(before) {
-    return (await this.#callAsync('trim', () => ({ before: toOffset('before', before) }))).start;
-  }
-
-  deleteTopic(topic) {
-    return this.#callAsync('deleteTopic', () => ({ topic }));
-  }
-
-  promote(options) {
-    return this.#callAsync('promote', () => {
-      const { force = false } = checkOptions('promote', options, FIELDS.PromoteOptions);
-      return { force };
-    });
-  }
-
-  replication() {
-    return this.#call('replication');
-  }
-
-  readLog(position, maxBytes) {
-    const json = toJson({
-      position: toOffset('position', position), maxBytes: toInteger('maxBytes', maxBytes, 1 << 20),
-    });
-    return native(() => this.#native.readLog(json));
-  }
-
-  appendLog(position, bytes) {
-    if (!isUint8Array(bytes)) throw wrongType('bytes must be a Uint8Array');
-    const json = toJson({ position: toOffset('position', position) });
-    return parseReport(native(() => this.#native.appendLog(json, bytes))).end;
-  }
-
-  metrics() {
-    return this.#call('metrics');
   }
 
   metricsText() {
@@ -341,64 +267,125 @@ class Store {
     return cursor;
   }
 
-  cursors() {
-    return this.#call('cursors');
-  }
-
-  deleteCursor(topic, name) {
-    return this.#callAsync('deleteCursor', () => ({ topic, name }));
-  }
-
   async verify(options) {
     const checked = checkOptions('verify', options, FIELDS.VerifyOptions);
     return verification.run(() => this.#native.verification(), checked);
-  }
-
-  planClean(options) {
-    const { manual = false } = checkOptions('planClean', options, FIELDS.PlanCleanOptions);
-    return this.#call('planClean', { manual });
   }
 
   refresh() {
     return this.#call('refresh');
   }
 
-  cleanNow() {
-    this.#call('cleanNow');
-  }
-
   run(task) {
     return this.#call('run', { task });
   }
 
-  flush() {
-    return this.#callAsync('flush');
+  async addDirectory(directory) {
+    checkFields('addDirectory', directory, FIELDS.Directory);
+    return this.#callAsync('addDirectory', { directory: toDirectory(directory) });
   }
 
-  waitIndexed() {
-    return this.#callAsync('waitIndexed');
+  async setUsage(path, usage) {
+    const checked = checkOptions('setUsage', usage, FIELDS.Usage);
+    return this.#callAsync('setUsage', { ...checked, path: toPath('path', path) });
   }
 
-  addDirectory(directory) {
-    return this.#callAsync('addDirectory', () => {
-      checkFields('addDirectory', directory, FIELDS.Directory);
-      return { directory: toDirectory(directory) };
-    });
+  // Generated from the operations (methods):
+
+  async flush() {
+    await this.#callAsync('flush');
   }
 
-  setRole(path, role) {
-    return this.#callAsync('setRole', () => ({ path: toPath('path', path), role }));
+  async waitIndexed() {
+    await this.#callAsync('waitIndexed');
   }
 
-  setUsage(path, usage) {
-    return this.#callAsync('setUsage', () => ({
-      ...checkOptions('setUsage', usage, FIELDS.Usage), path: toPath('path', path),
-    }));
+  delayed(options) {
+    const { topic, maxMessages } = checkOptions('delayed', options, fields('topic maxMessages'));
+    return this.#call('delayed', { topic, maxMessages });
   }
 
-  removeDirectory(path) {
-    return this.#callAsync('removeDirectory', () => ({ path: toPath('path', path) }));
+  async cancel(topic, key) {
+    return this.#callAsync('cancel', { topic, key });
   }
+
+  transactions(options) {
+    const { minAgeMs, maxMessages } =
+      checkOptions('transactions', options, fields('minAgeMs maxMessages'));
+    return this.#call('transactions', { minAgeMs, maxMessages });
+  }
+
+  cursors() {
+    return this.#call('cursors');
+  }
+
+  async deleteCursor(topic, name) {
+    await this.#callAsync('deleteCursor', { topic, name });
+  }
+
+  watermarks() {
+    return this.#call('watermarks');
+  }
+
+  disks() {
+    return this.#call('disks');
+  }
+
+  segments() {
+    return this.#call('segments');
+  }
+
+  queues() {
+    return this.#call('queues');
+  }
+
+  inspect() {
+    return this.#call('inspect');
+  }
+
+  metrics() {
+    return this.#call('metrics');
+  }
+
+  cleanNow() {
+    this.#call('cleanNow');
+  }
+
+  planClean(options) {
+    const { manual } = checkOptions('planClean', options, fields('manual'));
+    return this.#call('planClean', { manual });
+  }
+
+  deletedSegments() {
+    return this.#call('deletedSegments');
+  }
+
+  async setRole(path, role) {
+    await this.#callAsync('setRole', { path: toPath('path', path), role });
+  }
+
+  async removeDirectory(path) {
+    await this.#callAsync('removeDirectory', { path: toPath('path', path) });
+  }
+
+  async trim(before) {
+    return BigInt(await this.#callAsync('trim', { before: toOffset('before', before) }));
+  }
+
+  async deleteTopic(topic) {
+    await this.#callAsync('deleteTopic', { topic });
+  }
+
+  async promote(options) {
+    const { force } = checkOptions('promote', options, fields('force'));
+    await this.#callAsync('promote', { force });
+  }
+
+  replication() {
+    return this.#call('replication');
+  }
+
+  // End of the generated lines.
 
   close() {
     return this.#closing.run(async () => {

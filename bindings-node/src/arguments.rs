@@ -52,22 +52,22 @@ impl Arguments {
     }
 
     pub fn offset(&self, name: &str) -> Result<QueueOffset> {
-        self.required(name)?.integer().map(QueueOffset::new)
+        self.required(name)?.offset()
     }
 
     pub fn position(&self, name: &str) -> Result<Position> {
-        self.required(name)?.integer().map(Position::new)
+        self.required(name)?.position()
     }
 
     /// Returns a duration in milliseconds.
     pub fn duration(&self, name: &str) -> Result<Duration> {
-        self.required(name)?.integer().map(Duration::from_millis)
+        self.required(name)?.duration()
     }
 
     pub fn limits(&self) -> Result<ReadLimits> {
         let mut limits = ReadLimits::default();
         if let Some(max) = self.get("maxMessages") {
-            limits.max_messages = max.integer32()? as usize;
+            limits.max_messages = max.count()?;
         }
         self.get("maxBytes").map_or(Ok(()), |max| max.set(&mut limits.max_bytes))?;
         limits.max_bytes = limits.max_bytes.min(MAX_BATCH_BYTES);
@@ -90,7 +90,7 @@ impl Arguments {
         options.from_end = self.get("fromEnd").map_or(Ok(false), Field::boolean)?;
         self.get("visibilityMs").map_or(Ok(()), |time| time.set(&mut options.visibility_ms))?;
         if let Some(max) = self.get("maxPending") {
-            options.max_pending = max.integer32()? as usize;
+            options.max_pending = max.count()?;
         }
         options.max_attempts = self.get("maxAttempts").map(Field::integer32).transpose()?;
         options.by_priority = self.get("byPriority").map_or(Ok(false), Field::boolean)?;
@@ -128,7 +128,7 @@ impl Arguments {
         query.from_ms = time("fromMs")?.map_or(query.from_ms, |ms| ms as i64);
         query.to_ms = time("toMs")?.map_or(query.to_ms, |ms| ms as i64);
         if let Some(max) = self.get("maxMessages") {
-            query.max_messages = max.integer32()? as usize;
+            query.max_messages = max.count()?;
         }
         let kinds =
             [("key", KeyKind::Key), ("unique_id", KeyKind::UniqueId), ("tag", KeyKind::Tag)];
@@ -165,6 +165,23 @@ impl<'a> Field<'a> {
 
     pub fn integer32(self) -> Result<u32> {
         u32::try_from(self.integer()?).map_err(|_| self.error("an integer from 0 to 2^32 - 1"))
+    }
+
+    pub fn count(self) -> Result<usize> {
+        Ok(self.integer32()? as usize)
+    }
+
+    pub fn position(self) -> Result<Position> {
+        self.integer().map(Position::new)
+    }
+
+    pub fn offset(self) -> Result<QueueOffset> {
+        self.integer().map(QueueOffset::new)
+    }
+
+    /// Returns a duration, given in milliseconds.
+    pub fn duration(self) -> Result<Duration> {
+        self.integer().map(Duration::from_millis)
     }
 
     pub fn boolean(self) -> Result<bool> {

@@ -21,6 +21,7 @@ mod errors;
 mod handle;
 mod logging;
 mod notifier;
+mod operations;
 mod queue;
 mod requests;
 mod scratch;

@@ -10,6 +10,7 @@ use spanlog::{
 use crate::arguments::{Arguments, directory};
 use crate::batch::Messages;
 use crate::errors::invalid;
+use crate::operations::OPERATIONS;
 
 /// Looks up messages by position, key or id.
 pub fn find(store: &Store, method: &str, args: &Arguments) -> Result<Messages> {
@@ -35,76 +36,43 @@ pub fn read(
     }))
 }
 
-/// Calls a method that returns without waiting.
+/// Calls a method. JavaScript decides in which thread.
 pub fn call(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
+    if let Some((_, operation)) = OPERATIONS.iter().find(|(name, _)| *name == method) {
+        return operation(store, args);
+    }
     Ok(match method {
         "bounds" => json!(store.bounds(args.text("topic")?, args.queue()?)?),
         "isReadable" => match args.get("topic") {
             None => json!(store.wait_appended(args.position("from")?, Duration::ZERO)?),
             Some(topic) => {
-                let (queue, from) = (args.queue()?, args.offset("from")?);
+                let queue = args.queue()?;
+                let from = args.offset("from")?;
                 json!(store.wait(topic.text()?, queue, from, Duration::ZERO)?)
             }
         },
-        "delayed" => {
-            let topic = args.get("topic").map(|field| field.text()).transpose()?;
-            json!(store.delayed(topic, args.limits()?.max_messages)?)
-        }
-        "transactions" => {
-            json!(store.transactions(args.duration("minAgeMs")?, args.limits()?.max_messages)?)
-        }
         "offsetAt" => {
-            let (topic, queue) = (args.text("topic")?, args.queue()?);
+            let topic = args.text("topic")?;
+            let queue = args.queue()?;
             let time_ms = args.required("timeMs")?.integer()? as i64;
             json!({ "offset": store.offset_at(topic, queue, time_ms, args.boundary()?)? })
         }
-        "watermarks" => json!(store.watermarks()?),
-        "inspect" => json!(store.inspect()?),
-        "metrics" => json!(store.metrics()?),
         "metricsText" => json!(store.metrics()?.metrics_text()),
-        "replication" => json!(store.replication()?),
         "hasSpace" => json!(store.wait_space(Duration::ZERO)?),
         "stateKeys" => json!(store.state_keys(args.text("prefix")?)?),
-        "disks" => json!(store.disks()?),
-        "queues" => json!(store.queues()?),
-        "segments" => json!(store.segments()?),
-        "deletedSegments" => json!(store.deleted_segments()?),
         "recovery" => json!(store.recovery()),
-        "cursors" => json!(store.cursors()?),
         "root" => json!(store.root().to_string_lossy()),
-        "planClean" => {
-            let manual = args.get("manual").map_or(Ok(false), |field| field.boolean())?;
-            json!(store.plan_clean(manual)?)
-        }
         "refresh" => json!(store.refresh()?),
-        "cleanNow" => json!(store.clean_now()?),
         "run" => store.run(args.text("task")?.parse()?).map(next)?,
+        "commit" => json!(store.commit(args.text("id")?)?),
+        "rollback" => json!(store.rollback(args.text("id")?)?),
+        "addDirectory" => {
+            let directory = directory(args.required("directory")?, Thresholds::default())?;
+            json!(store.add_directory(&directory)?)
+        }
+        "setUsage" => json!(store.set_usage(args.text("path")?, args.usage()?)?),
         _ => return Err(unknown(method)),
     })
-}
-
-/// Calls a method that may wait for a disk or for other nodes.
-pub fn call_blocking(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
-    let text = |field| args.text(field);
-    match method {
-        "flush" => store.flush()?,
-        "cancel" => return Ok(json!(store.cancel(text("topic")?, text("key")?)?)),
-        "commit" => store.commit(text("id")?)?,
-        "rollback" => store.rollback(text("id")?)?,
-        "waitIndexed" => store.wait_indexed()?,
-        "addDirectory" => {
-            store.add_directory(&directory(args.required("directory")?, Thresholds::default())?)?;
-        }
-        "trim" => return Ok(json!({ "start": store.trim(args.position("before")?)? })),
-        "deleteTopic" => store.delete_topic(text("topic")?)?,
-        "promote" => store.promote(args.required("force")?.boolean()?)?,
-        "setRole" => store.set_role(text("path")?, text("role")?.parse()?)?,
-        "setUsage" => store.set_usage(text("path")?, args.usage()?)?,
-        "removeDirectory" => store.remove_directory(text("path")?)?,
-        "deleteCursor" => store.delete_cursor(text("topic")?, text("name")?)?,
-        _ => return Err(unknown(method)),
-    }
-    Ok(Value::Null)
 }
 
 /// Converts the time at which a task should run again.

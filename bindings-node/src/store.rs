@@ -179,7 +179,7 @@ impl NativeStore {
     /// Like `call`, for methods that may wait for a disk.
     #[napi(catch_unwind)]
     pub fn call_async(&self, method: String, args: String) -> AsyncTask<Work> {
-        self.work(move |store| requests::call_blocking(store, &method, &Arguments::parse(&args)?))
+        self.work(move |store| requests::call(store, &method, &Arguments::parse(&args)?))
     }
 
     /// Requests one notification with `id` once there is space.
@@ -199,26 +199,6 @@ impl NativeStore {
     pub fn set_state(&self, key: String, value: Option<Uint8Array>) -> AsyncTask<Work> {
         let value = value.map(|bytes| bytes.to_vec());
         self.work(move |store| store.set_state(&key, value.as_deref()).map(|()| Value::Null))
-    }
-
-    /// Returns a part of the log as raw bytes.
-    #[napi(catch_unwind)]
-    pub fn read_log(&self, args: String) -> Result<Buffer> {
-        guarded(|| {
-            let args = Arguments::parse(&args)?;
-            let (position, max) = (args.position("position")?, args.required("maxBytes")?);
-            self.handle.with(|store| Ok(store.read_log(position, max.integer()? as usize)?.into()))
-        })
-    }
-
-    /// Appends raw bytes to the log, and returns its end as JSON.
-    #[napi(catch_unwind)]
-    pub fn append_log(&self, args: String, bytes: &[u8]) -> Result<String> {
-        guarded(|| {
-            let position = Arguments::parse(&args)?.position("position")?;
-            let end = self.handle.with(|store| store.append_log(position, bytes))?;
-            Ok(json!({ "end": end }).to_string())
-        })
     }
 
     /// Returns the token for `attach`.

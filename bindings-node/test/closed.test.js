@@ -7,8 +7,14 @@ const {
   Cursor, Queue, QueueReader, Store, attach, attachQueue, open, openQueue,
 } = require('spanlog');
 const { SMALL, folder } = require('./folder');
+const { SIGNATURES, camel } = require('./table');
 
 const tea = { topic: 'orders', body: 'tea' };
+
+/** A valid argument for each type in the table of operations that is not a number. */
+const SAMPLES = {
+  '&str': 'orders', 'Option<&str>': 'orders', '&Path': '/nowhere', Role: 'draining', bool: false,
+};
 
 /** Public methods of a store, with arguments that are valid on an open one. */
 const STORE = {
@@ -25,48 +31,27 @@ const STORE = {
   wait: ['orders', 0, 0],
   waitAppended: [0],
   follow: ['orders', 0, 0],
-  delayed: [],
-  cancel: ['orders', 'key'],
   prepare: [{ topic: 'orders', body: 'tea' }],
   commit: ['id'],
   rollback: ['id'],
-  transactions: [],
   cursor: ['billing', 'orders'],
-  cursors: [],
-  deleteCursor: ['orders', 'billing'],
-  watermarks: [],
-  inspect: [],
-  metrics: [],
   metricsText: [],
   waitSpace: [],
   setState: ['key', ''],
   state: ['key'],
-  stateKeys: [],
-  trim: [0],
-  deleteTopic: ['orders'],
-  promote: [],
-  replication: [],
-  readLog: [0],
-  appendLog: [0, Buffer.alloc(1)],
-  disks: [],
-  queues: [],
-  segments: [],
-  deletedSegments: [],
   recovery: undefined,
   root: undefined,
   token: undefined,
   verify: [],
-  planClean: [],
   refresh: [],
-  cleanNow: [],
   run: ['index'],
-  flush: [],
-  waitIndexed: [],
   addDirectory: ['/nowhere/at/all'],
-  setRole: ['/nowhere/at/all', 'draining'],
   setUsage: ['/nowhere/at/all'],
-  removeDirectory: ['/nowhere/at/all'],
 };
+for (const [name, signature] of Object.entries(SIGNATURES)) {
+  const required = signature.arguments.filter((row) => !row.default);
+  STORE[camel(name)] = required.map((row) => SAMPLES[row.type] ?? 0);
+}
 
 const CURSOR = {
   nextDueMs: undefined,

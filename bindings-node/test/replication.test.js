@@ -1,5 +1,5 @@
 'use strict';
-// Leaders and followers, and the log as raw bytes.
+// Leaders and followers.
 
 const assert = require('node:assert/strict');
 const { once } = require('node:events');
@@ -76,14 +76,4 @@ test('terminating a worker closes its leader', async () => {
   const again = open(root, LEADER);
   assert.ok(again.recovery.wasClean);
   await Promise.all([again.close(), follower.close()]);
-});
-
-test('raw bytes copy the log', async () => {
-  const [store, copy] = [open(folder(), SMALL), open(folder(), { ...SMALL, deliver: false })];
-  const { end } = store.append(tea);
-  assert.equal(copy.appendLog(0, store.readLog(0, 10)), 0n);
-  assert.equal(copy.appendLog(10n, store.readLog(10n)), end);
-  assert.equal(copy.get(0).text(), 'tea');
-  assert.equal(copy.readLog(end).length, 0);
-  await Promise.all([store.close(), copy.close()]);
 });

@@ -7,10 +7,7 @@ const path = require('node:path');
 const { after, test } = require('node:test');
 const spanlog = require('spanlog');
 const { folder } = require('./folder');
-
-const HOME = process.env.SPANLOG_SCENARIOS ?? path.join(__dirname, '../scenarios');
-
-const camel = (name) => name.replace(/_[a-z]/g, (letters) => letters[1].toUpperCase());
+const { SCENARIOS, SIGNATURES, camel } = require('./table');
 
 const isObject = (value) => typeof value === 'object' && value !== null && !Array.isArray(value);
 
@@ -204,17 +201,9 @@ const OPERATIONS = {
     receiptResult(store.appendMany(messages.map(toMessage))),
   append_batch_durable: async (world, { messages }, store) =>
     receiptResult(await store.appendManyDurable(messages.map(toMessage))),
-  delayed: (world, { topic, max_messages: maxMessages }, store) =>
-    reportResult(world, { messages: store.delayed({ topic, maxMessages }) }),
-  cancel: async (world, { topic, key }, store) => ({ count: await store.cancel(topic, key) }),
   prepare: async (world, { message }, store) => ({ id: await store.prepare(toMessage(message)) }),
   commit_transaction: (world, { id }, store) => store.commit(id),
   rollback: (world, { id }, store) => store.rollback(id),
-  transactions: (world, { min_age_ms: minAgeMs, max_messages: maxMessages }, store) =>
-    reportResult(world, { messages: store.transactions({ minAgeMs, maxMessages }) }),
-  wait_indexed: (world, step, store) => store.waitIndexed(),
-  flush: (world, step, store) => store.flush(),
-  clean_now: (world, step, store) => store.cleanNow(),
   refresh: (world, step, store) => ({ changed: store.refresh() }),
   run(world, { task, times = 1 }, store) {
     for (let i = 0; i < times; i += 1) store.run(task);
@@ -236,19 +225,12 @@ const OPERATIONS = {
     ({ ready: await store.wait(topic, queue, toInteger(from), { timeoutMs }) }),
   get: (world, { position }, store) => messageResult(store.get(toInteger(position))),
   bounds: (world, { topic, queue }, store) => boundsResult(store.bounds(topic, queue)),
-  queues: (world, step, store) => reportResult(world, { queues: store.queues() }),
-  watermarks: (world, step, store) => store.watermarks(),
-  segments: (world, step, store) => reportResult(world, { segments: store.segments() }),
-  disks: (world, step, store) => reportResult(world, { directories: store.disks() }),
   recovery: (world, step, store) => reportResult(world, store.recovery),
-  plan_clean: (world, step, store) => reportResult(world, store.planClean()),
   set_usage(world, { path: name, used_bytes: usedBytes, available_bytes: availableBytes }, store) {
     const usage = usedBytes === undefined ? undefined : { usedBytes, availableBytes };
     return store.setUsage(world.at(name), usage);
   },
-  set_role: (world, { path: name, role }, store) => store.setRole(world.at(name), role),
   add_directory: (world, { directory }, store) => store.addDirectory(world.directory(directory)),
-  remove_directory: (world, { path: name }, store) => store.removeDirectory(world.at(name)),
 };
 
 /** Converts the target of a seek. */
@@ -290,8 +272,6 @@ const CURSORS = {
   seek: (world, step) => cursorOf(world, step).seek(toSeek(step)),
   lag: (world, step) => cursorOf(world, step).lag(),
   report: (world, step) => reportResult(world, cursorOf(world, step).report()),
-  cursors: (world, step, store) => reportResult(world, { cursors: store.cursors() }),
-  delete_cursor: (world, { topic, name }, store) => store.deleteCursor(topic, name),
 };
 
 const queueOf = (world, { handle = 'main' }) => world.queues.get(handle);
@@ -339,18 +319,33 @@ const HOSTING = {
   set_state: (world, { key, body }, store) =>
     store.setState(key, body === undefined ? null : toBytes(body)),
   state: (world, { key }, store) => ({ body: store.state(key) }),
-  state_keys: (world, { prefix }, store) => ({ keys: store.stateKeys(prefix) }),
-  trim: async (world, { before }, store) => ({ start: await store.trim(before) }),
-  delete_topic: (world, { topic }, store) => store.deleteTopic(topic),
-  promote: (world, { force }, store) => store.promote({ force }),
-  replication: (world, step, store) => reportResult(world, store.replication()),
   escape_topic: (world, { name }) => ({ topic: spanlog.escapeTopic(name) }),
   unescape_topic: (world, { topic }) => ({ name: spanlog.unescapeTopic(topic) }),
-  metrics: (world, step, store) => reportResult(world, store.metrics()),
   wait_space: async (world, step, store) => ({ ready: await store.waitSpace({ timeoutMs: 0 }) }),
 };
 
+/** Converts an argument of a type in the table of operations. */
+function toArgument(world, type, value) {
+  if (value === undefined) return undefined;
+  if (type === '&Path') return world.at(value);
+  return ['u64', 'Position', 'QueueOffset'].includes(type) ? toInteger(value) : value;
+}
+
+/** Calls a method of the table of operations. With named arguments, all optional ones are. */
+async function operationOfTable(world, step, store) {
+  const { arguments: rows, result } = SIGNATURES[step.op];
+  const value = (row) => toArgument(world, row.type, step[row.field]);
+  const options = rows.some((row) => row.named) ? rows.filter((row) => row.default) : [];
+  const args = rows.filter((row) => !options.includes(row)).map(value);
+  if (options.length > 0) {
+    args.push(Object.fromEntries(options.map((row) => [camel(row.field), value(row)])));
+  }
+  const found = reportResult(world, await store[camel(step.op)](...args));
+  return result === null ? found : { [result]: found };
+}
+
 Object.assign(OPERATIONS, CURSORS, QUEUES, HOSTING);
+for (const name of Object.keys(SIGNATURES)) OPERATIONS[name] = operationOfTable;
 
 const worlds = [];
 after(() => Promise.all(worlds.flatMap(({ stores, queues }) =>
@@ -369,8 +364,8 @@ async function run(scenario) {
   }
 }
 
-for (const file of fs.readdirSync(HOME).filter((name) => name.endsWith('.json')).sort()) {
-  const scenario = JSON.parse(fs.readFileSync(path.join(HOME, file), 'utf8'));
+for (const file of fs.readdirSync(SCENARIOS).filter((name) => name.endsWith('.json')).sort()) {
+  const scenario = JSON.parse(fs.readFileSync(path.join(SCENARIOS, file), 'utf8'));
   const name = path.basename(file, '.json');
   test(`scenario ${name}`, () => run(scenario));
 }

@@ -57,7 +57,9 @@ pub fn extract<'a, 'py, T>(name: &str, value: &'a Bound<'py, PyAny>) -> PyResult
 where
     T: FromPyObject<'a, 'py> + Expected,
 {
-    value.extract::<T>().map_err(|error| argument_error(name, T::EXPECTED, value, error.into()))
+    // The core checks the number of a queue, which has a smaller range than its type.
+    let expected = if name == "queue" { "a whole number from 0 to 2^31 - 1" } else { T::EXPECTED };
+    value.extract::<T>().map_err(|error| argument_error(name, expected, value, error.into()))
 }
 
 /// Returns the error for a value that has the wrong type or is out of range. Other errors are
@@ -88,36 +90,27 @@ pub fn argument_error(
 /// Defines a conversion function for each of these arguments.
 macro_rules! arguments {
     ($($name:ident)*) => {
-        $(pub fn $name<'a, 'py, T>(value: &'a Bound<'py, PyAny>) -> PyResult<T>
+        $(pub fn $name<'a, 'py, T>(value: &'a pyo3::Bound<'py, pyo3::PyAny>) -> pyo3::PyResult<T>
         where
-            T: FromPyObject<'a, 'py> + Expected,
+            T: pyo3::FromPyObject<'a, 'py> + $crate::arguments::Expected,
         {
-            extract(stringify!($name), value)
+            $crate::arguments::extract(stringify!($name), value)
         })*
     };
 }
+pub(crate) use arguments;
 
 arguments! {
-    deliver_at_ms min_age
-    allow_offline available_bytes born_host born_ms boundary by_priority copy delay durable end flag
-    from_end from_ms hold_age_ms hold_bytes id index key keys kind manual max_attempts max_bytes
-    max_messages max_pending max_records name offset path position prepared_position queues
-    reconsume_times role root sys_flag tags task time time_ms timeout to to_ms topic used_bytes
-    verify visibility_ms before prefix ordered keep_leases force
+    allow_offline available_bytes born_host born_ms boundary by_priority copy delay deliver_at_ms
+    durable end flag from_end from_ms hold_age_ms hold_bytes id index keep_leases key keys kind
+    max_attempts max_bytes max_messages max_pending max_records name offset ordered path position
+    prepared_position queue queues reconsume_times root sys_flag tags task time time_ms timeout to
+    to_ms topic used_bytes verify visibility_ms
 }
 
 /// Converts the argument `where`, which is a keyword in Rust.
 pub fn condition<'a>(value: &'a Bound<'_, PyAny>) -> PyResult<Option<&'a str>> {
     extract("where", value)
-}
-
-/// Converts the number of a queue.
-pub fn queue<'a, 'py, T>(value: &'a Bound<'py, PyAny>) -> PyResult<T>
-where
-    T: FromPyObject<'a, 'py>,
-{
-    let expected = "a whole number from 0 to 2^31 - 1";
-    value.extract::<T>().map_err(|error| argument_error("queue", expected, value, error.into()))
 }
 
 /// Converts a message that was read.

@@ -1,4 +1,4 @@
-//! Methods of `Store` that open and manage cursors.
+//! The method of `Store` that opens a cursor.
 
 use pyo3::prelude::*;
 use spanlog::CursorOptions;
@@ -7,7 +7,6 @@ use crate::arguments;
 use crate::calls::call;
 use crate::cursors::Cursor;
 use crate::reading::Filter;
-use crate::reports;
 use crate::store::Store;
 
 #[pymethods]
@@ -101,42 +100,5 @@ impl Store {
         let store = slf.get().inner()?;
         let cursor = call(py, || store.cursor(name, topic, options))?;
         Ok(Cursor::new(slf, cursor))
-    }
-
-    /// Returns the state of all cursors, ordered by topic and name.
-    ///
-    /// Returns:
-    ///     A list of CursorReport.
-    ///
-    /// Raises:
-    ///     CorruptError: The file with the progress of all cursors is corrupt.
-    ///     StorageError: The cursors or the queues cannot be read.
-    ///     FullError: Messages in use hold all mappings (see the option max_maps).
-    ///     ClosedError: The store was closed.
-    fn cursors<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let store = self.inner()?;
-        reports::report(py, &call(py, || store.cursors())?)
-    }
-
-    /// Deletes a cursor that is not open, durably.
-    ///
-    /// Args:
-    ///     topic: Topic of the cursor.
-    ///     name: Name of the cursor.
-    ///
-    /// Raises:
-    ///     InvalidError: The cursor does not exist, or the store was opened read-only.
-    ///     LockedError: The cursor is open.
-    ///     CorruptError: The file with the progress of all cursors is corrupt.
-    ///     StorageError, FullError: The change cannot be saved.
-    ///     ClosedError: The store was closed.
-    fn delete_cursor(
-        &self,
-        py: Python<'_>,
-        #[pyo3(from_py_with = arguments::topic)] topic: &str,
-        #[pyo3(from_py_with = arguments::name)] name: &str,
-    ) -> PyResult<()> {
-        let store = self.inner()?;
-        call(py, || store.delete_cursor(topic, name))
     }
 }

@@ -1,31 +1,18 @@
-//! Metrics, state, deleting on request, names of topics, and waiting for space.
+//! Metrics, state, names of topics, and waiting for space.
 
 use std::os::fd::AsRawFd;
 
 use pyo3::prelude::*;
-use spanlog::Position;
 
-use crate::calls::call;
+use crate::arguments;
 use crate::errors::into_exception;
 use crate::new_message::Body;
 use crate::queue::Queue;
 use crate::store::Store;
 use crate::watch::wait_interruptibly;
-use crate::{arguments, reports};
 
 #[pymethods]
 impl Store {
-    /// Returns counters, flush times, the lag of each cursor and the usage of each disk.
-    ///
-    /// Returns:
-    ///     Metrics.
-    ///
-    /// Raises:
-    ///     SpanlogError: Any error of cursors.
-    fn metrics<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        reports::report(py, &self.detached(py, spanlog::Store::metrics)?)
-    }
-
     /// Returns the metrics for Prometheus.
     ///
     /// Returns:
@@ -79,69 +66,6 @@ impl Store {
         self.detached(py, |store| store.state(key))
     }
 
-    /// Returns keys of the state.
-    ///
-    /// Args:
-    ///     prefix: The text with which the keys start. Default: "".
-    ///
-    /// Returns:
-    ///     A sorted list of str.
-    ///
-    /// Raises:
-    ///     SpanlogError: Any error of state.
-    #[pyo3(signature = (prefix=""))]
-    fn state_keys(
-        &self,
-        py: Python<'_>,
-        #[pyo3(from_py_with = arguments::prefix)] prefix: &str,
-    ) -> PyResult<Vec<String>> {
-        self.detached(py, |store| store.state_keys(prefix))
-    }
-
-    /// Deletes the segments that end at or before a position, durably and whatever their age.
-    ///
-    /// Like retention, this keeps the last segment, segments in read-only directories and those
-    /// that a cursor holds, and all segments after them. Call again once they are released.
-    ///
-    /// Args:
-    ///     before: Position in bytes, such as Receipt.position.
-    ///
-    /// Returns:
-    ///     The new start of the log.
-    ///
-    /// Raises:
-    ///     InvalidError: The position is past the end of the log, or the store is read-only.
-    ///     StorageError, FullError, PoisonedError: The change cannot be saved.
-    ///     ClosedError: The store was closed.
-    fn trim(
-        &self,
-        py: Python<'_>,
-        #[pyo3(from_py_with = arguments::before)] before: u64,
-    ) -> PyResult<u64> {
-        self.detached(py, |store| store.trim(Position::new(before))).map(Position::get)
-    }
-
-    /// Deletes the messages and the cursors of a topic, durably.
-    ///
-    /// Later messages continue with the next queue offsets. The records stay in the log until their
-    /// segments are deleted.
-    ///
-    /// Args:
-    ///     topic: The topic.
-    ///
-    /// Raises:
-    ///     InvalidError: The topic is invalid or a system topic, or the store is read-only.
-    ///     LockedError: A cursor of the topic is open.
-    ///     StorageError, FullError: The change cannot be saved. Call again to finish.
-    ///     ClosedError: The store was closed.
-    fn delete_topic(
-        &self,
-        py: Python<'_>,
-        #[pyo3(from_py_with = arguments::topic)] topic: &str,
-    ) -> PyResult<()> {
-        self.detached(py, |store| store.delete_topic(topic))
-    }
-
     /// Waits until there is space again after an append raised FullError.
     ///
     /// The space is not reserved, so the next append may fail again.
@@ -175,18 +99,6 @@ impl Store {
     ///     SpanlogError: Any error of wait_space.
     fn space_fd(&self) -> PyResult<i32> {
         self.handle.call_briefly(|store| Ok(store.space_fd()?.as_raw_fd()))
-    }
-}
-
-impl Store {
-    /// Calls the core without the interpreter lock.
-    pub fn detached<T: Send>(
-        &self,
-        py: Python<'_>,
-        work: impl FnOnce(&spanlog::Store) -> spanlog::Result<T> + Send,
-    ) -> PyResult<T> {
-        let store = self.inner()?;
-        call(py, || work(store))
     }
 }
 

@@ -67,19 +67,19 @@ use crate::store::Store;
 ///         corrupt, or if the store is a copy whose original still uses them. Default: False.
 ///     read_only: Whether to open the store read-only, even while another process writes to it;
 ///         nothing on disk changes, and `create` is ignored. Default: False.
+///     create: Whether to create the store if it does not exist. Default: True.
+///     background: Whether the store runs its background tasks in threads of its own; otherwise the
+///         caller runs them by calling `run`. Default: True.
+///     delay_levels: The delays of the levels with which a RocketMQ broker has stored messages,
+///         starting with level 1: its `messageDelayLevel`. Default: "1s 5s 10s 30s 1m 2m 3m 4m 5m
+///         6m 7m 8m 9m 10m 20m 30m 1h 2h".
 ///     shared: Whether several processes may have the store open for writing; all of them must set
 ///         it. One of them serves the others, with its options, and another one takes over when it
 ///         ends. Default: False.
 ///     owner_timeout: Time after which a call fails with the error `unresponsive` if the owner of a
 ///         shared store has not answered. Default: "20s"; range: "100ms" to "1d".
-///     create: Whether to create the store if it does not exist. Default: True.
-///     background: Whether the store runs its background tasks in threads of its own; otherwise the
-///         caller runs them by calling `run`. Default: True.
 ///     deliver: Whether delayed messages are delivered when they are due; otherwise they stay
 ///         pending, and retention keeps the log from the first pending message on. Default: True.
-///     delay_levels: The delays of the levels with which a RocketMQ broker has stored messages,
-///         starting with level 1: its `messageDelayLevel`. Default: "1s 5s 10s 30s 1m 2m 3m 4m 5m
-///         6m 7m 8m 9m 10m 20m 30m 1h 2h".
 ///     peers: The `peer_listen` addresses of all nodes of a replication group, separated by commas.
 ///         The store follows the leader among them, until it is promoted itself. Default: "none".
 ///     master: Address of the HA port of a RocketMQ master, which the store follows until a node of
@@ -149,8 +149,8 @@ use crate::store::Store;
         key_index=None, durability=None, thresholds=None, clean_on=None, force_on=None, \
         refuse_on=None, refuse_reads=None, retention=None, delete_hours=None, forced_clean=None, \
         record_checksum=None, max_body=None, store_host=None, on_damage=None, allow_offline=None, \
-        adopt=None, read_only=None, shared=None, owner_timeout=None, create=None, background=None, \
-        deliver=None, delay_levels=None, peers=None, master=None, min_followers=None, \
+        adopt=None, read_only=None, create=None, background=None, delay_levels=None, shared=None, \
+        owner_timeout=None, deliver=None, peers=None, master=None, min_followers=None, \
         replication_timeout=None, peer_listen=None, peer_timeout=None, peer_allow=None, \
         peer_cert=None, peer_key=None, peer_ca=None, peer_allow_plain=None, queue_file_size=None, \
         index_slots=None, index_entries=None, max_maps=None, prefault=None, \

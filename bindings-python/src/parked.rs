@@ -1,59 +1,14 @@
-//! Methods of `Store` for delayed messages and transactions.
+//! Methods of `Store` for transactions.
 
 use pyo3::prelude::*;
 
+use crate::arguments;
 use crate::calls::call;
 use crate::new_message::{MessageArgument, PropertyLists};
 use crate::store::Store;
-use crate::watch::seconds;
-use crate::{arguments, reports};
 
 #[pymethods]
 impl Store {
-    /// Returns the delayed messages that were not delivered yet, earliest first.
-    ///
-    /// Args:
-    ///     topic: Their topic. Default: None (all topics).
-    ///     max_messages: Maximum number of messages. Default: 256.
-    ///
-    /// Returns:
-    ///     A list of ParkedMessage.
-    ///
-    /// Raises:
-    ///     SpanlogError: Any error of read.
-    #[pyo3(signature = (topic=None, *, max_messages=256))]
-    fn delayed<'py>(
-        &self,
-        py: Python<'py>,
-        #[pyo3(from_py_with = arguments::topic)] topic: Option<&str>,
-        #[pyo3(from_py_with = arguments::max_messages)] max_messages: usize,
-    ) -> PyResult<Bound<'py, PyAny>> {
-        let store = self.inner()?;
-        let found = call(py, || store.delayed(topic, max_messages))?;
-        reports::report(py, &found)
-    }
-
-    /// Cancels delayed messages that were not delivered yet.
-    ///
-    /// Args:
-    ///     topic: Their topic.
-    ///     key: One of their keys, or a unique id.
-    ///
-    /// Returns:
-    ///     The number of canceled messages.
-    ///
-    /// Raises:
-    ///     SpanlogError: Any error of append or read.
-    fn cancel(
-        &self,
-        py: Python<'_>,
-        #[pyo3(from_py_with = arguments::topic)] topic: &str,
-        #[pyo3(from_py_with = arguments::key)] key: &str,
-    ) -> PyResult<usize> {
-        let store = self.inner()?;
-        call(py, || store.cancel(topic, key))
-    }
-
     /// Stores a message that only appears in its topic after commit.
     ///
     /// The transaction stays open until it is decided, across restarts and regardless of retention.
@@ -119,31 +74,5 @@ impl Store {
     ) -> PyResult<()> {
         let store = self.inner()?;
         call(py, || store.rollback(id))
-    }
-
-    /// Returns the open transactions, oldest first.
-    ///
-    /// Call this periodically to decide those that were abandoned.
-    ///
-    /// Args:
-    ///     min_age: Minimum time since their messages were created, in seconds. Default: 0.0.
-    ///     max_messages: Maximum number of transactions. Default: 256.
-    ///
-    /// Returns:
-    ///     A list of ParkedMessage.
-    ///
-    /// Raises:
-    ///     ValueError: min_age is negative.
-    ///     SpanlogError: Any error of read.
-    #[pyo3(signature = (*, min_age=0.0, max_messages=256))]
-    fn transactions<'py>(
-        &self,
-        py: Python<'py>,
-        #[pyo3(from_py_with = arguments::min_age)] min_age: f64,
-        #[pyo3(from_py_with = arguments::max_messages)] max_messages: usize,
-    ) -> PyResult<Bound<'py, PyAny>> {
-        let (store, min_age) = (self.inner()?, seconds("min_age", min_age)?);
-        let found = call(py, || store.transactions(min_age, max_messages))?;
-        reports::report(py, &found)
     }
 }

@@ -4,12 +4,12 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use spanlog::{Next, Position, QueueOffset, Task};
 
-use crate::arguments;
 use crate::calls::call;
 use crate::errors::into_exception;
 use crate::handle::Handle;
 use crate::verification::run_verification;
 use crate::watch::{Watch, wait_interruptibly};
+use crate::{arguments, reports};
 
 /// An open store, as returned by spanlog.open. A with statement closes it at the end of the block.
 ///
@@ -29,6 +29,16 @@ impl Store {
     /// Returns the store of the core. Fails if it was closed or belongs to the parent process.
     pub fn inner(&self) -> PyResult<&spanlog::Store> {
         self.handle.get()
+    }
+
+    /// Calls the core without the interpreter lock.
+    pub fn detached<T: Send>(
+        &self,
+        py: Python<'_>,
+        work: impl FnOnce(&spanlog::Store) -> spanlog::Result<T> + Send,
+    ) -> PyResult<T> {
+        let store = self.inner()?;
+        call(py, || work(store))
     }
 }
 
@@ -57,17 +67,15 @@ impl Store {
         run_verification(py, verification, progress)
     }
 
-    /// Waits until all messages appended before the call are in their consume queues.
+    /// Returns what opening the store found and repaired.
     ///
-    /// Methods that read messages do this themselves.
+    /// Returns:
+    ///     A Recovery.
     ///
     /// Raises:
-    ///     CorruptError, OfflineError, StorageError: A record cannot be read for indexing.
-    ///     PoisonedError: A flush has failed, with "group" durability.
     ///     ClosedError: The store was closed.
-    fn wait_indexed(&self, py: Python<'_>) -> PyResult<()> {
-        let store = self.inner()?;
-        call(py, || store.wait_indexed())
+    fn recovery<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, self.inner()?.recovery())
     }
 
     /// Picks up new messages and deleted segments in a store that was opened read-only while
@@ -84,18 +92,6 @@ impl Store {
     fn refresh(&self, py: Python<'_>) -> PyResult<bool> {
         let store = self.inner()?;
         call(py, || store.refresh())
-    }
-
-    /// Makes all messages appended before the call durable.
-    ///
-    /// Raises:
-    ///     StorageError, FullError: The flush failed. Close and reopen the store, unless the
-    ///         process only lacked a resource such as file descriptors: then call this again.
-    ///     PoisonedError: An earlier flush failed. Close and reopen the store.
-    ///     ClosedError: The store was closed.
-    fn flush(&self, py: Python<'_>) -> PyResult<()> {
-        let store = self.inner()?;
-        call(py, || store.flush())
     }
 
     /// Waits until a queue has a readable message at or after an offset. The queue need not exist

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import json
 import os
 import signal
 import subprocess
@@ -17,6 +18,9 @@ import pytest
 import spanlog
 
 PROJECT = Path(__file__).resolve().parent.parent.parent
+
+# The signatures of the methods in the table of operations, by name.
+OPERATIONS = json.loads((PROJECT / "tests/scenarios/table/operations.json").read_text("utf-8"))
 SMALL = {"segment_size": 1 << 16, "queue_file_size": 2000}
 
 # Time in seconds after which a test that is waiting counts as hung.

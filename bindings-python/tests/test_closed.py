@@ -11,62 +11,47 @@ from typing import Any
 import pytest
 
 import spanlog
-from conftest import HANG_TIMEOUT_S, SMALL
+from conftest import HANG_TIMEOUT_S, OPERATIONS, SMALL
+
+# A valid argument for each type in the table of operations that is not a number.
+SAMPLES = {"&str": "orders", "Option<&str>": None, "&Path": "d", "Role": "draining", "bool": False}
+
+
+def call_with_samples(name: str) -> Callable[[Any], Any]:
+    required = [row for row in OPERATIONS[name]["arguments"] if not row["default"]]
+    return lambda store: getattr(store, name)(*(SAMPLES.get(row["type"], 0) for row in required))
+
 
 # A call of each method. The next test fails if one is missing.
 CALLS: dict[str, Callable[[Any], Any]] = {
+    **{name: call_with_samples(name) for name in OPERATIONS},
     "add_directory": lambda store: store.add_directory("d"),
     "append": lambda store: store.append("orders", b""),
     "append_many": lambda store: store.append_many("orders", [b""]),
     "bounds": lambda store: store.bounds("orders"),
-    "wait_indexed": lambda store: store.wait_indexed(),
-    "cancel": lambda store: store.cancel("orders", "key"),
     "commit": lambda store: store.commit("id"),
-    "delayed": lambda store: store.delayed(),
     "prepare": lambda store: store.prepare("orders", b""),
     "rollback": lambda store: store.rollback("id"),
-    "transactions": lambda store: store.transactions(),
-    "clean_now": lambda store: store.clean_now(),
     "cursor": lambda store: store.cursor("a", "orders"),
-    "cursors": lambda store: store.cursors(),
-    "delete_cursor": lambda store: store.delete_cursor("orders", "a"),
-    "disks": lambda store: store.disks(),
-    "deleted_segments": lambda store: store.deleted_segments(),
     "find_by_id": lambda store: store.find_by_id("orders", "id"),
-    "flush": lambda store: store.flush(),
     "get": lambda store: store.get(0),
-    "inspect": lambda store: store.inspect(),
-    "metrics": lambda store: store.metrics(),
     "metrics_text": lambda store: store.metrics_text(),
     "set_state": lambda store: store.set_state("key", b""),
     "state": lambda store: store.state("key"),
-    "state_keys": lambda store: store.state_keys(),
-    "trim": lambda store: store.trim(0),
-    "delete_topic": lambda store: store.delete_topic("orders"),
-    "promote": lambda store: store.promote(),
-    "replication": lambda store: store.replication(),
-    "read_log": lambda store: store.read_log(0),
-    "append_log": lambda store: store.append_log(0, b""),
     "wait_space": lambda store: store.wait_space(),
     "space_fd": lambda store: store.space_fd(),
     "messages": lambda store: list(store.messages("orders")),
     "offset_at": lambda store: store.offset_at("orders", time_ms=0),
-    "plan_clean": lambda store: store.plan_clean(),
     "query": lambda store: store.query("orders", "key"),
-    "queues": lambda store: store.queues(),
     "read": lambda store: store.read("orders"),
     "recovery": lambda store: store.recovery(),
     "refresh": lambda store: store.refresh(),
-    "remove_directory": lambda store: store.remove_directory("d"),
     "run": lambda store: store.run("clean"),
-    "segments": lambda store: store.segments(),
-    "set_role": lambda store: store.set_role("d", "draining"),
     "set_usage": lambda store: store.set_usage("d", used_bytes=1, available_bytes=1),
     "verify": lambda store: store.verify(),
     "wait": lambda store: store.wait("orders", timeout=0),
     "wait_appended": lambda store: store.wait_appended(0, timeout=0),
     "watch": lambda store: store.watch("orders"),
-    "watermarks": lambda store: store.watermarks(),
     "__enter__": lambda store: store.__enter__(),
 }
 # Members that work on a closed store.

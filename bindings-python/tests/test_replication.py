@@ -1,4 +1,4 @@
-"""Leaders and followers, and the log as raw bytes."""
+"""Leaders and followers."""
 
 from __future__ import annotations
 
@@ -78,11 +78,3 @@ assert late.wait("orders", 0, 1, timeout={HANG_TIMEOUT_S})
     for name in "abc":
         with spanlog.open(tmp_path / name, read_only=True) as store:
             assert store.read("orders").bodies() == [b"before", b"after"]
-
-
-def test_raw_bytes_copy_the_log(store: spanlog.Store, tmp_path: Path) -> None:
-    end = store.append("orders", b"tea").end
-    with spanlog.open(tmp_path / "copy", deliver=False, peers=[], **SMALL) as copy:
-        assert copy.append_log(0, store.read_log(0, max_bytes=10)) == 0
-        assert copy.append_log(10, memoryview(store.read_log(10))) == end
-        assert copy.read("orders").bodies() == [b"tea"] and copy.read_log(end) == b""

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 import spanlog
-from conftest import PROJECT
+from conftest import OPERATIONS, PROJECT
 
 FOLDER = PROJECT / "tests" / "scenarios"
 NAMES = sorted(path.stem for path in FOLDER.glob("*.json"))
@@ -69,7 +69,10 @@ class World:
         self.queues: dict[str, spanlog.Queue] = {}
 
     def step(self, step: Step) -> None:
-        operation: Callable[[Step], Any] = getattr(self, "op_" + step["op"])
+        name = step["op"]
+        operation: Callable[[Step], Any] = (
+            self.operation_of_table if name in OPERATIONS else getattr(self, f"op_{name}")
+        )
         if "error" not in step:
             found = operation(step)
             assert mismatch(step.get("expect", {}), found or {}, "expect") is None, mismatch(
@@ -129,6 +132,20 @@ class World:
 
     # Operations on stores.
 
+    def argument(self, kind: str, value: Any) -> Any:
+        if kind == "&Path":
+            return self.folder / value
+        if kind == "Duration":
+            return integer(value) / 1000
+        return integer(value) if kind in {"u64", "Position", "QueueOffset"} else value
+
+    def operation_of_table(self, step: Step) -> Any:
+        signature = OPERATIONS[step["op"]]
+        given = [row for row in signature["arguments"] if row["field"] in step]
+        arguments = {row["name"]: self.argument(row["type"], step[row["field"]]) for row in given}
+        found = self.report(getattr(self.store(step), step["op"])(**arguments))
+        return {signature["result"]: found} if signature["result"] else found
+
     def op_open(self, step: Step) -> None:
         options = self.options(step.get("options", {}))
         self.stores[step.get("store", "main")] = spanlog.open(self.folder / step["root"], **options)
@@ -173,14 +190,6 @@ class World:
     op_append_batch = op_append
     op_append_batch_durable = op_append_durable
 
-    def op_delayed(self, step: Step) -> Step:
-        count = step.get("max_messages", 256)
-        found = self.store(step).delayed(step.get("topic"), max_messages=count)
-        return {"messages": self.report(found)}
-
-    def op_cancel(self, step: Step) -> Step:
-        return {"count": self.store(step).cancel(step["topic"], step["key"])}
-
     def op_prepare(self, step: Step) -> Step:
         store, given = self.store(step), step["message"]
         return {"id": store.prepare(given["topic"], new_message(given), queue=given["queue"])}
@@ -190,20 +199,6 @@ class World:
 
     def op_rollback(self, step: Step) -> None:
         self.store(step).rollback(step["id"])
-
-    def op_transactions(self, step: Step) -> Step:
-        age, count = step.get("min_age_ms", 0) / 1000, step.get("max_messages", 256)
-        found = self.store(step).transactions(min_age=age, max_messages=count)
-        return {"messages": self.report(found)}
-
-    def op_wait_indexed(self, step: Step) -> None:
-        self.store(step).wait_indexed()
-
-    def op_flush(self, step: Step) -> None:
-        self.store(step).flush()
-
-    def op_clean_now(self, step: Step) -> None:
-        self.store(step).clean_now()
 
     def op_run(self, step: Step) -> None:
         for _ in range(step.get("times", 1)):
@@ -269,36 +264,15 @@ class World:
         bounds = self.store(step).bounds(step["topic"], step["queue"])
         return asdict(bounds) if bounds else {"none": True}
 
-    def op_queues(self, step: Step) -> Step:
-        return {"queues": self.report(self.store(step).queues())}
-
-    def op_watermarks(self, step: Step) -> Any:
-        return self.report(self.store(step).watermarks())
-
-    def op_segments(self, step: Step) -> Step:
-        return {"segments": self.report(self.store(step).segments())}
-
-    def op_disks(self, step: Step) -> Step:
-        return {"directories": self.report(self.store(step).disks())}
-
     def op_recovery(self, step: Step) -> Any:
         return self.report(self.store(step).recovery())
-
-    def op_plan_clean(self, step: Step) -> Any:
-        return self.report(self.store(step).plan_clean())
 
     def op_set_usage(self, step: Step) -> None:
         figures = {name: step.get(name) for name in ("used_bytes", "available_bytes")}
         self.store(step).set_usage(self.folder / step["path"], **figures)
 
-    def op_set_role(self, step: Step) -> None:
-        self.store(step).set_role(self.folder / step["path"], step["role"])
-
     def op_add_directory(self, step: Step) -> None:
         self.store(step).add_directory(self.directory(step["directory"]))
-
-    def op_remove_directory(self, step: Step) -> None:
-        self.store(step).remove_directory(self.folder / step["path"])
 
     # Operations on cursors.
 
@@ -359,12 +333,6 @@ class World:
 
     def op_close_cursor(self, step: Step) -> None:
         self.cursor(step).close()
-
-    def op_cursors(self, step: Step) -> Step:
-        return {"cursors": self.report(self.store(step).cursors())}
-
-    def op_delete_cursor(self, step: Step) -> None:
-        self.store(step).delete_cursor(step["topic"], step["name"])
 
     # Operations on queues.
 
@@ -448,29 +416,11 @@ class World:
     def op_state(self, step: Step) -> Step:
         return {"body": self.store(step).state(step["key"])}
 
-    def op_state_keys(self, step: Step) -> Step:
-        return {"keys": self.store(step).state_keys(step["prefix"])}
-
-    def op_trim(self, step: Step) -> Step:
-        return {"start": self.store(step).trim(step["before"])}
-
-    def op_delete_topic(self, step: Step) -> None:
-        self.store(step).delete_topic(step["topic"])
-
-    def op_promote(self, step: Step) -> None:
-        self.store(step).promote(force=step.get("force", False))
-
-    def op_replication(self, step: Step) -> Any:
-        return self.report(self.store(step).replication())
-
     def op_escape_topic(self, step: Step) -> Step:
         return {"topic": spanlog.escape_topic(step["name"])}
 
     def op_unescape_topic(self, step: Step) -> Step:
         return {"name": spanlog.unescape_topic(step["topic"])}
-
-    def op_metrics(self, step: Step) -> Any:
-        return self.report(self.store(step).metrics())
 
     def op_wait_space(self, step: Step) -> Step:
         return {"ready": self.store(step).wait_space(timeout=0)}

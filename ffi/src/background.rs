@@ -3,8 +3,8 @@
 use engine::{Next, Store, Task};
 
 use crate::error::spanlog_error;
-use crate::guard::{call, invalid};
-use crate::input::choice;
+use crate::guard::call;
+use crate::input::required_choice;
 use crate::output::Out;
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
@@ -64,22 +64,8 @@ pub extern "C" fn spanlog_store_run(
 ) -> spanlog_status {
     call(error, || {
         let open = self::store(store)?;
-        let task = choice(task, "task", &TASKS)?.ok_or_else(|| invalid("task is 0"))?;
+        let task = required_choice(task, "task", &TASKS)?;
         next_ms.write(self::next_ms(open.change(|store: &Store| store.run(task))?));
         Ok(())
     })
-}
-
-/// Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
-///
-/// Returns immediately. A background thread deletes the segments, or spanlog_store_run() with
-/// SPANLOG_TASK_CLEAN.
-///
-/// Errors: SPANLOG_STATUS_INVALID if the store was opened read-only.
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_clean_now(
-    store: *mut spanlog_store,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || self::store(store)?.change(Store::clean_now))
 }

@@ -5,9 +5,8 @@ use std::ffi::c_char;
 use engine::{DirectoryOptions, Usage};
 
 use crate::error::spanlog_error;
-use crate::guard::{call, invalid};
-use crate::input::{In, choice};
-use crate::options::ROLES;
+use crate::guard::call;
+use crate::input::In;
 use crate::output::Out;
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
@@ -32,53 +31,6 @@ pub extern "C" fn spanlog_store_add_directory(
         let directory = directory.path("directory")?;
         let directory = DirectoryOptions::parse(directory, open.store().options().thresholds)?;
         open.change(|store| store.add_directory(&directory))
-    })
-}
-
-/// Changes the role of a directory to a spanlog_role. If a flush had failed in it, it is put back
-/// into use.
-///
-/// Errors:
-/// - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the
-///   directory contains the end of the log and would become read-only.
-/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_set_role(
-    store: *mut spanlog_store,
-    path: In<'_, c_char>,
-    role: i32,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || {
-        let open = self::store(store)?;
-        let path = path.path("path")?;
-        let role = choice(role, "role", &ROLES)?.ok_or_else(|| invalid("role is 0"))?;
-        open.change(|store| store.set_role(path, role))
-    })
-}
-
-/// Removes an empty directory or an offline one from the store.
-///
-/// Removing an offline directory abandons all missing segments: their messages are permanently
-/// lost. Reopen the store afterwards. Reads then skip the lost messages, appends are accepted
-/// again, and no position or queue offset is reused.
-///
-/// Errors:
-/// - SPANLOG_STATUS_INVALID: the store was opened read-only, has no such directory or no other one,
-///   or the directory still contains segments: set its role to SPANLOG_ROLE_DRAINING and let
-///   retention empty it.
-/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved. Also SPANLOG_STATUS_IO if
-///   only the label cannot be removed from the removed directory.
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_remove_directory(
-    store: *mut spanlog_store,
-    path: In<'_, c_char>,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || {
-        let open = self::store(store)?;
-        let path = path.path("path")?;
-        open.change(|store| store.remove_directory(path))
     })
 }
 

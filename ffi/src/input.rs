@@ -260,6 +260,11 @@ pub fn choice<T: Copy>(number: i32, name: &str, choices: &[(i32, T)]) -> Result<
     })
 }
 
+/// Returns the choice with the given number, for an argument without a default.
+pub fn required_choice<T: Copy>(number: i32, name: &str, choices: &[(i32, T)]) -> Result<T> {
+    choice(number, name, choices)?.ok_or_else(|| invalid(format!("{name} is 0")))
+}
+
 /// Refuses values in reserved fields, so that later releases can give them a meaning.
 pub fn check_reserved(name: &str, reserved: i32) -> Result<()> {
     match reserved {

@@ -1,5 +1,6 @@
 //! The C interface of spanlog. `include/spanlog.h` is generated from the declarations and comments
-//! in this crate; `cargo xtask gen` updates it.
+//! in this crate; `cargo xtask gen` updates it. That command also generates
+//! [`operations`] from the table of operations in the core.
 //!
 //! Every exported function works in the same way: [`guard::call`] converts the result, or a panic,
 //! into a status and an error object; [`handle`] looks up what a handle refers to; [`input`] and
@@ -10,7 +11,6 @@ mod append;
 mod background;
 mod batch;
 mod cursor;
-mod cursors;
 mod delivery;
 mod directory;
 mod error;
@@ -22,13 +22,13 @@ mod layout_tests;
 mod logging;
 mod lookup;
 mod message;
+mod operations;
 mod options;
 mod output;
 mod parked;
 mod queue;
 mod read;
 mod reader;
-mod replication;
 mod report;
 mod space;
 mod state;

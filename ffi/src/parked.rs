@@ -1,7 +1,6 @@
-//! Delayed messages and transactions.
+//! Transactions.
 
 use std::ffi::c_char;
-use std::time::Duration;
 
 use engine::record::property;
 
@@ -10,46 +9,8 @@ use crate::guard::call;
 use crate::input::In;
 use crate::message::{Lists, spanlog_message};
 use crate::output::Out;
-use crate::report::{spanlog_report, write};
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
-
-/// Returns a report with up to `max_messages` delayed messages that were not delivered yet,
-/// earliest first. `topic` can be NULL for all topics.
-///
-/// Errors: as spanlog_store_read().
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_delayed(
-    store: *mut spanlog_store,
-    topic: In<'_, c_char>,
-    max_messages: usize,
-    report: Out<'_, *mut spanlog_report>,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || {
-        let (open, out) = (self::store(store)?, report.required("report")?);
-        write(out, &open.store().delayed(topic.text_or_none("topic")?, max_messages)?)
-    })
-}
-
-/// Cancels the delayed messages of `topic` that have `key` as one of their keys or as their unique
-/// id. `count` receives their number, and can be NULL.
-///
-/// Errors: as spanlog_store_append() and spanlog_store_read().
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_cancel(
-    store: *mut spanlog_store,
-    topic: In<'_, c_char>,
-    key: In<'_, c_char>,
-    count: Out<'_, usize>,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || {
-        let (open, topic, key) = (self::store(store)?, topic.text("topic")?, key.text("key")?);
-        count.write(open.change(|store| store.cancel(topic, key))?);
-        Ok(())
-    })
-}
 
 /// Stores a message that only appears in its topic after spanlog_store_commit(). `id` identifies
 /// the transaction, and becomes the unique id of the message.
@@ -100,22 +61,4 @@ pub extern "C" fn spanlog_store_rollback(
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || self::store(store)?.change(|store| store.rollback(id.text("id")?)))
-}
-
-/// Returns a report with up to `max_messages` open transactions whose messages were created at
-/// least `min_age_ms` ago, oldest first. Call it periodically to decide those that were abandoned.
-///
-/// Errors: as spanlog_store_read().
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_transactions(
-    store: *mut spanlog_store,
-    min_age_ms: u64,
-    max_messages: usize,
-    report: Out<'_, *mut spanlog_report>,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || {
-        let (open, out) = (self::store(store)?, report.required("report")?);
-        write(out, &open.store().transactions(Duration::from_millis(min_age_ms), max_messages)?)
-    })
 }

@@ -8,7 +8,6 @@ use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::input::In;
 use crate::output::{Out, spanlog_bytes};
-use crate::report::{spanlog_report, write};
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
 
@@ -69,21 +68,5 @@ pub extern "C" fn spanlog_store_state(
         }
         // SAFETY: `buffer` has `capacity` bytes.
         unsafe { buffer.write_bytes(&value, "buffer") }.map(|()| spanlog_status::Ok)
-    })
-}
-
-/// Returns the keys of the state that start with `prefix`, as a sorted JSON array.
-///
-/// Errors: SPANLOG_STATUS_CORRUPT or SPANLOG_STATUS_IO if the file of the state cannot be read.
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_state_keys(
-    store: *mut spanlog_store,
-    prefix: In<'_, c_char>,
-    keys: Out<'_, *mut spanlog_report>,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || {
-        let (out, open) = (keys.required("keys")?, self::store(store)?);
-        write(out, &open.store().state_keys(prefix.text("prefix")?)?)
     })
 }

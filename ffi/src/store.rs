@@ -123,35 +123,6 @@ pub extern "C" fn spanlog_store_close(
     })
 }
 
-/// Waits until all messages appended before the call are in their consume queues. Functions that
-/// read messages do this themselves.
-///
-/// Errors: SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_OFFLINE or SPANLOG_STATUS_IO if a record cannot
-/// be read for indexing. With group durability also the errors of spanlog_store_flush().
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_wait_indexed(
-    store: *mut spanlog_store,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || self::store(store)?.change(Store::wait_indexed))
-}
-
-/// Makes all messages appended before the call durable.
-///
-/// Errors:
-/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the flush failed. The store then accepts no more
-///   appends and must be reopened, unless the process only lacked a resource such as file
-///   descriptors: then call again.
-/// - SPANLOG_STATUS_POISONED: an earlier flush failed.
-#[must_use]
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_flush(
-    store: *mut spanlog_store,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || self::store(store)?.change(Store::flush))
-}
-
 /// Deletes the store at `root`: its segments, consume queues, indexes and metadata, in all
 /// directories that `options` name or the store has registered. `options` can be NULL.
 ///

@@ -1,56 +1,14 @@
-//! Names of topics, and deleting on request.
+//! Names of topics.
 
 use std::ffi::c_char;
 
-use engine::{Position, Result};
+use engine::Result;
 
 use crate::error::spanlog_error;
 use crate::guard::{call, invalid};
 use crate::input::In;
 use crate::output::Out;
 use crate::status::spanlog_status;
-use crate::store::{spanlog_store, store};
-
-/// Deletes the segments that end at or before the position `before`, durably and whatever their
-/// age. Writes the new start of the log to `start`, which can be NULL.
-///
-/// Like retention, this keeps the last segment, segments in read-only directories and those that a
-/// cursor holds, and all segments after them. Call again once they are released.
-///
-/// Errors:
-/// - SPANLOG_STATUS_INVALID: `before` is past the end of the log, or the store was opened
-///   read-only.
-/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the change cannot be saved.
-///   Some of the segments may have been deleted.
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_trim(
-    store: *mut spanlog_store,
-    before: u64,
-    start: Out<'_, u64>,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || {
-        start.write(self::store(store)?.change(|store| store.trim(Position::new(before)))?.get());
-        Ok(())
-    })
-}
-
-/// Deletes the messages and the cursors of a topic, durably. Later messages continue with the next
-/// queue offsets. The records stay in the log until their segments are deleted.
-///
-/// Errors:
-/// - SPANLOG_STATUS_INVALID: the topic is invalid or a system topic of RocketMQ, or the store was
-///   opened read-only.
-/// - SPANLOG_STATUS_LOCKED: a cursor of the topic is open.
-/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved. Call again to finish.
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_delete_topic(
-    store: *mut spanlog_store,
-    topic: In<'_, c_char>,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || self::store(store)?.change(|store| store.delete_topic(topic.text("topic")?)))
-}
 
 /// A topic, or the name that it stands for.
 #[repr(C)]

@@ -385,15 +385,6 @@ static void follower_takes_over(const std::string &folder) {
     CHECK(follower.append({"orders", 0, "milk"}).queue_offset == 1);
 }
 
-static void raw_bytes_copy_the_log(const std::string &folder) {
-    spanlog::Store store(folder + "/original", SMALL);
-    spanlog::Store copy(folder + "/copy", {SMALL[0], "deliver=false"});
-    const auto end = store.append({"orders", 0, "tea"}).end;
-    CHECK(copy.append_log(0, store.read_log(0, 10)) == 0);
-    CHECK(copy.append_log(10, store.read_log(10)) == end);
-    CHECK(copy.read("orders", 0, 0).size() == 1 && copy.read_log(end).empty());
-}
-
 int main(int argc, char **argv) {
     if (argc != 2) FAIL("usage: %s FOLDER", argv[0]);
     batch_outlives_its_store(argv[1]);
@@ -412,7 +403,6 @@ int main(int argc, char **argv) {
     logger_receives_messages_up_to_its_level(argv[1]);
     host_keeps_state_and_deletes_topics(argv[1]);
     follower_takes_over(argv[1]);
-    raw_bytes_copy_the_log(argv[1]);
     verification_finds_damage(argv[1]);
     return done();
 }

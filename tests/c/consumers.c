@@ -46,7 +46,7 @@ static spanlog_seek seek_of(const cJSON *step) {
     return seek;
 }
 
-static spanlog_status open_cursor(spanlog_store *store, const cJSON *step, spanlog_error **error) {
+spanlog_status open_cursor(spanlog_store *store, const cJSON *step, spanlog_error **error) {
     spanlog_cursor_options options = SPANLOG_CURSOR_OPTIONS_INIT;
     const cJSON *value, *row;
     uint32_t numbers[8];
@@ -155,19 +155,6 @@ int on_cursor(const char *op, const cJSON *step, cJSON *result, spanlog_error **
     if (IS("lag")) *status = lag_of(cursor, result, error);
     if (IS("report")) *status = report_cursor(cursor, result, error);
     if (IS("close_cursor")) *status = spanlog_cursor_close(cursor, error);
-    return 1;
-}
-
-int on_cursors(spanlog_store *store, const char *op, const cJSON *step, spanlog_error **error,
-               spanlog_status *status) {
-    const char *topic = text(step, "topic"), *name = text(step, "name");
-    if (IS("open_cursor")) {
-        *status = open_cursor(store, step, error);
-    } else if (IS("delete_cursor")) {
-        *status = spanlog_store_delete_cursor(store, topic, name, error);
-    } else {
-        return 0;
-    }
     return 1;
 }
 

@@ -1,4 +1,4 @@
-/* The operations of scenarios on state, topics and space. */
+/* The operations of scenarios on state, topics and space, and those of the table of operations. */
 #include "scenarios.h"
 
 #define IS(name) (strcmp(op, name) == 0)
@@ -13,29 +13,96 @@ static spanlog_status set_state(spanlog_store *store, const cJSON *step, spanlog
     return status;
 }
 
+static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON *step,
+                               cJSON *result, spanlog_error **error) {
+    spanlog_status status;
+    /* Generated from the operations (steps): */
+    if (IS("flush")) {
+        status = spanlog_store_flush(store, error);
+        return status;
+    }
+    if (IS("wait_indexed")) {
+        status = spanlog_store_wait_indexed(store, error);
+        return status;
+    }
+    if (IS("delayed")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_delayed(store, text(step, "topic"),
+                                       field(step, "max_messages") ? number(step, "max_messages", 0) : 256,
+                                       &out, error);
+        if (status >= 0) put_named_report(result, "messages", out);
+        return status;
+    }
+    if (IS("cancel")) {
+        size_t out = 0;
+        status = spanlog_store_cancel(store, text(step, "topic"), text(step, "key"), &out, error);
+        if (status >= 0) put_number(result, "count", out);
+        return status;
+    }
+    if (IS("transactions")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_transactions(store,
+                                            field(step, "min_age_ms") ? number(step, "min_age_ms", 0) : 0,
+                                            field(step, "max_messages") ? number(step, "max_messages", 0) : 256,
+                                            &out, error);
+        if (status >= 0) put_named_report(result, "messages", out);
+        return status;
+    }
+    if (IS("delete_cursor")) {
+        status = spanlog_store_delete_cursor(store, text(step, "topic"), text(step, "name"), error);
+        return status;
+    }
+    if (IS("clean_now")) {
+        status = spanlog_store_clean_now(store, error);
+        return status;
+    }
+    if (IS("set_role")) {
+        status = spanlog_store_set_role(store, scenario_path(step, "path", (char[8192]){0}),
+                                        word(text(step, "role"), ROLES), error);
+        return status;
+    }
+    if (IS("remove_directory")) {
+        status = spanlog_store_remove_directory(store, scenario_path(step, "path", (char[8192]){0}),
+                                                error);
+        return status;
+    }
+    if (IS("state_keys")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_state_keys(store, field(step, "prefix") ? text(step, "prefix") : "",
+                                          &out, error);
+        if (status >= 0) put_named_report(result, "keys", out);
+        return status;
+    }
+    if (IS("trim")) {
+        uint64_t out = 0;
+        status = spanlog_store_trim(store, number(step, "before", 0), &out, error);
+        if (status >= 0) put_number(result, "start", out);
+        return status;
+    }
+    if (IS("delete_topic")) {
+        status = spanlog_store_delete_topic(store, text(step, "topic"), error);
+        return status;
+    }
+    if (IS("promote")) {
+        status = spanlog_store_promote(store,
+                                       field(step, "force") ? cJSON_IsTrue(field(step, "force")) : false,
+                                       error);
+        return status;
+    }
+    /* End of the generated lines. */
+    return report(store, op, result, error);
+}
+
 spanlog_status on_hosting(spanlog_store *store, const char *op, const cJSON *step, cJSON *result,
                           spanlog_error **error) {
     spanlog_status status = SPANLOG_STATUS_OK;
     spanlog_name name = {""};
     if (IS("set_state")) return set_state(store, step, error);
-    if (IS("delete_topic")) return spanlog_store_delete_topic(store, text(step, "topic"), error);
-    if (IS("promote")) {
-        return spanlog_store_promote(store, cJSON_IsTrue(field(step, "force")), error);
-    }
     if (IS("state")) {
         char body[64] = "";
         size_t len = 0;
         status = spanlog_store_state(store, text(step, "key"), body, sizeof(body), &len, error);
         if (status == 0) cJSON_AddItemToObject(result, "body", hex_of((spanlog_bytes){body, len}));
-    } else if (IS("state_keys")) {
-        spanlog_report *keys = NULL;
-        status = spanlog_store_state_keys(store, text(step, "prefix"), &keys, error);
-        cJSON_AddItemToObject(result, "keys", cJSON_Parse(spanlog_report_json(keys)));
-        spanlog_report_free(keys);
-    } else if (IS("trim")) {
-        uint64_t start = 0;
-        status = spanlog_store_trim(store, number(step, "before", 0), &start, error);
-        put_number(result, "start", start);
     } else if (IS("escape_topic")) {
         status = spanlog_escape_topic(text(step, "name"), &name, error);
         cJSON_AddStringToObject(result, "topic", name.text);
@@ -46,7 +113,7 @@ spanlog_status on_hosting(spanlog_store *store, const char *op, const cJSON *ste
         status = spanlog_store_wait_space(store, 0, error);
         cJSON_AddBoolToObject(result, "ready", status == SPANLOG_STATUS_OK);
     } else {
-        status = report(store, op, result, error);
+        status = on_table(store, op, step, result, error);
     }
     return status;
 }

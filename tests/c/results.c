@@ -141,12 +141,16 @@ static void shorten_paths(cJSON *report) {
 }
 
 void put_report(cJSON *result, spanlog_report *report) {
+    put_named_report(result, "result", report);
+}
+
+void put_named_report(cJSON *result, const char *name, spanlog_report *report) {
     char *text = with_digits(spanlog_report_json(report));
     cJSON *fields = cJSON_Parse(text);
     CHECK(fields != NULL);
     shorten_paths(fields);
     if (cJSON_IsArray(fields)) {
-        cJSON_AddItemToObject(result, "cursors", fields);
+        cJSON_AddItemToObject(result, name, fields);
     } else {
         while (fields->child != NULL) {
             cJSON *field = cJSON_DetachItemViaPointer(fields, fields->child);
@@ -179,7 +183,7 @@ spanlog_status report(spanlog_store *store, const char *op, cJSON *result, spanl
         if (strcmp(op, names[at][0]) != 0) continue;
         spanlog_report *found = NULL;
         spanlog_status status = spanlog_store_report(store, names[at][1], &found, error);
-        if (status >= 0) put_report(result, found);
+        if (status >= 0) put_named_report(result, op, found);
         return status;
     }
     FAIL("unknown operation: %s", op);

@@ -186,12 +186,6 @@ static spanlog_status bounds(spanlog_store *store, const cJSON *step, cJSON *res
     return status;
 }
 
-static spanlog_status set_role(spanlog_store *store, const cJSON *step, spanlog_error **error) {
-    char path[8192];
-    return spanlog_store_set_role(store, scenario_path(step, "path", path),
-                                  word(text(step, "role"), ROLES), error);
-}
-
 static spanlog_status add_directory(spanlog_store *store, const cJSON *step,
                                     spanlog_error **error) {
     char directory[8300];
@@ -210,40 +204,14 @@ static spanlog_status prepare(spanlog_store *store, const cJSON *step, cJSON *re
     return status;
 }
 
-static spanlog_status cancel(spanlog_store *store, const cJSON *step, cJSON *result,
-                             spanlog_error **error) {
-    size_t canceled = 0;
-    spanlog_status status =
-        spanlog_store_cancel(store, text(step, "topic"), text(step, "key"), &canceled, error);
-    put_number(result, "count", canceled);
-    return status;
-}
-
-static spanlog_status parked(spanlog_store *store, const char *op, const cJSON *step,
-                             cJSON *result, spanlog_error **error) {
-    spanlog_report *found = NULL;
-    size_t max = number(step, "max_messages", 256);
-    spanlog_status status =
-        strcmp(op, "delayed") == 0
-            ? spanlog_store_delayed(store, text(step, "topic"), max, &found, error)
-            : spanlog_store_transactions(store, number(step, "min_age_ms", 0), max, &found, error);
-    if (status < 0) return status;
-    cJSON_AddItemToObject(result, "messages", cJSON_Parse(spanlog_report_json(found)));
-    spanlog_report_free(found);
-    return status;
-}
-
 static spanlog_status on_store(const char *op, const cJSON *step, cJSON *result,
                                spanlog_error **error) {
     spanlog_store *store = *handle(step, 0);
     char path[8192];
     spanlog_status status = SPANLOG_STATUS_OK;
-    if (on_cursors(store, op, step, error, &status)) return status;
 #define IS(name) (strcmp(op, name) == 0)
+    if (IS("open_cursor")) return open_cursor(store, step, error);
     if (IS("close")) return spanlog_store_close(store, error);
-    if (IS("flush")) return spanlog_store_flush(store, error);
-    if (IS("wait_indexed")) return spanlog_store_wait_indexed(store, error);
-    if (IS("clean_now")) return spanlog_store_clean_now(store, error);
     if (IS("refresh")) {
         status = spanlog_store_refresh(store, error);
         cJSON_AddBoolToObject(result, "changed", status == SPANLOG_STATUS_OK);
@@ -251,8 +219,6 @@ static spanlog_status on_store(const char *op, const cJSON *step, cJSON *result,
     }
     if (strncmp(op, "append", 6) == 0) return append(store, op, step, result, error);
     if (strncmp(op, "read", 4) == 0) return read_queue(store, step, result, error);
-    if (IS("delayed") || IS("transactions")) return parked(store, op, step, result, error);
-    if (IS("cancel")) return cancel(store, step, result, error);
     if (IS("prepare")) return prepare(store, step, result, error);
     if (IS("commit_transaction")) return spanlog_store_commit(store, text(step, "id"), error);
     if (IS("rollback")) return spanlog_store_rollback(store, text(step, "id"), error);
@@ -263,11 +229,7 @@ static spanlog_status on_store(const char *op, const cJSON *step, cJSON *result,
     if (IS("wait")) return wait_for(store, step, result, error);
     if (IS("run")) return run(store, step, error);
     if (IS("bounds")) return bounds(store, step, result, error);
-    if (IS("set_role")) return set_role(store, step, error);
     if (IS("add_directory")) return add_directory(store, step, error);
-    if (IS("remove_directory")) {
-        return spanlog_store_remove_directory(store, scenario_path(step, "path", path), error);
-    }
     if (IS("set_usage")) {
         return spanlog_store_set_usage(store, scenario_path(step, "path", path),
                                        number(step, "used_bytes", 0),

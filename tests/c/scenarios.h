@@ -68,13 +68,13 @@ spanlog_status on_hosting(spanlog_store *store, const char *op, const cJSON *ste
 spanlog_status report(spanlog_store *store, const char *op, cJSON *result, spanlog_error **error);
 /* Adds the fields of a report to a result, and frees the report. */
 void put_report(cJSON *result, spanlog_report *report);
+/* Like put_report(), but adds a report that is an array as the field `name`. */
+void put_named_report(cJSON *result, const char *name, spanlog_report *report);
 
 /* Runs an operation of an open cursor. Returns 0 for any other operation. */
 int on_cursor(const char *op, const cJSON *step, cJSON *result, spanlog_error **error,
               spanlog_status *status);
-/* Runs an operation of a store on its cursors. Returns 0 for any other operation. */
-int on_cursors(spanlog_store *store, const char *op, const cJSON *step, spanlog_error **error,
-               spanlog_status *status);
+spanlog_status open_cursor(spanlog_store *store, const cJSON *step, spanlog_error **error);
 /* Verifies a closed store. */
 spanlog_status verify(const cJSON *step, cJSON *result, spanlog_error **error);
 /* Runs an operation of a record queue. The names of these operations begin with "queue_". */

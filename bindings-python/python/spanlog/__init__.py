@@ -118,6 +118,7 @@ from .reports import (
     Watermarks,
 )
 
+# `cargo xtask gen` updates this list, and the imports of the reports.
 __all__ = [
     "Batch",
     "Bounds",

@@ -61,7 +61,8 @@ impl Languages {
 
 fn check_operations(document: &str, languages: &Languages) -> Vec<String> {
     let mut faults = Vec::new();
-    for row in rows(document, "## Operations") {
+    let tables = ["## Operations", "## Further operations"].map(|heading| rows(document, heading));
+    for row in tables.concat() {
         for (column, cell) in row.iter().enumerate().skip(1) {
             let missing = names(cell).into_iter().filter(|name| !languages.has(column, name));
             faults.extend(missing.map(|name| format!("{}: {name} does not exist", row[0])));

@@ -4,27 +4,69 @@
 mod calls;
 mod declarations;
 
-use declarations::declarations;
+use declarations::{Contents, declarations};
 
-/// The parts of the header in order, with the source files that declare them. Within a part, the
-/// declarations have the order of the source.
-const PARTS: [(&str, &[&str]); 11] = [
-    ("Status codes, errors and versions", &["status", "error", "version", "output", "options"]),
-    ("Stores: open, append, read, close", &["store", "message", "append", "read", "batch", "view"]),
-    ("Record queues: open, push, pop, commit", &["queue", "reader"]),
-    ("Cursors: named consumers", &["cursor", "delivery", "cursors"]),
-    ("Delayed messages and transactions", &["parked"]),
-    ("Waiting for messages and for space", &["wait", "space"]),
-    ("Lookups by key, id, position and time", &["lookup"]),
-    ("Operation: reports, directories, background work", &["report", "directory", "background"]),
-    ("State, deleting, names of topics, log messages", &["state", "topics", "logging"]),
-    ("Replication", &["replication"]),
-    ("Verification", &["verify"]),
+use crate::operations::{Language, Table};
+
+/// A part of the header. Its declarations have the order of the source.
+struct Part {
+    title: &'static str,
+    /// The source files that declare it.
+    files: &'static [&'static str],
+    /// The sections of the table of operations whose functions follow.
+    sections: &'static [&'static str],
+}
+
+const fn part(
+    title: &'static str,
+    files: &'static [&'static str],
+    sections: &'static [&'static str],
+) -> Part {
+    Part { title, files, sections }
+}
+
+/// The title of the part with the sections that no part lists.
+const OPERATION: &str = "Operation: reports, directories, background work";
+
+const PARTS: [Part; 11] = [
+    part(
+        "Status codes, errors and versions",
+        &["status", "error", "version", "output", "options"],
+        &[],
+    ),
+    part(
+        "Stores: open, append, read, close",
+        &["store", "message", "append", "read", "batch", "view"],
+        &["Durability"],
+    ),
+    part("Record queues: open, push, pop, commit", &["queue", "reader"], &[]),
+    part("Cursors: named consumers", &["cursor", "delivery"], &["Cursors"]),
+    part("Delayed messages and transactions", &["parked"], &["Delays and transactions"]),
+    part("Waiting for messages and for space", &["wait", "space"], &[]),
+    part("Lookups by key, id, position and time", &["lookup"], &["Lookups"]),
+    part(OPERATION, &["report", "directory", "background"], &[]),
+    part(
+        "State, deleting, names of topics, log messages",
+        &["state", "topics", "logging"],
+        &["State and deletion"],
+    ),
+    part("Replication", &[], &["Replication"]),
+    part("Verification", &["verify"], &[]),
 ];
 
+/// Returns the names of the functions from the table of operations that belong to a part.
+fn generated_functions(part: &Part, table: &Table) -> Vec<String> {
+    let title = |section: &str| {
+        let listing = PARTS.iter().find(|part| part.sections.contains(&section));
+        listing.map_or(OPERATION, |part| part.title)
+    };
+    let operations = table.of(Language::C).filter(|row| title(&row.section) == part.title);
+    operations.map(|operation| format!("spanlog_store_{}", operation.name)).collect()
+}
+
 /// Returns the names of the files and their texts.
-pub fn files() -> Vec<(&'static str, String)> {
-    let header = header();
+pub fn files(table: &Table) -> Vec<(&'static str, String)> {
+    let header = header(table);
     vec![
         ("packaging/exported-symbols.txt", exported_symbols(&header)),
         ("tests/c/every_call.c", calls::program(&header)),
@@ -59,15 +101,20 @@ fn options(list: &[spanlog::OptionInfo]) -> String {
     list.iter().map(line).collect()
 }
 
-fn header() -> String {
-    let parts = PARTS.iter().zip(1..).map(|((title, _), at)| format!(" * {at}. {title}\n"));
+fn header(table: &Table) -> String {
+    let contents = PARTS.each_ref().map(|part| Contents {
+        title: part.title,
+        files: part.files,
+        generated: generated_functions(part, table),
+    });
+    let parts = PARTS.iter().zip(1..).map(|(part, at)| format!(" * {at}. {}\n", part.title));
     include_str!("../../../ffi/spanlog.h.in")
         .replace("@parts@", &parts.collect::<String>())
         .replace("@store_options@", &options(spanlog::Options::LIST))
         .replace("@queue_options@", &options(spanlog::QueueOptions::LIST))
         .replace("@version@", env!("CARGO_PKG_VERSION"))
         .replace("@number@", &version_number().to_string())
-        .replace("@declarations@", &declarations(&PARTS))
+        .replace("@declarations@", &declarations(&contents))
 }
 
 /// Regression test: comments named constants that had been replaced by options.
@@ -75,8 +122,9 @@ fn header() -> String {
 fn comments_name_only_what_the_header_declares() {
     use std::collections::BTreeSet;
 
-    let header = header();
-    let (mut code, mut comments) = (String::new(), String::new());
+    let header = header(&Table::read(&crate::reports::definitions().unwrap()).unwrap());
+    let mut code = String::new();
+    let mut comments = String::new();
     for part in header.split("/*") {
         let (comment, rest) = part.split_once("*/").unwrap_or(("", part));
         comments.push_str(comment);
@@ -84,8 +132,8 @@ fn comments_name_only_what_the_header_declares() {
     }
     let names = |text: &str| -> BTreeSet<String> {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let is_own = |word: &&str| word.starts_with("spanlog_") || word.starts_with("SPANLOG_");
-        words.filter(is_own).map(str::to_owned).collect()
+        let has_prefix = |word: &&str| word.starts_with("spanlog_") || word.starts_with("SPANLOG_");
+        words.filter(has_prefix).map(str::to_owned).collect()
     };
     let declared = names(&code);
     assert!(declared.len() > 100, "{declared:?}");

@@ -6,6 +6,7 @@
 
 mod generated;
 mod header;
+mod operations;
 mod options;
 mod reports;
 
@@ -15,17 +16,24 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail, ensure};
 
+use crate::operations::Table;
+
 /// The files that are written by hand except for some parts, and the number of those parts.
-const PARTLY_GENERATED: [(&str, usize); 9] = [
-    ("bindings-node/index.d.ts", 3),
+const PARTLY_GENERATED: &[(&str, usize)] = &[
+    ("bindings-node/index.d.ts", 4),
     ("bindings-node/lib/fields.js", 2),
     ("bindings-node/lib/numbers.js", 1),
-    ("bindings-python/python/spanlog/_spanlog.pyi", 2),
+    ("bindings-node/lib/store.js", 1),
+    ("bindings-python/python/spanlog/_spanlog.pyi", 3),
     ("bindings-python/python/spanlog/reports.py", 1),
     ("bindings-python/src/opening.rs", 2),
     ("bindings-python/src/queue.rs", 2),
+    ("docs/languages.md", 1),
     ("docs/options.md", 2),
     ("docs/reports.md", 1),
+    ("include/spanlog.hpp", 1),
+    ("tests/c/hosting.c", 1),
+    ("tests/tests/process/scenarios/mod.rs", 1),
 ];
 
 fn main() -> ExitCode {
@@ -43,31 +51,49 @@ fn run() -> Result<()> {
     let only_check = arguments == ["--check"];
     ensure!(only_check || arguments.is_empty(), "usage: cargo xtask gen [--check]");
 
-    let mut outdated = Vec::new();
-    for (name, text) in expected_files()? {
-        if read(name).is_ok_and(|current| current == text) {
-            continue;
-        }
-        if only_check {
-            outdated.push(name);
-        } else {
-            fs::write(path(name), text).with_context(|| format!("cannot write {name}"))?;
-            println!("updated {name}");
-        }
-    }
-    if !outdated.is_empty() {
+    let reports = reports::definitions()?;
+    let table = Table::read(&reports)?;
+    let mut outdated = update(operations::files(&table)?, only_check)?;
+    outdated.extend(update(partly_generated(&reports, &table)?, only_check)?);
+    // These are derived from files that were just written.
+    outdated.extend(update(operations::python_names()?, only_check)?);
+    outdated.extend(update(header::files(&table), only_check)?);
+    if only_check && !outdated.is_empty() {
         bail!("out of date: {}; run `cargo xtask gen`", outdated.join(", "));
     }
     Ok(())
 }
 
-/// Returns the name and the expected text of every generated file.
-fn expected_files() -> Result<Vec<(&'static str, String)>> {
-    let mut files = header::files();
-    let reports = reports::definitions()?;
-    let generate =
-        |comment: &str| options::generate(comment).or_else(|| reports::generate(comment, &reports));
-    for (name, expected_parts) in PARTLY_GENERATED {
+/// Writes the files whose text differs, unless `only_check` is set. Returns their names.
+fn update(files: Vec<(&'static str, String)>, only_check: bool) -> Result<Vec<&'static str>> {
+    let mut outdated = Vec::new();
+    for (name, text) in files {
+        if read(name).is_ok_and(|current| current == text) {
+            continue;
+        }
+        outdated.push(name);
+        if !only_check {
+            fs::write(path(name), text).with_context(|| format!("cannot write {name}"))?;
+            println!("updated {name}");
+        }
+    }
+    Ok(outdated)
+}
+
+/// Returns the name and the expected text of each file that has generated parts.
+fn partly_generated(
+    reports: &reports::Definitions,
+    table: &Table,
+) -> Result<Vec<(&'static str, String)>> {
+    let scenarios = scenario_names()?;
+    let generate = |comment: &str| {
+        options::generate(comment)
+            .or_else(|| reports::generate(comment, reports))
+            .or_else(|| operations::generate(comment, table))
+            .or_else(|| comment.contains("the scenarios (names)").then(|| scenarios.clone()))
+    };
+    let mut files = Vec::new();
+    for &(name, expected_parts) in PARTLY_GENERATED {
         let (text, parts) = generated::updated(&read(name)?, generate);
         ensure!(
             parts == expected_parts,
@@ -76,6 +102,18 @@ fn expected_files() -> Result<Vec<(&'static str, String)>> {
         files.push((name, text));
     }
     Ok(files)
+}
+
+/// Returns a line for each file in `tests/scenarios`, from which Rust's tests are defined.
+fn scenario_names() -> Result<String> {
+    let mut lines = Vec::new();
+    for entry in fs::read_dir(path("tests/scenarios"))? {
+        let file = entry?.file_name();
+        let file = file.to_string_lossy();
+        lines.extend(file.strip_suffix(".json").map(|name| format!("    {name},\n")));
+    }
+    lines.sort();
+    Ok(lines.concat())
 }
 
 /// Returns the path of a file of the repository.

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use proc_macro2::TokenTree;
 use syn::{Attribute, Item, Type};
 
-use crate::generated::{camel, with_camel_names, wrapped};
+use crate::generated::{camel, doc_lines, snake, with_camel_names, wrapped};
 
 /// Types that are written by hand in a language, because they are also used for options, or are
 /// classes.
@@ -39,7 +39,8 @@ const LARGE: [&str; 2] = ["device", "offset"];
 pub struct Definition {
     about: String,
     fields: Vec<Field>,
-    is_enum: bool,
+    /// False for a structure.
+    pub is_enum: bool,
 }
 
 struct Field {
@@ -56,14 +57,7 @@ type Rows<'a> = Vec<(&'a String, &'a Definition)>;
 
 /// Returns the first paragraph of a doc comment. Links become plain names.
 fn about(attributes: &[Attribute]) -> String {
-    let lines = attributes.iter().filter_map(|attribute| match &attribute.meta {
-        syn::Meta::NameValue(pair) if pair.path.is_ident("doc") => match &pair.value {
-            syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(text), .. }) => Some(text.value()),
-            _ => None,
-        },
-        _ => None,
-    });
-    let lines: Vec<_> = lines.map(|line| line.trim().to_owned()).collect();
+    let lines = doc_lines(attributes);
     let text = lines.split(String::is_empty).next().unwrap_or_default().join(" ");
     let mut plain = text.replace("[`", "`").replace("::", ".");
     while let Some((at, end)) = plain.find("`](").and_then(|at| Some((at, plain[at..].find(')')?)))
@@ -99,14 +93,6 @@ fn choices(items: &[Item]) -> BTreeMap<String, String> {
         }
     }
     names
-}
-
-fn snake(name: &str) -> String {
-    let letter = |(at, letter): (usize, char)| match letter.is_uppercase() && at > 0 {
-        true => format!("_{}", letter.to_lowercase()),
-        false => letter.to_lowercase().to_string(),
-    };
-    name.chars().enumerate().map(letter).collect()
 }
 
 /// Returns the items at the top level of the core's source files.

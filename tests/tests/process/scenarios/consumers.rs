@@ -52,26 +52,8 @@ impl Cursors {
         })
     }
 
-    /// Performs an operation of a store on its cursors. Returns nothing if `operation` is another
-    /// one.
-    pub fn store_step(
-        &mut self,
-        store: &Store,
-        operation: &str,
-        step: &Value,
-    ) -> Option<Result<Value>> {
-        let null = |()| Value::Null;
-        Some(match operation {
-            "open_cursor" => self.open(store, step).map(null),
-            "cursors" => store.cursors().map(|cursors| json!({ "cursors": cursors })),
-            "delete_cursor" => {
-                store.delete_cursor(text(step, "topic"), text(step, "name")).map(null)
-            }
-            _ => return None,
-        })
-    }
-
-    fn open(&mut self, store: &Store, step: &Value) -> Result<()> {
+    /// Opens a cursor.
+    pub fn open(&mut self, store: &Store, step: &Value) -> Result<()> {
         let (name, topic) = (text(step, "name"), text(step, "topic"));
         let cursor = store.cursor(name, topic, options(&step["options"]))?;
         self.0.insert(handle(step), cursor);

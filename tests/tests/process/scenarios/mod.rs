@@ -3,6 +3,7 @@
 
 mod consumers;
 mod hosting;
+mod operations;
 mod options;
 mod record_queue;
 mod results;
@@ -67,6 +68,7 @@ macro_rules! scenarios {
 }
 
 scenarios! {
+    // Generated from the scenarios (names):
     append_and_read,
     batches,
     closed,
@@ -108,6 +110,7 @@ scenarios! {
     unicode,
     verification,
     waits,
+    // End of the generated lines.
 }
 
 /// Returns the steps that run `step` in a client: its owner opens before and closes after it.

@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 use spanlog::record::sys_flag;
 use spanlog::{
     Boundary, Error, KeyQuery, Message, Position, PropertyFilter, QueueOffset, ReadLimits, Receipt,
-    Result, Role, Store, TagFilter, Task, Usage, Verification,
+    Result, Store, TagFilter, Task, Usage, Verification,
 };
 use tempfile::TempDir;
 
 use super::consumers::Cursors;
+use super::operations::OPERATIONS;
 use super::options;
 use super::record_queue::Queues;
 use super::results;
@@ -160,17 +161,15 @@ impl World {
         }
         let store =
             self.stores.get(&name).ok_or_else(|| format!("the store {name} is not open"))?;
-        if let Some(found) = self.cursors.store_step(store, operation, step) {
-            return Ok(found);
-        }
         let report = |report| results::report(report, &self.path);
+        if let Some((_, perform)) = OPERATIONS.iter().find(|(name, _)| *name == operation) {
+            return Ok(perform(store, step, &self.path).map(report));
+        }
         Ok(match operation {
+            "open_cursor" => self.cursors.open(store, step).map(null),
             "close" => store.close().map(null),
-            "flush" => store.flush().map(null),
-            "wait_indexed" => store.wait_indexed().map(null),
             "run" => run(store, step).map(null),
             "refresh" => store.refresh().map(|has_news| json!({ "changed": has_news })),
-            "clean_now" => store.clean_now().map(null),
             "append" | "append_durable" | "append_batch" | "append_batch_durable" => {
                 append(store, operation, step).map(results::receipt)
             }
@@ -187,19 +186,12 @@ impl World {
             "bounds" => {
                 Ok(results::bounds(store.bounds(text(step, "topic"), queue(step)).unwrap()))
             }
-            "queues" => Ok(json!({ "queues": store.queues().unwrap() })),
-            "watermarks" => Ok(json!(store.watermarks().unwrap())),
-            "segments" => Ok(report(json!({ "segments": store.segments().unwrap() }))),
             "recovery" => Ok(report(json!(store.recovery()))),
-            "plan_clean" => store.plan_clean(false).map(|plan| json!(plan)),
-            "disks" => store.disks().map(|disks| report(json!({ "directories": disks }))),
             "set_usage" => store.set_usage(self.path_of(step), usage(step)).map(null),
-            "set_role" => set_role(store, &self.path_of(step), step).map(null),
             "add_directory" => options::directory(&step["directory"], &self.path)
                 .and_then(|directory| store.add_directory(&directory))
                 .map(null),
-            "remove_directory" => store.remove_directory(self.path_of(step)).map(null),
-            _ => parked(store, operation, step)
+            _ => transaction(store, operation, step)
                 .or_else(|| super::hosting::step(store, operation, step))
                 .ok_or(format!("unknown operation {operation}"))?,
         })
@@ -252,21 +244,14 @@ fn append(store: &Store, operation: &str, step: &Value) -> Result<Receipt> {
     }
 }
 
-/// Performs an operation on delayed messages or transactions.
-fn parked(store: &Store, operation: &str, step: &Value) -> Option<Result<Value>> {
-    let (max, list) = (limits(step).max_messages, |found| json!({ "messages": found }));
-    let min_age = Duration::from_millis(number(step, "min_age_ms", 0));
+/// Performs an operation on transactions.
+fn transaction(store: &Store, operation: &str, step: &Value) -> Option<Result<Value>> {
     Some(match operation {
-        "delayed" => store.delayed(step["topic"].as_str(), max).map(list),
-        "cancel" => store
-            .cancel(text(step, "topic"), text(step, "key"))
-            .map(|count| json!({ "count": count })),
         "prepare" => {
             store.prepare(&Draft::new(&step["message"]).message()).map(|id| json!({ "id": id }))
         }
         "commit_transaction" => store.commit(text(step, "id")).map(|()| Value::Null),
         "rollback" => store.rollback(text(step, "id")).map(|()| Value::Null),
-        "transactions" => store.transactions(min_age, max).map(list),
         _ => return None,
     })
 }
@@ -337,9 +322,4 @@ fn run(store: &Store, step: &Value) -> Result<()> {
 
 fn usage(step: &Value) -> Option<Usage> {
     Usage::new(number(step, "used_bytes", 0), number(step, "available_bytes", 0))
-}
-
-fn set_role(store: &Store, path: &Path, step: &Value) -> Result<()> {
-    let role: Role = text(step, "role").parse().map_err(|error: Error| error)?;
-    store.set_role(path, role)
 }

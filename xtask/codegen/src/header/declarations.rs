@@ -2,23 +2,34 @@
 
 use std::collections::BTreeSet;
 
+use crate::operations::C_FILE;
 use crate::path;
 
 /// What cbindgen writes between the name of an enumeration and its values.
 const ENUM_TYPE: &str =
     "\n#if __STDC_VERSION__ >= 202311L\n  : int32_t\n#endif // __STDC_VERSION__ >= 202311L\n {";
 
-/// Returns the declarations of all parts: titles with the names of their source files.
-pub fn declarations(parts: &[(&str, &[&str])]) -> String {
+/// What a part of the header declares.
+pub struct Contents {
+    pub title: &'static str,
+    /// The names of its source files.
+    pub files: &'static [&'static str],
+    /// The names of its functions in the generated source file.
+    pub generated: Vec<String>,
+}
+
+/// Returns the declarations of all parts.
+pub fn declarations(parts: &[Contents]) -> String {
     let config =
         cbindgen::Config::from_file(path("ffi/cbindgen.toml")).expect("a valid configuration");
-    let mut builder = cbindgen::Builder::new().with_config(config);
+    let mut builder = cbindgen::Builder::new().with_config(config).with_src(path(C_FILE));
     let mut sources = vec![String::new(); parts.len()];
-    for (source, (_, files)) in sources.iter_mut().zip(parts) {
-        for file in files.iter().map(|file| path(&format!("ffi/src/{file}.rs"))) {
+    for (source, part) in sources.iter_mut().zip(parts) {
+        for file in part.files.iter().map(|file| path(&format!("ffi/src/{file}.rs"))) {
             *source += &std::fs::read_to_string(&file).expect("a readable source file");
             builder = builder.with_src(file);
         }
+        source.extend(part.generated.iter().map(|name| format!("fn {name}(")));
     }
     let mut output = Vec::new();
     builder.generate().expect("valid declarations").write(&mut output);
@@ -32,7 +43,7 @@ pub fn declarations(parts: &[(&str, &[&str])]) -> String {
     for item in &items {
         let (part, _) = location(&item.name, &sources);
         if last_part.replace(part) != Some(part) {
-            let title = format!("{}. {} ", part + 1, parts[part].0);
+            let title = format!("{}. {} ", part + 1, parts[part].title);
             text += &format!("\n/* {title:=<93} */\n");
         }
         let is_new =

@@ -1,0 +1,269 @@
+//! The types of arguments and results in all languages.
+
+use anyhow::{Context, Result, bail};
+
+use crate::reports::Definitions;
+
+/// What to do about a row that cannot be translated.
+const REMEDY: &str = "add it to xtask/codegen/src/operations/types.rs, or mark the row with \
+                      by_hand(c, python, node) or rust_only";
+
+/// A type of arguments. In its expressions, `$` stands for the name of the argument.
+pub struct ArgumentType {
+    /// The type in the table.
+    pub rust: &'static str,
+    /// Appended to the name in C, Node.js and scenarios.
+    pub unit: &'static str,
+    /// The parameter of the exported function.
+    pub c: Parameter,
+    /// The parameter of the method, and its conversion for C.
+    pub cpp: Parameter,
+    /// The parameter of the compiled method.
+    pub python: Parameter,
+    /// The type in Python's stubs.
+    pub stub: &'static str,
+    /// The parameter of the method, and its conversion for JSON.
+    pub node: Parameter,
+    /// The method of `Field` that converts it from JSON.
+    pub node_field: &'static str,
+    /// Reads it from the `step` of a scenario, in Rust.
+    pub rust_step: &'static str,
+    /// The same in C.
+    pub c_step: &'static str,
+}
+
+/// An argument in one language.
+pub struct Parameter {
+    pub kind: &'static str,
+    /// Converts it for the next layer.
+    conversion: &'static str,
+    /// Follows its description.
+    pub note: &'static str,
+}
+
+const fn plain(kind: &'static str) -> Parameter {
+    converted(kind, "$")
+}
+
+const fn converted(kind: &'static str, conversion: &'static str) -> Parameter {
+    Parameter { kind, conversion, note: "" }
+}
+
+impl Parameter {
+    const fn noted(self, note: &'static str) -> Self {
+        Self { note, ..self }
+    }
+
+    /// Returns the expression that converts the argument `name`.
+    pub fn converted(&self, name: &str) -> String {
+        self.conversion.replace('$', name)
+    }
+}
+
+const NUMBER: ArgumentType = ArgumentType {
+    rust: "u64",
+    unit: "",
+    c: plain("u64"),
+    cpp: plain("std::uint64_t"),
+    python: plain("u64"),
+    stub: "int",
+    node: plain("number"),
+    node_field: "integer",
+    rust_step: r#"number(step, "$", 0)"#,
+    c_step: r#"number(step, "$", 0)"#,
+};
+
+const TEXT: ArgumentType = ArgumentType {
+    rust: "&str",
+    unit: "",
+    c: converted("In<'_, c_char>", r#"$.text("$")?"#),
+    cpp: converted("const std::string &", "detail::without_nul($)"),
+    python: plain("&str"),
+    stub: "str",
+    node: plain("string"),
+    node_field: "text",
+    rust_step: r#"text(step, "$")"#,
+    c_step: r#"text(step, "$")"#,
+};
+
+const ARGUMENTS: &[ArgumentType] = &[
+    NUMBER,
+    TEXT,
+    ArgumentType {
+        rust: "u32",
+        c: plain("u32"),
+        cpp: plain("std::uint32_t"),
+        python: plain("u32"),
+        node_field: "integer32",
+        rust_step: r#"number(step, "$", 0) as u32"#,
+        c_step: r#"(uint32_t)number(step, "$", 0)"#,
+        ..NUMBER
+    },
+    ArgumentType {
+        rust: "usize",
+        c: plain("usize"),
+        cpp: plain("std::size_t"),
+        python: plain("usize"),
+        node_field: "count",
+        rust_step: r#"number(step, "$", 0) as usize"#,
+        ..NUMBER
+    },
+    ArgumentType {
+        rust: "Position",
+        c: converted("u64", "Position::new($)"),
+        python: converted("u64", "Position::new($)"),
+        node: converted("bigint | number", "toOffset('$', $)"),
+        node_field: "position",
+        rust_step: r#"Position::new(number(step, "$", 0))"#,
+        ..NUMBER
+    },
+    ArgumentType {
+        rust: "QueueOffset",
+        c: converted("u64", "QueueOffset::new($)"),
+        python: converted("u64", "QueueOffset::new($)"),
+        node: converted("bigint | number", "toOffset('$', $)"),
+        node_field: "offset",
+        rust_step: r#"QueueOffset::new(number(step, "$", 0))"#,
+        ..NUMBER
+    },
+    ArgumentType {
+        rust: "Duration",
+        unit: "_ms",
+        c: converted("u64", "Duration::from_millis($)"),
+        cpp: converted("std::chrono::milliseconds", "detail::milliseconds($)"),
+        python: converted("f64", r#"seconds("$", $)?"#).noted("In seconds."),
+        stub: "float",
+        node_field: "duration",
+        rust_step: r#"Duration::from_millis(number(step, "$", 0))"#,
+        ..NUMBER
+    },
+    ArgumentType {
+        rust: "bool",
+        unit: "",
+        c: converted("i32", "$ != 0").noted("0 means false."),
+        cpp: plain("bool"),
+        python: plain("bool"),
+        stub: "bool",
+        node: plain("boolean"),
+        node_field: "boolean",
+        rust_step: r#"step["$"] == true"#,
+        c_step: r#"cJSON_IsTrue(field(step, "$"))"#,
+    },
+    ArgumentType {
+        rust: "Option<&str>",
+        c: converted("In<'_, c_char>", r#"$.text_or_none("$")?"#).noted("Can be NULL."),
+        cpp: plain("const char *"),
+        python: plain("Option<&str>"),
+        stub: "str | None",
+        rust_step: r#"step["$"].as_str()"#,
+        ..TEXT
+    },
+    ArgumentType {
+        rust: "&Path",
+        c: converted("In<'_, c_char>", r#"$.path("$")?"#),
+        python: plain("PathBuf"),
+        stub: "_Path",
+        node: converted("string | URL", "toPath('$', $)"),
+        rust_step: r#"folder.join(text(step, "$"))"#,
+        c_step: r#"scenario_path(step, "$", (char[8192]){0})"#,
+        ..TEXT
+    },
+    ArgumentType {
+        rust: "Role",
+        unit: "",
+        c: converted("i32", r#"required_choice($, "$", &ROLES)?"#).noted("A spanlog_role."),
+        cpp: plain("spanlog_role"),
+        python: converted("&str", "parse_choice($)?")
+            .noted(r#"One of "read-write", "draining" and "read-only"."#),
+        stub: "Role",
+        node: plain("Role"),
+        node_field: "parsed",
+        rust_step: r#"text(step, "$").parse()?"#,
+        c_step: r#"word(text(step, "$"), ROLES)"#,
+    },
+];
+
+/// Returns the translation of the type of an argument.
+pub fn argument(rust: &str) -> Result<&'static ArgumentType> {
+    let found = ARGUMENTS.iter().find(|kind| kind.rust == rust);
+    found.with_context(|| format!("arguments of type {rust} cannot be translated: {REMEDY}"))
+}
+
+/// The default of an argument.
+pub struct Literal {
+    pub rust: String,
+    /// In C and JavaScript.
+    pub c: String,
+    pub cpp: String,
+    pub python: String,
+}
+
+/// Returns the translation of a default.
+pub fn literal(rust: &str) -> Result<Literal> {
+    let [c, cpp, python] = match rust {
+        "None" => ["NULL", "nullptr", "None"],
+        "false" => ["false", "false", "False"],
+        "true" => ["true", "true", "True"],
+        "Duration::ZERO" => ["0", "{}", "0.0"],
+        "Position::ZERO" | "QueueOffset::ZERO" => ["0"; 3],
+        _ if rust.parse::<u64>().is_ok() || rust.starts_with('"') => [rust; 3],
+        _ => bail!("the default {rust} cannot be translated: {REMEDY}"),
+    };
+    Ok(Literal { rust: rust.into(), c: c.into(), cpp: cpp.into(), python: python.into() })
+}
+
+/// The result of an operation.
+pub enum Response {
+    Nothing,
+    Value(&'static ValueType),
+    /// A structure of the core with this name. C returns it as JSON.
+    Report(String),
+    /// A list of such structures.
+    Reports(String),
+    /// A list of strings. C returns it as JSON.
+    Texts,
+}
+
+/// A type of results that is a number or a boolean in all languages.
+pub struct ValueType {
+    rust: &'static str,
+    /// The type that the exported function writes, as Rust names it.
+    pub ffi: &'static str,
+    /// The same type in C.
+    pub c: &'static str,
+    pub stub: &'static str,
+    /// A `bigint` is a position or an offset, whose method `get` returns the number.
+    pub node: &'static str,
+}
+
+const VALUES: &[ValueType] = &[
+    ValueType { rust: "bool", ffi: "bool", c: "bool", stub: "bool", node: "boolean" },
+    ValueType { rust: "usize", ffi: "usize", c: "size_t", stub: "int", node: "number" },
+    ValueType { rust: "u64", ffi: "u64", c: "uint64_t", stub: "int", node: "number" },
+    ValueType { rust: "Position", ffi: "u64", c: "uint64_t", stub: "int", node: "bigint" },
+    ValueType { rust: "QueueOffset", ffi: "u64", c: "uint64_t", stub: "int", node: "bigint" },
+];
+
+impl ValueType {
+    /// Returns true for positions and queue offsets.
+    pub fn is_bigint(&self) -> bool {
+        self.node == "bigint"
+    }
+}
+
+/// Returns the translation of the type of a result.
+pub fn response(rust: &str, reports: &Definitions) -> Result<Response> {
+    if let Some(value) = VALUES.iter().find(|value| value.rust == rust) {
+        return Ok(Response::Value(value));
+    }
+    let element = rust.strip_prefix("Vec<").and_then(|rest| rest.strip_suffix('>'));
+    let name = element.unwrap_or(rust).rsplit("::").next().unwrap_or(rust);
+    let is_report = reports.get(name).is_some_and(|definition| !definition.is_enum);
+    Ok(match element {
+        None if rust == "()" => Response::Nothing,
+        None if is_report => Response::Report(name.to_owned()),
+        Some(_) if is_report => Response::Reports(name.to_owned()),
+        Some("String") => Response::Texts,
+        _ => bail!("results of type {rust} cannot be translated: {REMEDY}"),
+    })
+}

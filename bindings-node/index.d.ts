@@ -673,17 +673,17 @@ export class Store {
   /**
    * Makes all messages appended before the call durable.
    *
-   * @throws `SPANLOGIO` or `SPANLOGFULL` if the flush failed. The store then accepts no more
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the flush failed. The store then accepts no more
    * appends and must be reopened, unless the process only lacked a resource such as file
    * descriptors: then call again.
-   * @throws `SPANLOGPOISONED` if an earlier flush failed.
+   * @throws `SPANLOG_POISONED` if an earlier flush failed.
    */
   flush(): Promise<void>;
   /**
    * Waits until all messages appended before the call are in their consume queues. Functions that
    * read messages do this themselves.
    *
-   * @throws `SPANLOGCORRUPT`, `SPANLOGOFFLINE` or `SPANLOGIO` if a record cannot be read for
+   * @throws `SPANLOG_CORRUPT`, `SPANLOG_OFFLINE` or `SPANLOG_IO` if a record cannot be read for
    * indexing.
    * @throws With group durability, any error of {@link Store.flush}.
    */
@@ -722,9 +722,9 @@ export class Store {
    * Returns the state of all cursors, ordered by topic and name. In a store opened read-only, this
    * is the state last saved.
    *
-   * @throws `SPANLOGCORRUPT` if the file with the progress of all cursors is corrupt.
-   * @throws `SPANLOGIO` if that file or the consume queues cannot be read.
-   * @throws `SPANLOGFULL` if messages in use hold all `maxMaps` mappings.
+   * @throws `SPANLOG_CORRUPT` if the file with the progress of all cursors is corrupt.
+   * @throws `SPANLOG_IO` if that file or the consume queues cannot be read.
+   * @throws `SPANLOG_FULL` if messages in use hold all `maxMaps` mappings.
    */
   cursors(): CursorReport[];
   /**
@@ -732,10 +732,10 @@ export class Store {
    *
    * @param topic Topic of the cursor.
    * @param name Name of the cursor.
-   * @throws `SPANLOGINVALID` if the cursor does not exist, or the store was opened read-only.
-   * @throws `SPANLOGLOCKED` if the cursor is open.
-   * @throws `SPANLOGCORRUPT` if the file with the progress of all cursors is corrupt.
-   * @throws `SPANLOGIO` or `SPANLOGFULL` if the change cannot be saved.
+   * @throws `SPANLOG_INVALID` if the cursor does not exist, or the store was opened read-only.
+   * @throws `SPANLOG_LOCKED` if the cursor is open.
+   * @throws `SPANLOG_CORRUPT` if the file with the progress of all cursors is corrupt.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
    */
   deleteCursor(topic: string, name: string): Promise<void>;
   /**
@@ -744,9 +744,7 @@ export class Store {
    * @throws In a shared store, any error of a call to the owner.
    */
   watermarks(): Watermarks;
-  /**
-   * Measures the disks and returns the state of all directories.
-   */
+  /** Measures the disks and returns the state of all directories. */
   disks(): DirectoryReport[];
   /**
    * Returns the segments, ordered by position. Deleted segments that are still in use come first.
@@ -760,9 +758,7 @@ export class Store {
    * @throws In a shared store, any error of a call to the owner.
    */
   queues(): QueueReport[];
-  /**
-   * Returns the complete state of the store. This measures the disks.
-   */
+  /** Returns the complete state of the store. This measures the disks. */
   inspect(): Inspection;
   /**
    * Returns counters, flush times, the lag of each cursor and the usage of each disk. This measures
@@ -778,7 +774,7 @@ export class Store {
    *
    * Returns immediately. The background task for cleaning deletes the segments.
    *
-   * @throws `SPANLOGINVALID` if the store was opened read-only.
+   * @throws `SPANLOG_INVALID` if the store was opened read-only.
    */
   cleanNow(): void;
   /**
@@ -801,9 +797,9 @@ export class Store {
    * @param path Path of one of the store's directories.
    * @param role How the directory is used. A draining one receives no new segments, and a read-only
    * one is never changed.
-   * @throws `SPANLOGINVALID` if the store has no such directory or was opened read-only, or the
+   * @throws `SPANLOG_INVALID` if the store has no such directory or was opened read-only, or the
    * directory contains the end of the log and would become read-only.
-   * @throws `SPANLOGIO` or `SPANLOGFULL` if the change cannot be saved.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
    */
   setRole(path: string | URL, role: Role): Promise<void>;
   /**
@@ -814,10 +810,10 @@ export class Store {
    * again, and no position or queue offset is reused.
    *
    * @param path Path of one of the store's directories.
-   * @throws `SPANLOGINVALID` if the store was opened read-only, has no such directory or no other
+   * @throws `SPANLOG_INVALID` if the store was opened read-only, has no such directory or no other
    * one, or the directory still contains segments: set it to draining and let retention empty it.
-   * @throws `SPANLOGIO` or `SPANLOGFULL` if the change cannot be saved, or only the label cannot be
-   * removed from the removed directory.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved, or only the label cannot
+   * be removed from the removed directory.
    */
   removeDirectory(path: string | URL): Promise<void>;
   /**
@@ -832,10 +828,10 @@ export class Store {
    *
    * @param before A position in the log, such as that of a receipt.
    * @returns The new start of the log.
-   * @throws `SPANLOGINVALID` if `before` is past the end of the log, or the store was opened
+   * @throws `SPANLOG_INVALID` if `before` is past the end of the log, or the store was opened
    * read-only.
-   * @throws `SPANLOGIO`, `SPANLOGFULL` or `SPANLOGPOISONED` if the queue offsets or the new start
-   * cannot be saved. Some of the segments may have been deleted.
+   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_POISONED` if the queue offsets or the new
+   * start cannot be saved. Some of the segments may have been deleted.
    */
   trim(before: bigint | number): Promise<bigint>;
   /**
@@ -849,13 +845,13 @@ export class Store {
    * deleted, and {@link Store.get} and RocketMQ can still read them.
    *
    * @param topic The topic.
-   * @throws `SPANLOGINVALID` if the topic is invalid or a system topic of RocketMQ, or the store
+   * @throws `SPANLOG_INVALID` if the topic is invalid or a system topic of RocketMQ, or the store
    * was opened read-only.
-   * @throws `SPANLOGLOCKED` if a cursor of the topic is open.
-   * @throws `SPANLOGOFFLINE` if the end of the log may be in an offline directory.
-   * @throws `SPANLOGCORRUPT` if the file with the progress of all cursors is corrupt.
-   * @throws `SPANLOGIO`, `SPANLOGFULL` or `SPANLOGPOISONED` if the change cannot be saved. Either
-   * all messages are deleted or none; call again to finish.
+   * @throws `SPANLOG_LOCKED` if a cursor of the topic is open.
+   * @throws `SPANLOG_OFFLINE` if the end of the log may be in an offline directory.
+   * @throws `SPANLOG_CORRUPT` if the file with the progress of all cursors is corrupt.
+   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_POISONED` if the change cannot be saved.
+   * Either all messages are deleted or none; call again to finish.
    */
   deleteTopic(topic: string): Promise<void>;
   /**
@@ -872,15 +868,15 @@ export class Store {
    * @param options.force Whether to succeed although too many peers are unreachable, `minFollowers`
    * is lower than before, or a peer has another log. Acknowledged messages can then be lost, and an
    * old leader can continue on the other side of a partition. Default: false.
-   * @throws `SPANLOGOFFLINE` if more than `minFollowers` nodes are unreachable or have an
+   * @throws `SPANLOG_OFFLINE` if more than `minFollowers` nodes are unreachable or have an
    * incomplete log. The first promotion of a group needs all nodes.
-   * @throws `SPANLOGNOTLEADER` if another node is being promoted.
-   * @throws `SPANLOGINVALID` if this log has diverged from the most advanced one, whose node the
+   * @throws `SPANLOG_NOT_LEADER` if another node is being promoted.
+   * @throws `SPANLOG_INVALID` if this log has diverged from the most advanced one, whose node the
    * message names; `minFollowers` is lower than in the group; or the store is read-only and has no
    * owner.
-   * @throws `SPANLOGGONE` if this log ends before the most advanced one begins.
-   * @throws `SPANLOGIO`, `SPANLOGFULL` or `SPANLOGPOISONED` if a connection or a write failed, as
-   * in {@link Store.append}.
+   * @throws `SPANLOG_GONE` if this log ends before the most advanced one begins.
+   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_POISONED` if a connection or a write failed,
+   * as in {@link Store.append}.
    */
   promote(options?: { force?: boolean }): Promise<void>;
   /**

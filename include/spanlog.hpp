@@ -188,9 +188,9 @@ inline std::string_view view(spanlog_bytes bytes) noexcept { return {bytes.data,
 /// stores and queues. Its exceptions are ignored. See spanlog_set_logger().
 template <typename Logger>
 void set_logger(Logger &logger, spanlog_log_level level = SPANLOG_LOG_LEVEL_INFO) {
-    const auto forward = [](void *context, std::int32_t own, const char *text) noexcept {
+    const auto forward = [](void *context, std::int32_t number, const char *text) noexcept {
         try {
-            (*(Logger *)context)(static_cast<spanlog_log_level>(own), std::string_view(text));
+            (*(Logger *)context)(static_cast<spanlog_log_level>(number), std::string_view(text));
         } catch (...) {
         }
     };

@@ -261,9 +261,8 @@ fn set_options(arguments: &Arguments, mut set: impl FnMut(&str, &str) -> Result<
 
 /// Converts a name from camel case.
 fn snake(name: &str) -> String {
-    let letter = |c: char| match c.is_ascii_uppercase() {
-        true => format!("_{}", c.to_ascii_lowercase()),
-        false => c.to_string(),
+    let letter = |c: char| {
+        if c.is_ascii_uppercase() { format!("_{}", c.to_ascii_lowercase()) } else { c.to_string() }
     };
     name.chars().map(letter).collect()
 }
@@ -283,7 +282,7 @@ pub fn directory(field: Field<'_>, defaults: Thresholds) -> Result<DirectoryOpti
     let mut directory = DirectoryOptions::new(fields.text("path")?);
     directory.role = fields.get("role").map(Field::parsed).transpose()?;
     directory.thresholds =
-        fields.get("thresholds").map(|own| thresholds(own, defaults)).transpose()?;
+        fields.get("thresholds").map(|field| thresholds(field, defaults)).transpose()?;
     Ok(directory)
 }
 

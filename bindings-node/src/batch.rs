@@ -87,7 +87,9 @@ impl Pending {
         let items = self.messages.items();
         let mut rows =
             rows.get_mut(..COLUMNS * items.len()).ok_or_else(too_small)?.chunks_exact_mut(COLUMNS);
-        let (mut count, mut end, mut errors) = (0, 0, Vec::new());
+        let mut count = 0;
+        let mut end = 0;
+        let mut errors = Vec::new();
         for item in &items {
             let view = match item.decode(self.verify) {
                 Ok(view) => view,
@@ -137,7 +139,8 @@ impl Messages {
     pub fn numbers(&self) -> [u64; 6] {
         let items = self.items();
         let bytes: usize = items.iter().map(|item| item.bytes().len()).sum();
-        let (count, bytes) = (items.len() as u64, bytes as u64);
+        let count = items.len() as u64;
+        let bytes = bytes as u64;
         let Self::Batch(batch) = self else { return [count, bytes, 0, 0, 0, 0] };
         let status = STATUSES.iter().position(|&status| status == batch.status());
         let status = status.expect("the list contains all statuses") as u64;
@@ -174,7 +177,8 @@ impl<'a> Item<'a> {
 /// Describes a delivery as JSON: number and total length of its messages, missed ranges, and queues
 /// that could not be read.
 pub fn describe(delivery: &Delivery) -> Value {
-    let (count, bytes) = (delivery.len(), delivery.len_bytes());
+    let count = delivery.len();
+    let bytes = delivery.len_bytes();
     let failures = delivery.failures().iter();
     let failures: Value = failures.map(|(queue, error)| failure(*queue, error)).collect();
     json!({ "count": count, "bytes": bytes, "missed": delivery.missed(), "failures": failures })
@@ -196,7 +200,9 @@ fn write_row(row: &mut [u64], item: &Item<'_>, view: &MessageView<'_>, start: us
         assert!(offset <= record.len(), "the record contains the field");
         pair((start + offset) as u32, field.len() as u32)
     };
-    let (mut tags, mut keys, mut unique_id) = (0, 0, 0);
+    let mut tags = 0;
+    let mut keys = 0;
+    let mut unique_id = 0;
     for (name, value) in view.properties() {
         match name {
             property::TAGS => tags = location(value.as_bytes()),

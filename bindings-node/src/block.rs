@@ -41,7 +41,8 @@ pub fn fill<T>(
     mut bytes: Uint8Array,
     write: impl FnOnce(&mut [u64], &mut [u8]) -> Result<T>,
 ) -> Result<T> {
-    let (first, second) = (rows.as_ptr_range(), bytes.as_ptr_range());
+    let first = rows.as_ptr_range();
+    let second = bytes.as_ptr_range();
     let is_disjoint = first.end.addr() <= second.start.addr() || second.end <= first.start.cast();
     if !is_disjoint {
         return Err(invalid("the two parts of a block overlap"));

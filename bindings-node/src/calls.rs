@@ -91,8 +91,10 @@ impl Calls<Store> {
     pub fn read<'env>(self: &Rc<Self>, env: &'env Env) -> Result<Function<'env, ReadArgs, ()>> {
         let calls = Rc::clone(self);
         env.create_function_from_closure("read", move |call| {
-            let (topic, queue): (String, u32) = (call.get(0)?, call.get(1)?);
-            let (tags, condition): (Option<String>, Option<String>) = (call.get(2)?, call.get(3)?);
+            let topic: String = call.get(0)?;
+            let queue: u32 = call.get(1)?;
+            let tags: Option<String> = call.get(2)?;
+            let condition: Option<String> = call.get(3)?;
             guarded(|| {
                 let [from, max_messages, max_bytes, verify] = calls.numbers.borrow().read()?;
                 let max_bytes = max_bytes.min(MAX_BATCH_BYTES);
@@ -110,7 +112,8 @@ impl Calls<Store> {
     pub fn find<'env>(self: &Rc<Self>, env: &'env Env) -> Result<Function<'env, FindArgs, ()>> {
         let calls = Rc::clone(self);
         env.create_function_from_closure("find", move |call| {
-            let (method, args): (String, String) = (call.get(0)?, call.get(1)?);
+            let method: String = call.get(0)?;
+            let args: String = call.get(1)?;
             guarded(|| {
                 let args = Arguments::parse(&args)?;
                 let messages = calls.handle.with(|store| requests::find(store, &method, &args))?;
@@ -132,7 +135,8 @@ impl Calls<Store> {
     ) -> Result<Function<'env, FillArgs, Option<String>>> {
         let calls = Rc::clone(self);
         env.create_function_from_closure("fill", move |call| {
-            let (rows, bytes) = (call.get(0)?, call.get(1)?);
+            let rows = call.get(0)?;
+            let bytes = call.get(1)?;
             let pending = calls.pending.take();
             guarded(|| pending.ok_or_else(|| invalid("there are no messages"))?.fill(rows, bytes))
         })

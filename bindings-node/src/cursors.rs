@@ -55,7 +55,8 @@ impl NativeCursor {
     #[napi(catch_unwind)]
     pub fn poll(&self, args: String) -> Result<String> {
         guarded(|| {
-            let (cursor, args) = (self.opened()?, Arguments::parse(&args)?);
+            let cursor = self.opened()?;
+            let args = Arguments::parse(&args)?;
             let verify = args.verify()?;
             let delivery = cursor.poll(args.limits()?, std::time::Duration::ZERO)?;
             let description = batch::describe(&delivery).to_string();
@@ -86,7 +87,8 @@ impl NativeCursor {
     #[napi(catch_unwind)]
     pub fn call(&self, method: String, args: String) -> Result<String> {
         guarded(|| {
-            let (cursor, args) = (self.opened()?, Arguments::parse(&args)?);
+            let cursor = self.opened()?;
+            let args = Arguments::parse(&args)?;
             let result = match &*method {
                 "nack" => {
                     let delay = args.duration("delayMs")?;

@@ -67,9 +67,10 @@ impl Inbox {
             // Fails only if the JavaScript environment is shutting down.
             self.notify.call((), ThreadsafeFunctionCallMode::NonBlocking);
         }
-        match messages.len() < MAX_PENDING {
-            true => messages.push((record.level().as_str(), record.args().to_string())),
-            false => *dropped += 1,
+        if messages.len() < MAX_PENDING {
+            messages.push((record.level().as_str(), record.args().to_string()))
+        } else {
+            *dropped += 1
         }
     }
 }

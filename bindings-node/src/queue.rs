@@ -105,7 +105,8 @@ impl NativeQueue {
         count: u32,
         atomic: bool,
     ) -> AsyncTask<Work> {
-        let (packed, shared) = (Scratch::new(bytes, words).to_owned(), self.handle.shared());
+        let packed = Scratch::new(bytes, words).to_owned();
+        let shared = self.handle.shared();
         let pushed = |end: Position| json!({ "end": end });
         Work::json(move || {
             let queue = &shared?.opened;

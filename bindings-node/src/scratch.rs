@@ -81,18 +81,21 @@ impl<B: AsRef<[u8]>, W: AsRef<[u32]>> Scratch<B, W> {
         }
         // Each message has at least its fixed words, so the block cannot contain more than this.
         let capacity = count.min(self.words().len() / HEAD_WORDS);
-        let (mut packed, mut ends) = (Vec::with_capacity(capacity), Vec::with_capacity(capacity));
+        let mut packed = Vec::with_capacity(capacity);
+        let mut ends = Vec::with_capacity(capacity);
         for _ in 0..count {
             let one = self.unpack(&mut at, common, &mut lists)?;
             packed.push(one);
             ends.push((lists.keys.len(), lists.properties.len()));
         }
         let mut messages: Vec<Message<'_>> = packed;
-        let (mut key, mut property) = (0, 0);
+        let mut key = 0;
+        let mut property = 0;
         for (message, (keys, properties)) in messages.iter_mut().zip(ends) {
             message.keys = &lists.keys[key..keys];
             message.properties = &lists.properties[property..properties];
-            (key, property) = (keys, properties);
+            key = keys;
+            property = properties;
         }
         work(&messages)
     }

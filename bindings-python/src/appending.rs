@@ -26,12 +26,12 @@ impl Store {
         let is_group_durable = store.options().durability == spanlog::Durability::Group;
         // If this fails, the append fails in the same way.
         let may_wait = is_group_durable || store.is_throttled().unwrap_or(true);
-        let receipt = match durable {
-            true => call(py, || store.append_durable(message)),
-            false if may_wait || message.body.len() > LARGE_BODY_BYTES => {
-                call(py, || store.append(message))
-            }
-            false => self.handle.call_briefly(|store| store.append(message)),
+        let receipt = if durable {
+            call(py, || store.append_durable(message))
+        } else if may_wait || message.body.len() > LARGE_BODY_BYTES {
+            call(py, || store.append(message))
+        } else {
+            self.handle.call_briefly(|store| store.append(message))
         };
         Ok(receipt?.into())
     }
@@ -93,7 +93,8 @@ impl Store {
             || delay.is_some()
             || deliver_at_ms.is_some()
             || properties.as_ref().is_some_and(|properties| !properties.is_empty());
-        let (keys, properties) = (keys.unwrap_or_default(), properties.unwrap_or_default());
+        let keys = keys.unwrap_or_default();
+        let properties = properties.unwrap_or_default();
         match MessageArgument::new("body", body)? {
             MessageArgument::Body(body) => {
                 let lists = PropertyLists::new(&keys, &properties);
@@ -164,9 +165,10 @@ impl Store {
                 }
             });
             let messages: Vec<_> = messages.collect();
-            match durable {
-                true => store.append_batch_durable(&messages),
-                false => store.append_batch(&messages),
+            if durable {
+                store.append_batch_durable(&messages)
+            } else {
+                store.append_batch(&messages)
             }
         })?;
         Ok(receipt.into())

@@ -127,12 +127,11 @@ pub fn record<'a>(value: &'a Bound<'_, PyAny>) -> PyResult<&'a QueueRecord> {
 
 /// Checks the callback for the progress of a verification.
 pub fn progress<'a, 'py>(value: &'a Bound<'py, PyAny>) -> PyResult<Option<&'a Bound<'py, PyAny>>> {
-    match value.is_none() || value.is_callable() {
-        true => Ok(Some(value).filter(|value| !value.is_none())),
-        false => {
-            let expected = "a function with the parameters done and total";
-            Err(argument_error("progress", expected, value, PyTypeError::new_err(())))
-        }
+    if value.is_none() || value.is_callable() {
+        Ok(Some(value).filter(|value| !value.is_none()))
+    } else {
+        let expected = "a function with the parameters done and total";
+        Err(argument_error("progress", expected, value, PyTypeError::new_err(())))
     }
 }
 

@@ -31,9 +31,8 @@ pub struct CheckedBatch {
 impl CheckedBatch {
     /// Checks the structure of all messages and, with `verify`, also their checksums.
     pub fn check(batch: spanlog::Batch, verify: bool, copy: bool) -> Self {
-        let check = |stored: spanlog::Stored<'_>| match verify {
-            true => stored.decode_verified().err(),
-            false => stored.decode().err(),
+        let check = |stored: spanlog::Stored<'_>| {
+            if verify { stored.decode_verified().err() } else { stored.decode().err() }
         };
         let checked = batch.iter().enumerate();
         let damage = checked.filter_map(|(at, stored)| Some((at, check(stored)?))).collect();
@@ -199,7 +198,8 @@ impl Messages {
         let Some(source) = &self.source else { return Ok(false) };
         let offset = self.state.lock().unwrap_or_else(PoisonError::into_inner).next;
         let found = source(py, offset)?;
-        let (status, next) = (found.batch.status(), found.batch.next().get());
+        let status = found.batch.status();
+        let next = found.batch.next().get();
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         *state = IteratorState { found: Some(Arc::new(found)), at: 0, next: next.max(offset) };
         Ok(match status {

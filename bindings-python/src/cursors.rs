@@ -201,9 +201,10 @@ impl Cursor {
         {
             return Err(exception(error));
         }
-        let missed = match polled.missed.is_empty() {
-            true => PyList::empty(py).into_any(),
-            false => reports::report(py, &polled.missed)?,
+        let missed = if polled.missed.is_empty() {
+            PyList::empty(py).into_any()
+        } else {
+            reports::report(py, &polled.missed)?
         };
         let failure = |(queue, error): &(u32, Error)| {
             reports::object(py, "QueueFailure", (*queue, exception(error).into_value(py)))
@@ -302,7 +303,8 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::offset)] offset: Option<u64>,
         #[pyo3(from_py_with = arguments::time_ms)] time_ms: Option<i64>,
     ) -> PyResult<()> {
-        let (cursor, seek) = (self.inner()?, seek(to, queue, offset, time_ms)?);
+        let cursor = self.inner()?;
+        let seek = seek(to, queue, offset, time_ms)?;
         self.errors().clear();
         call(py, || cursor.seek(seek))
     }

@@ -28,7 +28,8 @@ impl Store {
     ///     StorageError, FullError: It cannot be written.
     ///     ClosedError: The store was closed.
     fn add_directory(&self, py: Python<'_>, path: &Bound<'_, PyAny>) -> PyResult<()> {
-        let (store, options) = (self.inner()?, directory("path", path)?);
+        let store = self.inner()?;
+        let options = directory("path", path)?;
         call(py, || store.add_directory(&options))
     }
 

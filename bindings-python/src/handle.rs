@@ -33,12 +33,11 @@ impl<T: Send + Sync> Handle<T> {
         if self.belongs_to_parent() {
             return Err(Python::attach(|py| forked(py, self.name)));
         }
-        match self.is_closed() {
-            false => Ok(&self.inner),
-            true => {
-                let text = format!("the {} was closed", self.name);
-                Err(into_exception(Error::new(ErrorKind::Closed, text)))
-            }
+        if self.is_closed() {
+            let text = format!("the {} was closed", self.name);
+            Err(into_exception(Error::new(ErrorKind::Closed, text)))
+        } else {
+            Ok(&self.inner)
         }
     }
 
@@ -49,9 +48,10 @@ impl<T: Send + Sync> Handle<T> {
         work: impl FnOnce(&T) -> spanlog::Result<R> + Send,
     ) -> PyResult<R> {
         let inner = self.get()?;
-        match self.is_shared {
-            true => Python::attach(|py| call(py, || work(inner))),
-            false => work(inner).map_err(into_exception),
+        if self.is_shared {
+            Python::attach(|py| call(py, || work(inner)))
+        } else {
+            work(inner).map_err(into_exception)
         }
     }
 

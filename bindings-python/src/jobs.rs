@@ -49,7 +49,8 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::durable)] durable: bool,
     ) -> PyResult<Receipt> {
         let cursor = self.inner()?;
-        let (store, topic) = (self.store(), cursor.topic());
+        let store = self.store();
+        let topic = cursor.topic();
         store.append(py, topic, body, queue, tags, keys, properties, delay, deliver_at_ms, durable)
     }
 
@@ -96,7 +97,8 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::message)] message: &Message,
         #[pyo3(from_py_with = arguments::delay)] delay: f64,
     ) -> PyResult<()> {
-        let ((queue, offset), delay) = (message.queue_and_offset(), seconds("delay", delay)?);
+        let (queue, offset) = message.queue_and_offset();
+        let delay = seconds("delay", delay)?;
         self.call_briefly(|cursor| cursor.nack(queue, QueueOffset::new(offset), delay))
     }
 
@@ -117,7 +119,8 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::message)] message: &Message,
         #[pyo3(from_py_with = arguments::time)] time: f64,
     ) -> PyResult<()> {
-        let ((queue, offset), time) = (message.queue_and_offset(), seconds("time", time)?);
+        let (queue, offset) = message.queue_and_offset();
+        let time = seconds("time", time)?;
         self.call_briefly(|cursor| cursor.extend(queue, QueueOffset::new(offset), time))
     }
 
@@ -139,7 +142,8 @@ impl Cursor {
         py: Python<'_>,
         #[pyo3(from_py_with = arguments::message)] message: &Message,
     ) -> PyResult<()> {
-        let ((queue, offset), cursor) = (message.queue_and_offset(), self.inner()?);
+        let (queue, offset) = message.queue_and_offset();
+        let cursor = self.inner()?;
         call(py, || cursor.dead_letter(queue, QueueOffset::new(offset)))
     }
 

@@ -73,9 +73,10 @@ impl Log for Logger {
 
 impl Pending {
     fn push(&mut self, level: Level, text: String) {
-        match self.messages.len() < MAX_PENDING {
-            true => self.messages.push((level, text)),
-            false => self.dropped += 1,
+        if self.messages.len() < MAX_PENDING {
+            self.messages.push((level, text))
+        } else {
+            self.dropped += 1
         }
         if self.thread.is_none() && !self.is_stopped && !IS_THREADLESS.load(Ordering::Relaxed) {
             // After a failure, the next message tries again.
@@ -127,7 +128,8 @@ pub fn wait_for_delivery(py: Python<'_>) {
 
 fn deliver(py: Python<'_>, messages: Vec<(Level, String)>) {
     for (level, text) in messages {
-        let logged = logger(py).and_then(|own| own.call_method1("log", (number(level), text)));
+        let logged =
+            logger(py).and_then(|logger| logger.call_method1("log", (number(level), text)));
         if let Err(error) = logged {
             error.write_unraisable(py, None);
         }

@@ -94,7 +94,9 @@ fn value_text(name: &str, value: &Bound<'_, PyAny>) -> PyResult<String> {
     if let Some(path) = value.extract::<PathBuf>().ok().as_deref().and_then(Path::to_str) {
         return Ok(path.to_owned());
     }
-    if let ("peers", Ok(addresses)) = (name, value.extract::<Vec<String>>()) {
+    if name == "peers"
+        && let Ok(addresses) = value.extract::<Vec<String>>()
+    {
         return Ok(if addresses.is_empty() { "none".into() } else { addresses.join(",") });
     }
     let expected = match name {

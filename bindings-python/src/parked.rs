@@ -33,7 +33,8 @@ impl Store {
         body: &Bound<'_, PyAny>,
         #[pyo3(from_py_with = arguments::queue)] queue: u32,
     ) -> PyResult<String> {
-        let (store, given) = (self.inner()?, MessageArgument::new("body", body)?);
+        let store = self.inner()?;
+        let given = MessageArgument::new("body", body)?;
         call(py, || match &given {
             MessageArgument::Body(body) => store.prepare(&body.message(topic, queue, None)),
             MessageArgument::NewMessage(new_message) => {

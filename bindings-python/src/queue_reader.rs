@@ -213,9 +213,8 @@ impl QueueReader {
     }
 
     fn __next__(&self, py: Python<'_>) -> PyResult<QueueRecord> {
-        let closed = |error: PyErr| match self.queue.is_closed() {
-            true => PyStopIteration::new_err(()),
-            false => error,
+        let closed = |error: PyErr| {
+            if self.queue.is_closed() { PyStopIteration::new_err(()) } else { error }
         };
         let record = self.pop(py, None).map_err(closed)?;
         Ok(record.expect("a wait without timeout returns a record"))

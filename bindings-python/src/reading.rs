@@ -41,7 +41,8 @@ impl Filter {
         store: &spanlog::Store,
         (topic, queue, offset, limits): ReadArguments<'_>,
     ) -> spanlog::Result<spanlog::Batch> {
-        let (from, tags) = (QueueOffset::new(offset), &self.tags);
+        let from = QueueOffset::new(offset);
+        let tags = &self.tags;
         match &self.condition {
             Some(condition) => store.read_where(topic, queue, from, tags, condition, limits),
             None => store.read_filtered(topic, queue, from, tags, limits),
@@ -95,7 +96,8 @@ impl Store {
         #[pyo3(from_py_with = arguments::verify)] verify: bool,
         #[pyo3(from_py_with = arguments::copy)] copy: bool,
     ) -> PyResult<Batch> {
-        let (store, filter) = (self.inner()?, Filter::new(tags, r#where)?);
+        let store = self.inner()?;
+        let filter = Filter::new(tags, r#where)?;
         let read_arguments = (topic, queue, offset, ReadLimits { max_messages, max_bytes });
         let batch = call(py, || {
             Ok(CheckedBatch::check(filter.read(store, read_arguments)?, verify, copy))
@@ -192,7 +194,8 @@ impl Store {
                 )));
             }
         };
-        let (from_ms, to_ms) = (from_ms.unwrap_or(i64::MIN), to_ms.unwrap_or(i64::MAX));
+        let from_ms = from_ms.unwrap_or(i64::MIN);
+        let to_ms = to_ms.unwrap_or(i64::MAX);
         let query = KeyQuery { kind, from_ms, to_ms, max_messages };
         let found =
             call(py, || Ok(CheckedBatch::check(store.query(topic, key, &query)?, verify, false)))?;

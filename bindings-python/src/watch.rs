@@ -24,9 +24,10 @@ pub fn wait_interruptibly(
 /// Converts the argument `name`, a number of seconds. One that is too large for a `Duration` means
 /// no limit.
 pub fn seconds(name: &str, value: f64) -> PyResult<Duration> {
-    match value >= 0.0 {
-        true => Ok(Duration::try_from_secs_f64(value).unwrap_or(Duration::MAX)),
-        false => Err(PyValueError::new_err(format!("{name} must be a number of seconds from 0"))),
+    if value >= 0.0 {
+        Ok(Duration::try_from_secs_f64(value).unwrap_or(Duration::MAX))
+    } else {
+        Err(PyValueError::new_err(format!("{name} must be a number of seconds from 0")))
     }
 }
 

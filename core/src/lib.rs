@@ -124,9 +124,7 @@ pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
 pub use sharing::interruptible;
 #[doc(hidden)]
 pub use sharing::wait_in_slices;
-pub use store::{
-    DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Task, Watermarks,
-};
+pub use store::*;
 pub use verify::{
     Finding, FindingKind, Progress, RepairAction, RepairPlan, StoreCopy, Verification,
     VerificationReport,

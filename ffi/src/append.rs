@@ -67,13 +67,15 @@ fn append_many(
     let given = unsafe { messages.elements(count) }?;
     let mut lists = Lists::default();
     given.iter().try_for_each(|message| message.read_lists(&mut lists))?;
-    let (mut keys, mut properties) = (&lists.keys[..], &lists.properties[..]);
+    let mut keys = &lists.keys[..];
+    let mut properties = &lists.properties[..];
     let mut messages = Vec::with_capacity(given.len());
     for message in &given {
-        let (own_keys, other_keys) = keys.split_at(message.key_count);
-        let (own_properties, other_properties) = properties.split_at(message.property_count);
-        messages.push(message.message(own_keys, own_properties)?);
-        (keys, properties) = (other_keys, other_properties);
+        let (message_keys, other_keys) = keys.split_at(message.key_count);
+        let (message_properties, other_properties) = properties.split_at(message.property_count);
+        messages.push(message.message(message_keys, message_properties)?);
+        keys = other_keys;
+        properties = other_properties;
     }
     receipt.write(open.change(|store| append(store, &messages))?.into());
     Ok(())

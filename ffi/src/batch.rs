@@ -3,10 +3,11 @@
 use engine::{Batch, MessageView, ReadStatus, Result, Slice};
 
 use crate::error::spanlog_error;
-use crate::guard::{call, call_or};
+use crate::guard::call;
 use crate::handle::Table;
 use crate::input::versioned;
 use crate::output::{Out, OutSized};
+use crate::panics::call_or;
 use crate::status::spanlog_status;
 use crate::view::{Bodies, spanlog_message_view};
 
@@ -156,7 +157,8 @@ pub fn write(
 ) -> Result<spanlog_status> {
     let batch = Box::new(batch);
     let mut info = spanlog_batch_info::new(&batch);
-    let (mut views, mut bodies) = (Vec::with_capacity(batch.len()), Bodies::default());
+    let mut views = Vec::with_capacity(batch.len());
+    let mut bodies = Bodies::default();
     for stored in batch.iter() {
         let offset = stored.queue_offset().get();
         let decoded = if verify { stored.decode_verified() } else { stored.decode() };

@@ -6,9 +6,9 @@ use engine::{Cursor, CursorOptions, QueueOffset, Result, Seek};
 
 use crate::delivery::{self, spanlog_delivery};
 use crate::error::spanlog_error;
-use crate::guard::{call, invalid};
+use crate::guard::call;
 use crate::handle::{Held, Table};
-use crate::input::{In, Versioned, check_reserved, choice, versioned};
+use crate::input::{In, Versioned, check_reserved, choice, invalid, versioned};
 use crate::options::{SWITCHES, count, duration, number};
 use crate::output::{Out, OutSized, flag};
 use crate::read::{ReadRequest, filters, spanlog_read_options};
@@ -101,7 +101,8 @@ fn options(given: In<'_, spanlog_cursor_options<'_>>) -> Result<CursorOptions> {
     options.visibility_ms = number(given.visibility_ms, options.visibility_ms);
     options.max_pending = count(given.max_pending, options.max_pending);
     let limit = |given| (given != 0).then(|| number(given, 0));
-    (options.hold_age_ms, options.hold_bytes) = (limit(given.hold_age_ms), limit(given.hold_bytes));
+    options.hold_age_ms = limit(given.hold_age_ms);
+    options.hold_bytes = limit(given.hold_bytes);
     options.by_priority = choice(given.by_priority, "by_priority", &SWITCHES)?.unwrap_or(false);
     options.ordered = choice(given.ordered, "ordered", &SWITCHES)?.unwrap_or(false);
     options.keep_leases = choice(given.keep_leases, "keep_leases", &SWITCHES)?.unwrap_or(false);
@@ -133,7 +134,8 @@ pub extern "C" fn spanlog_store_cursor(
     call(error, || {
         let out = cursor.required("cursor")?;
         let open = self::store(store)?;
-        let (name, topic) = (name.text("name")?, topic.text("topic")?);
+        let name = name.text("name")?;
+        let topic = topic.text("topic")?;
         let cursor = open.store().cursor(name, topic, self::options(options)?)?;
         out.write(CURSORS.put(Box::new(cursor))?);
         Ok(())
@@ -333,7 +335,8 @@ pub struct spanlog_seek {
 /// Converts the target of a seek.
 pub fn seek(given: In<'_, spanlog_seek>) -> Result<Seek> {
     let given = given.read()?;
-    let (queue, offset) = (given.queue, QueueOffset::new(given.offset));
+    let queue = given.queue;
+    let offset = QueueOffset::new(given.offset);
     let choices = [
         (spanlog_seek_kind::Start as i32, Seek::Start),
         (spanlog_seek_kind::End as i32, Seek::End),

@@ -6,9 +6,9 @@ use std::os::unix::ffi::OsStrExt;
 use engine::{Delivery, Error, MissedRange, Result, Stored};
 
 use crate::error::c_text;
-use crate::guard::call_or;
 use crate::handle::Table;
 use crate::output::Out;
+use crate::panics::call_or;
 use crate::status::spanlog_status;
 use crate::view::{Bodies, spanlog_message_view};
 
@@ -86,7 +86,8 @@ impl Content {
     /// Converts a delivery. Corrupt messages become failures.
     fn new(delivery: Delivery, verify: bool) -> Self {
         let source = Box::new(delivery);
-        let (mut messages, mut corrupt) = (Vec::with_capacity(source.len()), Vec::new());
+        let mut messages = Vec::with_capacity(source.len());
+        let mut corrupt = Vec::new();
         let mut bodies = Bodies::default();
         for stored in source.iter() {
             match view(&stored, verify, &mut bodies) {

@@ -6,9 +6,9 @@ use std::os::unix::ffi::OsStrExt;
 use engine::disk::is_out_of_resources;
 use engine::{Error, Result};
 
-use crate::guard::call_or;
 use crate::handle::Table;
 use crate::output::Out;
+use crate::panics::call_or;
 use crate::status::spanlog_status;
 
 /// The details of a failed call. Free it with spanlog_error_free().

@@ -1,13 +1,13 @@
 //! The boundary between C and Rust: panics end here, and results become a status and an error
 //! object.
 
-use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use engine::{Error, Result};
+use engine::Result;
 
 use crate::error::{Fault, spanlog_error};
 use crate::output::Out;
+use crate::panics::panic_message;
 use crate::status::spanlog_status;
 
 /// Runs the body of an exported function and returns its status. If it fails and the caller passed
@@ -32,24 +32,6 @@ fn report(fault: Fault, error: Out<'_, *mut spanlog_error>) -> spanlog_status {
         error.write(crate::error::object(fault).unwrap_or(std::ptr::null_mut()));
     }
     status
-}
-
-/// Runs the body of an exported function that has no status. Returns `default` if the body returns
-/// `None` or panics.
-pub fn call_or<T>(default: T, body: impl FnOnce() -> Option<T>) -> T {
-    catch_unwind(AssertUnwindSafe(body)).ok().flatten().unwrap_or(default)
-}
-
-fn panic_message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    text.unwrap_or("no message").to_owned()
-}
-
-/// Returns an error about an argument.
-#[cold]
-pub fn invalid(text: impl Into<String>) -> Error {
-    Error::new(engine::ErrorKind::Invalid, text)
 }
 
 #[cfg(test)]

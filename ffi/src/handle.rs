@@ -72,18 +72,20 @@ impl<T> Slot<T> {
     /// was changing during the fork.
     #[inline]
     fn read(&self) -> Option<RwLockReadGuard<'_, Option<T>>> {
-        match self.is_inherited() {
-            false => Some(self.value.read().unwrap_or_else(PoisonError::into_inner)),
-            true => acquired(self.value.try_read()),
+        if self.is_inherited() {
+            acquired(self.value.try_read())
+        } else {
+            Some(self.value.read().unwrap_or_else(PoisonError::into_inner))
         }
     }
 
     /// Locks the value for writing. Returns `None` for an inherited value that the parent process
     /// was using during the fork.
     fn write(&self) -> Option<RwLockWriteGuard<'_, Option<T>>> {
-        match self.is_inherited() {
-            false => Some(self.value.write().unwrap_or_else(PoisonError::into_inner)),
-            true => acquired(self.value.try_write()),
+        if self.is_inherited() {
+            acquired(self.value.try_write())
+        } else {
+            Some(self.value.write().unwrap_or_else(PoisonError::into_inner))
         }
     }
 }
@@ -167,7 +169,8 @@ impl<T> Table<T> {
 
     /// Invalidates a handle without reusing its slot, whose lock the child process cannot acquire.
     fn abandon(&self, slot: &Slot<T>, number: usize) -> Result<Option<T>> {
-        let (now, next) = (generation(number), generation(number) + 1);
+        let now = generation(number);
+        let next = generation(number) + 1;
         match slot.generation.compare_exchange(now, next, Ordering::Relaxed, Ordering::Relaxed) {
             Ok(_) => Ok(None),
             Err(_) => Err(self.invalid(number)),

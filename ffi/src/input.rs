@@ -14,10 +14,14 @@ use std::path::Path;
 use std::slice;
 use std::str::Utf8Error;
 
-use engine::Result;
 use engine::bytes::{REPEAT_BYTE, all_words};
+use engine::{Error, Result};
 
-use crate::guard::invalid;
+/// Returns an error about an argument.
+#[cold]
+pub fn invalid(text: impl Into<String>) -> Error {
+    Error::new(engine::ErrorKind::Invalid, text)
+}
 
 /// A `const T *` from C: NULL, or a pointer to a string that ends with NUL, to a structure or to an
 /// array. The memory is valid and does not change for `'a`, until the exported function returns.
@@ -158,15 +162,16 @@ impl<'a> In<'a, In<'a, c_char>> {
 /// Most strings are short and ASCII, which is faster to check than UTF-8.
 #[inline]
 fn utf8(bytes: &[u8]) -> std::result::Result<&str, Utf8Error> {
-    match all_words(bytes, |word| word & (REPEAT_BYTE * 0x80) == 0) {
+    if all_words(bytes, |word| word & (REPEAT_BYTE * 0x80) == 0) {
         // SAFETY: ASCII is UTF-8.
-        true => Ok(unsafe { str::from_utf8_unchecked(bytes) }),
-        false => str::from_utf8(bytes),
+        Ok(unsafe { str::from_utf8_unchecked(bytes) })
+    } else {
+        str::from_utf8(bytes)
     }
 }
 
 #[cold]
-fn not_utf8(name: &str, offset: usize) -> engine::Error {
+fn not_utf8(name: &str, offset: usize) -> Error {
     invalid(format!("{name} is not UTF-8")).with_offset(offset as u64)
 }
 

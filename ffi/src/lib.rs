@@ -25,6 +25,7 @@ mod message;
 mod operations;
 mod options;
 mod output;
+mod panics;
 mod parked;
 mod queue;
 mod read;

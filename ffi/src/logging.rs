@@ -72,6 +72,6 @@ pub extern "C" fn spanlog_set_logger(level: i32, logger: spanlog_logger, context
     new.previous.store(old, Ordering::Relaxed);
     // Fails from the second call on, when the logger is already installed.
     let _ = log::set_logger(&LOGGER);
-    let levels = LevelFilter::iter().filter(|own| *own as i32 <= level && logger.is_some());
+    let levels = LevelFilter::iter().filter(|filter| *filter as i32 <= level && logger.is_some());
     log::set_max_level(levels.last().unwrap_or(LevelFilter::Off).min(LevelFilter::Debug));
 }

@@ -6,8 +6,8 @@ use engine::{Boundary, KeyKind, KeyQuery, Position, Result};
 
 use crate::batch::{self, spanlog_batch};
 use crate::error::spanlog_error;
-use crate::guard::{call, invalid};
-use crate::input::{In, Versioned, check_reserved, choice, versioned};
+use crate::guard::call;
+use crate::input::{In, Versioned, check_reserved, choice, invalid, versioned};
 use crate::options::count;
 use crate::output::Out;
 use crate::status::spanlog_status;
@@ -93,7 +93,8 @@ pub extern "C" fn spanlog_store_query(
     call(error, || {
         let out = batch.required("batch")?;
         let open = self::store(store)?;
-        let (topic, key) = (topic.text("topic")?, key.text("key")?);
+        let topic = topic.text("topic")?;
+        let key = key.text("key")?;
         batch::write(out, open.store().query(topic, key, &query(options)?)?, true)
     })
 }
@@ -117,7 +118,8 @@ pub extern "C" fn spanlog_store_find_by_id(
     call(error, || {
         let out = batch.required("batch")?;
         let open = self::store(store)?;
-        let (topic, id) = (topic.text("topic")?, id.text("id")?);
+        let topic = topic.text("topic")?;
+        let id = id.text("id")?;
         batch::write(out, open.store().find_by_id(topic, id)?, true)
     })
 }

@@ -5,8 +5,7 @@ use std::ffi::{c_char, c_void};
 use engine::{Message, Result};
 use smallvec::SmallVec;
 
-use crate::guard::invalid;
-use crate::input::{In, Versioned, check_reserved, versioned};
+use crate::input::{In, Versioned, check_reserved, invalid, versioned};
 use crate::options::host;
 
 /// Name and value of a property.

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use engine::{Result, Role};
 
-use crate::guard::invalid;
-use crate::input::In;
+use crate::input::{In, invalid};
 
 /// A boolean option. The description of the option states its default.
 #[derive(Clone, Copy)]

@@ -11,8 +11,7 @@ use std::slice;
 
 use engine::Result;
 
-use crate::guard::invalid;
-use crate::input::{In, Versioned, size_of_given};
+use crate::input::{In, Versioned, invalid, size_of_given};
 
 /// Bytes or text in memory that belongs to another object, which determines how long they are
 /// valid. Text does not end with NUL. `data` can be NULL if `len` is 0.
@@ -66,9 +65,10 @@ impl<'a, T> Out<'a, T> {
 
     /// Returns an error if the pointer is NULL or not aligned.
     pub fn required(self, name: &str) -> Result<Self> {
-        match self.is_null() || !self.0.is_aligned() {
-            false => Ok(self),
-            true => Err(invalid(format!("{name} is NULL, expected a pointer for the result"))),
+        if self.is_null() || !self.0.is_aligned() {
+            Err(invalid(format!("{name} is NULL, expected a pointer for the result")))
+        } else {
+            Ok(self)
         }
     }
 
@@ -128,8 +128,9 @@ impl<T: Versioned> OutSized<'_, T> {
         let to = unsafe { slice::from_raw_parts_mut(self.0.cast::<u8>(), size) };
         // SAFETY: the structure has no padding, so all its bytes are initialized.
         let from = unsafe { slice::from_raw_parts((&raw const value).cast(), mem::size_of::<T>()) };
-        let (own, known) = (mem::size_of::<usize>(), size.min(from.len()));
-        to[own..known].copy_from_slice(&from[own..known]);
+        let size_field = mem::size_of::<usize>();
+        let known = size.min(from.len());
+        to[size_field..known].copy_from_slice(&from[size_field..known]);
         to[known..].fill(0);
         Ok(())
     }

@@ -28,7 +28,8 @@ pub extern "C" fn spanlog_store_prepare(
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        let (open, given) = (self::store(store)?, message.read()?);
+        let open = self::store(store)?;
+        let given = message.read()?;
         let mut lists = Lists::default();
         given.read_lists(&mut lists)?;
         let properties = [&lists.properties[..], &[(property::UNIQ_KEY, id.text("id")?)]].concat();

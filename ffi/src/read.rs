@@ -104,7 +104,8 @@ pub extern "C" fn spanlog_store_read(
     call(error, || {
         let out = batch.required("batch")?;
         let open = self::store(store)?;
-        let (topic, from) = (topic.text("topic")?, QueueOffset::new(from));
+        let topic = topic.text("topic")?;
+        let from = QueueOffset::new(from);
         let ReadRequest { limits, skip_checksums, tags, condition } = ReadRequest::new(options)?;
         let store = open.store();
         let found = match &condition {

@@ -6,10 +6,11 @@ use std::os::fd::AsRawFd;
 use engine::{Position, QueueBatch, QueueReader, QueueRecord, Result};
 
 use crate::error::spanlog_error;
-use crate::guard::{call, call_or};
+use crate::guard::call;
 use crate::handle::{Held, Table};
 use crate::input::In;
 use crate::output::{Out, spanlog_bytes};
+use crate::panics::call_or;
 use crate::queue::{queue, spanlog_queue};
 use crate::status::spanlog_status;
 use crate::wait::timeout;

@@ -7,10 +7,11 @@ use serde::Serialize;
 
 use crate::cursor::{cursor, spanlog_cursor};
 use crate::error::{c_text, spanlog_error};
-use crate::guard::{call, call_or, invalid};
+use crate::guard::call;
 use crate::handle::Table;
-use crate::input::In;
+use crate::input::{In, invalid};
 use crate::output::Out;
+use crate::panics::call_or;
 use crate::queue::{queue, spanlog_queue};
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
@@ -88,7 +89,8 @@ pub extern "C" fn spanlog_store_report(
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        let (out, open) = (report.required("report")?, self::store(store)?);
+        let out = report.required("report")?;
+        let open = self::store(store)?;
         let store = open.store();
         match name.text("name")? {
             "inspection" => write(out, &store.inspect()?),
@@ -121,7 +123,8 @@ pub extern "C" fn spanlog_queue_report(
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        let (out, queue) = (report.required("report")?, self::queue(queue)?);
+        let out = report.required("report")?;
+        let queue = self::queue(queue)?;
         match name.text("name")? {
             "stat" => write(out, &queue.stat()?),
             "metrics_text" => write_text(out, queue.stat()?.metrics_text()),

@@ -32,7 +32,8 @@ pub extern "C" fn spanlog_store_set_state(
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        let (open, key) = (self::store(store)?, key.text("key")?);
+        let open = self::store(store)?;
+        let key = key.text("key")?;
         // SAFETY: `value` is NULL or points to one structure.
         let given = unsafe { value.array(usize::from(!value.is_null()), "value") }?;
         // SAFETY: C code passes valid bytes.
@@ -57,7 +58,8 @@ pub extern "C" fn spanlog_store_state(
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        let (len, open) = (len.required("len")?, self::store(store)?);
+        let len = len.required("len")?;
+        let open = self::store(store)?;
         let Some(value) = open.store().state(key.text("key")?)? else {
             return Ok(spanlog_status::End);
         };

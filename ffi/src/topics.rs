@@ -5,8 +5,8 @@ use std::ffi::c_char;
 use engine::Result;
 
 use crate::error::spanlog_error;
-use crate::guard::{call, invalid};
-use crate::input::In;
+use crate::guard::call;
+use crate::input::{In, invalid};
 use crate::output::Out;
 use crate::status::spanlog_status;
 

@@ -6,10 +6,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use engine::{Options, PerProcess, Result, Verification};
 
 use crate::error::spanlog_error;
-use crate::guard::{call, call_or};
+use crate::guard::call;
 use crate::handle::Table;
 use crate::input::In;
 use crate::output::Out;
+use crate::panics::call_or;
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
 

@@ -7,8 +7,8 @@ use engine::record::{MAX_DECOMPRESSED_BYTES, property};
 use engine::{MessageView, Result};
 
 use crate::error::spanlog_error;
-use crate::guard::{call, invalid};
-use crate::input::In;
+use crate::guard::call;
+use crate::input::{In, invalid};
 use crate::output::{Out, spanlog_bytes};
 use crate::status::spanlog_status;
 
@@ -180,7 +180,8 @@ pub extern "C" fn spanlog_message_property_at(
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        let (out_name, out_value) = (name.required("name")?, value.required("value")?);
+        let out_name = name.required("name")?;
+        let out_value = value.required("value")?;
         let view = parse(message)?;
         let Some((name, value)) = view.properties().nth(index) else {
             return Ok(spanlog_status::End);

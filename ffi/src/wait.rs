@@ -8,10 +8,11 @@ use std::time::Duration;
 use engine::{Position, QueueOffset, Result, Watch};
 
 use crate::error::spanlog_error;
-use crate::guard::{call, call_or, invalid};
+use crate::guard::call;
 use crate::handle::Table;
-use crate::input::In;
+use crate::input::{In, invalid};
 use crate::output::Out;
+use crate::panics::call_or;
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
 
@@ -49,7 +50,8 @@ pub extern "C" fn spanlog_store_wait(
 ) -> spanlog_status {
     call(error, || {
         let open = self::store(store)?;
-        let (topic, from) = (topic.text("topic")?, QueueOffset::new(from));
+        let topic = topic.text("topic")?;
+        let from = QueueOffset::new(from);
         open.store().wait(topic, queue, from, timeout(timeout_ms)).map(wait_status)
     })
 }
@@ -181,8 +183,11 @@ pub extern "C" fn spanlog_store_refresh(
     store: *mut spanlog_store,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || match self::store(store)?.store().refresh()? {
-        true => Ok(spanlog_status::Ok),
-        false => Ok(spanlog_status::End),
+    call(error, || {
+        if self::store(store)?.store().refresh()? {
+            Ok(spanlog_status::Ok)
+        } else {
+            Ok(spanlog_status::End)
+        }
     })
 }

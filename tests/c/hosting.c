@@ -18,18 +18,19 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
     spanlog_status status;
     /* Generated from the operations (steps): */
     if (IS("flush")) {
-        status = spanlog_store_flush(store, error);
-        return status;
+        return spanlog_store_flush(store, error);
     }
     if (IS("wait_indexed")) {
-        status = spanlog_store_wait_indexed(store, error);
-        return status;
+        return spanlog_store_wait_indexed(store, error);
     }
     if (IS("delayed")) {
         spanlog_report *out = NULL;
-        status = spanlog_store_delayed(store, text(step, "topic"),
-                                       field(step, "max_messages") ? number(step, "max_messages", 0) : 256,
-                                       &out, error);
+        status = spanlog_store_delayed(
+            store,
+            text(step, "topic"),
+            field(step, "max_messages") ? number(step, "max_messages", 0) : 256,
+            &out,
+            error);
         if (status >= 0) put_named_report(result, "messages", out);
         return status;
     }
@@ -41,35 +42,41 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
     }
     if (IS("transactions")) {
         spanlog_report *out = NULL;
-        status = spanlog_store_transactions(store,
-                                            field(step, "min_age_ms") ? number(step, "min_age_ms", 0) : 0,
-                                            field(step, "max_messages") ? number(step, "max_messages", 0) : 256,
-                                            &out, error);
+        status = spanlog_store_transactions(
+            store,
+            field(step, "min_age_ms") ? number(step, "min_age_ms", 0) : 0,
+            field(step, "max_messages") ? number(step, "max_messages", 0) : 256,
+            &out,
+            error);
         if (status >= 0) put_named_report(result, "messages", out);
         return status;
     }
     if (IS("delete_cursor")) {
-        status = spanlog_store_delete_cursor(store, text(step, "topic"), text(step, "name"), error);
-        return status;
+        return spanlog_store_delete_cursor(store, text(step, "topic"), text(step, "name"), error);
     }
     if (IS("clean_now")) {
-        status = spanlog_store_clean_now(store, error);
-        return status;
+        return spanlog_store_clean_now(store, error);
     }
     if (IS("set_role")) {
-        status = spanlog_store_set_role(store, scenario_path(step, "path", (char[8192]){0}),
-                                        word(text(step, "role"), ROLES), error);
-        return status;
+        return spanlog_store_set_role(
+            store,
+            scenario_path(step, "path", (char[8192]){0}),
+            word(text(step, "role"), ROLES),
+            error);
     }
     if (IS("remove_directory")) {
-        status = spanlog_store_remove_directory(store, scenario_path(step, "path", (char[8192]){0}),
-                                                error);
-        return status;
+        return spanlog_store_remove_directory(
+            store,
+            scenario_path(step, "path", (char[8192]){0}),
+            error);
     }
     if (IS("state_keys")) {
         spanlog_report *out = NULL;
-        status = spanlog_store_state_keys(store, field(step, "prefix") ? text(step, "prefix") : "",
-                                          &out, error);
+        status = spanlog_store_state_keys(
+            store,
+            field(step, "prefix") ? text(step, "prefix") : "",
+            &out,
+            error);
         if (status >= 0) put_named_report(result, "keys", out);
         return status;
     }
@@ -80,14 +87,13 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
         return status;
     }
     if (IS("delete_topic")) {
-        status = spanlog_store_delete_topic(store, text(step, "topic"), error);
-        return status;
+        return spanlog_store_delete_topic(store, text(step, "topic"), error);
     }
     if (IS("promote")) {
-        status = spanlog_store_promote(store,
-                                       field(step, "force") ? cJSON_IsTrue(field(step, "force")) : false,
-                                       error);
-        return status;
+        return spanlog_store_promote(
+            store,
+            field(step, "force") ? cJSON_IsTrue(field(step, "force")) : false,
+            error);
     }
     /* End of the generated lines. */
     return report(store, op, result, error);

@@ -10,6 +10,7 @@ mod environment;
 mod packages;
 mod release;
 mod results;
+mod runners;
 mod session;
 mod suites;
 mod tools;
@@ -89,7 +90,10 @@ fn run(invocation: &Invocation) -> Result<ExitCode> {
     match (invocation.command.as_str(), names.as_slice()) {
         ("test", _) => return suites::run(&testing(), Tier::Test, &names),
         ("test-system", _) => return suites::run(&testing(), Tier::System, &names),
-        ("release", _) => return release::run(&invocation.session("dist", &[]), &names),
+        ("release", _) => {
+            let session = invocation.session("dist", &[]);
+            return release::run(&session, &names, || suites::run(&session, Tier::Release, &names));
+        }
         ("stress", _) => {
             return suites::stress(&invocation.session("release", packages::WITH_TOOLS), &names);
         }

@@ -8,8 +8,7 @@ use anyhow::{Context, Result, ensure};
 use xshell::{Cmd, Shell, cmd};
 
 use crate::session::{Session, Step};
-use crate::suites::{self, Tier};
-use crate::{environment, packages, tools};
+use crate::{environment, packages, runners, tools};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -24,7 +23,11 @@ fn output() -> &'static Path {
 }
 
 /// Runs the suites of a release. If all of them pass, lists the packages and their checksums.
-pub fn run(session: &Session, names: &[&str]) -> Result<ExitCode> {
+pub fn run(
+    session: &Session,
+    names: &[&str],
+    run_suites: impl FnOnce() -> Result<ExitCode>,
+) -> Result<ExitCode> {
     // A trial run must not replace the packages of a release.
     let is_complete = names.is_empty() && session.profile == "dist";
     OUTPUT.get_or_init(|| {
@@ -33,7 +36,7 @@ pub fn run(session: &Session, names: &[&str]) -> Result<ExitCode> {
     let sh = Shell::new()?;
     sh.remove_path(output())?;
     sh.change_dir(sh.create_dir(output())?);
-    let code = suites::run(session, Tier::Release, names)?;
+    let code = run_suites()?;
     if code == ExitCode::SUCCESS && names.is_empty() {
         sh.write_file("SHA256SUMS", cmd!(sh, "sh -c 'sha256sum -- *'").read()? + "\n")?;
         println!("\nPackages in {}:", output().display());
@@ -119,7 +122,7 @@ fn check_documents(step: &Step, archive: &Path) {
 /// Packages the crates, and installs the command from them.
 pub fn crates(step: &Step) -> Result<()> {
     let sh = &step.sh;
-    suites::check_notice(step);
+    runners::check_notice(step);
     let target = environment::target().join("crates");
     sh.set_var("CARGO_TARGET_DIR", &target);
     let mut flags =
@@ -203,7 +206,7 @@ pub fn sdist(step: &Step) -> Result<()> {
         if number == 0 {
             tests.push("tests/test_package.py");
         }
-        suites::pytest(step, &home.join("bin/python"), &tests)?;
+        runners::pytest(step, &home.join("bin/python"), &tests)?;
     }
     Ok(())
 }
@@ -223,7 +226,7 @@ pub fn slim(step: &Step) -> Result<()> {
     let prefix = environment::target().join("slim/installed");
     step.run(cmd!(step.sh, "packaging/install.sh {prefix}").env("SLIM", "1"))?;
     step.sh.set_var("SPANLOG_PREFIX", prefix);
-    suites::parallel_pytest(step, "2", &["tests/c", "-m", "slim"])
+    runners::parallel_pytest(step, "2", &["tests/c", "-m", "slim"])
 }
 
 /// Compiles with the oldest supported Rust, for macOS, and for systems that must be refused.

@@ -10,6 +10,7 @@ use std::thread;
 use anyhow::{Context, Result};
 use xshell::{Shell, cmd};
 
+use crate::runners::{check_notice, nextest, node_test, parallel_pytest, pytest};
 use crate::session::{Session, Step, minutes};
 use crate::{demo, environment, packages, release, results, tools};
 
@@ -140,65 +141,6 @@ pub fn stress(session: &Session, names: &[&str]) -> Result<ExitCode> {
     run(session, Tier::Test, names)
 }
 
-// Runners.
-
-/// Runs the Rust tests that a profile of `.config/nextest.toml` selects.
-fn nextest(step: &Step, profile: &str, cargo_arguments: &[&str]) -> Result<()> {
-    tools::pip(step, "test")?;
-    tools::system(step, &[tools::GIT, tools::OPENSSL])?;
-    // Other users cannot mount file systems, so those tests report that they are skipped.
-    if tools::is_root(step)? {
-        tools::system(step, &[tools::FILE_SYSTEMS])?;
-    }
-    packages::build(step)?;
-    // The suite `fallbacks` replaces the programs that the tests start.
-    static RUNNING: Mutex<()> = Mutex::new(());
-    let _running = RUNNING.lock().unwrap();
-    // More threads than cores, because most of the slow tests wait for other programs.
-    let threads = (3 * thread::available_parallelism()?.get()).to_string();
-    let arguments = &step.session.arguments;
-    let runner = cmd!(
-        step.sh,
-        "cargo nextest run --locked --workspace --profile {profile} --test-threads {threads}
-         {cargo_arguments...} {arguments...}"
-    );
-    // cargo-nextest ignores CARGO_TARGET_DIR for its reports.
-    let report = environment::root().join(format!("target/nextest/{profile}/junit.xml"));
-    step.run_tests(runner, &report)
-}
-
-/// Runs pytest with an interpreter, in the step's current directory.
-pub fn pytest(step: &Step, python: &Path, selection: &[&str]) -> Result<()> {
-    tools::pip(step, "test")?;
-    let report = step.report();
-    let arguments = &step.session.arguments;
-    let runner = cmd!(
-        step.sh,
-        "{python} -m pytest --tb=short --junitxml={report} {selection...} {arguments...}"
-    );
-    step.run_tests(runner, &report)
-}
-
-/// Runs pytest in several processes, for tests that do not import spanlog.
-pub fn parallel_pytest(step: &Step, processes: &str, selection: &[&str]) -> Result<()> {
-    let python = environment::python_tools().join("bin/python");
-    let parallel = ["--quiet", "--numprocesses", processes, "--dist=worksteal"];
-    pytest(step, &python, &[&parallel, selection].concat())
-}
-
-/// Runs Node's test runner in the step's current directory.
-fn node_test(step: &Step, options: &[&str], files: &[PathBuf]) -> Result<()> {
-    let report = step.report();
-    let arguments = &step.session.arguments;
-    let runner = cmd!(
-        step.sh,
-        "node --test --test-reporter=spec --test-reporter-destination=stdout
-         --test-reporter=junit --test-reporter-destination={report}
-         {options...} {arguments...} {files...}"
-    );
-    step.run_tests(runner, &report)
-}
-
 // The suites of `make test`.
 
 fn rust(step: &Step) -> Result<()> {
@@ -287,11 +229,6 @@ fn lints(step: &Step) -> Result<()> {
     let rustdoc = cmd!(sh, "cargo doc --locked --workspace --no-deps");
     step.check("rustdoc", rustdoc.env("RUSTDOCFLAGS", "-D warnings"));
     Ok(())
-}
-
-/// Checks that `NOTICE` has the licenses of the current dependencies.
-pub fn check_notice(step: &Step) {
-    step.check("NOTICE", cmd!(step.sh, "sh -c 'packaging/notice.py | diff NOTICE -'"));
 }
 
 fn interop(step: &Step) -> Result<()> {

@@ -85,13 +85,13 @@ async def _wait_descriptor(descriptor: int, timeout: float | None) -> bool:
             woken.set_result(None)
 
     # An event loop accepts only one callback per descriptor, so each waiter needs a copy.
-    own = os.dup(descriptor)
+    duplicate = os.dup(descriptor)
     try:
-        loop.add_reader(own, wake)
+        loop.add_reader(duplicate, wake)
         await asyncio.wait([woken], timeout=timeout)
     finally:
-        loop.remove_reader(own)
-        os.close(own)
+        loop.remove_reader(duplicate)
+        os.close(duplicate)
     return woken.done()
 
 

@@ -29,5 +29,6 @@ mod watch_tests;
 pub(crate) use destroy::destroy;
 pub(crate) use local::LocalStore;
 pub use metrics::Metrics;
-pub use report::{DirectoryReport, Inspection, QueueReport, SegmentReport, Watermarks};
+// With a wildcard, a new report is public without another edit.
+pub use report::*;
 pub use task::Task;

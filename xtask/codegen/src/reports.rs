@@ -127,7 +127,8 @@ pub fn definitions() -> Result<Definitions> {
                     continue;
                 }
                 let field = |field: &syn::Field| {
-                    let (name, kind) = (field.ident.as_ref()?.to_string(), field.ty.clone());
+                    let name = field.ident.as_ref()?.to_string();
+                    let kind = field.ty.clone();
                     Some(Field { name, about: about(&field.attrs), kind: Some(kind) })
                 };
                 let fields: Vec<_> = item.fields.iter().filter_map(field).collect();
@@ -275,9 +276,10 @@ fn typescript(rows: &Rows<'_>, bigints: &[&str]) -> String {
         };
         let fields: String = definition.fields.iter().map(field).collect();
         let about = comment(&definition.about, "");
-        match definition.is_enum {
-            true => format!("{about}export type {name} =\n{};\n\n", fields.trim_end()),
-            false => format!("{about}export interface {name} {{\n{fields}}}\n\n"),
+        if definition.is_enum {
+            format!("{about}export type {name} =\n{};\n\n", fields.trim_end())
+        } else {
+            format!("{about}export interface {name} {{\n{fields}}}\n\n")
         }
     };
     let rows: String = rows.iter().map(row).collect();
@@ -291,9 +293,10 @@ fn markdown(rows: &Rows<'_>) -> String {
             format!("| `{}` |{} {} |\n", field.name, kind.unwrap_or_default(), field.about)
         };
         let fields: String = definition.fields.iter().map(field).collect();
-        let head = match definition.is_enum {
-            true => "| value | meaning |\n|---|---|",
-            false => "| field | type | meaning |\n|---|---|---|",
+        let head = if definition.is_enum {
+            "| value | meaning |\n|---|---|"
+        } else {
+            "| field | type | meaning |\n|---|---|---|"
         };
         format!("\n## {name}\n\n{}\n\n{head}\n{fields}", definition.about)
     };

@@ -127,10 +127,12 @@ fn call_with(
     variables: &mut BTreeSet<String>,
 ) -> String {
     let rest = function.parameters.iter().skip(usize::from(first.is_some()));
-    let arguments = rest.map(|parameter| match is_valid {
-        true => valid(parameter, variables),
-        false => null(parameter).to_owned(),
-    });
+    let arguments =
+        rest.map(
+            |parameter| {
+                if is_valid { valid(parameter, variables) } else { null(parameter).to_owned() }
+            },
+        );
     let first = first.map(str::to_owned);
     call(function, &first.into_iter().chain(arguments).collect::<Vec<_>>(), expected)
 }
@@ -138,7 +140,10 @@ fn call_with(
 /// Returns the program.
 pub fn program(header: &str) -> String {
     let mut variables = BTreeSet::new();
-    let [mut null, mut freed, mut wrong, mut valid] = [const { String::new() }; 4];
+    let mut null = String::new();
+    let mut freed = String::new();
+    let mut wrong = String::new();
+    let mut valid = String::new();
     for function in functions(header) {
         let frees = frees_handle(&function);
         let status = if frees { "SPANLOG_STATUS_OK" } else { "ANY_ERROR" };

@@ -84,7 +84,8 @@ struct Item {
 impl Item {
     fn new(item: &str) -> Self {
         let is_comment = |line: &str| line.trim_start().starts_with(['*', '/']);
-        let (mut text, mut code) = (String::new(), String::new());
+        let mut text = String::new();
+        let mut code = String::new();
         for line in item.lines() {
             let mut line = line.to_owned() + "\n";
             if !is_comment(&line) {
@@ -138,10 +139,7 @@ fn with_pointers(line: &str) -> String {
         };
         line = format!("{}{pointer}{}", &line[..start], line[end + 1..].trim_start_matches(' '));
     }
-    match line.starts_with("typedef ") {
-        true => line,
-        false => line.replace("struct spanlog_", "spanlog_"),
-    }
+    if line.starts_with("typedef ") { line } else { line.replace("struct spanlog_", "spanlog_") }
 }
 
 /// Wraps the declaration of a function after 100 columns.
@@ -151,7 +149,8 @@ fn with_short_lines(code: &str) -> String {
         return code + "\n";
     }
     let (head, parameters) = code.split_once('(').expect("a function has parameters");
-    let (mut text, mut column) = (format!("{head}("), usize::MAX);
+    let mut text = format!("{head}(");
+    let mut column = usize::MAX;
     for parameter in parameters.split_inclusive(',') {
         let parameter = parameter.trim();
         if column.saturating_add(parameter.len()) >= 100 {

@@ -292,7 +292,7 @@ impl std::error::Error for Error {
     }
 }
 
-/// For the clients of a shared store.
+/// Passes an error to another process.
 #[doc(hidden)]
 impl Serialize for Error {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

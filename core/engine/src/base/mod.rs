@@ -1,5 +1,5 @@
-//! Layer 0: typed offsets, byte access, checksums, locks, watermarks and waiting. Nothing here
-//! depends on files or records.
+//! Typed offsets, byte access, checksums, locks, watermarks and waiting. Nothing here depends on
+//! files or records.
 
 pub mod bytes;
 pub mod counters;

@@ -6,24 +6,12 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::Directories;
-use crate::disk::{Disk, File, is_out_of_resources};
+use crate::disk::{File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Placement;
 use crate::retention::{Directory, order};
 use crate::segment::name::segment_name;
 use crate::segment::{Segment, SegmentLocation, increment_end};
-
-/// RocketMQ's default segment length, and the longest one that is chosen automatically.
-pub const ROCKETMQ_SEGMENT_BYTES: u64 = 1 << 30;
-
-/// The shortest segment length that is chosen automatically.
-const MIN_SEGMENT_BYTES: u64 = 8 << 20;
-
-/// With this many segments on a disk, one fits between the default thresholds `force` and `refuse`.
-const SEGMENTS_PER_DISK: u64 = 32;
-
-/// More bytes than a record needs for its header, topic and properties.
-const RECORD_OVERHEAD_BYTES: u64 = 128 << 10;
 
 impl Directories {
     /// Returns a new, empty segment at `base`. Its file has its final name.
@@ -33,15 +21,15 @@ impl Directories {
     /// was tried.
     pub(crate) fn next_segment(&self, base: Position) -> Result<Arc<Segment>> {
         self.probe_unless_preallocated();
-        self.create_segment(base).or_else(|error| match error.kind() {
+        match self.create_segment(base) {
             // Other processes may have filled the disk since the last probe. Another directory may
             // have room.
-            ErrorKind::Full => {
+            Err(error) if error.kind() == ErrorKind::Full => {
                 self.probe();
                 self.create_segment(base)
             }
-            _ => Err(error),
-        })
+            outcome => outcome,
+        }
     }
 
     /// Like [`Directories::next_segment`], but for an empty log: only the first increment of the
@@ -62,7 +50,10 @@ impl Directories {
             file.reserve_range(0..if fits { reserved } else { len })?;
             Ok(file)
         });
-        let linked = created.and_then(|segment| segment.link().map(|()| segment));
+        let linked = created.and_then(|segment| {
+            segment.link()?;
+            Ok(segment)
+        });
         linked.or_else(|_| self.next_segment(base))
     }
 
@@ -125,7 +116,7 @@ impl Directories {
         if self.options.placement != Placement::FreeSpace {
             candidates.truncate(1);
         }
-        candidates.iter().any(|own| own.id == segment.directory()).then_some(segment)
+        candidates.iter().any(|directory| directory.id == segment.directory()).then_some(segment)
     }
 
     /// Returns a new segment in the first directory, in order of preference, that has space for it.
@@ -167,31 +158,11 @@ impl Directories {
     fn candidates(&self, base: Position) -> Vec<Directory> {
         let mut all = self.all();
         let exceeds = self.may_exceed_refuse.load(Ordering::Relaxed)
-            && !all.iter().any(|own| own.takes_segments);
-        all.retain(|own| own.takes_segments || exceeds && own.is_writer());
+            && !all.iter().any(|directory| directory.takes_segments);
+        all.retain(|directory| directory.takes_segments || (exceeds && directory.is_writer()));
         let order = order(self.options.placement, base.get() / self.segment_len(), &all);
         order.into_iter().map(|at| all[at].clone()).collect()
     }
-}
-
-/// Returns the segment length for a store without segments, if the options do not set one.
-pub(super) fn default_segment_len(
-    disk: &dyn Disk,
-    root: &Path,
-    directories: &[Directory],
-    max_body: u64,
-) -> Result<u64> {
-    // A broker creates this file when it starts, before its first segment.
-    if disk.stat(&root.join("checkpoint"))?.is_some() {
-        return Ok(ROCKETMQ_SEGMENT_BYTES);
-    }
-    let writers = directories.iter().filter(|own| own.is_writer());
-    let spaces = writers.filter_map(|own| disk.space(&own.path).ok());
-    let sizes = spaces.map(|space| space.used.saturating_add(space.available));
-    let smallest = sizes.filter(|&size| size > 0).min().unwrap_or(u64::MAX);
-    let share = 1 << (smallest / SEGMENTS_PER_DISK).max(MIN_SEGMENT_BYTES).ilog2();
-    let record = (max_body + RECORD_OVERHEAD_BYTES).next_power_of_two();
-    Ok(record.max(share).min(ROCKETMQ_SEGMENT_BYTES))
 }
 
 fn allocation_error(mut errors: Vec<Error>, segment_len: u64) -> Error {

@@ -28,8 +28,8 @@ impl Fixture {
             disk.set_capacity(&dir(directory), 1 << 20);
             options = options.directory(dir(directory));
         }
-        let own = Arc::clone(&disk) as Arc<dyn Disk>;
-        let found = Directories::find(&own, &Budget::new(8), Path::new("/"), &options, None);
+        let shared = Arc::clone(&disk) as Arc<dyn Disk>;
+        let found = Directories::find(&shared, &Budget::new(8), Path::new("/"), &options, None);
         let fixture = Self { disk, directories: found.unwrap() };
         fixture.allow(&(0..count).collect::<Vec<_>>());
         fixture
@@ -38,7 +38,9 @@ impl Fixture {
     /// Sets which directories can take segments, until the next probe.
     fn allow(&self, directories: &[u64]) {
         let mut state = self.directories.state.lock();
-        state.all().for_each(|own| own.takes_segments = directories.contains(&own.id));
+        state
+            .all()
+            .for_each(|directory| directory.takes_segments = directories.contains(&directory.id));
     }
 
     fn fill(&self, directory: u64) {

@@ -16,7 +16,8 @@ impl Directories {
     /// Adds a directory or a list of them, and creates each if necessary.
     ///
     /// # Errors
-    /// See `Store::add_directory`.
+    /// `Invalid` if the store already has the directory or if it contains segments, or an error of
+    /// [`resolve`].
     pub fn add(&self, options: &DirectoryOptions) -> Result<()> {
         options.validate()?;
         let list = std::slice::from_ref(options);
@@ -28,10 +29,11 @@ impl Directories {
         let mut locks = self.begin_change()?;
         let disk = self.disk.as_ref();
         let registry = self.registry();
-        let known = registry.directories.iter().map(|own| DirectoryOptions::new(&own.path));
+        let known =
+            registry.directories.iter().map(|directory| DirectoryOptions::new(&directory.path));
         let requested: Vec<_> = known.chain([options.clone()]).collect();
         let found = resolve(disk, &self.root, &requested, Some(&registry), true)?;
-        let new = found.into_iter().find(|own| registry.find(own.id).is_none());
+        let new = found.into_iter().find(|directory| registry.find(directory.id).is_none());
         let invalid = |text, path: &Path| Error::new(ErrorKind::Invalid, text).at(path);
         let new =
             new.ok_or_else(|| invalid("the store already has this directory", &options.path))?;
@@ -43,7 +45,8 @@ impl Directories {
         let lock = disk.lock(&new.path)?;
         let new = Directory { thresholds: self.options.thresholds_of(options), ..new };
         self.change(|registry| registry.directories.push(new.clone()))?;
-        locks.insert(new.id, lock);
+        let replaced = locks.insert(new.id, lock);
+        debug_assert!(replaced.is_none(), "a new directory has an unused id");
         self.probe();
         Ok(())
     }
@@ -52,7 +55,7 @@ impl Directories {
     /// `holds_end` returns true for the directory that contains the end of the log.
     ///
     /// # Errors
-    /// See `Store::set_role`.
+    /// `Invalid` if the store has no such directory, or if the end of the log would be read-only.
     pub fn set_role(
         &self,
         path: &Path,
@@ -60,15 +63,15 @@ impl Directories {
         holds_end: impl Fn(&Directory) -> bool,
     ) -> Result<()> {
         let _locks = self.begin_change()?;
-        let own = self.find_path(path)?;
-        if role == Role::ReadOnly && holds_end(&own) {
+        let directory = self.find_path(path)?;
+        if role == Role::ReadOnly && holds_end(&directory) {
             let text = "the directory contains the end of the log: set it to draining first";
             return Err(Error::new(ErrorKind::Invalid, text).at(path));
         }
         self.change(|registry| {
-            update(registry, own.id, |own| {
-                own.role = role;
-                own.reinstate();
+            update(registry, directory.id, |directory| {
+                directory.role = role;
+                directory.reinstate();
             });
         })?;
         self.probe();
@@ -78,11 +81,11 @@ impl Directories {
     /// Overrides the disk usage of a directory. `None` ends the override.
     ///
     /// # Errors
-    /// See `Store::set_usage`.
+    /// `Invalid` if the store has no such directory.
     pub fn set_usage(&self, path: &Path, usage: Option<Usage>) -> Result<()> {
         let _locks = self.begin_change()?;
         let id = self.find_path(path)?.id;
-        update(&mut self.state.lock().registry, id, |own| own.usage_override = usage);
+        update(&mut self.state.lock().registry, id, |directory| directory.usage_override = usage);
         self.probe();
         Ok(())
     }
@@ -94,34 +97,34 @@ impl Directories {
     /// segments were lost with the directory, it returns all missing ranges of the log.
     ///
     /// # Errors
-    /// See `Store::remove_directory`.
+    /// `Invalid` if the store has no such directory or no other one, or an error of `detach`.
     pub fn remove(
         &self,
         path: &Path,
         detach: impl FnOnce(&Directory) -> Result<Option<Vec<Range<u64>>>>,
     ) -> Result<()> {
         let mut locks = self.begin_change()?;
-        let own = self.find_path(path)?;
+        let directory = self.find_path(path)?;
         if self.registry().directories.len() == 1 {
             let text = "cannot remove the only directory of the store";
             return Err(Error::new(ErrorKind::Invalid, text).at(path));
         }
-        self.apply_role(own.id, Role::Draining);
+        self.apply_role(directory.id, Role::Draining);
         self.discard_preallocated();
-        let removed = detach(&own).and_then(|lost| {
+        let removed = detach(&directory).and_then(|lost| {
             self.change(|registry| {
-                registry.directories.retain(|other| other.id != own.id);
+                registry.directories.retain(|other| other.id != directory.id);
                 if let Some(lost) = &lost {
                     registry.lost.clone_from(lost);
                 }
             })
         });
         if let Err(error) = removed {
-            self.apply_role(own.id, own.role);
+            self.apply_role(directory.id, directory.role);
             return Err(error);
         }
-        locks.remove(&own.id);
-        if own.is_missing() { Ok(()) } else { self.disk.set_label(&own.path, None) }
+        locks.remove(&directory.id);
+        if directory.is_missing() { Ok(()) } else { self.disk.set_label(&directory.path, None) }
     }
 
     /// Abandons the missing ranges of the log. The next open continues without them.
@@ -143,15 +146,16 @@ impl Directories {
 
     fn begin_change(&self) -> Result<MutexGuard<'_, BTreeMap<u64, Lock>>> {
         let locks = self.locks.lock();
-        match self.state.lock().is_closed {
-            false => Ok(locks),
-            true => Err(Error::new(ErrorKind::Closed, "the store was closed")),
+        if self.state.lock().is_closed {
+            return Err(Error::new(ErrorKind::Closed, "the store was closed"));
         }
+        Ok(locks)
     }
 
     /// Saves a changed registry, and puts the change into effect unless that fails. Requires: the
     /// caller holds `locks`.
     fn change(&self, change: impl Fn(&mut Registry)) -> Result<()> {
+        debug_assert!(self.locks.try_lock().is_none(), "one change runs at a time");
         let mut changed = self.registry();
         change(&mut changed);
         self.save(&changed)?;
@@ -162,14 +166,15 @@ impl Directories {
 
     /// Applies a role at once, without saving it.
     fn apply_role(&self, id: u64, role: Role) {
-        update(&mut self.state.lock().registry, id, |own| own.role = role);
+        update(&mut self.state.lock().registry, id, |directory| directory.role = role);
         self.probe();
     }
 
     fn find_path(&self, path: &Path) -> Result<Directory> {
         let canonical = self.disk.stat(path)?.map(|stat| stat.canonical);
         let path = canonical.unwrap_or_else(|| path.to_owned());
-        let found = self.registry().directories.into_iter().find(|own| own.path == path);
+        let found =
+            self.registry().directories.into_iter().find(|directory| directory.path == path);
         found.ok_or_else(|| {
             Error::new(ErrorKind::Invalid, "the store has no such directory").at(&path)
         })
@@ -179,9 +184,9 @@ impl Directories {
     /// flush had failed there before.
     pub(crate) fn mark_failed(&self, id: u64, why: &Error) -> bool {
         let mut had_failed = false;
-        update(&mut self.state.lock().registry, id, |own| {
-            own.offline.get_or_insert_with(|| format!("a flush failed: {why}"));
-            had_failed = std::mem::replace(&mut own.has_failed, true);
+        update(&mut self.state.lock().registry, id, |directory| {
+            directory.offline.get_or_insert_with(|| format!("a flush failed: {why}"));
+            had_failed = std::mem::replace(&mut directory.has_failed, true);
         });
         self.probe();
         had_failed
@@ -195,7 +200,7 @@ impl Directories {
 }
 
 fn update(registry: &mut Registry, id: u64, change: impl FnOnce(&mut Directory)) {
-    if let Some(own) = registry.directories.iter_mut().find(|own| own.id == id) {
-        change(own);
+    if let Some(directory) = registry.directories.iter_mut().find(|directory| directory.id == id) {
+        change(directory);
     }
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::base::sync::Mutex;
-use crate::directory::allocate::default_segment_len;
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label};
 use crate::directory::root::{check_ownership, default_directory, put_label, write_registry};
@@ -22,6 +21,18 @@ use crate::options::{DirectoryOptions, Options, Role};
 use crate::retention::Directory;
 use crate::segment::name::parse_segment_name;
 use crate::segment::{Budget, Segment, SegmentList, SegmentLocation};
+
+/// RocketMQ's default segment length, and the longest one that is chosen automatically.
+pub const ROCKETMQ_SEGMENT_BYTES: u64 = 1 << 30;
+
+/// The shortest segment length that is chosen automatically.
+const MIN_SEGMENT_BYTES: u64 = 8 << 20;
+
+/// With this many segments on a disk, one fits between the default thresholds `force` and `refuse`.
+const SEGMENTS_PER_DISK: u64 = 32;
+
+/// More bytes than a record needs for its header, topic and properties.
+const RECORD_OVERHEAD_BYTES: u64 = 128 << 10;
 
 /// The directories of a store or record queue. Thread-safe.
 ///
@@ -99,9 +110,12 @@ impl Directories {
         };
         let create = options.create && !options.read_only;
         let mut found = resolve(disk.as_ref(), root, &requested, registry.as_ref(), create)?;
+        assert!(requested.len() <= found.len(), "the requested directories come first");
         for (at, directory) in found.iter_mut().enumerate() {
-            let own = requested.get(at).map(|requested| options.thresholds_of(requested));
-            directory.thresholds = own.unwrap_or(options.thresholds);
+            directory.thresholds = match requested.get(at) {
+                Some(requested) => options.thresholds_of(requested),
+                None => options.thresholds,
+            };
         }
         let locks = lock(disk.as_ref(), root, options, &found, requested.len())?;
         let mut registry = registry.unwrap_or_else(|| new_registry(options));
@@ -152,13 +166,17 @@ impl Directories {
     /// Returns true if the files of directory `id` may be changed.
     #[must_use]
     pub(crate) fn is_writable(&self, id: u64) -> bool {
-        self.state.lock().registry.find(id).is_some_and(|own| own.role != Role::ReadOnly)
+        self.state
+            .lock()
+            .registry
+            .find(id)
+            .is_some_and(|directory| directory.role != Role::ReadOnly)
     }
 
     /// Returns the offline directories, each with the reason.
     #[must_use]
     pub fn offline(&self) -> Vec<(PathBuf, String)> {
-        let why = |own: Directory| Some((own.path, own.offline?));
+        let why = |directory: Directory| Some((directory.path, directory.offline?));
         self.registry().directories.into_iter().filter_map(why).collect()
     }
 
@@ -223,10 +241,11 @@ impl Directories {
     /// Saves the registry after labelling its directories. The order matters: a registered
     /// directory without label and segments counts as an empty mount point.
     pub(super) fn save(&self, registry: &Registry) -> Result<()> {
-        for own in registry.directories.iter().filter(|own| own.is_online()) {
-            let labelled = put_label(&self.disk, &self.root, registry, own.id, &own.path);
+        for directory in registry.directories.iter().filter(|directory| directory.is_online()) {
+            let labelled =
+                put_label(&self.disk, &self.root, registry, directory.id, &directory.path);
             // A read-only mount cannot be labelled, but its segments identify it.
-            if own.role != Role::ReadOnly {
+            if directory.role != Role::ReadOnly {
                 labelled?;
             }
         }
@@ -236,23 +255,28 @@ impl Directories {
     /// Makes the file names in the writable directories durable. Errors are only logged: a segment
     /// whose name is not durable is flushed again, and moved if that fails.
     pub(crate) fn sync(&self) {
-        for error in self.writable_paths().iter().filter_map(|dir| self.disk.sync_dir(dir).err()) {
-            log::warn!(
-                "directory fsync failed; recent files may be lost after a power failure: {error}"
-            );
+        for dir in self.writable_paths() {
+            if let Err(error) = self.disk.sync_dir(&dir) {
+                log::warn!(
+                    "directory fsync failed; recent files may be lost after a power failure: {error}"
+                );
+            }
         }
     }
 
     /// Removes preallocated segments that a killed process left.
     pub fn remove_unnamed_files(&self) -> Result<()> {
-        let mut paths = self.writable_paths().into_iter();
-        paths.try_for_each(|dir| remove_unnamed_files(self.disk.as_ref(), &dir))
+        for dir in self.writable_paths() {
+            remove_unnamed_files(self.disk.as_ref(), &dir)?;
+        }
+        Ok(())
     }
 
     fn writable_paths(&self) -> Vec<PathBuf> {
-        let is_writable = |own: &Directory| own.is_online() && own.role != Role::ReadOnly;
+        let is_writable =
+            |directory: &Directory| directory.is_online() && directory.role != Role::ReadOnly;
         let directories = self.registry().directories.into_iter();
-        directories.filter(is_writable).map(|own| own.path).collect()
+        directories.filter(is_writable).map(|directory| directory.path).collect()
     }
 }
 
@@ -275,7 +299,8 @@ fn lock(
     found: &[Directory],
     requested_count: usize,
 ) -> Result<BTreeMap<u64, Lock>> {
-    let offline = found.iter().find_map(|own| Some((&own.path, own.offline.as_ref()?)));
+    let offline =
+        found.iter().find_map(|directory| Some((&directory.path, directory.offline.as_ref()?)));
     if let Some((path, why)) = offline.filter(|_| !options.allow_offline) {
         let text = format!("a directory of the store is offline: {why}");
         return Err(Error::new(ErrorKind::Offline, text).at(path));
@@ -283,13 +308,33 @@ fn lock(
     if options.read_only {
         return Ok(BTreeMap::new());
     }
-    let online = || found.iter().enumerate().filter(|(_, own)| own.is_online());
+    let online = || found.iter().enumerate().filter(|(_, directory)| directory.is_online());
     if !options.adopt {
-        online().try_for_each(|(at, own)| {
-            check_ownership(disk, root, &own.path, at < requested_count)
-        })?;
+        for (at, directory) in online() {
+            check_ownership(disk, root, &directory.path, at < requested_count)?;
+        }
     }
-    online().map(|(_, own)| Ok((own.id, disk.lock(&own.path)?))).collect()
+    online().map(|(_, directory)| Ok((directory.id, disk.lock(&directory.path)?))).collect()
+}
+
+/// Returns the segment length for a store without segments, if the options do not set one.
+fn default_segment_len(
+    disk: &dyn Disk,
+    root: &Path,
+    directories: &[Directory],
+    max_body: u64,
+) -> Result<u64> {
+    // A broker creates this file when it starts, before its first segment.
+    if disk.stat(&root.join("checkpoint"))?.is_some() {
+        return Ok(ROCKETMQ_SEGMENT_BYTES);
+    }
+    let writers = directories.iter().filter(|directory| directory.is_writer());
+    let spaces = writers.filter_map(|directory| disk.space(&directory.path).ok());
+    let sizes = spaces.map(|space| space.used.saturating_add(space.available));
+    let smallest = sizes.filter(|&size| size > 0).min().unwrap_or(u64::MAX);
+    let share = 1 << (smallest / SEGMENTS_PER_DISK).max(MIN_SEGMENT_BYTES).ilog2();
+    let record = (max_body + RECORD_OVERHEAD_BYTES).next_power_of_two();
+    Ok(record.max(share).min(ROCKETMQ_SEGMENT_BYTES))
 }
 
 /// Returns the registry of a new store or record queue.

@@ -6,19 +6,16 @@ use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
+use crate::directory::aside::set_aside;
+use crate::directory::registry::LENGTHS;
 use crate::directory::root::refuse_dledger_segment;
 use crate::directory::{PRIVATE_DIR, SavedWatermarks};
-use crate::disk::{Access, Disk, Entry, EntryKind, UNNAMED_PREFIX, store_dir_exists};
+use crate::disk::{Access, Disk, EntryKind, UNNAMED_PREFIX};
 use crate::error::{Error, ErrorKind, Result};
-use crate::record::{Content, MIN_RECORD_BYTES, PADDING_BYTES, classify};
+use crate::record::{Content, classify};
 use crate::retention::Directory;
 use crate::segment::name::parse_segment_name;
 use crate::segment::{SegmentLocation, resident_from};
-
-/// The valid lengths of a segment file, in bytes. It must have space for one record and the padding
-/// after it, and RocketMQ stores file lengths in a signed 32-bit integer.
-pub(super) const LENGTHS: RangeInclusive<u64> =
-    MIN_RECORD_BYTES + PADDING_BYTES..=i32::MAX.unsigned_abs() as u64;
 
 /// The segment files of a store.
 #[derive(Debug, Default)]
@@ -87,7 +84,10 @@ impl Inventory {
     /// `Corrupt` if a file has an invalid length or position, or if two files for the same position
     /// contain different records.
     pub(crate) fn check_files(&mut self) -> Result<()> {
-        self.faults.drain(..).next().map_or(Ok(()), |fault| Err(fault.error))
+        match self.faults.drain(..).next() {
+            Some(fault) => Err(fault.error),
+            None => Ok(()),
+        }
     }
 
     /// Fails if a segment that starts in `durable` was replaced with an empty file or a directory.
@@ -132,10 +132,10 @@ impl Inventory {
     /// not be flushed either, the last one that was written is used.
     fn remove_replaced(&mut self, saved: &SavedWatermarks) {
         let rank = |found: &SegmentLocation| {
-            let is_own = |(id, bases): &(u64, RangeInclusive<Position>)| {
+            let is_match = |(id, bases): &(u64, RangeInclusive<Position>)| {
                 *id == found.directory && bases.contains(&found.base)
             };
-            saved.failed_segments.iter().rposition(is_own).unwrap_or(usize::MAX)
+            saved.failed_segments.iter().rposition(is_match).unwrap_or(usize::MAX)
         };
         let mut best_ranks = BTreeMap::new();
         for found in &self.segments {
@@ -213,6 +213,7 @@ impl Inventory {
                 },
             }
         }
+        assert!(unique.is_sorted_by(|a, b| a.base < b.base), "each position has one segment");
         self.segments = unique;
         Ok(())
     }
@@ -270,93 +271,19 @@ impl Inventory {
     }
 }
 
-/// Moves a file durably out of its segment directory, to one of [`aside_dirs`], and returns its new
-/// path.
-pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
-    let dir = path.parent().expect("a segment file has a parent directory");
-    let name = path.file_name().expect("a segment file has a name");
-    let [beside, inside] = aside_dirs(dir);
-    let moved = move_into(disk, path, &beside.join(name)).or_else(|error| {
-        log::debug!("setting aside {} inside its own directory: {error}", path.display());
-        move_into(disk, path, &inside.join(name))
-    })?;
-    disk.sync_dir(dir)?;
-    Ok(moved)
-}
-
-/// Moves a file to `to`, or to a similar name if that one is taken.
-fn move_into(disk: &dyn Disk, path: &Path, to: &Path) -> Result<PathBuf> {
-    let dir = to.parent().expect("the destination has a parent directory");
-    disk.make_dir(dir)?;
-    store_dir_exists(disk, dir, 1)?;
-    let free = free_name(disk, to)?;
-    disk.rename(path, &free)?;
-    disk.sync_dir(dir)?;
-    Ok(free)
-}
-
-/// Returns the directories to which [`set_aside`] moves files of a segment directory. The first one
-/// is next to it, because RocketMQ 4.9 rejects a log directory with a subdirectory. The second one
-/// is inside, for mount points and missing permissions.
-#[must_use]
-pub fn aside_dirs(dir: &Path) -> [PathBuf; 2] {
-    let mut beside = dir.as_os_str().to_owned();
-    beside.push(".aside");
-    [beside.into(), dir.join(PRIVATE_DIR).join("aside")]
-}
-
-/// Returns the path to which the segment file `path` was set aside, if it was and no other file has
-/// replaced it.
-pub fn find_aside(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>> {
-    if disk.stat(path)?.is_some() {
-        return Ok(None);
-    }
-    let dir = path.parent().expect("a segment file has a parent directory");
-    let name = path.file_name().expect("a segment file has a name");
-    for moved in aside_dirs(dir).map(|aside| aside.join(name)) {
-        if disk.stat(&moved)?.is_some() {
-            return Ok(Some(moved));
-        }
-    }
-    Ok(None)
-}
-
-/// Returns the files of a segment directory that were set aside, each with its position and its
-/// original path.
-pub(crate) fn files_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Position, PathBuf)>> {
-    let named = |entry: Entry| Some((parse_segment_name(&entry.name)?, dir.join(entry.name)));
-    let mut files = Vec::new();
-    for aside in aside_dirs(dir) {
-        if disk.stat(&aside)?.is_some() {
-            files.extend(disk.list(&aside)?.into_iter().filter_map(named));
-        }
-    }
-    Ok(files)
-}
-
 /// Deletes segment files that a killed process created but had not named yet. They only exist on
 /// file systems without support for unnamed files, and each occupies the space of a segment.
 pub fn remove_unnamed_files(disk: &dyn Disk, dir: &Path) -> Result<()> {
-    let own = dir.join(PRIVATE_DIR);
-    if disk.stat(&own)?.is_none() {
+    let private = dir.join(PRIVATE_DIR);
+    if disk.stat(&private)?.is_none() {
         return Ok(());
     }
-    for entry in disk.list(&own)? {
+    for entry in disk.list(&private)? {
         if entry.kind == EntryKind::File && entry.name.starts_with(UNNAMED_PREFIX) {
-            disk.remove(&own.join(entry.name))?;
+            disk.remove(&private.join(entry.name))?;
         }
     }
     Ok(())
-}
-
-fn free_name(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
-    let mut candidate = path.to_owned();
-    let mut number = 1;
-    while disk.stat(&candidate)?.is_some() {
-        candidate = path.with_extension(number.to_string());
-        number += 1;
-    }
-    Ok(candidate)
 }
 
 /// Returns an error if a file has an invalid length or position, given the expected length of all
@@ -385,6 +312,8 @@ fn select_duplicate(
     kept: &mut SegmentLocation,
     other: SegmentLocation,
 ) -> Result<std::result::Result<SegmentLocation, Fault>> {
+    assert_eq!(kept.base, other.base, "both files are for the same position");
+    assert_eq!(kept.len, other.len, "files of other lengths are faults");
     match (holds_records(disk, kept)?, holds_records(disk, &other)?) {
         (_, false) => Ok(Ok(other)),
         (false, true) => Ok(Ok(std::mem::replace(kept, other))),

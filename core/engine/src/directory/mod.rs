@@ -2,6 +2,7 @@
 //! their disks, and creates the segment files in them.
 
 mod allocate;
+mod aside;
 mod change;
 mod directories;
 mod inventory;
@@ -16,9 +17,9 @@ mod tests;
 mod watermarks;
 
 pub use crate::disk::PRIVATE_DIR;
-pub use allocate::ROCKETMQ_SEGMENT_BYTES;
-pub use directories::Directories;
-pub use inventory::{Fault, Inventory, aside_dirs, find_aside, remove_unnamed_files, set_aside};
+pub use aside::{aside_dirs, find_aside, set_aside};
+pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
+pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
 pub use resolve::{current_directories, resolve, split_lists};
 pub use root::{
@@ -27,6 +28,6 @@ pub use root::{
 pub use space::SpaceSignal;
 pub use watermarks::SavedWatermarks;
 
-pub(crate) use inventory::files_aside;
+pub(crate) use aside::files_aside;
 pub(crate) use registry::{STORE_VERSION, is_lost};
 pub(crate) use root::refuse_dledger_root;

@@ -15,19 +15,23 @@ impl Directories {
         let _probing = self.probing.lock();
         let preallocated = self.preallocated.lock().as_ref().map(|segment| segment.directory());
         let before = self.all();
-        let holder = before.iter().find(|own| Some(own.id) == preallocated);
-        let usages: BTreeMap<_, _> =
-            before.iter().map(|own| (own.id, self.measure(own, holder))).collect();
+        let holder = before.iter().find(|directory| Some(directory.id) == preallocated);
+        let usages: BTreeMap<_, _> = before
+            .iter()
+            .map(|directory| (directory.id, self.measure(directory, holder)))
+            .collect();
         let mut state = self.state.lock();
-        for own in state.all() {
-            let measured = own.usage_override.or_else(|| usages.get(&own.id).copied().flatten());
-            own.usage = measured.filter(|_| own.is_online());
+        for directory in state.all() {
+            let measured =
+                directory.usage_override.or_else(|| usages.get(&directory.id).copied().flatten());
+            directory.usage = measured.filter(|_| directory.is_online());
         }
-        let measured: Vec<_> = state.all().map(|own| own.clone()).collect();
+        let measured: Vec<_> = state.all().map(|directory| directory.clone()).collect();
         let evaluation = evaluate(&measured, &self.options);
-        for (at, own) in state.all().enumerate() {
-            own.takes_segments = evaluation.writable.contains(&at);
-            set_pressure(own, evaluation.pressures[at]);
+        assert_eq!(evaluation.pressures.len(), measured.len(), "every directory is evaluated");
+        for (at, directory) in state.all().enumerate() {
+            directory.takes_segments = evaluation.writable.contains(&at);
+            set_pressure(directory, evaluation.pressures[at]);
         }
         let is_refused = evaluation.refused.is_some();
         match (self.refuses_appends.swap(is_refused, Ordering::AcqRel), evaluation.refused) {
@@ -40,14 +44,14 @@ impl Directories {
 
     /// Returns the usage of a directory's disk, if it is known. `holder` is the directory of the
     /// preallocated segment, which is discarded when space is short and so counts as free space.
-    fn measure(&self, own: &Directory, holder: Option<&Directory>) -> Option<Usage> {
-        if !own.is_online() || own.usage_override.is_some() {
+    fn measure(&self, directory: &Directory, holder: Option<&Directory>) -> Option<Usage> {
+        if !directory.is_online() || directory.usage_override.is_some() {
             return None;
         }
-        match self.disk.space(&own.path) {
+        match self.disk.space(&directory.path) {
             Ok(space) => {
                 let usage = Usage::new(space.used, space.available);
-                let is_holder = holder.is_some_and(|holder| holder.device == own.device);
+                let is_holder = holder.is_some_and(|holder| holder.device == directory.device);
                 usage.map(|usage| if is_holder { usage.freed(self.segment_len()) } else { usage })
             }
             Err(error) => {
@@ -81,25 +85,30 @@ impl Directories {
             // It has no background step that measures the disks.
             self.probe();
         }
+        let Err(refusal) = self.check_accepting() else { return Ok(()) };
         // Appends are also refused if no directory is writable.
-        let is_full = |_: &Error| self.all().iter().any(|own| own.pressure == Pressure::Refuse);
-        self.check_accepting().err().filter(is_full).map_or(Ok(()), |refusal| {
-            let text = format!("reads are refused (option refuse_reads): {}", refusal.message());
-            Err(Error::new(ErrorKind::Full, text))
-        })
+        if self.all().iter().all(|directory| directory.pressure != Pressure::Refuse) {
+            return Ok(());
+        }
+        let text = format!("reads are refused (option refuse_reads): {}", refusal.message());
+        Err(Error::new(ErrorKind::Full, text))
     }
 
     /// Returns true if the directory `id` is on the disk of the root.
     #[must_use]
     pub(crate) fn shares_root(&self, id: u64) -> bool {
         let state = self.state.lock();
-        state.registry.find(id).is_some_and(|own| own.shares_disk(&state.root))
+        state.registry.find(id).is_some_and(|directory| directory.shares_disk(&state.root))
     }
 }
 
-fn set_pressure(own: &mut Directory, pressure: Pressure) {
-    if own.pressure != pressure {
-        log::info!("{}: disk pressure {} -> {pressure}", own.path.display(), own.pressure);
-        own.pressure = pressure;
+fn set_pressure(directory: &mut Directory, pressure: Pressure) {
+    if directory.pressure != pressure {
+        log::info!(
+            "{}: disk pressure {} -> {pressure}",
+            directory.path.display(),
+            directory.pressure
+        );
+        directory.pressure = pressure;
     }
 }

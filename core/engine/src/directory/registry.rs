@@ -2,14 +2,14 @@
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use crate::base::crc::checksum;
 use crate::base::offsets::Position;
-use crate::directory::inventory::LENGTHS;
 use crate::error::{Error, ErrorKind, Result};
+use crate::record::{MIN_RECORD_BYTES, PADDING_BYTES};
 use crate::retention::Directory;
 
 /// The newest version of the file that this version of spanlog can read.
@@ -25,6 +25,11 @@ pub const QUEUE_VERSION: u32 = 2;
 /// The length of consume queue files in the registry of a record queue, which has none. It
 /// distinguishes record queues from stores.
 pub const NO_QUEUE_FILES: u64 = 0;
+
+/// The valid lengths of a segment file, in bytes. It must have space for one record and the padding
+/// after it, and RocketMQ stores file lengths in a signed 32-bit integer.
+pub(super) const LENGTHS: RangeInclusive<u64> =
+    MIN_RECORD_BYTES + PADDING_BYTES..=i32::MAX.unsigned_abs() as u64;
 
 /// The contents of the registry: the identity of the store, the lengths of its files, and its
 /// directories.

@@ -59,7 +59,7 @@ pub fn split_lists(
 ) -> Result<Vec<DirectoryOptions>> {
     let registered = registry.map_or(&[][..], |registry| &registry.directories);
     let exists = |path: &Path| {
-        let is_registered = registered.iter().any(|own| own.path.starts_with(path));
+        let is_registered = registered.iter().any(|directory| directory.path.starts_with(path));
         is_registered || disk.stat(path).is_ok_and(|stat| stat.is_some())
     };
     let mut entries = Vec::new();
@@ -110,12 +110,10 @@ fn find_path<'a>(
 type Inspected = std::result::Result<(Stat, Option<String>), String>;
 
 fn inspect(disk: &dyn Disk, path: &Path) -> Result<Inspected> {
-    try_inspect(disk, path).or_else(|error| {
-        if is_out_of_resources(&error) {
-            return Err(error);
-        }
-        Ok(Err(error.to_string()))
-    })
+    match try_inspect(disk, path) {
+        Err(error) if !is_out_of_resources(&error) => Ok(Err(error.to_string())),
+        outcome => outcome,
+    }
 }
 
 fn try_inspect(disk: &dyn Disk, path: &Path) -> Result<Inspected> {
@@ -137,7 +135,8 @@ fn resolve_requested(
     registry: Option<&Registry>,
     new_id: u64,
 ) -> Result<Directory> {
-    let known = registry.and_then(|own| find_path(disk, &own.directories, &requested.path));
+    let known =
+        registry.and_then(|registry| find_path(disk, &registry.directories, &requested.path));
     let (stat, label) = match (inspect(disk, &requested.path)?, known) {
         (Ok(found), _) => found,
         (Err(reason), Some(entry)) => {
@@ -150,7 +149,10 @@ fn resolve_requested(
         }
     };
     let id = match label.as_deref().and_then(parse_label) {
-        Some((store, id)) => check_label(registry, store, &stat.canonical).map(|()| Some(id))?,
+        Some((store, id)) => {
+            check_label(registry, store, &stat.canonical)?;
+            Some(id)
+        }
         None => known.map(|entry| entry.id),
     };
     // An unregistered id in a label of this store is left over from a change that a crash or an
@@ -220,7 +222,8 @@ fn add_registered(
             Ok((stat, label)) => {
                 let offline = match label.as_deref().and_then(parse_label) {
                     Some((store, _)) => {
-                        check_label(Some(registry), store, &stat.canonical).map(|()| None)?
+                        check_label(Some(registry), store, &stat.canonical)?;
+                        None
                     }
                     None => reason_if_unmounted(disk, root, registry, &stat)?,
                 };

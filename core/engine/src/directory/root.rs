@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::registry::{parse_label, root_of_label};
 use super::{PRIVATE_DIR, Registry};
 use crate::base::offsets::Position;
-use crate::disk::{Access, Disk, EntryKind, ok_unless_exhausted};
+use crate::disk::{Access, Disk, Entry, EntryKind, Stat, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::REGISTRY;
 use crate::options::Role;
@@ -76,9 +76,9 @@ pub(crate) fn put_label(
 
 /// Returns true if the directory contains segment files.
 pub(crate) fn holds_segments(disk: &dyn Disk, dir: &Path) -> Result<bool> {
-    let mut entries = disk.list(dir)?.into_iter();
-    Ok(entries
-        .any(|entry| entry.kind == EntryKind::File && parse_segment_name(&entry.name).is_some()))
+    let is_segment =
+        |entry: &Entry| entry.kind == EntryKind::File && parse_segment_name(&entry.name).is_some();
+    Ok(disk.list(dir)?.iter().any(is_segment))
 }
 
 /// Returns an error if `path` is a segment directory, because opening a store there would create a
@@ -87,7 +87,7 @@ pub(crate) fn holds_segments(disk: &dyn Disk, dir: &Path) -> Result<bool> {
 /// # Errors
 /// `Invalid`, with the root of the store that contains the segments, if it is known.
 pub fn refuse_segment_directory(disk: &dyn Disk, path: &Path) -> Result<()> {
-    let is_directory = |stat: &crate::disk::Stat| stat.kind == EntryKind::Directory;
+    let is_directory = |stat: &Stat| stat.kind == EntryKind::Directory;
     let Some(stat) = disk.stat(path)?.filter(is_directory) else { return Ok(()) };
     let dir = stat.canonical;
     if disk.stat(&registry_path(&dir))?.is_some() {
@@ -153,7 +153,7 @@ pub(super) fn is_root(disk: &dyn Disk, dir: &Path) -> bool {
 ///   store: this store is a copy. If the other root no longer exists, this store was moved and may
 ///   use the directory.
 /// * `dir` is outside the root and has no label of a store, and the caller did not pass it as an
-///   option (`named`). The registry of a store from another machine can contain the path of any
+///   option (`is_requested`). The registry of a store from another machine can contain the path of any
 ///   directory on this one.
 ///
 /// # Errors
@@ -165,9 +165,8 @@ pub fn check_ownership(disk: &dyn Disk, root: &Path, dir: &Path, is_requested: b
                     the store, pass it as one of the directories";
         return Err(Error::new(ErrorKind::Foreign, text).at(dir));
     }
-    let (Some((store, _)), Some(other)) = (parse_label(&label), root_of_label(&label)) else {
-        return Ok(());
-    };
+    let Some((store, _)) = parse_label(&label) else { return Ok(()) };
+    let Some(other) = root_of_label(&label) else { return Ok(()) };
     let identity = |path: &Path| {
         let stat = ok_unless_exhausted(disk.stat(path))?.flatten();
         Ok::<_, Error>(stat.map(|stat| (stat.device, stat.inode)))
@@ -209,16 +208,17 @@ pub(super) fn resolve_paths(disk: &dyn Disk, root: &Path, registry: &mut Registr
     }
     for at in 0..registry.directories.len() {
         let Directory { id, path, .. } = &registry.directories[at];
-        let (Some(old), Some(name)) = (path.parent(), path.file_name()) else { continue };
-        let own = root.join(name);
+        let Some(old) = path.parent() else { continue };
+        let Some(name) = path.file_name() else { continue };
+        let moved = root.join(name);
         let is_abandoned = || {
             matches!(disk.stat(old), Ok(None))
                 || matches!(disk.stat(&registry_path(old)), Ok(Some(_)))
         };
-        let is_free = registry.directories.iter().all(|other| other.path != own);
+        let is_free = registry.directories.iter().all(|other| other.path != moved);
         let may_have_moved = !path.starts_with(root) && is_free && is_abandoned();
-        if may_have_moved && has_id(disk, registry, *id, &own)? {
-            registry.directories[at].path = own;
+        if may_have_moved && has_id(disk, registry, *id, &moved)? {
+            registry.directories[at].path = moved;
         }
     }
     Ok(())

@@ -18,8 +18,8 @@ pub struct SpaceSignal {
     waiters: Waiters<()>,
     /// Readable while the signal is set. Locked after `state`.
     events: Mutex<Vec<Weak<EventFd>>>,
-    /// The one of this process. Created on first use.
-    own: OnceLock<Arc<EventFd>>,
+    /// The event of [`SpaceSignal::descriptor`]. Created on first use.
+    local_event: OnceLock<Arc<EventFd>>,
 }
 
 impl SpaceSignal {
@@ -39,8 +39,8 @@ impl SpaceSignal {
 
     /// Sets the signal and wakes all waiters.
     pub fn set(&self) {
-        let mut state = self.state.lock();
-        state.0 = None;
+        let (needed, _) = &mut *self.state.lock();
+        *needed = None;
         self.change_events(EventFd::raise);
         self.waiters.notify(|()| true);
     }
@@ -61,16 +61,19 @@ impl SpaceSignal {
 
     /// Returns a descriptor that is readable while the signal is set.
     pub fn descriptor(&self) -> Result<BorrowedFd<'_>> {
-        let create = || EventFd::new().map(|event| self.own.get_or_init(|| self.subscribe(event)));
-        Ok(self.own.get().map_or_else(create, Ok)?.descriptor())
+        if let Some(event) = self.local_event.get() {
+            return Ok(event.descriptor());
+        }
+        let event = EventFd::new()?;
+        Ok(self.local_event.get_or_init(|| self.subscribe(event)).descriptor())
     }
 
     /// Makes `event` readable whenever the signal is set, until the result is dropped.
     pub fn subscribe(&self, event: EventFd) -> Arc<EventFd> {
-        let state = self.state.lock();
+        let (needed, _) = &*self.state.lock();
         let event = Arc::new(event);
         self.events.lock().push(Arc::downgrade(&event));
-        self.change_events(if state.0.is_none() { EventFd::raise } else { EventFd::clear });
+        self.change_events(if needed.is_none() { EventFd::raise } else { EventFd::clear });
         event
     }
 
@@ -82,6 +85,11 @@ impl SpaceSignal {
 
     /// Requires: `state` is locked.
     fn change_events(&self, change: fn(&EventFd)) {
-        self.events.lock().retain(|event| event.upgrade().inspect(|event| change(event)).is_some());
+        debug_assert!(self.state.try_lock().is_none(), "events change only with the state");
+        self.events.lock().retain(|event| {
+            let Some(event) = event.upgrade() else { return false };
+            change(&event);
+            true
+        });
     }
 }

@@ -379,7 +379,8 @@ fn copy_replaces_the_file_that_could_not_be_flushed() {
         let base = Position::ZERO;
         let later = Position::new(LEN);
         let mut found = collect_saved(&disk, &failed(&[(first, 0), (1, LEN)]));
-        let segments: Vec<_> = found.segments.iter().map(|own| (own.base, own.directory)).collect();
+        let segments: Vec<_> =
+            found.segments.iter().map(|file| (file.base, file.directory)).collect();
         assert_eq!(segments, [(base, second), (later, 1)]);
         for (may_change, left) in [(false, 1), (true, 0)] {
             found.remove_failed_segments(&disk, |_| may_change);
@@ -399,7 +400,7 @@ fn last_copy_is_used_if_none_could_be_flushed() {
     for (first, last) in [(0, 1), (1, 0)] {
         let found = collect_saved(&disk, &failed(&[(first, 0), (last, 0)]));
         let numbers =
-            |files: &[SegmentLocation]| files.iter().map(|own| own.directory).collect::<Vec<_>>();
+            |files: &[SegmentLocation]| files.iter().map(|file| file.directory).collect::<Vec<_>>();
         assert_eq!(
             (numbers(&found.segments), numbers(&found.failed_segments)),
             (vec![last], vec![first])
@@ -488,13 +489,13 @@ fn files_too_short_for_a_record_are_invalid() {
 #[test]
 fn unnamed_files_of_a_killed_process_are_deleted() {
     let disk = disk_of(&[(0, 0, Record(1))]);
-    let own = Path::new("/d0").join(PRIVATE_DIR);
-    disk.make_dir(&own).unwrap();
+    let private = Path::new("/d0").join(PRIVATE_DIR);
+    disk.make_dir(&private).unwrap();
     for name in ["unnamed-7-0", "unnamed-7-1", "label"] {
-        disk.write(&own.join(name), b"x");
+        disk.write(&private.join(name), b"x");
     }
     remove_unnamed_files(&disk, Path::new("/d0")).unwrap();
     remove_unnamed_files(&disk, Path::new("/d1")).unwrap();
-    let names: Vec<_> = disk.list(&own).unwrap().into_iter().map(|entry| entry.name).collect();
+    let names: Vec<_> = disk.list(&private).unwrap().into_iter().map(|entry| entry.name).collect();
     assert_eq!(names, ["label"]);
 }

@@ -75,6 +75,7 @@ impl SavedWatermarks {
     /// Encodes the watermarks for [`Slots::write`].
     #[must_use]
     pub(crate) fn encode(&self) -> Vec<u8> {
+        debug_assert!(self.failed_segments.len() <= Self::MAX_FAILED, "the list fits into a slot");
         let mut out = vec![u8::from(self.clean) | u8::from(self.poisoned) << 1];
         out.extend_from_slice(&self.flushed.get().to_be_bytes());
         out.extend_from_slice(&self.start.get().to_be_bytes());

@@ -1,11 +1,12 @@
-//! Files that the process cannot access: another user owns them, or they have the wrong type.
+//! Files that the process cannot or must not access: another user owns them, they have the wrong
+//! type, or a symbolic link leads to them.
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::{Access, Disk, File};
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 /// The remedy for a denied access.
 pub(super) const GRANT_ACCESS: &str =
@@ -31,7 +32,10 @@ pub(crate) fn is_inaccessible(error: &Error) -> bool {
 
 /// Fails if the file is [inaccessible](is_inaccessible). Leaves other errors to its first use.
 pub(crate) fn check_access(disk: &dyn Disk, path: &Path, access: Access) -> Result<()> {
-    disk.open(path, access).err().filter(is_inaccessible).map_or(Ok(()), Err)
+    match disk.open(path, access) {
+        Err(error) if is_inaccessible(&error) => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Opens a small file for writing. If the process may only read it, replaces it with a copy of its
@@ -43,4 +47,20 @@ pub fn open_or_take_over(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn File>> 
         log::warn!("replaced a file that is not writable with a copy: {}", path.display());
         disk.open(path, Access::Write)
     })
+}
+
+/// Returns true if `dir` exists. The store itself creates the last `depth` components of this path.
+///
+/// # Errors
+/// `Invalid` if one of these components is a symbolic link: it could lead to the files of another
+/// store.
+pub fn store_dir_exists(disk: &dyn Disk, dir: &Path, depth: usize) -> Result<bool> {
+    let Some(found) = disk.stat(dir)? else { return Ok(false) };
+    let base = dir.ancestors().nth(depth).unwrap_or(dir);
+    let below = dir.strip_prefix(base).unwrap_or(dir);
+    if disk.stat(base)?.is_some_and(|base| base.canonical.join(below) == found.canonical) {
+        return Ok(true);
+    }
+    let text = "unexpected symbolic link in the path of a directory that the store creates itself";
+    Err(Error::new(ErrorKind::Invalid, text).at(dir))
 }

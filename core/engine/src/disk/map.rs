@@ -21,7 +21,7 @@
 
 use std::fmt;
 use std::io;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 use std::ptr;
 use std::slice;
@@ -29,11 +29,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering, compiler_fence};
 
 use memmap2::{MmapMut, MmapRaw};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::changes::Changes;
 use super::os::{detach_file, populate, prefer_huge_pages, release_pages, unmap};
 use super::resident::{PopulatedParts, populate_once};
-use super::{Access, File, Slice};
+use super::{Access, File};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::watermark::Published;
 use crate::error::{Error, Result};
@@ -89,10 +90,17 @@ impl Map {
     }
 
     fn new(memory: Arc<MmapRaw>, access: Access) -> Self {
-        let base = AtomicPtr::new(memory.as_mut_ptr());
-        let len = memory.len();
-        let (writing, prefers_huge_pages, populated, path, changes) = Default::default();
-        Self { base, len, access, writing, prefers_huge_pages, populated, memory, path, changes }
+        Self {
+            base: AtomicPtr::new(memory.as_mut_ptr()),
+            len: memory.len(),
+            access,
+            writing: AtomicBool::new(false),
+            prefers_huge_pages: AtomicBool::new(false),
+            populated: PopulatedParts::new(),
+            memory,
+            path: None,
+            changes: None,
+        }
     }
 
     #[inline]
@@ -147,7 +155,7 @@ impl Map {
     #[doc(hidden)]
     pub fn slice(self: &Arc<Self>, range: Range<u64>, published: Published) -> Option<Slice> {
         self.bytes(range.clone(), published)?;
-        Some(Slice::mapped(Arc::clone(self), range))
+        Some(Slice(Memory::Mapped(Arc::clone(self), range)))
     }
 
     /// Returns the writer of this map, or `None` if the map is read-only or another writer exists.
@@ -265,7 +273,7 @@ impl Map {
     /// files, on macOS and before Linux 5.14.
     ///
     /// # Errors
-    /// [`ErrorKind::Io`](crate::ErrorKind::Io) if the disk cannot read the bytes, or is full where
+    /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the disk cannot read the bytes, or is full where
     /// a sparse file needs a block. An access would raise SIGBUS instead and kill the process.
     #[doc(hidden)]
     pub fn populate(&self, range: Range<u64>, access: Access) -> Result<()> {
@@ -299,6 +307,7 @@ impl Map {
 
     /// Returns another map of the same in-memory file.
     pub(super) fn share(&self, access: Access) -> Arc<Self> {
+        assert!(self.changes.is_some(), "only the memory of an in-memory file is shared");
         let changes = self.changes.clone();
         Arc::new(Self { changes, ..Self::new(Arc::clone(&self.memory), access) })
     }
@@ -311,24 +320,20 @@ impl Map {
     /// Copies `bytes` to offset `at`. Requires: the range is above every published watermark.
     pub(super) fn write(&self, at: u64, bytes: &[u8]) {
         let target = self.address(within(self.len, at, bytes.len()));
-        let mut changes = self.changes();
+        let mut changes = self.changes().expect("only an in-memory file is changed this way");
         // SAFETY: the range is within the map, and no slice of it exists (see the module docs).
         unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), target, bytes.len()) };
-        if let Some(changes) = &mut changes {
-            changes.mark_written(at..at + bytes.len() as u64);
-        }
+        changes.mark_written(at..at + bytes.len() as u64);
     }
 
     /// Zeroes a range. Blocks that are entirely within it count as unwritten again.
     pub(super) fn clear(&self, range: Range<u64>) {
         let len = usize::try_from(range.end - range.start).expect("the range is within the map");
         let target = self.address(within(self.len, range.start, len));
-        let mut changes = self.changes();
+        let mut changes = self.changes().expect("only an in-memory file is changed this way");
         // SAFETY: the range is within the map, and no slice of it exists (see the module docs).
         unsafe { ptr::write_bytes(target, 0, len) };
-        if let Some(changes) = &mut changes {
-            changes.mark_zeroed(range);
-        }
+        changes.mark_zeroed(range);
     }
 
     /// Fills `bytes` from offset `at`.
@@ -346,6 +351,10 @@ impl Map {
 
     /// Fills `bytes` from offset `at`. Requires: the changes are locked.
     fn copy_to(&self, at: u64, bytes: &mut [u8]) {
+        debug_assert!(
+            self.changes.as_ref().is_none_or(|changes| changes.try_lock().is_none()),
+            "the changes are locked"
+        );
         let source = self.address(within(self.len, at, bytes.len()));
         // SAFETY: the range is within the map, and all writers of these bytes hold the same lock.
         unsafe { ptr::copy_nonoverlapping(source, bytes.as_mut_ptr(), bytes.len()) };
@@ -463,7 +472,59 @@ unsafe fn store(target: *mut u8, bytes: &[u8]) {
 
 impl Drop for MapWriter {
     fn drop(&mut self) {
+        debug_assert!(self.map.writing.load(Ordering::Relaxed), "the map knows its writer");
         self.map.writing.store(false, Ordering::Release);
+    }
+}
+
+/// Published bytes of a map, which the slice keeps alive, or a copy of such bytes.
+/// Cloning does not copy the bytes.
+#[derive(Clone)]
+pub struct Slice(Memory);
+
+#[derive(Clone)]
+enum Memory {
+    Mapped(Arc<Map>, Range<u64>),
+    Copied(Arc<[u8]>),
+}
+
+impl Deref for Slice {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match &self.0 {
+            Memory::Mapped(map, range) => {
+                map.bytes(range.clone(), Published::all()).expect("the map checked the range")
+            }
+            Memory::Copied(bytes) => bytes,
+        }
+    }
+}
+
+impl AsRef<[u8]> for Slice {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
+impl fmt::Debug for Slice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Slice").field("len", &self.len()).finish_non_exhaustive()
+    }
+}
+
+#[doc(hidden)]
+impl Serialize for Slice {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self)
+    }
+}
+
+#[doc(hidden)]
+impl<'de> Deserialize<'de> for Slice {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(|bytes| Self(Memory::Copied(bytes.into())))
     }
 }
 

@@ -6,22 +6,20 @@ mod faults;
 mod file;
 mod inode;
 mod names;
+mod state;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Weak};
+use std::path::Path;
+use std::sync::Arc;
 
 use self::file::MemFile;
 use self::inode::Inode;
-use self::names::{Change, Tree, below, canonical};
-use super::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat, failed};
+use self::names::canonical;
+use self::state::DiskState;
+use super::{Access, Disk, Entry, File, Lock, Space, Stat, failed};
 use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
-
-/// Default capacity of a file system: 1 TiB.
-const CAPACITY_BYTES: u64 = 1 << 40;
 
 /// An in-memory disk. Relative paths start at its root. There are no symbolic links.
 ///
@@ -49,28 +47,6 @@ pub struct MemDisk {
     state: Arc<Mutex<DiskState>>,
 }
 
-/// One file system of the disk.
-#[derive(Clone, Debug)]
-struct Mount {
-    device: u64,
-    capacity: u64,
-    read_only: bool,
-}
-
-/// The state of the disk.
-#[derive(Clone, Debug)]
-struct DiskState {
-    /// All directory entries. Paths are absolute and normalized: see [`canonical`].
-    entries: Tree,
-    /// The entries that would exist after a crash if it undid all of `pending`.
-    durable: Tree,
-    pending: Vec<Change>,
-    mounts: BTreeMap<PathBuf, Mount>,
-    /// All files that still exist or are in use, to compute the used space.
-    inodes: Vec<Weak<Inode>>,
-    next_number: u64,
-}
-
 impl Default for MemDisk {
     fn default() -> Self {
         Self::new()
@@ -87,16 +63,7 @@ impl MemDisk {
     /// Creates an empty disk with a root directory and a capacity of 1 TiB.
     #[must_use]
     pub fn new() -> Self {
-        let mount = Mount { device: 1, capacity: CAPACITY_BYTES, read_only: false };
-        let root = Tree::from([(PathBuf::from("/"), Arc::new(Inode::directory(1)))]);
-        Self::with(DiskState {
-            entries: root.clone(),
-            durable: root,
-            pending: Vec::new(),
-            mounts: BTreeMap::from([(PathBuf::from("/"), mount)]),
-            inodes: Vec::new(),
-            next_number: 2,
-        })
+        Self::with(DiskState::new())
     }
 
     fn with(state: DiskState) -> Self {
@@ -139,193 +106,6 @@ impl MemDisk {
     #[must_use]
     pub fn kill(&self) -> Self {
         Self::with(self.state.lock().with_inodes(Inode::duplicate))
-    }
-}
-
-impl DiskState {
-    fn mount_at(&mut self, path: &Path) -> &mut Mount {
-        let path = canonical(path);
-        self.put_dirs(&path);
-        let device = self.mounts.len() as u64 + 1;
-        let fresh = Mount { device, capacity: CAPACITY_BYTES, read_only: false };
-        self.mounts.entry(path).or_insert(fresh)
-    }
-
-    /// Returns the file system that contains `path`.
-    fn mount(&self, path: &Path) -> &Mount {
-        let mut mounts = path.ancestors().filter_map(|dir| self.mounts.get(dir));
-        mounts.next().expect("the root is a mount")
-    }
-
-    /// Returns the file system with this number.
-    fn device(&self, device: u64) -> &Mount {
-        let mut mounts = self.mounts.values();
-        mounts.find(|mount| mount.device == device).expect("mounts are never removed")
-    }
-
-    /// Returns the file system that contains `path`, or an error if it is read-only.
-    fn writable(&self, path: &Path) -> io::Result<&Mount> {
-        let mount = self.mount(path);
-        if mount.read_only { Err(io::ErrorKind::ReadOnlyFilesystem.into()) } else { Ok(mount) }
-    }
-
-    fn used(&self, device: u64) -> u64 {
-        let inodes = self.inodes.iter().filter_map(Weak::upgrade);
-        inodes.filter(|inode| inode.device == device).map(|inode| inode.used_bytes()).sum()
-    }
-
-    /// Fails if the file system has less than `bytes` of free space.
-    fn check_space(&self, device: u64, bytes: u64) -> io::Result<()> {
-        let used = self.used(device);
-        let capacity = self.device(device).capacity;
-        let fits = used.checked_add(bytes).is_some_and(|sum| sum <= capacity);
-        // A request for no space succeeds even if the capacity is already exceeded.
-        if fits || bytes == 0 { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
-    }
-
-    fn new_number(&mut self) -> u64 {
-        self.next_number += 1;
-        self.next_number - 1
-    }
-
-    /// Adds a file to those that count as used space.
-    fn track(&mut self, inode: Inode) -> Arc<Inode> {
-        self.inodes.retain(|inode| inode.strong_count() > 0);
-        let inode = Arc::new(inode);
-        self.inodes.push(Arc::downgrade(&inode));
-        inode
-    }
-
-    fn new_file(&mut self, dir: &Path, bytes: Vec<u8>) -> io::Result<Arc<Inode>> {
-        let device = self.writable(dir)?.device;
-        let inode = Inode::with_bytes(self.new_number(), device, bytes);
-        self.check_space(device, inode.size_bytes())?;
-        Ok(self.track(inode))
-    }
-
-    /// Creates a directory and its parents durably, even on a read-only file system.
-    fn put_dirs(&mut self, dir: &Path) {
-        self.make_missing(dir, Self::put);
-    }
-
-    fn make_missing(&mut self, dir: &Path, make: fn(&mut Self, &Path, Arc<Inode>)) {
-        let dirs: Vec<&Path> = dir.ancestors().collect();
-        for dir in dirs.into_iter().rev() {
-            if self.get(dir).is_none() {
-                let inode = Inode::directory(self.new_number());
-                make(self, dir, Arc::new(inode));
-            }
-        }
-    }
-
-    fn make_dir(&mut self, dir: &Path, make: fn(&mut Self, &Path, Arc<Inode>)) -> io::Result<()> {
-        let found = dir.ancestors().find(|dir| self.get(dir).is_some());
-        let nearest = found.expect("the root exists");
-        self.directory(nearest)?;
-        if nearest != dir {
-            self.writable(nearest)?;
-            self.make_missing(dir, make);
-        }
-        Ok(())
-    }
-
-    fn stat(&self, path: PathBuf) -> Option<Stat> {
-        let inode = self.get(&path)?;
-        let device = match inode.kind {
-            EntryKind::Directory => self.mount(&path).device,
-            _ => inode.device,
-        };
-        let kind = inode.kind;
-        let len = inode.len();
-        let inode = inode.number;
-        Some(Stat { canonical: path, kind, len, device, inode })
-    }
-
-    fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
-        self.directory(dir)?;
-        let entry = |(path, inode): (&PathBuf, &Arc<Inode>)| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            Entry { name, kind: inode.kind, len: inode.len() }
-        };
-        let below = below(&self.entries, dir);
-        Ok(below.filter(|(path, _)| path.parent() == Some(dir)).map(entry).collect())
-    }
-
-    fn sync_dir(&mut self, dir: &Path) -> io::Result<()> {
-        self.directory(dir)?;
-        let is_inside = |change: &Change| change.directory() == Some(dir);
-        if self.pending.iter().any(is_inside) {
-            self.writable(dir)?;
-            self.make_durable(is_inside);
-        }
-        Ok(())
-    }
-
-    fn space(&self, path: &Path) -> io::Result<Space> {
-        self.get(path).ok_or(io::ErrorKind::NotFound)?;
-        let mount = self.mount(path);
-        let used = self.used(mount.device);
-        Ok(Space { used, available: mount.capacity.saturating_sub(used) })
-    }
-
-    fn set_label(&self, dir: &Path, label: Option<&str>) -> io::Result<()> {
-        let inode = self.directory(dir)?;
-        self.writable(dir)?;
-        *inode.label.lock() = label.map(str::to_owned);
-        Ok(())
-    }
-
-    /// Returns the file or directory to lock. Creates the lock file if it does not exist.
-    fn lock_file(&mut self, path: &Path) -> io::Result<Arc<Inode>> {
-        if let Ok(dir) = self.directory(path) {
-            return Ok(Arc::clone(dir));
-        }
-        let dir = self.writable(path).map(|_| path.parent().unwrap_or(path))?;
-        if self.get(path).is_none() {
-            self.check_free(path)?;
-            let inode = self.new_file(dir, b"lock".to_vec())?;
-            self.link(path, inode)?;
-        }
-        self.file(path).map(Arc::clone)
-    }
-
-    fn create(&mut self, dir: &Path, len: u64) -> io::Result<Arc<Inode>> {
-        self.directory(dir)?;
-        let device = self.writable(dir)?.device;
-        let inode = Inode::zeroed(self.new_number(), device, len);
-        Ok(self.track(inode))
-    }
-
-    fn replace(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let dir = path.parent().ok_or(io::ErrorKind::IsADirectory)?;
-        self.directory(dir)?;
-        if self.get(path).is_some() {
-            self.file(path)?;
-        }
-        let inode = self.new_file(dir, bytes.to_vec())?;
-        self.put(path, inode);
-        Ok(())
-    }
-
-    fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        if self.writable(from)?.device != self.writable(to)?.device {
-            return Err(io::ErrorKind::CrossesDevices.into());
-        }
-        let inode = Arc::clone(self.file(from)?);
-        self.check_free(to)?;
-        self.change(Change { from: Some(from.to_owned()), to: Some(to.to_owned()), inode });
-        Ok(())
-    }
-
-    fn remove(&mut self, path: &Path) -> io::Result<()> {
-        self.writable(path)?;
-        let inode = Arc::clone(self.get(path).ok_or(io::ErrorKind::NotFound)?);
-        if below(&self.entries, path).next().is_some() || path.parent().is_none() {
-            return Err(io::ErrorKind::DirectoryNotEmpty.into());
-        }
-        inode.set_named(false);
-        self.change(Change { from: Some(path.to_owned()), to: None, inode });
-        Ok(())
     }
 }
 
@@ -387,13 +167,11 @@ impl Disk for MemDisk {
 
     fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>> {
         let state = self.state.lock();
-        let own = canonical(path);
-        let allowed = match access {
-            Access::Read => Ok(()),
-            Access::Write => state.writable(&own).map(|_| ()),
-        };
-        let found = allowed.and_then(|()| state.file(&own).map(Arc::clone));
-        let inode = found.map_err(failed("open file", path))?;
+        let canonical = canonical(path);
+        if access == Access::Write {
+            state.writable(&canonical).map_err(failed("open file", path))?;
+        }
+        let inode = Arc::clone(state.file(&canonical).map_err(failed("open file", path))?);
         Ok(Arc::new(MemFile::new(Arc::clone(&self.state), inode, path, access)))
     }
 

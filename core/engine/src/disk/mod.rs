@@ -1,63 +1,31 @@
-//! Layer 1: the interface to the operating system.
+//! The interface to the operating system.
 //!
 //! [`Disk`] and [`File`] are a *control plane*: the engine calls them at most once per flush, per
 //! segment or per batch of index entries. They return a [`Map`], through which all appends and
 //! reads go. It is a concrete type, so these are plain memory accesses, compiled once for the real
 //! file system ([`OsDisk`]) and for the in-memory disk ([`MemDisk`]).
 //!
-//! # Fault contract
-//!
-//! The engine relies on the following guarantees and survives the following faults. An
-//! implementation of [`Disk`] must provide the guarantees.
-//!
-//! **File data.** A file is changed by stores to a map, by [`File::write_at`] and by
-//! [`File::zero`]. All changes are immediately visible in every map of the file. **Until
-//! [`File::sync`] (fsync) returns, each sector of 512 bytes that changed may contain the old or the
-//! new bytes after a crash, independently of the others** (torn write). After it has returned
-//! without error, everything that was written before the call is durable.
-//!
-//! **Directory entries.** A new name, created by [`File::link`], [`Disk::rename`] or
-//! [`Disk::make_dir_unsynced`], or the removal of a name is durable once [`Disk::sync_dir`]
-//! (directory fsync) has returned without error for the directory that contains it. Until then a
-//! crash may undo it. If a directory loses its name in a crash, its contents are lost too, even if
-//! they were durable. [`Disk::replace`] includes the necessary fsyncs: after a crash the file
-//! contains either all of the old bytes or all of the new ones.
-//!
-//! **Errors.** Any operation may fail, because the disk is full
-//! ([`ErrorKind::Full`](crate::ErrorKind::Full)) or for another reason. A failed operation has not
-//! changed anything that was durable. **A failed [`File::sync`] is final for that file:** the
-//! operating system may have marked the lost pages as clean in the page cache, so that a second
-//! fsync could succeed although the data is lost. The engine never retries it.
-//!
-//! **Corruption.** Durable bits may flip, and sectors may become unreadable. Recovery and
-//! verification detect this by checksum. `Map::populate` reports an unreadable sector as an error
-//! before a memory access to it kills the process.
-//!
-//! **Outside the contract:** another program that writes to or truncates the files of an open
-//! store.
+//! The [fault contract](Disk#fault-contract) states what the engine relies on.
 
 mod access;
 mod changes;
 mod clock;
 mod gauge;
-mod lock;
 mod map;
 mod mem;
 mod os;
 mod read_only;
 mod resident;
-mod slice;
 pub mod slots;
-mod store_dir;
 #[cfg(test)]
 mod tests;
 mod throttle;
 
+pub use access::store_dir_exists;
 pub use access::{is_denied, open_or_take_over};
 pub use clock::Clock;
 pub use gauge::{GAUGE_PERIOD_MS, WriteGauge};
-pub use lock::Lock;
-pub use map::{HEAD_BYTES, Map, MapWriter};
+pub use map::{HEAD_BYTES, Map, MapWriter, Slice};
 pub use mem::MemDisk;
 pub use os::{
     CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, OsDisk, PRIVATE_DIR, descriptor_limit,
@@ -65,15 +33,13 @@ pub use os::{
     process_number, random_number, without_forks,
 };
 pub use read_only::ReadOnlyDisk;
-pub use slice::Slice;
-pub use store_dir::store_dir_exists;
 pub use throttle::{Pace, Throttle};
 
 pub(crate) use access::{check_access, is_inaccessible};
 pub(crate) use map::prefetch;
 pub(crate) use os::{ReleaseOnFork, UNNAMED_PREFIX, ok_unless_exhausted, release_on_fork, timed};
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -137,8 +103,63 @@ pub enum Access {
     Write,
 }
 
+/// A lock on a store. Dropping it releases the lock.
+pub struct Lock {
+    release: Box<dyn Fn() + Send + Sync>,
+}
+
+impl Lock {
+    /// Creates a lock that is held until `release` is called.
+    fn new(release: impl Fn() + Send + Sync + 'static) -> Self {
+        Self { release: Box::new(release) }
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        (self.release)();
+    }
+}
+
+impl Debug for Lock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lock").finish_non_exhaustive()
+    }
+}
+
 /// A file system: names, space and locks. Relative paths start at the working directory of the
 /// process. Methods access only paths that the caller passes, never paths that are read from files.
+///
+/// # Fault contract
+///
+/// The engine relies on the following guarantees and survives the following faults. An
+/// implementation of [`Disk`] must provide the guarantees.
+///
+/// **File data.** A file is changed by stores to a map, by [`File::write_at`] and by
+/// [`File::zero`]. All changes are immediately visible in every map of the file. **Until
+/// [`File::sync`] (fsync) returns, each sector of 512 bytes that changed may contain the old or the
+/// new bytes after a crash, independently of the others** (torn write). After it has returned
+/// without error, everything that was written before the call is durable.
+///
+/// **Directory entries.** A new name, created by [`File::link`], [`Disk::rename`] or
+/// [`Disk::make_dir_unsynced`], or the removal of a name is durable once [`Disk::sync_dir`]
+/// (directory fsync) has returned without error for the directory that contains it. Until then a
+/// crash may undo it. If a directory loses its name in a crash, its contents are lost too, even if
+/// they were durable. [`Disk::replace`] includes the necessary fsyncs: after a crash the file
+/// contains either all of the old bytes or all of the new ones.
+///
+/// **Errors.** Any operation may fail, because the disk is full
+/// ([`ErrorKind::Full`](crate::error::ErrorKind::Full)) or for another reason. A failed operation has not
+/// changed anything that was durable. **A failed [`File::sync`] is final for that file:** the
+/// operating system may have marked the lost pages as clean in the page cache, so that a second
+/// fsync could succeed although the data is lost. The engine never retries it.
+///
+/// **Corruption.** Durable bits may flip, and sectors may become unreadable. Recovery and
+/// verification detect this by checksum. `Map::populate` reports an unreadable sector as an error
+/// before a memory access to it kills the process.
+///
+/// **Outside the contract:** another program that writes to or truncates the files of an open
+/// store.
 pub trait Disk: Send + Sync + Debug {
     /// Creates a directory and its parents durably. Succeeds if the directory exists.
     fn make_dir(&self, dir: &Path) -> Result<()>;
@@ -165,7 +186,7 @@ pub trait Disk: Send + Sync + Debug {
     /// Durably sets the label of a directory, a text that RocketMQ does not see. `None` removes it.
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()>;
 
-    /// Locks a store without blocking. Fails with [`ErrorKind::Locked`](crate::ErrorKind::Locked)
+    /// Locks a store without blocking. Fails with [`ErrorKind::Locked`](crate::error::ErrorKind::Locked)
     /// if the lock is held, and names the holder if the operating system reports it.
     ///
     /// For a file, this locks its first byte exclusively, as RocketMQ's store does, and creates the
@@ -190,7 +211,7 @@ pub trait Disk: Send + Sync + Debug {
     fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>>;
 
     /// Reads a whole small file. Returns `None` if it does not exist. Fails with
-    /// [`ErrorKind::Corrupt`](crate::ErrorKind::Corrupt) if the file is too large to be read into
+    /// [`ErrorKind::Corrupt`](crate::error::ErrorKind::Corrupt) if the file is too large to be read into
     /// memory.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>>;
 
@@ -224,15 +245,14 @@ pub trait File: Send + Sync + Debug {
     }
 
     /// Allocates all missing blocks, so that later stores to a map cannot run out of space. Fails
-    /// with [`ErrorKind::Full`](crate::ErrorKind::Full) if the disk has too little space. If the
+    /// with [`ErrorKind::Full`](crate::error::ErrorKind::Full) if the disk has too little space. If the
     /// file system cannot allocate blocks in advance, the call succeeds and [`File::is_reserved`]
     /// still returns false.
     fn reserve(&self) -> Result<()> {
-        if self.len_bytes() == 0 {
-            Ok(())
-        } else {
-            self.reserve_range(0..self.len_bytes()).map(drop)
+        if self.len_bytes() > 0 {
+            self.reserve_range(0..self.len_bytes())?;
         }
+        Ok(())
     }
 
     /// Like [`File::reserve`], but only for `range`, which must not be empty. Returns true if
@@ -260,9 +280,12 @@ pub trait File: Send + Sync + Debug {
     /// by them. If the process is killed during a write, the kernel may stop between two pages. A
     /// range that contained zeros then has either all of the new bytes or no complete head.
     fn write_head_last(&self, at: u64, bytes: &[u8], head: usize) -> Result<()> {
-        let writes = head_last(at, bytes, head).into_iter();
-        let mut writes = writes.filter(|(_, bytes)| !bytes.is_empty());
-        writes.try_for_each(|(at, bytes)| self.write_at(at, bytes))
+        for (at, bytes) in head_last(at, bytes, head) {
+            if !bytes.is_empty() {
+                self.write_at(at, bytes)?;
+            }
+        }
+        Ok(())
     }
 
     /// Fills `bytes` from offset `at`.

@@ -189,6 +189,7 @@ impl Slots {
             let error = Error::new(ErrorKind::TooLarge, "the value is too large for a slot");
             return Err(error.with_limit(Self::MAX_PAYLOAD as u64));
         }
+        debug_assert!(matches!(self.next, 0 | SECTOR_BYTES), "a slot begins a sector");
         self.file.write_at(self.next, &encode(self.sequence + 1, payload))
     }
 
@@ -200,6 +201,7 @@ impl Slots {
 }
 
 fn encode(sequence: i64, payload: &[u8]) -> [u8; SLOT_BYTES] {
+    assert!(payload.len() <= Slots::MAX_PAYLOAD, "the value fits into a slot");
     let mut slot = [0; SLOT_BYTES];
     put(&mut slot, 0, &MAGIC);
     put(&mut slot, VERSION_AT, &VERSION.to_be_bytes());

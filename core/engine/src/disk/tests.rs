@@ -377,7 +377,8 @@ fn a_killed_write_leaves_everything_or_no_complete_head() {
         let mut file = vec![0; 4 * PAGE];
         let bytes = vec![1; PAGE + 900];
         for (from, part) in head_last(at as u64, &bytes, head) {
-            let (mut from, end) = (from as usize, from as usize + part.len());
+            let mut from = from as usize;
+            let end = from + part.len();
             while from < end {
                 let next = end.min((from / PAGE + 1) * PAGE);
                 file[from..next].fill(1);

@@ -160,10 +160,11 @@ impl State {
     /// Returns the speed of the disk, or less if the running flush already takes too long for it.
     fn current_rate(&self, now_ms: i64) -> u64 {
         let Some((began_ms, bytes)) = self.flush else { return self.rate };
-        match elapsed(began_ms, now_ms) {
-            ..LONG_FLUSH_MS => self.rate,
-            elapsed_ms => self.rate.min(rate_of(bytes, elapsed_ms)),
+        let elapsed_ms = elapsed(began_ms, now_ms);
+        if elapsed_ms < LONG_FLUSH_MS {
+            return self.rate;
         }
+        self.rate.min(rate_of(bytes, elapsed_ms))
     }
 
     /// Adds a pause after the earlier ones, and returns the time until it ends.
@@ -185,6 +186,7 @@ fn rate_of(bytes: u64, elapsed_ms: u64) -> u64 {
 }
 
 fn time_of(bytes: u64, rate: u64) -> Duration {
+    debug_assert!(rate >= MIN_RATE, "no disk counts as slower than the lowest rate");
     Duration::from_secs_f64(bytes as f64 / rate as f64)
 }
 

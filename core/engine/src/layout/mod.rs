@@ -1,4 +1,4 @@
-//! Layer 2: the files of a store or record queue. `FORMAT.md` describes their contents.
+//! The files of a store or record queue. `FORMAT.md` describes their contents.
 //!
 //! [`StoreFile::ALL`] lists them, and `bad_file.rs` decides what happens if one cannot be used.
 
@@ -60,7 +60,7 @@ pub(crate) const CATALOGUE: &str = "keys";
 /// The journal of the cursors, under `.spanlog/`.
 pub const CURSORS: &str = "progress";
 
-/// The snapshot of the pending delayed and prepared messages, under `.spanlog/`.
+/// The snapshot of the parked messages, under `.spanlog/`.
 pub const PARKED: &str = "parked";
 
 /// The journal of the host's state, under `.spanlog/`.

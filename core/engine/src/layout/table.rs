@@ -37,7 +37,7 @@ pub enum FileKind {
     Floors,
     /// The list of the key index files.
     Catalogue,
-    /// The snapshot of the pending delayed and prepared messages.
+    /// The snapshot of the parked messages: delayed and prepared ones that have not ended.
     Parked,
     /// The progress of all cursors.
     Cursors,
@@ -70,18 +70,6 @@ pub enum IfBad {
     Refused(&'static str),
 }
 
-/// The names of files within their directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Name {
-    OneOf(&'static [&'static str]),
-    /// A position in 20 digits.
-    Base,
-    /// A position, followed by anything.
-    AfterBase,
-    /// A time in 17 digits.
-    Time,
-}
-
 /// A row of the table: the files with one purpose.
 ///
 /// ```
@@ -100,87 +88,90 @@ pub struct StoreFile {
     dir: &'static [&'static str],
     /// Number of further directories, with any name, between that one and the files.
     depth: usize,
-    name: Name,
+    /// The names of the files. Empty if they are numbers, whose form depends on `kind`.
+    names: &'static [&'static str],
 }
 
-const ROOT: &[&str] = &[];
-const OWN: &[&str] = &[PRIVATE_DIR];
-
-const fn row(kind: FileKind, dir: &'static [&'static str], name: Name, if_bad: IfBad) -> StoreFile {
-    StoreFile { kind, if_bad, dir, depth: 0, name }
+/// Returns the row of files in `dir` whose names are numbers.
+const fn numbered(kind: FileKind, dir: &'static [&'static str], if_bad: IfBad) -> StoreFile {
+    StoreFile { kind, if_bad, dir, depth: 0, names: &[] }
 }
 
-const fn own(kind: FileKind, names: &'static [&'static str], if_bad: IfBad) -> StoreFile {
-    row(kind, OWN, Name::OneOf(names), if_bad)
+/// Returns the row of files in the root, which RocketMQ knows too.
+const fn in_root(kind: FileKind, names: &'static [&'static str], if_bad: IfBad) -> StoreFile {
+    StoreFile { kind, if_bad, dir: &[], depth: 0, names }
+}
+
+/// Returns the row of files in `.spanlog/`.
+const fn private(kind: FileKind, names: &'static [&'static str], if_bad: IfBad) -> StoreFile {
+    StoreFile { kind, if_bad, dir: &[PRIVATE_DIR], depth: 0, names }
 }
 
 /// Returns the row of the consume queues in `dir`, which has directories for topics and queues.
 const fn queues(dir: &'static [&'static str]) -> StoreFile {
-    StoreFile { depth: 2, ..row(FileKind::ConsumeQueue, dir, Name::Base, IfBad::Rebuilt) }
+    StoreFile { depth: 2, ..numbered(FileKind::ConsumeQueue, dir, IfBad::Rebuilt) }
 }
 
 impl StoreFile {
     /// The segments, which can be in any directory.
-    pub const SEGMENT: Self = row(
+    pub const SEGMENT: Self = numbered(
         FileKind::Segment,
-        ROOT,
-        Name::Base,
+        &[],
         IfBad::Refused("restore the file from a backup, or repair the store"),
     );
 
     /// Bytes that were removed from the log. Segments that were set aside have such names too.
     #[doc(hidden)]
     pub const SAVED: Self =
-        row(FileKind::Saved, &[PRIVATE_DIR, SAVED], Name::AfterBase, IfBad::Isolated("remove it"));
+        numbered(FileKind::Saved, &[PRIVATE_DIR, SAVED], IfBad::Isolated("remove it"));
 
     /// All files except for segments, in the order in which a store is destroyed.
     pub const ALL: &[Self] = &[
         queues(&[QUEUES]),
         queues(&[PRIVATE_DIR, QUEUES]),
-        row(FileKind::KeyIndex, &[KEYS], Name::Time, IfBad::Rebuilt),
+        numbered(FileKind::KeyIndex, &[KEYS], IfBad::Rebuilt),
         Self::SAVED,
-        row(FileKind::Abort, ROOT, Name::OneOf(&[ABORT, "abort.bak"]), IfBad::Rebuilt),
-        row(FileKind::Checkpoint, ROOT, Name::OneOf(&[CHECKPOINT]), IfBad::Rebuilt),
-        row(
+        in_root(FileKind::Abort, &[ABORT, "abort.bak"], IfBad::Rebuilt),
+        in_root(FileKind::Checkpoint, &[CHECKPOINT], IfBad::Rebuilt),
+        in_root(
             FileKind::Lock,
-            ROOT,
-            Name::OneOf(&[LOCK]),
+            &[LOCK],
             IfBad::Refused("remove the file while no process has the store open"),
         ),
-        own(FileKind::Watermarks, &[WATERMARKS], IfBad::Rebuilt),
-        own(FileKind::OffsetTable, &[OFFSET_TABLE], IfBad::Rebuilt),
-        own(FileKind::Floors, &[FLOORS], IfBad::Rebuilt),
-        own(FileKind::Catalogue, &[CATALOGUE], IfBad::Rebuilt),
-        own(FileKind::Parked, &[PARKED], IfBad::Rebuilt),
-        own(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
-        own(FileKind::Label, &["label"], IfBad::Refused("remove the file")),
-        own(FileKind::Socket, &[SOCKET], IfBad::Rebuilt),
-        own(
+        private(FileKind::Watermarks, &[WATERMARKS], IfBad::Rebuilt),
+        private(FileKind::OffsetTable, &[OFFSET_TABLE], IfBad::Rebuilt),
+        private(FileKind::Floors, &[FLOORS], IfBad::Rebuilt),
+        private(FileKind::Catalogue, &[CATALOGUE], IfBad::Rebuilt),
+        private(FileKind::Parked, &[PARKED], IfBad::Rebuilt),
+        private(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
+        private(FileKind::Label, &["label"], IfBad::Refused("remove the file")),
+        private(FileKind::Socket, &[SOCKET], IfBad::Rebuilt),
+        private(
             FileKind::Cursors,
             &[CURSORS],
             IfBad::Isolated("repair the store, or remove the file to delete all cursors"),
         ),
-        own(
+        private(
             FileKind::State,
             &[STATE],
             IfBad::Isolated("restore the file from a backup, or remove it to empty the state"),
         ),
-        own(
+        private(
             FileKind::Deletions,
             &[DELETIONS],
             IfBad::Refused("remove the file and delete the topics again"),
         ),
-        own(
+        private(
             FileKind::Replication,
             &[REPLICATION],
             IfBad::Refused("remove the file to rejoin as a new follower"),
         ),
-        own(
+        private(
             FileKind::QueueMeta,
             &[QUEUE_META],
             IfBad::Refused("remove the file to start all readers at the oldest record"),
         ),
-        own(
+        private(
             FileKind::Registry,
             &[REGISTRY],
             IfBad::Refused(
@@ -188,7 +179,7 @@ impl StoreFile {
                  directories and the option adopt",
             ),
         ),
-        own(FileKind::Destroying, &[DESTROYING], IfBad::Refused("destroy the store again")),
+        private(FileKind::Destroying, &[DESTROYING], IfBad::Refused("destroy the store again")),
     ];
 
     /// Returns the row of the file at `path`, in whichever store. Judges only by the path.
@@ -223,11 +214,14 @@ impl StoreFile {
     #[doc(hidden)]
     pub fn has_name(&self, name: &str) -> bool {
         let is_base = |name| parse_segment_name(name).is_some();
-        match self.name {
-            Name::OneOf(names) => names.contains(&name),
-            Name::Base => is_base(name),
-            Name::AfterBase => name.split(['-', '.']).next().is_some_and(is_base),
-            Name::Time => name.len() == 17 && name.bytes().all(|byte| byte.is_ascii_digit()),
+        match self.kind {
+            FileKind::Segment | FileKind::ConsumeQueue => is_base(name),
+            FileKind::Saved => name.split(['-', '.']).next().is_some_and(is_base),
+            // The time of its creation.
+            FileKind::KeyIndex => {
+                name.len() == 17 && name.bytes().all(|byte| byte.is_ascii_digit())
+            }
+            _ => self.names.contains(&name),
         }
     }
 

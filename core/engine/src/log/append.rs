@@ -5,154 +5,20 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
-use crate::disk::{
-    File, HEAD_BYTES, MapWriter, WriteGauge, is_out_of_resources, ok_unless_exhausted,
-};
+use crate::disk::{is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
-use crate::record::{PADDING_BYTES, padding};
+use crate::log::tail::{Tail, WritePath, Writer};
+use crate::record::PADDING_BYTES;
 use crate::segment::Segment;
 
 /// Full segments that may be waiting for a flush. Each keeps a file descriptor until it is flushed.
 const MAX_UNFLUSHED_SEGMENTS: usize = 16;
 
 /// Full segments that may be waiting for their index entries. After a crash, RocketMQ 5.5 reads no
-/// more than the last 10 segments again (`commitLogRecoverMaxNum`). Its consumers would never see
-/// older messages whose entries are missing.
+/// more than the last 10 segments again (`commitLogRecoverMaxNum`). It would never index older
+/// messages whose entries are missing.
 const MAX_UNINDEXED_SEGMENTS: u64 = 8;
-
-/// How bytes reach the segment files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WritePath {
-    /// Records are copied into the mapped segment, where readers see them at once. They are written
-    /// by system calls instead if appends are slow, or if the file system cannot reserve blocks.
-    Mapped,
-    /// Records are collected in memory, and each flush writes them with one system call. Readers
-    /// see them once they are durable. This writes the fewest bytes to the device.
-    Staged,
-}
-
-/// The end of the log, protected by the append lock.
-#[derive(Debug)]
-pub(super) struct Tail {
-    pub(super) end: Position,
-    /// The segment that records are appended to.
-    pub(super) open: Option<(Arc<Segment>, Writer)>,
-    /// Appends past this position must grow the open segment first, or roll to the next one.
-    limit: Position,
-    /// The position up to which the open segment last failed to grow.
-    refused: Option<Position>,
-    /// Appended bytes that wait to be written to their segments, oldest first. Each buffer has the
-    /// position of its first byte, and does not extend past a segment.
-    pub(super) staged: Vec<(Position, Vec<u8>)>,
-    /// Empty buffers, kept so that appending does not allocate.
-    pub(super) spare: Vec<Vec<u8>>,
-    /// The file size limit of the process was checked for the open segment since the last flush
-    /// began.
-    pub(super) is_size_checked: bool,
-    /// Length in bytes of a failed write that may have left data after the end; 0 if there is none.
-    torn_len: usize,
-}
-
-/// Writes to the open segment.
-#[derive(Debug)]
-pub(super) enum Writer {
-    Map(MapWriter),
-    File(Arc<dyn File>),
-    Stage,
-}
-
-impl Tail {
-    pub(super) fn at(end: Position) -> Self {
-        let (open, staged, spare, is_size_checked, torn_len) = Default::default();
-        Self { end, open, limit: end, refused: None, staged, spare, is_size_checked, torn_len }
-    }
-
-    /// Writes `bytes` at the end of the log, without moving the end.
-    pub(super) fn put(&mut self, bytes: &[u8], gauge: &WriteGauge) -> Result<()> {
-        self.erase_torn_write()?;
-        let is_fast = gauge.count_write(bytes.len() as u64);
-        self.write(bytes, is_fast).inspect_err(|_| {
-            self.torn_len = bytes.len();
-            self.try_erase_torn_write();
-        })
-    }
-
-    /// Calls [`Tail::erase_torn_write`] and logs a failure. The next write tries again.
-    pub(super) fn try_erase_torn_write(&mut self) {
-        if let Err(error) = self.erase_torn_write() {
-            log::debug!("cannot erase a torn write yet: {error}");
-        }
-    }
-
-    /// Zeroes what a failed write left after the end. Otherwise a whole record of a failed batch
-    /// could follow a later, shorter record, and recovery would accept it. A copy-on-write file
-    /// system may need free blocks for this, so it can fail and is repeated before the next write.
-    fn erase_torn_write(&mut self) -> Result<()> {
-        if self.torn_len > 0
-            && let Some((segment, _)) = &self.open
-        {
-            erase(segment.file()?.as_ref(), self.end - segment.base(), self.torn_len)?;
-            self.torn_len = 0;
-        }
-        Ok(())
-    }
-
-    fn write(&mut self, bytes: &[u8], is_fast: bool) -> Result<()> {
-        let (segment, writer) = self.open.as_mut().expect("the tail is open");
-        let base = segment.base();
-        match writer {
-            Writer::Map(map) if is_fast => map.put(self.end - base, bytes),
-            Writer::Map(map) => map.put_sparingly(segment.file(), self.end - base, bytes)?,
-            Writer::File(file) => file.write_head_last(self.end - base, bytes, HEAD_BYTES)?,
-            Writer::Stage => self.stage(base, bytes),
-        }
-        Ok(())
-    }
-
-    /// Keeps bytes of the segment at `base` in memory until the next flush.
-    fn stage(&mut self, base: Position, bytes: &[u8]) {
-        match self.staged.last_mut() {
-            Some((at, last)) if base <= *at && *at + last.len() as u64 == self.end => {
-                last.extend_from_slice(bytes);
-            }
-            _ => {
-                let mut buffer = self.spare.pop().unwrap_or_default();
-                buffer.extend_from_slice(bytes);
-                self.staged.push((self.end, buffer));
-            }
-        }
-    }
-
-    /// Returns true if the open segment has room for `size` bytes and a padding record.
-    #[inline]
-    pub(super) fn has_room(&self, size: u64) -> bool {
-        self.open.is_some() && size + PADDING_BYTES <= self.limit.since(self.end)
-    }
-
-    /// Fills the rest of the open segment with a padding record and moves the end to the next base.
-    fn pad(&mut self, gauge: &WriteGauge) -> Result<()> {
-        let Some((segment, _)) = &self.open else { return Ok(()) };
-        let next = segment.end();
-        if self.end < next {
-            let left = u32::try_from(next - self.end).expect("a segment is shorter than 2 GiB");
-            self.put(&padding(left), gauge)?;
-        }
-        self.end = next;
-        Ok(())
-    }
-}
-
-/// Zeroes the written part of a range. That part has its blocks, so this succeeds on a full disk,
-/// except with a copy-on-write file system. It may be repeated after an error.
-pub fn erase(file: &dyn File, at: u64, len: usize) -> Result<()> {
-    let mut bytes = vec![0; len];
-    file.read_at(at, &mut bytes)?;
-    let written = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-    bytes.truncate(written);
-    bytes.fill(0);
-    if written == 0 { Ok(()) } else { file.write_at(at, &bytes) }
-}
 
 impl Log {
     /// Appends `records`, one record or a batch, as a unit. Returns the position of the first one.
@@ -174,7 +40,8 @@ impl Log {
         stamp: impl FnOnce(&mut [u8], Position),
         accepted: impl FnOnce(),
     ) -> Result<Position> {
-        let (mut tail, size) = (self.lock_tail()?, records.len() as u64);
+        let size = records.len() as u64;
+        let mut tail = self.lock_tail()?;
         self.check_unfenced()?;
         if !tail.has_room(size) {
             tail = self.limit_unindexed(tail, index)?;
@@ -187,11 +54,13 @@ impl Log {
         if will_flush || self.path == WritePath::Staged {
             self.prepare_flush(&mut tail)?;
         }
+        debug_assert!(tail.has_room(size), "the records and a padding fit in the open segment");
         let position = tail.end;
+        debug_assert_eq!(position, self.appended(), "every earlier append was published");
         let is_first = tail.open.as_ref().is_some_and(|(segment, _)| segment.base() == position);
         stamp(records, position);
         tail.put(records, &self.gauge)?;
-        tail.end += records.len() as u64;
+        tail.end += size;
         accepted();
         self.appended.publish(tail.end);
         drop(tail);
@@ -211,11 +80,10 @@ impl Log {
         let (last, _) = tail.open.as_ref().expect("`make_room` opened the tail");
         if self.path == WritePath::Mapped {
             // After a crash, older segments may be neither open nor flushed.
-            return self.unflushed_segments(tail.end).iter().chain([last]).try_for_each(
-                |segment| {
-                    ok_unless_exhausted(segment.file().and_then(|_| segment.sync_name())).map(drop)
-                },
-            );
+            for segment in self.unflushed_segments(tail.end).iter().chain([last]) {
+                ok_unless_exhausted(segment.file().and_then(|_| segment.sync_name()))?;
+            }
+            return Ok(());
         }
         ok_unless_exhausted(last.sync_name())?;
         if !tail.is_size_checked {
@@ -333,6 +201,7 @@ impl Log {
     /// Reserves disk space for `size` bytes and a padding record, which fit in the open segment.
     pub(super) fn grow(&self, tail: &mut Tail, size: u64) -> Result<()> {
         let (segment, writer) = tail.open.as_mut().expect("the caller opened the tail");
+        debug_assert!(tail.end + size + PADDING_BYTES <= segment.end(), "the bytes fit");
         let end = if segment.file()?.is_reserved() {
             segment.end()
         } else {
@@ -355,8 +224,8 @@ impl Log {
     /// is reserved now.
     pub(crate) fn retry_growth(&self) -> bool {
         let tail = self.tail.lock();
-        let refused = tail.open.as_ref().zip(tail.refused);
-        refused.is_some_and(|((segment, _), end)| segment.grow(tail.end, end).is_ok())
+        let Some((segment, _)) = &tail.open else { return false };
+        tail.refused.is_some_and(|end| segment.grow(tail.end, end).is_ok())
     }
 
     /// Ends the current segment and returns the position at which the next one begins.
@@ -389,8 +258,10 @@ impl Log {
         };
         assert_eq!(segment.base(), base, "the next segment begins where the last one ends");
         self.prepare_notifier.notify_always();
-        let writer =
-            self.writer(&segment).and_then(|writer| tail.pad(&self.gauge).map(|()| writer));
+        let writer = self.writer(&segment).and_then(|writer| {
+            tail.pad(&self.gauge)?;
+            Ok(writer)
+        });
         let writer = writer.inspect_err(|_| drop(segment.remove()))?;
         assert_eq!(tail.end, base, "the last segment is padded to its end");
         self.segments.write().push(Arc::clone(&segment));

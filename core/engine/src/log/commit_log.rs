@@ -12,7 +12,7 @@ use crate::directory::{Directories, SavedWatermarks};
 use crate::disk::slots::Slots;
 use crate::disk::{Throttle, WriteGauge};
 use crate::error::Result;
-use crate::log::append::Tail;
+use crate::log::tail::Tail;
 use crate::log::{Poison, WritePath};
 use crate::segment::{Segment, SegmentList};
 
@@ -225,7 +225,9 @@ impl Log {
     pub(crate) fn close_files(&self) {
         *self.watermarks_file.lock() = None;
         self.tail.lock().open = None;
-        self.snapshot().segments().iter().for_each(|segment| segment.close_file());
+        for segment in self.snapshot().segments() {
+            segment.close_file();
+        }
     }
 
     /// Blocks until all appends that began before the call have ended.
@@ -238,6 +240,7 @@ impl Log {
         drop(self.flushing.lock());
     }
 
+    /// Fails if the log is poisoned.
     pub(super) fn check(&self) -> Result<()> {
         self.poison.check()
     }

@@ -14,8 +14,8 @@ use crate::base::offsets::Position;
 use crate::disk::{File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
-use crate::log::append::Tail;
 use crate::log::recover::{CHUNK_BYTES, Scan};
+use crate::log::tail::Tail;
 use crate::segment::{Segment, SegmentList};
 
 impl Log {
@@ -30,14 +30,9 @@ impl Log {
         self.check()?;
         let snapshot = self.snapshot();
         let Some(last) = snapshot.last() else { return Ok(()) };
-        let opened = last.sync_name().and_then(|()| last.file()).map(drop);
-        match opened.and_then(|()| last.map_for_writing().map(drop)) {
-            Ok(()) => Ok(()),
-            Err(cause) => {
-                let end = self.flushed().max(last.base());
-                self.fail_over(last, end, &[], cause)
-            }
-        }
+        let Err(cause) = open_for_writing(last) else { return Ok(()) };
+        let end = self.flushed().max(last.base());
+        self.fail_over(last, end, &[], cause)
     }
 
     /// Moves `failed` to another directory because of `cause`, and makes it durable up to `end`.
@@ -56,6 +51,7 @@ impl Log {
         staged: &[(Position, Vec<u8>)],
         cause: Error,
     ) -> Result<()> {
+        debug_assert!(self.flushing.try_lock().is_none(), "the flush lock is held");
         if is_out_of_resources(&cause) {
             return Err(cause);
         }
@@ -69,9 +65,8 @@ impl Log {
             }
         };
         // The log already continues in the copy, so a failure here is one of the copy.
-        match copy.sync_name() {
-            Ok(()) => {}
-            Err(error) => self.fail_over(&copy, end, staged, error)?,
+        if let Err(error) = copy.sync_name() {
+            self.fail_over(&copy, end, staged, error)?;
         }
         if copy.end() <= end {
             copy.close_file();
@@ -182,7 +177,7 @@ impl Log {
         let mut tail = self.tail.lock();
         copy_and_verify(failed, source, copy, scan, tail.written_end(failed))?;
         let is_open = tail.open.as_ref().is_some_and(|(open, _)| Arc::ptr_eq(open, failed));
-        let writer = is_open.then(|| self.writer(copy)).transpose()?;
+        let writer = if is_open { Some(self.writer(copy)?) } else { None };
         copy.link()?;
         assert!(self.segments.write().replace(copy), "retention deletes only durable segments");
         if let Some(writer) = writer {
@@ -200,6 +195,14 @@ impl Tail {
     }
 }
 
+/// Makes the name of a segment durable, and opens and maps its file.
+fn open_for_writing(segment: &Arc<Segment>) -> Result<()> {
+    segment.sync_name()?;
+    segment.file()?;
+    segment.map_for_writing()?;
+    Ok(())
+}
+
 /// Returns the end of the bytes below `end` that were written to the file of `segment`. Those that
 /// follow are staged.
 fn written_end(staged: &[(Position, Vec<u8>)], segment: &Segment, end: Position) -> Position {
@@ -212,6 +215,7 @@ fn copy_range(
     target: &dyn File,
     range: Range<u64>,
 ) -> Result<()> {
+    assert!(range.end <= failed.len_bytes(), "the range is within the segment");
     let mut chunk = vec![0; CHUNK_BYTES.min(range.end - range.start) as usize];
     let mut at = range.start;
     while at < range.end {

@@ -33,7 +33,8 @@ const CHUNK_BYTES: u64 = 1 << 20;
 #[must_use]
 pub fn can_fill(segment: &Segment, bytes: &Range<u64>) -> bool {
     let is_at_end = bytes.end == segment.len_bytes();
-    bytes.end - bytes.start >= if is_at_end { PADDING_BYTES } else { MIN_FILLER_BYTES }
+    let min_len = if is_at_end { PADDING_BYTES } else { MIN_FILLER_BYTES };
+    bytes.end - bytes.start >= min_len
 }
 
 /// Overwrites `bytes`, a range within the segment, and flushes the file. The new record takes its
@@ -62,7 +63,9 @@ pub fn fill(
     }
     let position = segment.base() + bytes.start;
     let store_ms = store_time_at(segment, bytes.end)?.unwrap_or(last_ms);
-    file.write_at(bytes.start, &filler(len, position, store_ms)?)?;
+    let record = filler(len, position, store_ms)?;
+    assert_eq!(record.len() as u64, len, "the record covers exactly the range");
+    file.write_at(bytes.start, &record)?;
     file.sync()
 }
 
@@ -95,13 +98,13 @@ fn filler(len: u64, position: Position, store_ms: i64) -> Result<Vec<u8>> {
         let host = encoding.store_host.ip();
         encode(&message, &encoding, &UniqueIds::new(host, 0, 0, 0).next(0), &mut record)?;
         stamp(&mut record, &stamped);
-        Ok::<_, crate::error::Error>(record)
+        Ok::<_, Error>(record)
     };
     let len = usize::try_from(len).expect("a segment is shorter than 2 GiB");
-    for (topic, has_checksum) in [(TOPIC, true), (TOPIC, false)] {
-        let min_len = build(topic, has_checksum, 0)?.len();
+    for has_checksum in [true, false] {
+        let min_len = build(TOPIC, has_checksum, 0)?.len();
         if min_len <= len {
-            return build(topic, has_checksum, len - min_len);
+            return build(TOPIC, has_checksum, len - min_len);
         }
     }
     let min_len = build("D", false, 0)?.len();

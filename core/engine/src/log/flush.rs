@@ -26,20 +26,30 @@ impl Log {
         // Checked with the lock held: a flush that failed in the meantime may have lost bytes.
         self.check()?;
         self.gauge.count_flush();
-        self.throttle.iter().for_each(|throttle| throttle.begin_flush(self.backlog()));
+        if let Some(throttle) = &self.throttle {
+            throttle.begin_flush(self.backlog());
+        }
         let (outcome, time) = timed(|| self.flush_locked());
-        self.throttle.iter().for_each(|throttle| throttle.end_flush(self.backlog()));
+        if let Some(throttle) = &self.throttle {
+            throttle.end_flush(self.backlog());
+        }
         self.counters.add_flush(time);
-        outcome.inspect_err(|error| {
-            if !is_out_of_resources(error) {
-                self.poison.set(&format!("a flush failed: {error}"));
-            }
-        })
+        if let Err(error) = &outcome
+            && !is_out_of_resources(error)
+        {
+            self.poison.set(&format!("a flush failed: {error}"));
+        }
+        outcome
     }
 
     /// Flushes the log. Requires: the flush lock is held.
     fn flush_locked(&self) -> Result<()> {
+        debug_assert!(self.flushing.try_lock().is_none(), "the flush lock is held");
         let (end, mut staged) = self.take_staged();
+        debug_assert!(
+            staged.iter().all(|(at, bytes)| *at + bytes.len() as u64 <= end),
+            "staged bytes are before the end of the log"
+        );
         assert!(
             staged.is_empty() || self.path == WritePath::Staged,
             "only staged writes wait for a flush"
@@ -73,6 +83,7 @@ impl Log {
         staged: &[(Position, Vec<u8>)],
     ) -> Result<()> {
         let range = self.flushed().max(segment.base())..end.min(segment.end());
+        debug_assert!(!range.is_empty(), "the segment has bytes that are not durable");
         if self.has_suspect_tail() && segment.is_writable() {
             rewrite(slice::from_ref(segment), range.start..written_end(segment, &range)?)?;
         }
@@ -110,6 +121,7 @@ impl Log {
         }
     }
 
+    /// Returns the segments that have bytes between `flushed` and `target`.
     pub(super) fn unflushed_segments(&self, target: Position) -> Vec<Arc<Segment>> {
         let flushed = self.flushed();
         let snapshot = self.snapshot();

@@ -1,9 +1,9 @@
-//! Layer 3: the commit log, one address space of bytes stored in segment files.
+//! The commit log: one address space of bytes, stored in segment files.
 //!
 //! Three watermarks describe its state: `start` (first byte kept), `flushed` (everything below is
-//! durable) and `appended` (everything below is written). Layer 5 maintains a fourth one,
-//! `indexed`. An append claims the next position under one short lock, copies the records once and
-//! publishes `appended`. Readers load a watermark and never take the append lock.
+//! durable) and `appended` (everything below is written). An append claims the next position under
+//! one short lock, copies the records once and publishes `appended`. Readers load a watermark and
+//! never take the append lock.
 
 mod append;
 mod commit_log;
@@ -16,11 +16,11 @@ mod read;
 mod recover;
 mod salvage;
 mod save;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod walk;
 
-pub use append::erase;
 pub use commit_log::Log;
 pub use fill::{can_fill, fill, save_bytes, save_file};
 pub use poison::Poison;
@@ -28,7 +28,8 @@ pub use raw::not_the_end;
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
 pub use salvage::{rewrite, written_after};
+pub use tail::erase;
 
-pub(crate) use append::WritePath;
 pub(crate) use salvage::{salvage, truncate_log};
+pub(crate) use tail::WritePath;
 pub(crate) use walk::Chunk;

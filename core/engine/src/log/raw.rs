@@ -7,7 +7,7 @@ use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
-use crate::log::append::Tail;
+use crate::log::tail::Tail;
 use crate::record::PADDING_BYTES;
 
 impl Log {
@@ -42,14 +42,15 @@ impl Log {
             return Err(error.with_offset(position.get()).with_limit(reader.end().get()));
         }
         let segment = reader.segment_at(position)?;
-        let mut bytes =
-            vec![0; range.end.min(reader.end()).min(segment.end()).since(position) as _];
+        let end = range.end.min(reader.end()).min(segment.end());
+        let mut bytes = vec![0; end.since(position) as usize];
         // Not through the mapping: a padding may cover a hole, which a full tmpfs cannot map.
         let file = segment.file_to_read()?;
         if segment.end() <= self.flushed() {
             segment.close_file();
         }
-        file.read_at(position - segment.base(), &mut bytes).map(|()| bytes)
+        file.read_at(position - segment.base(), &mut bytes)?;
+        Ok(bytes)
     }
 
     /// Returns the range of the record or padding that contains `position`, which is visible. The
@@ -59,7 +60,9 @@ impl Log {
             let mut start = from;
             let chunk = self.walk_chunk(from, &mut |view| {
                 let end = Position::new(view.position()) + u64::from(view.size());
-                start = if end <= position { end } else { start };
+                if end <= position {
+                    start = end;
+                }
             })?;
             if position < chunk.end {
                 let head = self.read_raw(start..start + PADDING_BYTES)?;
@@ -81,7 +84,8 @@ impl Log {
         records: &[u8],
         index: &dyn Fn(Position) -> Result<()>,
     ) -> Result<()> {
-        let (mut tail, size) = (self.lock_tail()?, records.len() as u64);
+        let size = records.len() as u64;
+        let mut tail = self.lock_tail()?;
         if !tail.has_room(size) {
             tail = self.limit_unindexed(tail, index)?;
         }
@@ -119,7 +123,9 @@ impl Log {
         assert_eq!(segment.base(), base, "the first segment begins where the log does");
         self.segments.write().push(segment);
         *tail = Tail::at(base);
-        [&self.start, &self.appended, &self.flushed].iter().for_each(|own| own.publish(base));
+        self.start.publish(base);
+        self.appended.publish(base);
+        self.flushed.publish(base);
         Ok(())
     }
 }

@@ -74,8 +74,13 @@ impl LogReader {
     /// Returns a reader without segments.
     #[must_use]
     pub(crate) fn empty() -> Self {
-        let (snapshot, start, gaps_are_lost, maps) = Default::default();
-        Self { snapshot, start, visible: Published::all(), gaps_are_lost, maps }
+        Self {
+            snapshot: SegmentList::default(),
+            start: Position::ZERO,
+            visible: Published::all(),
+            gaps_are_lost: false,
+            maps: Vec::new(),
+        }
     }
 
     /// Returns the first position that must not be read.
@@ -229,6 +234,7 @@ impl LogReader {
         }
         let segment = Arc::clone(self.segment_at(position)?);
         let map = segment.map()?;
+        debug_assert_eq!(map.len_bytes(), segment.len_bytes(), "the whole segment is mapped");
         self.maps.push(Mapped { segment, map, resident: 0..0 });
         Ok(self.maps.len() - 1)
     }
@@ -288,6 +294,7 @@ impl Mapped {
             return Ok(());
         }
         let limit = readable - self.segment.base();
+        debug_assert!(at + len <= limit, "only readable bytes are made resident");
         let last = self.resident.end - self.resident.start;
         let is_sequential =
             self.resident.contains(&at) || at.wrapping_sub(self.resident.end) < last;

@@ -40,6 +40,7 @@ pub(crate) fn salvage(
         at += u64::from(view.size());
         Ok(())
     })?;
+    debug_assert_eq!(at, bytes, "both walks visit the same records");
     file.sync()?;
     file.link(&path)?;
     disk.sync_dir(dir)?;

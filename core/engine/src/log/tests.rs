@@ -41,9 +41,9 @@ impl World {
         // Without locks, so that there may be several logs on one disk.
         let options =
             DIRS.iter().fold(options.read_only(true), |options, dir| options.directory(dir));
-        let own = Arc::clone(&disk) as Arc<dyn Disk>;
+        let shared = Arc::clone(&disk) as Arc<dyn Disk>;
         let root = Path::new("/");
-        let found = Directories::find(&own, &Budget::new(64), root, &options, None);
+        let found = Directories::find(&shared, &Budget::new(64), root, &options, None);
         let directories = Arc::new(found.unwrap());
         directories.probe();
         Self { disk, log: Log::new(directories, segments, Position::new(end), path) }

@@ -78,9 +78,8 @@ impl Log {
         let mut position = range.start;
         let mut skipped = Vec::new();
         while position < range.end {
-            let begins_inside = |view: &MessageView<'_>| view.position() < range.end.get();
             let mut each = |view: &MessageView<'_>| {
-                if begins_inside(view) {
+                if view.position() < range.end.get() {
                     visit(view);
                 }
             };
@@ -156,6 +155,7 @@ fn walk_records(
             _ => break,
         }
     }
+    debug_assert!(chunk.end <= segment_end, "no record spans two segments");
     chunk
 }
 

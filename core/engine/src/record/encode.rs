@@ -8,11 +8,12 @@ use super::layout::{
     MAX_PROPERTIES_BYTES, MAX_V1_TOPIC_BYTES, POSITION, QUEUE, QUEUE_OFFSET, SIZE, SYS_FLAG,
     host_bytes,
 };
-use super::message::{Message, check_topic, sys_flag};
+use super::message::{Message, sys_flag};
 use super::properties::{
     EMPTY_RECORD_CHECKSUM, FIRST_DIGIT, NAME_END, RECORD_CHECKSUM_BYTES, VALUE_END, property,
     record_checksum_digits, split_record_checksum,
 };
+use super::topic::check_topic;
 use super::unique_id::UniqueId;
 use crate::base::bytes::{REPEAT_BYTE, all_words, put, read_i32, read_i64};
 use crate::base::crc::checksum;
@@ -210,6 +211,7 @@ pub(crate) fn write_record(
     unique_id: &UniqueId,
     out: &mut [u8],
 ) {
+    debug_assert!(out.len() <= i32::MAX as usize, "the length of a record fits into its field");
     let record_len = out.len() as u32;
     let (header, mut rest) = out.split_at_mut(header_bytes(message, encoding));
     write_header(message, encoding, record_len, header);
@@ -218,6 +220,7 @@ pub(crate) fn write_record(
     let topic_len = (message.topic.len() as u16).to_be_bytes();
     write_text(rest, &topic_len[2 - topic_width(message.topic)..]);
     write_text(rest, message.topic.as_bytes());
+    debug_assert!(rest.len() - 2 <= MAX_PROPERTIES_BYTES, "the properties were checked");
     let properties_len = (rest.len() - 2) as u16;
     write(rest, &properties_len.to_be_bytes());
     write_properties(rest, message, unique_id);
@@ -245,6 +248,7 @@ fn write_header(message: &Message<'_>, encoding: &Encoding, record_len: u32, hea
     write(rest, &message.reconsume_times.to_be_bytes());
     write(rest, &message.prepared_position.to_be_bytes());
     write(rest, &(message.body.len() as u32).to_be_bytes());
+    debug_assert!(rest.is_empty(), "the header has the computed length");
 }
 
 /// Copies `bytes` to the start of `out`, which then begins after them.
@@ -317,6 +321,7 @@ fn write_keys(out: &mut &mut [u8], keys: &[&str]) {
 /// Copies a text. Up to 32 bytes, this takes two fixed-size copies, which may overlap.
 #[inline(always)]
 fn copy_short(from: &[u8], to: &mut [u8]) {
+    debug_assert_eq!(from.len(), to.len(), "the text fills its place");
     match from.len() {
         0..4 => from.iter().zip(to).for_each(|(from, to)| *to = *from),
         4..8 => copy_ends::<4>(from, to),
@@ -329,8 +334,10 @@ fn copy_short(from: &[u8], to: &mut [u8]) {
 /// Copies the first and the last `N` bytes.
 #[inline(always)]
 fn copy_ends<const N: usize>(from: &[u8], to: &mut [u8]) {
-    let ends = (from.first_chunk::<N>(), from.last_chunk::<N>());
-    if let (Some(first), Some(last)) = ends {
+    debug_assert!((N..=2 * N).contains(&from.len()), "the two ends cover the text");
+    if let Some(first) = from.first_chunk::<N>()
+        && let Some(last) = from.last_chunk::<N>()
+    {
         to[..N].copy_from_slice(first);
         let at = to.len() - N;
         to[at..].copy_from_slice(last);

@@ -3,9 +3,6 @@
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
-use super::layout::MAX_TOPIC_BYTES;
-use crate::error::{Error, ErrorKind, Result};
-
 /// Bits of a record's system flags (RocketMQ's `MessageSysFlag`).
 pub mod sys_flag {
     /// The producer compressed the body.
@@ -71,7 +68,7 @@ pub struct Message<'a> {
     pub queue: u32,
     /// The payload. It may be empty.
     pub body: &'a [u8],
-    /// The tags, by which consumers filter messages. Stored as property `TAGS`.
+    /// The tags, by which readers filter messages. Stored as property `TAGS`.
     pub tags: Option<&'a str>,
     /// The keys, by which the message can be looked up. Stored as property `KEYS`, separated by
     /// spaces.
@@ -124,7 +121,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Sets the tags, by which consumers filter messages.
+    /// Sets the tags, by which readers filter messages.
     #[must_use]
     pub const fn tags(mut self, tags: &'a str) -> Self {
         self.tags = Some(tags);
@@ -202,95 +199,9 @@ impl<'a> Message<'a> {
     }
 }
 
-/// The bytes that a topic may contain, the same as in RocketMQ's broker.
-const TOPIC_BYTES: [bool; 256] = {
-    let mut allowed = [false; 256];
-    let mut byte = 0;
-    while byte < 128 {
-        let b = byte as u8;
-        allowed[byte] = b.is_ascii_alphanumeric() || matches!(b, b'%' | b'|' | b'_' | b'-');
-        byte += 1;
-    }
-    allowed
-};
-
-/// Checks that a topic consists of 1 to 255 ASCII letters, digits, `%`, `|`, `_` and `-`. A valid
-/// topic is also a safe directory name.
-///
-/// # Errors
-/// [`ErrorKind::Invalid`], with the limit if the topic is too long, or with the offset of the first
-/// invalid character.
-pub fn check_topic(topic: &str) -> Result<()> {
-    let allowed = topic.bytes().fold(true, |all, byte| all & TOPIC_BYTES[usize::from(byte)]);
-    if allowed && !topic.is_empty() && topic.len() <= MAX_TOPIC_BYTES {
-        return Ok(());
-    }
-    Err(bad_topic(topic))
-}
-
-#[cold]
-fn bad_topic(topic: &str) -> Error {
-    let invalid = |text: String| Error::new(ErrorKind::Invalid, text);
-    let len = topic.len();
-    if len > MAX_TOPIC_BYTES {
-        return invalid(format!("the topic has {len} bytes, expected at most {MAX_TOPIC_BYTES}"))
-            .with_limit(MAX_TOPIC_BYTES as u64);
-    }
-    let is_allowed =
-        |character| u8::try_from(character).is_ok_and(|byte| TOPIC_BYTES[usize::from(byte)]);
-    match topic.char_indices().find(|&(_, character)| !is_allowed(character)) {
-        None => invalid("the topic is empty".into()),
-        Some((at, character)) => invalid(format!(
-            "the topic has the invalid character {character:?} at byte {at}, expected letters, \
-             digits, '%', '|', '_' or '-'"
-        ))
-        .with_offset(at as u64),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn topic_length_is_limited() {
-        let rows = [(0, false), (1, true), (126, true), (127, true), (128, true), (255, true)];
-        for (len, fits) in rows {
-            assert_eq!(check_topic(&"t".repeat(len)).is_ok(), fits, "{len}");
-        }
-        let error = check_topic(&"t".repeat(256)).unwrap_err();
-        assert_eq!((error.kind(), error.limit()), (ErrorKind::Invalid, Some(255)));
-        assert!(error.message().contains("256") && error.message().contains("255"));
-    }
-
-    #[test]
-    fn topics_unsafe_as_directories_are_rejected() {
-        let rows = [
-            ("", None),
-            (".", Some(0)),
-            ("..", Some(0)),
-            ("a/b", Some(1)),
-            ("a\\b", Some(1)),
-            ("ab\0", Some(2)),
-            ("a\nb", Some(1)),
-            ("a b", Some(1)),
-            ("caf\u{e9}", Some(3)),
-            ("a#b", Some(1)),
-        ];
-        for (topic, at) in rows {
-            let error = check_topic(topic).unwrap_err();
-            assert_eq!((error.kind(), error.offset()), (ErrorKind::Invalid, at), "{topic:?}");
-        }
-        assert!(
-            check_topic("a/b")
-                .unwrap_err()
-                .message()
-                .starts_with("the topic has the invalid character '/' at byte 1")
-        );
-        for topic in ["%RETRY%group_one", "SCHEDULE_TOPIC_XXXX", "a|b-C_9%"] {
-            assert!(check_topic(topic).is_ok(), "{topic}");
-        }
-    }
 
     #[test]
     fn transaction_state_is_decoded_from_flags() {

@@ -1,6 +1,6 @@
-//! Layer 1: encoding and decoding of the commit log's records, in RocketMQ's format. All functions
-//! are pure: they do no I/O, read no clock and take no lock. Reading allocates memory only to
-//! decompress a body.
+//! Encoding and decoding of the commit log's records, in RocketMQ's format. All functions are pure:
+//! they do no I/O, read no clock and take no lock. Reading allocates memory only to decompress a
+//! body.
 //!
 //! A segment is a sequence of adjacent records, closed by one padding. Writing takes two steps, to
 //! keep the work under the append lock short: [`encode`] builds a record from a [`Message`], and
@@ -23,25 +23,24 @@ mod view;
 mod golden_tests;
 
 pub use compression::MAX_DECOMPRESSED_BYTES;
-pub use encode::{Encoding, Stamp, encode, stamp};
+pub use encode::{Encoding, Stamp, encode, record_bytes, stamp};
 pub use layout::{
     MAGIC_PADDING, MAGIC_V1, MAGIC_V2, MAX_PROPERTIES_BYTES, MAX_TOPIC_BYTES, MIN_RECORD_BYTES,
     PADDING_BYTES,
 };
-pub use message::{Message, check_topic, sys_flag};
+pub use message::{Message, sys_flag};
 pub use offset_id::{offset_id, parse_offset_id};
 pub use properties::{find_properties, property, split_properties};
 pub use scan::{Content, classify, classify_structure, is_padding, resync, resync_within};
-pub use topic::{escape_topic, is_system_topic, unescape_topic};
+pub use topic::{DELAY_TOPIC, check_topic, escape_topic, is_system_topic, unescape_topic};
 pub use unique_id::{UniqueId, UniqueIds};
 pub use view::{Damage, MessageView};
 
 pub use crate::base::crc::checksum;
 pub use crate::base::hash::java_hash;
 
-pub use encode::record_bytes;
 pub(crate) use encode::{padding, stamp_checksum, stamp_fields, write_record};
 pub(crate) use properties::split_keys;
 pub(crate) use scan::{DLEDGER_PREFIX_BYTES, is_dledger_entry};
-pub use view::DELAY_TOPIC;
-pub(crate) use view::{STORE_TIME_PREFIX_BYTES, is_directory_name, store_ms_of};
+pub(crate) use topic::is_directory_name;
+pub(crate) use view::{STORE_TIME_PREFIX_BYTES, store_ms_of};

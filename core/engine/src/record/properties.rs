@@ -12,7 +12,7 @@ use crate::base::crc::checksum;
 pub mod property {
     /// The keys by which a message can be looked up, separated by spaces.
     pub const KEYS: &str = "KEYS";
-    /// The tags by which consumers filter messages.
+    /// The tags by which readers filter messages.
     pub const TAGS: &str = "TAGS";
     /// The unique id, which the producer assigned or, if it did not, the store.
     pub const UNIQ_KEY: &str = "UNIQ_KEY";

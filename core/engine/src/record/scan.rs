@@ -27,9 +27,10 @@ pub enum Content<'a> {
 #[must_use]
 pub fn classify(rest: &[u8], position: u64) -> Content<'_> {
     match classify_structure(rest, position) {
-        Content::Record(view) => {
-            view.verify().map_or_else(Content::Damaged, |()| Content::Record(view))
-        }
+        Content::Record(view) => match view.verify() {
+            Ok(()) => Content::Record(view),
+            Err(damage) => Content::Damaged(damage),
+        },
         other => other,
     }
 }
@@ -79,9 +80,9 @@ pub const DLEDGER_PREFIX_BYTES: usize = DLEDGER_HEADER_BYTES + POSITION + 8;
 pub fn is_dledger_entry(start: &[u8; DLEDGER_PREFIX_BYTES], position: u64) -> bool {
     let record = start.get(DLEDGER_HEADER_BYTES..).unwrap_or_default();
     let magic = read_i32(record, MAGIC);
-    let own_position = read_i64(record, POSITION).and_then(|own| u64::try_from(own).ok());
+    let stored = read_i64(record, POSITION).and_then(|stored| u64::try_from(stored).ok());
     [Some(MAGIC_V1), Some(MAGIC_V2)].contains(&magic)
-        && own_position == position.checked_add(DLEDGER_HEADER_BYTES as u64)
+        && stored == position.checked_add(DLEDGER_HEADER_BYTES as u64)
 }
 
 /// Number of bytes that may be checksummed for each byte that the search advances.
@@ -122,16 +123,13 @@ pub fn resync_within(
         if is_padding(here, left.saturating_sub(start as u64)) {
             return Some(start);
         }
-        match classify_structure(here, position.checked_add(start as u64)?) {
-            Content::Record(view) => {
-                if let Some(remainder) = allowance.checked_sub(u64::from(view.size())) {
-                    *allowance = remainder;
-                    if view.verify().is_ok() {
-                        return Some(start);
-                    }
-                }
+        if let Content::Record(view) = classify_structure(here, position.checked_add(start as u64)?)
+            && let Some(remainder) = allowance.checked_sub(u64::from(view.size()))
+        {
+            *allowance = remainder;
+            if view.verify().is_ok() {
+                return Some(start);
             }
-            Content::Padding | Content::Unwritten | Content::Damaged(_) => {}
         }
         start += 1;
     }

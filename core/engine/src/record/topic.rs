@@ -1,7 +1,65 @@
-//! The escape for names that are not valid topics.
+//! The rules for topics, and the escape for names that are not valid topics.
 
-use super::{DELAY_TOPIC, check_topic};
+use super::layout::MAX_TOPIC_BYTES;
 use crate::error::{Error, ErrorKind, Result};
+
+/// Topic in which RocketMQ keeps delayed messages until their delivery time.
+pub const DELAY_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
+
+/// The bytes that a topic may contain, the same as in RocketMQ's broker.
+const TOPIC_BYTES: [bool; 256] = {
+    let mut allowed = [false; 256];
+    let mut byte = 0;
+    while byte < 128 {
+        let b = byte as u8;
+        allowed[byte] = b.is_ascii_alphanumeric() || matches!(b, b'%' | b'|' | b'_' | b'-');
+        byte += 1;
+    }
+    allowed
+};
+
+/// Checks that a topic consists of 1 to 255 ASCII letters, digits, `%`, `|`, `_` and `-`. A valid
+/// topic is also a safe directory name.
+///
+/// # Errors
+/// [`ErrorKind::Invalid`], with the limit if the topic is too long, or with the offset of the first
+/// invalid character.
+pub fn check_topic(topic: &str) -> Result<()> {
+    let allowed = topic.bytes().fold(true, |all, byte| all & TOPIC_BYTES[usize::from(byte)]);
+    if allowed && !topic.is_empty() && topic.len() <= MAX_TOPIC_BYTES {
+        return Ok(());
+    }
+    Err(bad_topic(topic))
+}
+
+#[cold]
+fn bad_topic(topic: &str) -> Error {
+    let invalid = |text: String| Error::new(ErrorKind::Invalid, text);
+    let len = topic.len();
+    if len > MAX_TOPIC_BYTES {
+        return invalid(format!("the topic has {len} bytes, expected at most {MAX_TOPIC_BYTES}"))
+            .with_limit(MAX_TOPIC_BYTES as u64);
+    }
+    let is_allowed =
+        |character| u8::try_from(character).is_ok_and(|byte| TOPIC_BYTES[usize::from(byte)]);
+    match topic.char_indices().find(|&(_, character)| !is_allowed(character)) {
+        None => invalid("the topic is empty".into()),
+        Some((at, character)) => invalid(format!(
+            "the topic has the invalid character {character:?} at byte {at}, expected letters, \
+             digits, '%', '|', '_' or '-'"
+        ))
+        .with_offset(at as u64),
+    }
+}
+
+/// Returns true if `topic` can be used as a directory name, as its consume queues require. Less
+/// strict than [`check_topic`]: a store of RocketMQ may contain topics that its
+/// broker rejects.
+#[must_use]
+pub fn is_directory_name(topic: &[u8]) -> bool {
+    let has_separator = topic.iter().fold(false, |any, b| any | matches!(b, b'/' | 0));
+    !has_separator && topic.len() <= MAX_TOPIC_BYTES && !matches!(topic, b"" | b"." | b"..")
+}
 
 /// Converts any name to a topic, such as a name of Kafka or MQTT with `.` or `/`. Different names
 /// give different topics.
@@ -24,12 +82,13 @@ pub fn escape_topic(name: &str) -> Result<String> {
     for byte in name.bytes() {
         let is_plain = byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
         if is_plain && !(topic.is_empty() && is_system_topic(name)) {
-            topic.push(char::from(byte))
+            topic.push(char::from(byte));
         } else {
-            topic += &format!("%{byte:02X}")
+            topic += &format!("%{byte:02X}");
         }
     }
-    check_topic(&topic).map(|()| topic)
+    check_topic(&topic)?;
+    Ok(topic)
 }
 
 /// Returns the name that [`escape_topic`] converts to `topic`.
@@ -56,4 +115,49 @@ fn decode(topic: &str) -> Option<String> {
 /// Returns true for the topics in which RocketMQ keeps delayed messages, transactions and the like.
 pub fn is_system_topic(topic: &str) -> bool {
     topic == DELAY_TOPIC || topic.starts_with("rmq_sys_") || topic.starts_with("RMQ_SYS_")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_length_is_limited() {
+        let rows = [(0, false), (1, true), (126, true), (127, true), (128, true), (255, true)];
+        for (len, fits) in rows {
+            assert_eq!(check_topic(&"t".repeat(len)).is_ok(), fits, "{len}");
+        }
+        let error = check_topic(&"t".repeat(256)).unwrap_err();
+        assert_eq!((error.kind(), error.limit()), (ErrorKind::Invalid, Some(255)));
+        assert!(error.message().contains("256") && error.message().contains("255"));
+    }
+
+    #[test]
+    fn topics_unsafe_as_directories_are_rejected() {
+        let rows = [
+            ("", None),
+            (".", Some(0)),
+            ("..", Some(0)),
+            ("a/b", Some(1)),
+            ("a\\b", Some(1)),
+            ("ab\0", Some(2)),
+            ("a\nb", Some(1)),
+            ("a b", Some(1)),
+            ("caf\u{e9}", Some(3)),
+            ("a#b", Some(1)),
+        ];
+        for (topic, at) in rows {
+            let error = check_topic(topic).unwrap_err();
+            assert_eq!((error.kind(), error.offset()), (ErrorKind::Invalid, at), "{topic:?}");
+        }
+        assert!(
+            check_topic("a/b")
+                .unwrap_err()
+                .message()
+                .starts_with("the topic has the invalid character '/' at byte 1")
+        );
+        for topic in ["%RETRY%group_one", "SCHEDULE_TOPIC_XXXX", "a|b-C_9%"] {
+            assert!(check_topic(topic).is_ok(), "{topic}");
+        }
+    }
 }

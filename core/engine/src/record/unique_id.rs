@@ -125,6 +125,7 @@ fn month_of(ms: u64) -> (u32, u32) {
     let day_of_year = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day_of_year + 2) / 153;
     let day_of_month = day_of_year - (153 * month + 2) / 5;
+    debug_assert!(month < 12 && day_of_month < 31, "the date is valid");
     let number = (era * 400 + year) * 12 + month;
     (number as u32, (day_of_month * DAY_MS + ms % DAY_MS) as u32)
 }

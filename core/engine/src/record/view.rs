@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use super::compression::{MAX_DECOMPRESSED_BYTES, decompress};
 use super::layout::{
-    BODY_CHECKSUM, BORN_HOST, BORN_MS, FLAG, MAGIC, MAGIC_V1, MAGIC_V2, MAX_TOPIC_BYTES,
-    MIN_RECORD_BYTES, POSITION, QUEUE, QUEUE_OFFSET, SIZE, SYS_FLAG, V4_HOST_BYTES, host_bytes,
+    BODY_CHECKSUM, BORN_HOST, BORN_MS, FLAG, MAGIC, MAGIC_V1, MAGIC_V2, MIN_RECORD_BYTES, POSITION,
+    QUEUE, QUEUE_OFFSET, SIZE, SYS_FLAG, V4_HOST_BYTES, V6_HOST_BYTES, host_bytes,
 };
 use super::message::{Message, sys_flag};
 use super::properties::{
     find_properties, has_record_checksum, has_torn_end, property, record_checksum_digits,
     split_keys, split_properties, split_record_checksum,
 };
+use super::topic::{DELAY_TOPIC, is_directory_name};
 use crate::base::bytes::{array, read_i16, read_i32, read_i64};
 use crate::base::crc::checksum;
 use crate::base::hash::java_hash;
@@ -210,7 +211,7 @@ impl<'a> MessageView<'a> {
     /// other body is borrowed from the record without copying.
     ///
     /// # Errors
-    /// [`Corrupt`](crate::ErrorKind::Corrupt), with the record's position, if the body cannot be
+    /// [`Corrupt`](crate::error::ErrorKind::Corrupt), with the record's position, if the body cannot be
     /// decompressed or its decompressed length exceeds [`MAX_DECOMPRESSED_BYTES`].
     /// [`MessageView::stored_body`] still returns the compressed bytes.
     pub fn body(&self) -> Result<Cow<'a, [u8]>> {
@@ -279,7 +280,7 @@ impl<'a> MessageView<'a> {
         self.sys_flag() & sys_flag::TRANSACTION_MASK == sys_flag::COMMIT
     }
 
-    /// Returns the tags, by which consumers filter messages.
+    /// Returns the tags, by which readers filter messages.
     #[must_use]
     pub fn tags(&self) -> Option<&'a str> {
         self.property(property::TAGS)
@@ -319,11 +320,11 @@ impl<'a> MessageView<'a> {
     #[doc(hidden)]
     pub fn tag_code_with(&self, levels: &[Duration]) -> i64 {
         if self.topic == DELAY_TOPIC
-            && let Some(delay) = self.property(property::DELAY).and_then(|own| delay(own, levels))
+            && let Some(level) = self.property(property::DELAY)
+            && let Some(delay) = delay(level, levels)
         {
-            return self
-                .store_ms()
-                .saturating_add(delay.as_millis().try_into().unwrap_or(i64::MAX));
+            let delay_ms = delay.as_millis().try_into().unwrap_or(i64::MAX);
+            return self.store_ms().saturating_add(delay_ms);
         }
         self.tags().map_or(0, |tags| i64::from(java_hash(tags)))
     }
@@ -413,15 +414,6 @@ fn split_fields(record: &[u8], magic: i32) -> Option<(&[u8], &[u8], &[u8])> {
     (properties.len() == properties_len).then_some((body, topic, properties))
 }
 
-/// Returns true if `topic` can be used as a directory name, as its consume queues require. Less
-/// strict than [`check_topic`](super::check_topic): a store of RocketMQ may contain topics that its
-/// broker rejects.
-#[must_use]
-pub fn is_directory_name(topic: &[u8]) -> bool {
-    let has_separator = topic.iter().fold(false, |any, b| any | matches!(b, b'/' | 0));
-    !has_separator && topic.len() <= MAX_TOPIC_BYTES && !matches!(topic, b"" | b"." | b"..")
-}
-
 fn read_topic(bytes: &[u8]) -> Result<&str, Damage> {
     match str::from_utf8(bytes) {
         Ok(topic) if is_directory_name(bytes) => Ok(topic),
@@ -431,6 +423,7 @@ fn read_topic(bytes: &[u8]) -> Result<&str, Damage> {
 
 /// Reads a host of `len` bytes. The port takes four bytes, of which the lower two are used.
 fn read_host(record: &[u8], at: usize, len: usize) -> SocketAddr {
+    debug_assert!(matches!(len, V4_HOST_BYTES | V6_HOST_BYTES), "a host is IPv4 or IPv6");
     let port = read_i32(record, at + len - 4).map(|port| port as u16);
     let host = if len == V4_HOST_BYTES {
         array::<4>(record, at).map(IpAddr::from)
@@ -449,9 +442,6 @@ pub const STORE_TIME_PREFIX_BYTES: u32 = 76;
 pub fn store_ms_of(bytes: &[u8]) -> Option<i64> {
     read_i64(bytes, store_ms_offset(read_i32(bytes, SYS_FLAG)?))
 }
-
-/// Topic in which RocketMQ keeps delayed messages until their delivery time.
-pub const DELAY_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 
 /// RocketMQ's default delay levels, in seconds, starting with level 1.
 const DELAY_LEVELS_S: [u64; 18] =

@@ -1,7 +1,7 @@
 //! Dates the segments for retention, although the clock may have been wrong when they were stored,
 //! or may be wrong now. Ages are measured only from these dates.
 
-use super::decide::SegmentInfo;
+use super::plan::SegmentInfo;
 use crate::base::offsets::ClockJump;
 use crate::options::{Options, millis};
 

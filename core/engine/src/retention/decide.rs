@@ -1,32 +1,13 @@
 //! Selects the segments to delete, with a reason for every segment.
 
-use std::fmt;
 use std::sync::Arc;
-
-use serde::{Deserialize, Serialize, Serializer};
 
 use super::dates::dates;
 use super::directory::Directory;
 use super::evaluate::evaluate;
+use super::plan::{CleanPlan, Reason, SegmentDecision, SegmentInfo};
 use crate::base::offsets::{ClockJump, Position};
 use crate::options::{Options, Role, millis};
-
-/// The properties of a segment on which retention depends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SegmentInfo {
-    /// Position of its first byte.
-    pub base: Position,
-    /// Length of its file in bytes.
-    pub len: u64,
-    /// Index of its directory in [`Round::directories`].
-    pub directory: usize,
-    /// Time at which its last record was stored, in milliseconds since 1970, or `None` if it cannot
-    /// be read. The file's modification time is never used.
-    pub last_store_ms: Option<i64>,
-    /// Whether a reader still uses the segment. It can be deleted from the log, but its file is
-    /// only removed after the last reader has released it.
-    pub held: bool,
-}
 
 /// A cursor that prevents segments from being deleted until it has acknowledged their records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,194 +30,6 @@ impl Holder {
         self.from < segment.base + segment.len
             && self.max_age_ms.is_none_or(|most| age_ms.is_none_or(|age_ms| age_ms <= most))
             && self.max_bytes.is_none_or(|most| end.since(segment.base) <= most)
-    }
-}
-
-/// The reason why a segment is deleted or kept. Ages are measured from the time at which the last
-/// record was stored, in milliseconds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reason {
-    /// Deleted: it has expired.
-    Expired {
-        /// Age of the segment.
-        age_ms: u64,
-    },
-    /// Deleted before it expired, because disks are full.
-    Forced {
-        /// Age of the segment, if known.
-        age_ms: Option<u64>,
-    },
-    /// Deleted: the caller has trimmed the log.
-    Trimmed,
-    /// Kept: it is the last segment, which receives appends.
-    KeptLast,
-    /// Kept: an earlier segment is kept, and only the oldest segments are deleted.
-    KeptNotOldest,
-    /// Kept: its directory is read-only.
-    KeptReadOnly,
-    /// Kept: a cursor with a hold has not acknowledged all of its records.
-    KeptForCursor {
-        /// The cursor's topic.
-        topic: Arc<str>,
-        /// The cursor's name.
-        cursor: Arc<str>,
-    },
-    /// Kept: it has not expired.
-    KeptYoung {
-        /// Age of the segment, or 0 if its time is in the future.
-        age_ms: u64,
-        /// Time until it expires.
-        left_ms: u64,
-        /// Time at which it expires, in milliseconds since 1970.
-        until_ms: i64,
-    },
-    /// Kept: its age is unknown, and so are the ages of all later segments.
-    KeptUndated,
-    /// Kept: it has expired, but the hour is not in `delete_hours`, disks are below `clean`, and
-    /// the round was not requested.
-    KeptNoPressure {
-        /// Age of the segment.
-        age_ms: u64,
-    },
-    /// Kept in this round: the maximum number of unexpired segments was deleted.
-    KeptRoundLimit,
-}
-
-impl Reason {
-    /// Returns the name used in reports, and the description.
-    fn describe(&self) -> (&'static str, String) {
-        let age = duration_text;
-        match self {
-            &Self::Expired { age_ms } => {
-                ("expired", format!("deleted: expired, {} old", age(age_ms)))
-            }
-            Self::Forced { age_ms } => {
-                let age = age_ms.map_or("age unknown".to_owned(), |ms| format!("{} old", age(ms)));
-                ("forced", format!("deleted before it expired: disks are full, {age}"))
-            }
-            Self::Trimmed => ("trimmed", "deleted: the log was trimmed".to_owned()),
-            Self::KeptLast => ("kept_last", "kept: the last segment is never deleted".to_owned()),
-            Self::KeptNotOldest => {
-                ("kept_not_oldest", "kept: an earlier segment is kept".to_owned())
-            }
-            Self::KeptReadOnly => ("kept_read_only", "kept: its directory is read-only".to_owned()),
-            Self::KeptForCursor { topic, cursor } => {
-                ("kept_for_cursor", format!("kept: held by cursor {cursor} of topic {topic}"))
-            }
-            &Self::KeptYoung { age_ms, left_ms, .. } => {
-                let text = format!("kept: {} old, expires in {}", age(age_ms), age(left_ms));
-                ("kept_young", text)
-            }
-            Self::KeptUndated => ("kept_undated", "kept: its age is unknown".to_owned()),
-            &Self::KeptNoPressure { age_ms } => {
-                let text = "outside delete_hours and disks have space";
-                ("kept_no_pressure", format!("kept: expired, {} old, but {text}", age(age_ms)))
-            }
-            Self::KeptRoundLimit => {
-                let text = "kept in this round: max_forced_per_round is reached";
-                ("kept_round_limit", text.to_owned())
-            }
-        }
-    }
-
-    /// Returns the name used in reports.
-    #[must_use]
-    pub fn name(&self) -> &'static str {
-        self.describe().0
-    }
-
-    /// Returns true if the segment is deleted.
-    #[must_use]
-    pub fn deletes(&self) -> bool {
-        matches!(self, Self::Expired { .. } | Self::Forced { .. } | Self::Trimmed)
-    }
-}
-
-/// Reports contain only the name of a reason. Clients of a shared store also get its fields.
-fn reason_name<S: Serializer>(reason: &Reason, serializer: S) -> Result<S::Ok, S::Error> {
-    if serializer.is_human_readable() {
-        serializer.serialize_str(reason.name())
-    } else {
-        reason.serialize(serializer)
-    }
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.describe().1)
-    }
-}
-
-/// Returns a duration for display, in the largest unit that gives at least 1.
-fn duration_text(duration_ms: u64) -> String {
-    let units = [(86_400_000, "days"), (3_600_000, "h"), (60_000, "min"), (1000, "s")];
-    match units.into_iter().find(|&(unit_ms, _)| duration_ms >= unit_ms) {
-        Some((unit_ms, unit)) => format!("{:.1} {unit}", duration_ms as f64 / unit_ms as f64),
-        None => format!("{duration_ms} ms"),
-    }
-}
-
-/// The decision about one segment.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SegmentDecision {
-    /// Position of its first byte.
-    pub base: Position,
-    /// Length in bytes.
-    pub len_bytes: u64,
-    /// Store time of its last record, in milliseconds since 1970, if known.
-    pub last_store_ms: Option<i64>,
-    /// True if a message or batch is using it. Its file is then removed later.
-    pub held: bool,
-    /// True if the segment is deleted.
-    pub deletes: bool,
-    /// The reason why it is deleted or kept.
-    #[serde(serialize_with = "reason_name")]
-    pub reason: Reason,
-    /// The reason, for people.
-    pub text: String,
-}
-
-impl SegmentDecision {
-    fn new(segment: &SegmentInfo, reason: Reason) -> Self {
-        Self {
-            base: segment.base,
-            len_bytes: segment.len,
-            last_store_ms: segment.last_store_ms,
-            held: segment.held,
-            deletes: reason.deletes(),
-            text: reason.to_string(),
-            reason,
-        }
-    }
-}
-
-impl fmt::Display for SegmentDecision {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.base, self.text)?;
-        if self.held && self.deletes {
-            f.write_str("; its file is removed when readers release it")?;
-        }
-        Ok(())
-    }
-}
-
-/// The decisions about all segments. A dry run prints them, and a cleaning round carries them out.
-/// A plan that deletes nothing is valid, not an error.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CleanPlan {
-    /// Number of segments to delete, starting with the oldest.
-    pub delete_count: usize,
-    /// Position of the new start of the log, if any segments are deleted.
-    pub start: Option<Position>,
-    /// The decision about each segment, oldest first.
-    pub decisions: Vec<SegmentDecision>,
-}
-
-impl CleanPlan {
-    /// Returns the decisions about the segments to delete, oldest first.
-    #[must_use]
-    pub fn deleted(&self) -> &[SegmentDecision] {
-        &self.decisions[..self.delete_count]
     }
 }
 
@@ -318,6 +111,12 @@ impl Round<'_> {
             decisions.push(SegmentDecision::new(segment, reason));
         }
         let delete_count = decisions.iter().take_while(|decision| decision.deletes).count();
+        assert!(
+            decisions[delete_count..].iter().all(|decision| !decision.deletes),
+            "only the oldest segments are deleted"
+        );
+        assert!(decisions.last().is_none_or(|last| !last.deletes), "the last segment is kept");
+        assert!(forced <= self.options.max_forced_per_round, "forced deletions are limited");
         let start = segments.get(delete_count).filter(|_| delete_count > 0).map(|kept| kept.base);
         CleanPlan { delete_count, start, decisions }
     }
@@ -385,8 +184,8 @@ impl Round<'_> {
         if segment.held {
             return;
         }
-        let own = directory.clone();
-        for row in self.directories.iter_mut().filter(|row| own.shares_disk(row)) {
+        let directory = directory.clone();
+        for row in self.directories.iter_mut().filter(|row| directory.shares_disk(row)) {
             row.usage = row.usage.map(|usage| usage.freed(segment.len));
         }
     }

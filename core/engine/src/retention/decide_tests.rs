@@ -384,21 +384,6 @@ fn read_only_directories_keep_segments_offline_ones_do_not() {
     );
 }
 
-#[test]
-fn durations_are_formatted_in_the_largest_unit() {
-    let rows = [
-        (0, "0 ms"),
-        (999, "999 ms"),
-        (1500, "1.5 s"),
-        (90_000, "1.5 min"),
-        (5_400_000, "1.5 h"),
-        (259_200_000, "3.0 days"),
-    ];
-    for (ms, text) in rows {
-        assert_eq!(duration_text(ms), text);
-    }
-}
-
 /// Returns a cursor that has not acknowledged the record at `from`.
 fn holder(from: u64, max_age_ms: Option<u64>, max_bytes: Option<u64>) -> Holder {
     let topic = "orders".into();

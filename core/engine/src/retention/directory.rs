@@ -118,11 +118,8 @@ impl Directory {
         let refuse = self.thresholds.refuse * 100.0;
         write!(f, ": {used:.2}% used, {free} bytes free, refuse above {refuse:.2}%")?;
         if self.pressure == Pressure::Refuse {
-            write!(
-                f,
-                ", accept again at {:.2}%",
-                self.thresholds.release(Pressure::Refuse) * 100.0
-            )?;
+            let release = self.thresholds.release(Pressure::Refuse) * 100.0;
+            write!(f, ", accept again at {release:.2}%")?;
         }
         Ok(())
     }

@@ -23,17 +23,17 @@ pub struct Evaluation {
     /// The error for refused appends, or `None` if they are accepted. With [`Quantifier::Any`] or a
     /// full root disk, appends can be refused although there are writable directories.
     ///
-    /// [`Quantifier::Any`]: crate::Quantifier::Any
+    /// [`Quantifier::Any`]: crate::options::Quantifier::Any
     pub refused: Option<Error>,
 }
 
 /// Returns the directories with the usage, thresholds and pressure of their disks: the highest
 /// usage that any directory on the disk reports, and the strictest thresholds.
 fn with_disks(directories: &[Directory]) -> Vec<Directory> {
-    let with_disk = |own: &Directory| {
-        let usage = own.usage.filter(|_| own.is_online());
-        let mut row = Directory { usage, ..own.clone() };
-        for other in directories.iter().filter(|other| own.shares_disk(other)) {
+    let with_disk = |directory: &Directory| {
+        let usage = directory.usage.filter(|_| directory.is_online());
+        let mut row = Directory { usage, ..directory.clone() };
+        for other in directories.iter().filter(|other| directory.shares_disk(other)) {
             row.usage = fuller(row.usage, other.usage);
             row.thresholds = row.thresholds.strictest(other.thresholds);
             row.pressure = row.pressure.max(other.pressure);
@@ -86,6 +86,10 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     } else {
         is_root_full.then_some("the disk of the root exceeded the refuse threshold")
     };
+    debug_assert!(
+        reason.is_some() || rows.iter().any(writable),
+        "a directory can take the next segment while appends are accepted"
+    );
     Evaluation {
         pressures: rows.iter().map(|row| row.pressure).collect(),
         writable: (0..rows.len()).filter(|&at| writable(&rows[at])).collect(),

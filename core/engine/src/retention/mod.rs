@@ -18,12 +18,14 @@ mod decide;
 mod directory;
 mod evaluate;
 mod placement;
+mod plan;
 mod usage;
 
 pub use crate::base::offsets::ClockJump;
 pub(crate) use dates::{dates, is_jump};
-pub use decide::{CleanPlan, Holder, Reason, Round, SegmentDecision, SegmentInfo};
+pub use decide::{Holder, Round};
 pub use directory::Directory;
 pub use evaluate::{Evaluation, evaluate, probe_delay_ms};
 pub(crate) use placement::order;
+pub use plan::{CleanPlan, Reason, SegmentDecision, SegmentInfo};
 pub use usage::{Pressure, Usage, pressure};

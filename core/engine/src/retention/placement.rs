@@ -49,7 +49,8 @@ fn rotated(segment_number: u64, mut sorted: Vec<usize>) -> Vec<usize> {
 /// Selects a directory in proportion to the usable bytes. The others follow, those with the most
 /// usable bytes first. If no directory has any, all have the same share.
 fn by_space(number: u64, mut sorted: Vec<usize>, candidates: &[Directory]) -> Vec<usize> {
-    let usable: Vec<_> = candidates.iter().map(|own| usable_bytes(own, candidates)).collect();
+    let usable: Vec<_> =
+        candidates.iter().map(|directory| usable_bytes(directory, candidates)).collect();
     let total: u128 = usable.iter().map(|&bytes| u128::from(bytes)).sum();
     if total == 0 {
         return rotated(number, sorted);
@@ -72,10 +73,10 @@ fn by_space(number: u64, mut sorted: Vec<usize>, candidates: &[Directory]) -> Ve
 
 /// Returns the number of bytes that may still be written to a directory. Directories on one disk
 /// share its free space equally. If no usage is known, all directories get the same number.
-fn usable_bytes(own: &Directory, candidates: &[Directory]) -> u64 {
-    let available = own.usage.map_or(u64::MAX / 1024, Usage::available_bytes);
-    let sharers = candidates.iter().filter(|other| own.shares_disk(other)).count().max(1);
-    available.saturating_sub(own.thresholds.floor_bytes) / sharers as u64
+fn usable_bytes(directory: &Directory, candidates: &[Directory]) -> u64 {
+    let available = directory.usage.map_or(u64::MAX / 1024, Usage::available_bytes);
+    let sharers = candidates.iter().filter(|other| directory.shares_disk(other)).count().max(1);
+    available.saturating_sub(directory.thresholds.floor_bytes) / sharers as u64
 }
 
 /// Returns multiples of the golden ratio modulo 2^64, which spread consecutive numbers evenly. The

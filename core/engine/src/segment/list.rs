@@ -32,10 +32,12 @@ impl SegmentList {
     /// Replaces the segment that has the same base as `copy`. Returns false if there is none.
     pub(crate) fn replace(&mut self, copy: &Arc<Segment>) -> bool {
         let segments = Arc::make_mut(&mut self.0);
-        let found = segments.iter_mut().find(|segment| segment.base() == copy.base());
-        let is_replaced = found.map(|segment| *segment = Arc::clone(copy)).is_some();
+        let Some(at) = segments.iter().position(|segment| segment.base() == copy.base()) else {
+            return false;
+        };
+        segments[at] = Arc::clone(copy);
         assert_ordered(segments);
-        is_replaced
+        true
     }
 
     /// Removes and returns the segments that end at or before `start`.

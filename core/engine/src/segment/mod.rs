@@ -1,8 +1,7 @@
-//! Layer 2: segments, the files of a log.
+//! Segments, the files of a log.
 
 pub mod name;
 
-mod budget;
 mod growth;
 mod list;
 mod resident;
@@ -11,9 +10,8 @@ mod segment;
 #[cfg(test)]
 mod tests;
 
-pub use budget::Budget;
 pub use list::SegmentList;
-pub use segment::{Segment, SegmentLocation};
+pub use segment::{Budget, Segment, SegmentLocation};
 
 pub(crate) use growth::increment_end;
 pub(crate) use resident::resident_from;

@@ -1,15 +1,14 @@
-//! A segment: one file of a log, and its mapping.
+//! A segment, which is one file of a log, and the budget that limits how many are mapped.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::disk::{Access, Disk, File, Map};
+use crate::disk::{Access, Disk, File, Map, ReleaseOnFork, release_on_fork};
 use crate::error::{Error, ErrorKind, Result};
-use crate::segment::Budget;
 
 /// One file of a log. It is opened and mapped on first use and unmapped when the budget requires
 /// it. A caller that holds the mapping can access the bytes even after the file was removed.
@@ -122,6 +121,7 @@ impl Segment {
     /// `location`. Requires: this segment is no longer in use.
     #[must_use]
     pub fn recycled(&self, location: SegmentLocation) -> Arc<Self> {
+        assert_eq!(location.len, self.len, "a recycled file keeps its length");
         let segment = Self::existing(&self.disk, &self.budget, location, self.access);
         let map = self.map.lock().take();
         let is_mapped = map.is_some();
@@ -281,17 +281,20 @@ impl Segment {
     /// Opens the file. If this fails, tries again read-only, since the disk may have become
     /// read-only.
     fn open_or_read_only(&self) -> Result<(Arc<dyn File>, Access)> {
-        let opened = self.open_file(self.access).map(|file| (file, self.access));
-        opened.or_else(|error| match self.open_file(Access::Read) {
-            Ok(file) => Ok((file, Access::Read)),
-            Err(_) => Err(error),
-        })
+        let error = match self.open_file(self.access) {
+            Ok(file) => return Ok((file, self.access)),
+            Err(error) => error,
+        };
+        let file = self.open_file(Access::Read).map_err(|_| error)?;
+        Ok((file, Access::Read))
     }
 
     fn open_file(&self, access: Access) -> Result<Arc<dyn File>> {
         let opened = self.disk.open(&self.path, access);
         // The segment may have been replaced in the meantime, and its own file removed.
-        if let (Err(_), Some(copy)) = (&opened, self.moved_to.get()) {
+        if opened.is_err()
+            && let Some(copy) = self.moved_to.get()
+        {
             return copy.file();
         }
         let file = opened.map_err(|error| match self.disk.stat(&self.path) {
@@ -367,6 +370,10 @@ impl Segment {
     /// # Errors
     /// `Io`. After a failure, each later call fails without another fsync.
     pub fn sync_bytes(&self, range: Range<Position>) -> Result<()> {
+        debug_assert!(
+            self.base <= range.start && range.end <= self.end(),
+            "the range is within the segment"
+        );
         let file = self.file()?;
         let map = self.map.lock().clone();
         if self.has_sync_failed.load(Ordering::Acquire) {
@@ -422,7 +429,7 @@ impl Segment {
     }
 
     /// Like [`Segment::unmap_if_unused`], for the fork handler.
-    pub(super) fn abandon_map(&self) {
+    fn abandon_map(&self) {
         if let Some(mut map) = self.map.try_lock() {
             Map::abandon(&mut map);
         }
@@ -438,18 +445,18 @@ impl Segment {
     }
 
     /// Releases the mapping. It stays valid for readers that hold it.
-    pub(super) fn release_map(&self) {
+    fn release_map(&self) {
         if self.map.lock().take().is_some() {
             self.budget.release();
         }
     }
 
-    pub(super) fn last_used(&self) -> u64 {
+    fn last_used(&self) -> u64 {
         self.last_used.load(Ordering::Relaxed)
     }
 
     /// Takes the mapping unless a reader holds it.
-    pub(super) fn take_map_unless_held(&self) -> Option<Arc<Map>> {
+    fn take_map_unless_held(&self) -> Option<Arc<Map>> {
         self.map.lock().take_if(|map| Arc::strong_count(map) == 1)
     }
 }
@@ -459,5 +466,158 @@ impl Drop for Segment {
         if self.map.get_mut().is_some() {
             self.budget.release();
         }
+    }
+}
+
+/// Limits how many mappings a store or a record queue has at the same time, by evicting the least
+/// recently used one. Thread-safe.
+#[derive(Debug)]
+pub struct Budget {
+    max: usize,
+    /// Number of mappings that exist or are being created. It is atomic because a segment, which
+    /// releases its mapping when dropped, may be dropped while the lock of `mapped` is held.
+    count: AtomicUsize,
+    tick: AtomicU64,
+    mapped: Mutex<Vec<Weak<Segment>>>,
+    /// True if segments may no longer keep their mappings. Written under the lock of `mapped`.
+    is_closed: AtomicBool,
+}
+
+impl ReleaseOnFork for Budget {
+    fn release_in_child(&self) {
+        let Some(mapped) = self.mapped.try_lock() else { return };
+        for segment in mapped.iter().filter_map(Weak::upgrade) {
+            segment.abandon_map();
+        }
+    }
+}
+
+impl Budget {
+    /// Creates a budget of `max` mappings.
+    #[must_use]
+    pub fn new(max: usize) -> Arc<Self> {
+        let budget = Arc::new(Self {
+            max,
+            count: AtomicUsize::new(0),
+            tick: AtomicU64::new(0),
+            mapped: Mutex::default(),
+            is_closed: AtomicBool::new(false),
+        });
+        release_on_fork(Arc::<Self>::downgrade(&budget));
+        budget
+    }
+
+    /// Unmaps all segments. From now on, a mapping exists only while a batch or slice uses it.
+    pub(crate) fn close(&self) {
+        let mut mapped = self.mapped.lock();
+        self.is_closed.store(true, Ordering::Relaxed);
+        for segment in mapped.drain(..).filter_map(|segment| segment.upgrade()) {
+            segment.release_map();
+        }
+    }
+
+    /// Returns the number of existing mappings.
+    #[must_use]
+    pub fn in_use(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of registered segments, including dropped ones.
+    pub fn registered(&self) -> usize {
+        self.mapped.lock().len()
+    }
+
+    /// Returns a timestamp for the order of use. Each call returns a larger number.
+    fn tick(&self) -> u64 {
+        self.tick.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Reserves one mapping. If there is none left, evicts the least recently used one.
+    ///
+    /// # Errors
+    /// `Full` if all mappings are in use by batches and slices.
+    fn reserve(&self) -> Result<()> {
+        let grow = |count| (count < self.max).then_some(count + 1);
+        while self.count.fetch_update(Ordering::AcqRel, Ordering::Relaxed, grow).is_err() {
+            self.evict_one()?;
+        }
+        Ok(())
+    }
+
+    /// Reserves one mapping for the appender. Exceeds the limit if all mappings are in use, since
+    /// readers must not block appends.
+    fn reserve_for_writing(&self) {
+        if self.reserve().is_err() {
+            self.count.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+
+    /// Registers `segment`, which was just mapped, as a candidate for eviction.
+    fn register(&self, segment: &Arc<Segment>) {
+        let mut mapped = self.mapped.lock();
+        if self.is_closed.load(Ordering::Relaxed) {
+            return segment.release_map();
+        }
+        // A recycled segment passes its mapping on without an eviction and leaves a stale entry.
+        if mapped.len() >= 2 * self.max {
+            mapped.retain(|segment| segment.strong_count() > 0);
+        }
+        mapped.push(Arc::downgrade(segment));
+    }
+
+    /// Releases one mapping.
+    fn release(&self) {
+        let before = self.count.fetch_sub(1, Ordering::AcqRel);
+        assert!(before > 0, "more mappings were released than reserved");
+    }
+
+    /// Returns true if all mappings are taken.
+    #[must_use]
+    pub fn is_exhausted(&self) -> bool {
+        self.in_use() >= self.max
+    }
+
+    fn evict_one(&self) -> Result<()> {
+        if self.evict(|segment| segment.last_used(), |_| !self.is_exhausted()) {
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::Full, "all mappings are in use; release a batch or slice")
+            .with_limit(self.max as u64))
+    }
+
+    /// Evicts mappings, lowest rank first, until `is_done` returns true for the next one. Returns
+    /// true if any was evicted or `is_done` returned true. Another thread may take the free mapping
+    /// first, so the caller must check again. The mappings are unmapped together at the end; until
+    /// then, the limit may be exceeded.
+    pub fn evict<R: Ord + Copy>(
+        &self,
+        rank: impl Fn(&Segment) -> R,
+        is_done: impl Fn(R) -> bool,
+    ) -> bool {
+        let mut mapped = self.mapped.lock();
+        mapped.retain(|segment| segment.strong_count() > 0);
+        // Compute each rank only once, since the values it depends on may change during the sort.
+        let mut live: Vec<(R, Arc<Segment>)> = mapped
+            .iter()
+            .filter_map(Weak::upgrade)
+            .map(|segment| (rank(&segment), segment))
+            .collect();
+        live.sort_by_key(|(rank, _)| *rank);
+        let mut maps = Vec::new();
+        let mut is_enough = false;
+        for (rank, segment) in live {
+            is_enough = is_done(rank);
+            if is_enough {
+                break;
+            }
+            if let Some(map) = segment.take_map_unless_held() {
+                self.release();
+                mapped.retain(|other| other.as_ptr() != Arc::as_ptr(&segment));
+                maps.push(map);
+            }
+        }
+        let has_evicted = !maps.is_empty();
+        Map::unmap_all(maps);
+        is_enough || has_evicted
     }
 }

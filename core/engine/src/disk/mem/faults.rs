@@ -5,10 +5,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::super::failed;
 use super::MemDisk;
 use super::inode::Inode;
 use super::names::canonical;
+use crate::disk::failed;
 use crate::error::Result;
 
 /// Fault injection. Bytes change in place and in all open maps at once, as with bad memory or a bad
@@ -17,7 +17,7 @@ impl MemDisk {
     /// Overwrites the bytes at `at`.
     ///
     /// # Errors
-    /// [`ErrorKind::Io`](crate::ErrorKind::Io) if the file does not exist or the range is not
+    /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the file does not exist or the range is not
     /// within it.
     pub fn corrupt(&self, path: &Path, at: u64, bytes: &[u8]) -> Result<()> {
         self.damage(path, at, bytes.len(), |target| target.copy_from_slice(bytes))
@@ -26,7 +26,7 @@ impl MemDisk {
     /// Inverts the bits of `mask` in the byte at `at`.
     ///
     /// # Errors
-    /// [`ErrorKind::Io`](crate::ErrorKind::Io) if the file does not exist or is too short.
+    /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the file does not exist or is too short.
     pub fn flip(&self, path: &Path, at: u64, mask: u8) -> Result<()> {
         self.damage(path, at, 1, |target| target.iter_mut().for_each(|byte| *byte ^= mask))
     }
@@ -46,7 +46,7 @@ impl MemDisk {
     /// old length.
     ///
     /// # Errors
-    /// [`ErrorKind::Io`](crate::ErrorKind::Io) if the file does not exist.
+    /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the file does not exist.
     pub fn truncate(&self, path: &Path, len: usize) -> Result<()> {
         let inode = self.inode(path).map_err(failed("corrupt file", path))?;
         let mut bytes = inode.bytes();
@@ -58,21 +58,21 @@ impl MemDisk {
     /// Creates a file with these bytes at `path`, replacing any existing one. Creates missing
     /// directories.
     pub fn write(&self, path: &Path, bytes: &[u8]) {
-        let (number, device) = {
-            let mut state = self.state.lock();
-            (state.new_number(), state.mount(&canonical(path)).device)
-        };
+        let mut state = self.state.lock();
+        let number = state.new_number();
+        let device = state.mount(&canonical(path)).device;
+        drop(state);
         self.insert_file(path, Inode::with_bytes(number, device, bytes.to_vec()));
     }
 
     fn insert_file(&self, path: &Path, inode: Inode) {
         let mut state = self.state.lock();
-        let own = canonical(path);
-        if let Some(dir) = own.parent() {
+        let path = canonical(path);
+        if let Some(dir) = path.parent() {
             state.put_dirs(dir);
         }
         let inode = state.track(inode);
-        state.put(&own, inode);
+        state.put(&path, inode);
     }
 
     /// Removes the file or directory at `path` with all its contents, like a disk that was lost.

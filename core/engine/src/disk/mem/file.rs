@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::super::{Access, File, Map, failed};
-use super::DiskState;
 use super::inode::Inode;
 use super::names::canonical;
+use super::state::DiskState;
 use crate::base::sync::Mutex;
+use crate::disk::{Access, File, Map, failed};
 use crate::error::{Error, ErrorKind, Result};
 
 /// A handle of a file.
@@ -61,12 +61,12 @@ impl MemFile {
     fn link_to(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         self.check_writable(&state)?;
-        let own = canonical(path);
-        state.check_free(&own)?;
-        if state.mount(&own).device != self.inode.device {
+        let path = canonical(path);
+        state.check_free(&path)?;
+        if state.mount(&path).device != self.inode.device {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
-        state.link(&own, Arc::clone(&self.inode))
+        state.link(&path, Arc::clone(&self.inode))
     }
 
     fn allocate_blocks(&self, end: u64) -> io::Result<()> {
@@ -115,12 +115,12 @@ impl File for MemFile {
     }
 
     fn link(&self, path: &Path) -> Result<()> {
-        let mut own_path = self.path.lock();
+        let mut current = self.path.lock();
         if self.inode.is_named() {
-            return Err(Error::new(ErrorKind::Invalid, "the file already has a name").at(&own_path));
+            return Err(Error::new(ErrorKind::Invalid, "the file already has a name").at(&current));
         }
         self.link_to(path).map_err(failed("link file", path))?;
-        path.clone_into(&mut own_path);
+        path.clone_into(&mut current);
         Ok(())
     }
 

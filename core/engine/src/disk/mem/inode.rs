@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::super::changes::{BLOCK_BYTES, Changes};
-use super::super::{EntryKind, Map};
 use crate::base::sync::{Mutex, MutexGuard};
+use crate::disk::changes::{BLOCK_BYTES, Changes};
+use crate::disk::{EntryKind, Map};
 
 /// After a crash, each sector of this size contains either old or new bytes.
 const SECTOR_BYTES: u64 = 512;
@@ -62,10 +62,18 @@ impl Inode {
     }
 
     fn new(number: u64, device: u64, memory: Arc<Map>, durable: Arc<Vec<u8>>) -> Self {
-        let kind = EntryKind::File;
-        let durable = Mutex::new(durable);
-        let (label, reserved, named, locked) = Default::default();
-        Self { number, device, kind, memory, label, durable, reserved, named, locked }
+        assert_eq!(memory.len_bytes(), durable.len() as u64, "a crash keeps the length of a file");
+        Self {
+            number,
+            device,
+            kind: EntryKind::File,
+            memory,
+            label: Mutex::default(),
+            durable: Mutex::new(durable),
+            reserved: AtomicU64::new(0),
+            named: AtomicBool::new(false),
+            locked: AtomicBool::new(false),
+        }
     }
 
     fn changes(&self) -> MutexGuard<'_, Changes> {
@@ -109,7 +117,8 @@ impl Inode {
 
     /// Releases the lock.
     pub fn unlock(&self) {
-        self.locked.store(false, Ordering::Release);
+        let was_locked = self.locked.swap(false, Ordering::AcqRel);
+        assert!(was_locked, "only the holder releases a lock");
     }
 
     /// Returns the used space in bytes, which is 0 once the file has no name and is not in use.

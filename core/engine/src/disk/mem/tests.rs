@@ -1,6 +1,8 @@
 //! Crashes, killed processes, disk space and injected corruption. Behavior that all disks share is
 //! tested in `disk/tests.rs`.
 
+use std::path::PathBuf;
+
 use super::*;
 use crate::base::watermark::Published;
 use crate::disk::Map;

@@ -81,7 +81,7 @@ pub fn lock_holder(file: &File) -> Option<u32> {
 /// Sets or queries a lock on the first byte of a file, and returns the kernel's answer. rustix has
 /// no locks of open file descriptions.
 fn request_lock(file: &File, command: c_int, kind: libc::c_short) -> io::Result<libc::flock> {
-    assert!(matches!(command, libc::F_OFD_SETLK | libc::F_OFD_GETLK));
+    assert!(matches!(command, libc::F_OFD_SETLK | libc::F_OFD_GETLK), "the command takes a lock");
     let mut request = libc::flock {
         l_type: kind,
         l_whence: libc::SEEK_SET as libc::c_short,

@@ -76,8 +76,12 @@ impl EventFd {
     /// # Errors
     /// As [`EventFd::new`].
     pub fn get_or_create(cell: &OnceLock<Self>) -> Result<&Self> {
-        // Another thread may create one in the meantime, which is then used.
-        cell.get().map_or_else(|| Self::new().map(|event| cell.get_or_init(|| event)), Ok)
+        if let Some(event) = cell.get() {
+            return Ok(event);
+        }
+        let event = Self::new()?;
+        // Another thread may have created one in the meantime, which is then used.
+        Ok(cell.get_or_init(|| event))
     }
 
     /// Makes the descriptor readable.
@@ -85,7 +89,7 @@ impl EventFd {
         // This value is nonzero in any byte order. The write fails only if the counter or the pipe
         // is full, and then the descriptor is already readable.
         let outcome = (&self.0[EVENT_DESCRIPTORS - 1]).write(&[0, 0, 0, 0, 0, 0, 0, 1]);
-        debug_assert!(outcome.is_ok() || is_full(&outcome));
+        debug_assert!(outcome.is_ok() || is_full(&outcome), "an event can always be raised");
     }
 
     /// Makes the descriptor unreadable until the next [`EventFd::raise`].

@@ -13,7 +13,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
 use rustix::time::ClockId;
 
-use super::super::Access;
+use crate::disk::Access;
 
 pub const COARSE_CLOCK: ClockId = ClockId::Realtime;
 pub const OPEN_NO_ACCESS_TIME: c_int = 0;

@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use memmap2::{MmapOptions, MmapRaw};
 
-use super::super::{Access, File, Map, failed};
-use super::opening::{open_file, open_to_read};
-use super::{
-    PRIVATE_DIR, UNNAMED_PREFIX, calls, is_resource_error, owner, rename_no_replace, system,
-};
+use super::opening::{above_standard_streams, open_file, open_to_read};
+use super::paths::{PRIVATE_DIR, UNNAMED_PREFIX, rename_no_replace};
+use super::resources::is_resource_error;
+use super::{calls, owner, system};
 use crate::base::sync::Mutex;
+use crate::disk::{Access, File, Map, failed};
 use crate::error::{Error, ErrorKind, Result};
 
 /// `st_blocks` counts blocks of this size on every file system.
@@ -49,7 +49,7 @@ pub struct OsFile {
 impl OsFile {
     /// Implements [`Disk::create`](crate::disk::Disk::create).
     pub fn create(dir: &Path, len: u64) -> Result<Self> {
-        match system::open_unnamed(dir) {
+        match system::open_unnamed(dir).and_then(above_standard_streams) {
             Ok(file) => Self::new(file, dir.to_owned(), Naming::Unnamed, len).with_size(),
             Err(error) if is_tmpfile_unsupported(&error) => Self::create_temporary(dir, len),
             Err(error) => Err(failed("create file", dir)(error)),
@@ -135,6 +135,7 @@ impl OsFile {
     /// Zeroes a range and keeps its blocks allocated, with the best method that the file system
     /// supports. After a failure some of the blocks may be free.
     fn zero_reserved(&self, from: u64, to: u64) -> io::Result<()> {
+        debug_assert!(from < to && to <= self.len, "the range has bytes and is within the file");
         match system::zero_blocks(&self.file, from, to) {
             Err(error) if calls::is_unsupported(&error) => {}
             outcome => return outcome,
@@ -215,21 +216,22 @@ impl File for OsFile {
     }
 
     fn link(&self, path: &Path) -> Result<()> {
-        let mut name = self.name.lock();
-        let outcome = match name.1 {
+        let (current, naming) = &mut *self.name.lock();
+        let outcome = match naming {
             Naming::Named => {
                 return Err(
-                    Error::new(ErrorKind::Invalid, "the file already has a name").at(&name.0)
+                    Error::new(ErrorKind::Invalid, "the file already has a name").at(current)
                 );
             }
             Naming::Unnamed => system::link(&self.file, path),
             Naming::Temporary(_) => {
-                rename_no_replace(&name.0, path).map(|()| remove_private_dir(&name.0))
+                rename_no_replace(current, path).map(|()| remove_private_dir(current))
             }
         };
         outcome.map_err(failed("link file", path))?;
         owner::give_away(&self.file, path);
-        *name = (path.to_owned(), Naming::Named);
+        path.clone_into(current);
+        *naming = Naming::Named;
         Ok(())
     }
 
@@ -265,10 +267,13 @@ impl File for OsFile {
 
     fn zero(&self, from: u64, to: u64) -> Result<()> {
         self.check(from, Some(to))?;
-        let outcome = match (from == to, self.is_reserved()) {
-            (true, _) => Ok(()),
-            (false, true) => self.zero_reserved(from, to),
-            (false, false) => self.zero_sparse(from, to),
+        if from == to {
+            return Ok(());
+        }
+        let outcome = if self.is_reserved() {
+            self.zero_reserved(from, to)
+        } else {
+            self.zero_sparse(from, to)
         };
         outcome.map_err(|error| self.io_error("zero file range", error).with_offset(from))
     }
@@ -336,7 +341,7 @@ fn open_temporary(dir: &Path) -> io::Result<(SystemFile, PathBuf)> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             // APFS may report a directory that is being removed in this way.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput && retries < 8 => {
-                retries += 1
+                retries += 1;
             }
             outcome => return outcome.map(|file| (file, path)),
         }

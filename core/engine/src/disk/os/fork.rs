@@ -154,10 +154,14 @@ extern "C" fn in_parent() {
 }
 
 extern "C" fn in_child() {
-    process_word().inspect(|word| word.store(0, Ordering::Relaxed));
+    if let Some(word) = process_word() {
+        word.store(0, Ordering::Relaxed);
+    }
     if let Ok(Some(mut all)) = FORKING.try_with(Cell::take) {
         all.descriptors.drain(..).for_each(replace);
-        all.caches.iter().filter_map(Weak::upgrade).for_each(|cache| cache.release_in_child());
+        for cache in all.caches.iter().filter_map(Weak::upgrade) {
+            cache.release_in_child();
+        }
     }
 }
 

@@ -6,9 +6,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{
-    PRIVATE_DIR, calls, is_missing, make_dir, none_if_missing, open_dir, read, replace, sync_dir,
-};
+use super::calls;
+use super::opening::{open_dir, read};
+use super::paths::{PRIVATE_DIR, is_missing, make_dir, none_if_missing, replace, sync_dir};
 
 fn file_of(dir: &Path) -> PathBuf {
     dir.join(PRIVATE_DIR).join("label")

@@ -16,8 +16,7 @@ use rustix::io::{Errno, retry_on_intr};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::ClockId;
 
-use super::super::Access;
-use super::opening::above_standard_streams;
+use crate::disk::Access;
 
 /// The cheapest clock for the time of day.
 pub const COARSE_CLOCK: ClockId = ClockId::RealtimeCoarse;
@@ -90,8 +89,7 @@ pub fn link(file: &File, path: &Path) -> io::Result<()> {
 /// Creates a file without a name in `dir`.
 pub fn open_unnamed(dir: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
-    let opened = options.read(true).write(true).custom_flags(libc::O_TMPFILE).open(dir);
-    opened.and_then(above_standard_streams)
+    options.read(true).write(true).custom_flags(libc::O_TMPFILE).open(dir)
 }
 
 /// Returns the offset of the first data at or after `from`, or `from` itself if the file system

@@ -15,6 +15,7 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// processors for each; this way it happens once. Mappings that are large enough for huge pages are
 /// skipped.
 pub fn release_pages(mapping: &MmapRaw, start: usize, len: usize) {
+    assert!(start + len <= mapping.len(), "the range is within the mapping");
     if mapping.len() >= HUGE_PAGE_BYTES {
         return;
     }

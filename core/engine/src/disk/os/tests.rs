@@ -1,17 +1,24 @@
 //! Behavior of a real kernel: full, small, read-only or old file systems, locks of other programs,
 //! and files that another program truncates.
 
-use std::io::BufRead;
-use std::os::unix::fs::symlink;
-use std::path::PathBuf;
+use std::fs::{self, File as SystemFile};
+use std::io::{self, BufRead, Write};
+use std::os::unix::fs::{MetadataExt, symlink};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::event::PollFlags;
 
-use super::super::Map;
+use super::file::OsFile;
+use super::file_system::{list, space_of};
+use super::opening::MAX_WHOLE_FILE_BYTES;
+use super::paths::{make_dir, rename_no_replace};
 use super::*;
 use crate::base::watermark::Published;
+use crate::disk::{Access, Disk, Entry, EntryKind, File, Map, Space};
+use crate::error::{ErrorKind, Result};
 
 const MIB: u64 = 1 << 20;
 

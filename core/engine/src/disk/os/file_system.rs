@@ -1,88 +1,23 @@
-//! The operating system's file system. Only this module and `map.rs` access the operating
-//! system.
-#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
-
-mod calls;
-mod event;
-#[cfg(fallbacks)]
-mod fallbacks;
-mod file;
-mod fork;
-mod label;
-#[cfg(not(fallbacks))]
-mod linux;
-mod opening;
-mod owner;
-mod pages;
+//! [`OsDisk`], the file system of the operating system.
 
 use std::fs::{self, File as SystemFile, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 
-pub(super) use self::calls::{coarse_ms, local_hour, precise_ms};
-pub use self::calls::{descriptor_limit, random_number};
-pub(crate) use self::event::timed;
-pub use self::event::{Deadline, EventFd, poll};
-#[cfg(fallbacks)]
-use self::fallbacks as system;
-use self::file::OsFile;
-pub use self::fork::{CloseOnFork, process_number, without_forks};
-pub(crate) use self::fork::{ReleaseOnFork, release_on_fork};
-#[cfg(not(fallbacks))]
-use self::linux as system;
-use self::opening::{MAX_WHOLE_FILE_BYTES, create_new, open_file, read};
-pub use self::opening::{open_dir, parent_of};
-pub use self::owner::give_away_by_name;
-pub(super) use self::pages::{detach_file, release_pages, unmap};
-pub use self::system::EVENT_DESCRIPTORS;
-pub(super) use self::system::{populate, prefer_huge_pages};
-use super::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat, failed};
+use super::file::OsFile;
+use super::fork::CloseOnFork;
+use super::opening::{MAX_WHOLE_FILE_BYTES, open_dir, open_file, read};
+use super::paths::{
+    make_dir, make_dir_with, none_if_missing, remove, rename_no_replace, replace, sync_dir,
+};
+use super::{calls, label, owner};
+use crate::disk::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat, failed};
 use crate::error::{Error, ErrorKind, Result};
-
-/// The subdirectory for files that RocketMQ does not know. Every store's root has one; a segment
-/// directory has one only if it is needed. RocketMQ 5 ignores it.
-/// RocketMQ 4.9 refuses a log directory that contains any directory, so there it is created only if
-/// the file system offers no alternative.
-pub const PRIVATE_DIR: &str = ".spanlog";
-
-/// Prefix of the temporary names of unnamed files in [`PRIVATE_DIR`], on file systems without
-/// `O_TMPFILE`. A file with this prefix at startup was left by a killed process. The process that
-/// holds the store's lock may remove it.
-pub(crate) const UNNAMED_PREFIX: &str = "unnamed-";
 
 /// The content of RocketMQ's lock file.
 const LOCK_TEXT: &[u8] = b"lock";
-
-/// Error numbers for a lack of file descriptors, memory, address space or threads, and for a file
-/// that exceeds the process's size limit.
-const RESOURCE_ERRORS: [i32; 5] =
-    [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EFBIG, libc::EAGAIN];
-
-/// Returns true if the operation failed for lack of a process resource, such as file descriptors.
-/// Such an error says nothing about the disk, and the operation may be retried. It is never
-/// returned for a failed fsync.
-#[must_use]
-pub fn is_out_of_resources(error: &Error) -> bool {
-    error.raw_os_error().is_some_and(is_resource_error)
-}
-
-/// Returns the value, or `None` if the operation failed.
-///
-/// # Errors
-/// If the process lacked a resource, which says nothing about the disk: see
-/// [`is_out_of_resources`].
-pub(crate) fn ok_unless_exhausted<T>(found: Result<T>) -> Result<Option<T>> {
-    match found {
-        Err(error) if is_out_of_resources(&error) => Err(error),
-        found => Ok(found.ok()),
-    }
-}
-
-fn is_resource_error(code: i32) -> bool {
-    RESOURCE_ERRORS.contains(&code)
-}
 
 /// The operating system's file system. The type has no state.
 ///
@@ -128,10 +63,12 @@ impl Disk for OsDisk {
     }
 
     fn label(&self, dir: &Path) -> Result<Option<String>> {
-        let bytes = label::get(dir).map_err(failed("read directory label", dir))?;
+        let Some(bytes) = label::get(dir).map_err(failed("read directory label", dir))? else {
+            return Ok(None);
+        };
         let not_utf8 =
             |_| Error::new(ErrorKind::Corrupt, "the directory label is not valid UTF-8").at(dir);
-        bytes.map(|bytes| String::from_utf8(bytes).map_err(not_utf8)).transpose()
+        String::from_utf8(bytes).map(Some).map_err(not_utf8)
     }
 
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {
@@ -188,41 +125,6 @@ impl Disk for OsDisk {
     }
 }
 
-/// Turns a "not found" error into `None`. This includes paths that lead through a regular file.
-pub fn none_if_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
-    match outcome {
-        Ok(found) => Ok(Some(found)),
-        Err(error) if is_missing(&error) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-fn is_missing(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
-}
-
-/// Creates missing directories from the top. Each name is made durable before the next directory is
-/// created.
-fn make_dir(dir: &Path) -> io::Result<()> {
-    make_dir_with(dir, sync_dir)
-}
-
-/// Creates missing directories from the top, and calls `created_in` with the parent of each.
-fn make_dir_with(dir: &Path, created_in: fn(&Path) -> io::Result<()>) -> io::Result<()> {
-    if dir.is_dir() {
-        return Ok(());
-    }
-    let parent = parent_of(dir);
-    if parent != dir {
-        make_dir_with(parent, created_in)?;
-    }
-    match owner::create_dir(dir) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => Ok(()),
-        outcome => outcome,
-    }?;
-    created_in(parent)
-}
-
 fn stat(path: &Path) -> io::Result<Stat> {
     let canonical = fs::canonicalize(path)?;
     let found = fs::metadata(&canonical)?;
@@ -240,7 +142,7 @@ fn kind_of(found: &fs::Metadata) -> (EntryKind, u64) {
     }
 }
 
-fn list(dir: &Path) -> io::Result<Vec<Entry>> {
+pub(super) fn list(dir: &Path) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
@@ -253,15 +155,6 @@ fn list(dir: &Path) -> io::Result<Vec<Entry>> {
     Ok(entries)
 }
 
-/// Directory fsync. `EINVAL` is ignored: some file systems return it because they do not need the
-/// call.
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    match open_dir(dir)?.sync_all() {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        outcome => outcome,
-    }
-}
-
 /// Returns the error for a file that exceeds [`MAX_WHOLE_FILE_BYTES`]. Valid files are shorter, so
 /// it is corrupt.
 fn too_large(path: &Path) -> Error {
@@ -270,53 +163,10 @@ fn too_large(path: &Path) -> Error {
     error.at(path).with_offset(len).with_limit(MAX_WHOLE_FILE_BYTES)
 }
 
-/// Writes a temporary file in the same directory, makes it durable and renames it to `path`.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let temporary = path.with_file_name(format!(".{}.new", name.to_string_lossy()));
-    let outcome = write_durably(&temporary, bytes).and_then(|()| fs::rename(&temporary, path));
-    if outcome.is_err() {
-        // Ignore errors here: the first error is the one to report.
-        let _ = fs::remove_file(&temporary);
-    }
-    outcome?;
-    sync_dir(parent_of(path))
-}
-
-fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    calls::check_length(bytes.len() as u64)?;
-    let mut file = create_new(path)?;
-    owner::give_away(&file, path);
-    file.write_all(bytes)?;
-    file.sync_all()
-}
-
-/// Renames a file unless the target exists. Falls back to a hard link where the file system does
-/// not support this.
-fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
-    match calls::rename_no_replace(from, to) {
-        Err(error) if calls::is_unsupported(&error) => {
-            fs::hard_link(from, to)?;
-            fs::remove_file(from)
-        }
-        outcome => outcome,
-    }
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        // The error for a directory differs between systems.
-        Err(_) if fs::symlink_metadata(path).is_ok_and(|found| found.is_dir()) => {
-            fs::remove_dir(path)
-        }
-        outcome => outcome,
-    }
-}
-
 /// Converts the numbers of a file system to used and available bytes. Some file systems report
 /// inconsistent numbers, such as more free blocks than blocks, so the results are clamped. Both are
 /// 0 if the file system does not know its size.
-fn space_of([block_bytes, blocks, free, available]: [u64; 4]) -> Space {
+pub(super) fn space_of([block_bytes, blocks, free, available]: [u64; 4]) -> Space {
     let free = free.min(blocks);
     let bytes = |blocks: u64| {
         let wide = u128::from(blocks) * u128::from(block_bytes);
@@ -364,6 +214,3 @@ fn initialize_lock_file(file: &SystemFile, path: &Path) {
         let _ = allowed.and_then(|()| file.write_all_at(LOCK_TEXT, 0));
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,0 +1,82 @@
+//! Moves files out of a segment directory without deleting them, and finds them again.
+
+use std::path::{Path, PathBuf};
+
+use crate::base::offsets::Position;
+use crate::disk::{Disk, Entry, PRIVATE_DIR, store_dir_exists};
+use crate::error::Result;
+use crate::segment::name::parse_segment_name;
+
+/// Moves a file durably out of its segment directory, to one of [`aside_dirs`], and returns its new
+/// path.
+pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
+    let dir = path.parent().expect("a segment file has a parent directory");
+    let name = path.file_name().expect("a segment file has a name");
+    let [beside, inside] = aside_dirs(dir);
+    let moved = move_into(disk, path, &beside.join(name)).or_else(|error| {
+        log::debug!("setting aside {} inside its own directory: {error}", path.display());
+        move_into(disk, path, &inside.join(name))
+    })?;
+    disk.sync_dir(dir)?;
+    Ok(moved)
+}
+
+/// Moves a file to `to`, or to a similar name if that one is taken.
+fn move_into(disk: &dyn Disk, path: &Path, to: &Path) -> Result<PathBuf> {
+    let dir = to.parent().expect("the destination has a parent directory");
+    disk.make_dir(dir)?;
+    store_dir_exists(disk, dir, 1)?;
+    let free = free_name(disk, to)?;
+    disk.rename(path, &free)?;
+    disk.sync_dir(dir)?;
+    Ok(free)
+}
+
+/// Returns the directories to which [`set_aside`] moves files of a segment directory. The first one
+/// is next to it, because RocketMQ 4.9 rejects a log directory with a subdirectory. The second one
+/// is inside, for mount points and missing permissions.
+#[must_use]
+pub fn aside_dirs(dir: &Path) -> [PathBuf; 2] {
+    let mut beside = dir.as_os_str().to_owned();
+    beside.push(".aside");
+    [beside.into(), dir.join(PRIVATE_DIR).join("aside")]
+}
+
+/// Returns the path to which the segment file `path` was set aside, if it was and no other file has
+/// replaced it.
+pub fn find_aside(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>> {
+    if disk.stat(path)?.is_some() {
+        return Ok(None);
+    }
+    let dir = path.parent().expect("a segment file has a parent directory");
+    let name = path.file_name().expect("a segment file has a name");
+    for moved in aside_dirs(dir).map(|aside| aside.join(name)) {
+        if disk.stat(&moved)?.is_some() {
+            return Ok(Some(moved));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the files of a segment directory that were set aside, each with its position and its
+/// original path.
+pub(crate) fn files_aside(disk: &dyn Disk, dir: &Path) -> Result<Vec<(Position, PathBuf)>> {
+    let named = |entry: Entry| Some((parse_segment_name(&entry.name)?, dir.join(entry.name)));
+    let mut files = Vec::new();
+    for aside in aside_dirs(dir) {
+        if disk.stat(&aside)?.is_some() {
+            files.extend(disk.list(&aside)?.into_iter().filter_map(named));
+        }
+    }
+    Ok(files)
+}
+
+fn free_name(disk: &dyn Disk, path: &Path) -> Result<PathBuf> {
+    let mut candidate = path.to_owned();
+    let mut number = 1;
+    while disk.stat(&candidate)?.is_some() {
+        candidate = path.with_extension(number.to_string());
+        number += 1;
+    }
+    Ok(candidate)
+}

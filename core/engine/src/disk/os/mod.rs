@@ -1,0 +1,44 @@
+//! All access to the operating system, except for that to mapped memory.
+#![allow(clippy::disallowed_types, clippy::disallowed_methods)]
+
+mod calls;
+mod event;
+#[cfg(fallbacks)]
+mod fallbacks;
+mod file;
+mod file_system;
+mod fork;
+mod label;
+#[cfg(not(fallbacks))]
+mod linux;
+mod opening;
+mod owner;
+mod pages;
+mod paths;
+mod resources;
+#[cfg(test)]
+mod tests;
+
+#[cfg(fallbacks)]
+use fallbacks as system;
+#[cfg(not(fallbacks))]
+use linux as system;
+
+pub use calls::{descriptor_limit, random_number};
+pub use event::{Deadline, EventFd, poll};
+pub use file_system::OsDisk;
+pub use fork::{CloseOnFork, process_number, without_forks};
+pub use opening::{open_dir, parent_of};
+pub use owner::give_away_by_name;
+pub use paths::{PRIVATE_DIR, none_if_missing};
+pub use resources::is_out_of_resources;
+pub use system::EVENT_DESCRIPTORS;
+
+pub(crate) use event::timed;
+pub(crate) use fork::{ReleaseOnFork, release_on_fork};
+pub(crate) use paths::UNNAMED_PREFIX;
+pub(crate) use resources::ok_unless_exhausted;
+
+pub(super) use calls::{coarse_ms, local_hour, precise_ms};
+pub(super) use pages::{detach_file, release_pages, unmap};
+pub(super) use system::{populate, prefer_huge_pages};

@@ -1,0 +1,106 @@
+//! Creates, replaces, renames and removes names, and makes that durable.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+
+use super::opening::{create_new, open_dir, parent_of};
+use super::{calls, owner};
+
+/// The subdirectory for files that RocketMQ does not know. Every store's root has one; a segment
+/// directory has one only if it is needed. RocketMQ 5 ignores it.
+/// RocketMQ 4.9 refuses a log directory that contains any directory, so there it is created only if
+/// the file system offers no alternative.
+pub const PRIVATE_DIR: &str = ".spanlog";
+
+/// Prefix of the temporary names of unnamed files in [`PRIVATE_DIR`], on file systems without
+/// `O_TMPFILE`. A file with this prefix at startup was left by a killed process. The process that
+/// holds the store's lock may remove it.
+pub(crate) const UNNAMED_PREFIX: &str = "unnamed-";
+
+/// Turns a "not found" error into `None`. This includes paths that lead through a regular file.
+pub fn none_if_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
+    match outcome {
+        Ok(found) => Ok(Some(found)),
+        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+pub(super) fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+/// Creates missing directories from the top. Each name is made durable before the next directory is
+/// created.
+pub(super) fn make_dir(dir: &Path) -> io::Result<()> {
+    make_dir_with(dir, sync_dir)
+}
+
+/// Creates missing directories from the top, and calls `created_in` with the parent of each.
+pub(super) fn make_dir_with(dir: &Path, created_in: fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    if dir.is_dir() {
+        return Ok(());
+    }
+    let parent = parent_of(dir);
+    if parent != dir {
+        make_dir_with(parent, created_in)?;
+    }
+    match owner::create_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
+        outcome => outcome?,
+    }
+    created_in(parent)
+}
+
+/// Directory fsync. `EINVAL` is ignored: some file systems return it because they do not need the
+/// call.
+pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
+    match open_dir(dir)?.sync_all() {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        outcome => outcome,
+    }
+}
+
+/// Writes a temporary file in the same directory, makes it durable and renames it to `path`.
+pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
+    let temporary = path.with_file_name(format!(".{}.new", name.to_string_lossy()));
+    let outcome = write_durably(&temporary, bytes).and_then(|()| fs::rename(&temporary, path));
+    if outcome.is_err() {
+        // Ignore errors here: the first error is the one to report.
+        let _ = fs::remove_file(&temporary);
+    }
+    outcome?;
+    sync_dir(parent_of(path))
+}
+
+fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    calls::check_length(bytes.len() as u64)?;
+    let mut file = create_new(path)?;
+    owner::give_away(&file, path);
+    file.write_all(bytes)?;
+    file.sync_all()
+}
+
+/// Renames a file unless the target exists. Falls back to a hard link where the file system does
+/// not support this.
+pub(super) fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
+    match calls::rename_no_replace(from, to) {
+        Err(error) if calls::is_unsupported(&error) => {
+            fs::hard_link(from, to)?;
+            fs::remove_file(from)
+        }
+        outcome => outcome,
+    }
+}
+
+pub(super) fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        // The error for a directory differs between systems.
+        Err(_) if fs::symlink_metadata(path).is_ok_and(|found| found.is_dir()) => {
+            fs::remove_dir(path)
+        }
+        outcome => outcome,
+    }
+}

@@ -1,0 +1,162 @@
+//! The end of the log, and how bytes are written there.
+
+use std::sync::Arc;
+
+use crate::base::offsets::Position;
+use crate::disk::{File, HEAD_BYTES, MapWriter, WriteGauge};
+use crate::error::Result;
+use crate::record::{PADDING_BYTES, padding};
+use crate::segment::Segment;
+
+/// How bytes reach the segment files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WritePath {
+    /// Records are copied into the mapped segment, where readers see them at once. They are written
+    /// by system calls instead if appends are slow, or if the file system cannot reserve blocks.
+    Mapped,
+    /// Records are collected in memory, and each flush writes them with one system call. Readers
+    /// see them once they are durable. This writes the fewest bytes to the device.
+    Staged,
+}
+
+/// The end of the log, protected by the append lock.
+#[derive(Debug)]
+pub(super) struct Tail {
+    pub(super) end: Position,
+    /// The segment that records are appended to.
+    pub(super) open: Option<(Arc<Segment>, Writer)>,
+    /// Appends past this position must grow the open segment first, or roll to the next one.
+    pub(super) limit: Position,
+    /// The position up to which the open segment last failed to grow.
+    pub(super) refused: Option<Position>,
+    /// Appended bytes that wait to be written to their segments, oldest first. Each buffer has the
+    /// position of its first byte, and does not extend past a segment.
+    pub(super) staged: Vec<(Position, Vec<u8>)>,
+    /// Empty buffers, kept so that appending does not allocate.
+    pub(super) spare: Vec<Vec<u8>>,
+    /// The file size limit of the process was checked for the open segment since the last flush
+    /// began.
+    pub(super) is_size_checked: bool,
+    /// Length in bytes of a failed write that may have left data after the end; 0 if there is none.
+    torn_len: usize,
+}
+
+/// Writes to the open segment.
+#[derive(Debug)]
+pub(super) enum Writer {
+    Map(MapWriter),
+    File(Arc<dyn File>),
+    Stage,
+}
+
+impl Tail {
+    /// Creates the tail of a log that ends at `end`. No segment is open yet.
+    pub(super) fn at(end: Position) -> Self {
+        Self {
+            end,
+            open: None,
+            limit: end,
+            refused: None,
+            staged: Vec::new(),
+            spare: Vec::new(),
+            is_size_checked: false,
+            torn_len: 0,
+        }
+    }
+
+    /// Writes `bytes` at the end of the log, without moving the end.
+    pub(super) fn put(&mut self, bytes: &[u8], gauge: &WriteGauge) -> Result<()> {
+        self.erase_torn_write()?;
+        let is_fast = gauge.count_write(bytes.len() as u64);
+        if let Err(error) = self.write(bytes, is_fast) {
+            self.torn_len = bytes.len();
+            self.try_erase_torn_write();
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    /// Calls [`Tail::erase_torn_write`] and logs a failure. The next write tries again.
+    pub(super) fn try_erase_torn_write(&mut self) {
+        if let Err(error) = self.erase_torn_write() {
+            log::debug!("cannot erase a torn write yet: {error}");
+        }
+    }
+
+    /// Zeroes what a failed write left after the end. Otherwise a whole record of a failed batch
+    /// could follow a later, shorter record, and recovery would accept it. A copy-on-write file
+    /// system may need free blocks for this, so it can fail and is repeated before the next write.
+    fn erase_torn_write(&mut self) -> Result<()> {
+        if self.torn_len > 0
+            && let Some((segment, _)) = &self.open
+        {
+            erase(segment.file()?.as_ref(), self.end - segment.base(), self.torn_len)?;
+            self.torn_len = 0;
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, bytes: &[u8], is_fast: bool) -> Result<()> {
+        let (segment, writer) = self.open.as_mut().expect("the tail is open");
+        let base = segment.base();
+        debug_assert!(
+            self.end + bytes.len() as u64 <= segment.end(),
+            "no write spans two segments"
+        );
+        match writer {
+            Writer::Map(map) if is_fast => map.put(self.end - base, bytes),
+            Writer::Map(map) => map.put_sparingly(segment.file(), self.end - base, bytes)?,
+            Writer::File(file) => file.write_head_last(self.end - base, bytes, HEAD_BYTES)?,
+            Writer::Stage => self.stage(base, bytes),
+        }
+        Ok(())
+    }
+
+    /// Keeps bytes of the segment at `base` in memory until the next flush.
+    fn stage(&mut self, base: Position, bytes: &[u8]) {
+        debug_assert!(
+            self.staged.last().is_none_or(|(at, last)| *at + last.len() as u64 <= self.end),
+            "staged bytes are before the end of the log"
+        );
+        match self.staged.last_mut() {
+            Some((at, last)) if base <= *at && *at + last.len() as u64 == self.end => {
+                last.extend_from_slice(bytes);
+            }
+            _ => {
+                let mut buffer = self.spare.pop().unwrap_or_default();
+                buffer.extend_from_slice(bytes);
+                self.staged.push((self.end, buffer));
+            }
+        }
+    }
+
+    /// Returns true if the open segment has room for `size` bytes and a padding record.
+    #[inline]
+    pub(super) fn has_room(&self, size: u64) -> bool {
+        self.open.is_some() && size + PADDING_BYTES <= self.limit.since(self.end)
+    }
+
+    /// Fills the rest of the open segment with a padding record and moves the end to the next base.
+    pub(super) fn pad(&mut self, gauge: &WriteGauge) -> Result<()> {
+        let Some((segment, _)) = &self.open else { return Ok(()) };
+        let next = segment.end();
+        assert!(self.end <= next, "the log ends in the open segment");
+        if self.end < next {
+            let left = u32::try_from(next - self.end).expect("a segment is shorter than 2 GiB");
+            self.put(&padding(left), gauge)?;
+        }
+        self.end = next;
+        Ok(())
+    }
+}
+
+/// Zeroes the written part of a range. That part has its blocks, so this succeeds on a full disk,
+/// except with a copy-on-write file system. It may be repeated after an error.
+pub fn erase(file: &dyn File, at: u64, len: usize) -> Result<()> {
+    let mut bytes = vec![0; len];
+    file.read_at(at, &mut bytes)?;
+    let written = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+    bytes.truncate(written);
+    bytes.fill(0);
+    if written == 0 { Ok(()) } else { file.write_at(at, &bytes) }
+}

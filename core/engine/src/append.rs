@@ -207,8 +207,8 @@ impl Engine {
     }
 
     /// Passes the records to the index step, which then need not read them from the log. Requires:
-    /// the records are not published yet, and are not in RocketMQ's delay topic, whose tag codes are
-    /// times and not hashes of the tags.
+    /// the records are not published yet, and are not in RocketMQ's delay topic, whose tag codes
+    /// are times and not hashes of the tags.
     #[inline]
     fn pass_to_index(&self, records: &[Drafted], hashes: &[u32], first: Stamp, queue: Option<u32>) {
         let infos = records.iter().enumerate().map(|(number, record)| RecordInfo {

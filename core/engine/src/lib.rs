@@ -69,7 +69,7 @@
 //!
 //! | Modules | Contents |
 //! |---|---|
-//! | [`base`], [`error`], [`choices`], [`quantity`] | positions, watermarks, locks; errors; values |
+//! | [`base`], [`error`], [`mod@choices`], [`quantity`] | positions, watermarks, locks; values |
 //! | [`disk`], [`record`], [`options`] | the operating system; the encoding of a message; settings |
 //! | [`segment`], [`layout`], [`retention`] | one file of the log; file names; disk policy |
 //! | [`directory`] | which directory has which segment |

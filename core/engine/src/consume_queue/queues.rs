@@ -369,7 +369,7 @@ impl Queues {
         Ok(())
     }
 
-    /// Returns the offsets of each queue by topic and number, for [`Queues::resume`].
+    /// Returns the offsets of each queue by topic and number, for the offset table.
     #[must_use]
     pub fn bounds(&self) -> BTreeMap<(String, u32), Bounds> {
         // A queue whose first append failed never had a message.

@@ -40,7 +40,7 @@ impl Queues {
         self.iter().try_for_each(|queue| self.claim(queue.topic()))
     }
 
-    /// Like [`Queues::find_or_create`], but calls [`Queues::claim`] for a new queue.
+    /// Returns the queue. If it does not exist, calls [`Queues::claim`] and creates it.
     #[inline]
     pub fn find_or_claim(&self, topic: &str, id: u32) -> Result<&Arc<ConsumeQueue>> {
         if let Some(queue) = self.find(topic, id) {

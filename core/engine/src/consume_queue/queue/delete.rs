@@ -22,7 +22,7 @@ impl ConsumeQueue {
 }
 
 impl Queues {
-    /// Returns [`ConsumeQueue::deleted_below`] by topic and number, where it is not 0.
+    /// Returns the offsets below which messages were deleted, by topic and number. None is 0.
     #[must_use]
     pub fn deletions(&self) -> BTreeMap<(String, u32), u64> {
         let deleted = self.iter().filter(|queue| queue.deleted_below() > 0);

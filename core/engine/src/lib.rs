@@ -28,7 +28,8 @@
 //! assert_eq!(engine.log.flushed(), receipt.end);
 //!
 //! let batch = read_queue(&engine, ("orders", 0), receipt.queue_offset, ReadLimits::default())?;
-//! assert_eq!(batch.get(0).unwrap().decode()?.body(), b"tea");
+//! let message = batch.get(0).unwrap().decode()?;
+//! assert_eq!(*message.body()?, *b"tea");
 //!
 //! engine.close();
 //! engine.shut_down(recovery.was_clean, || Ok(()))?;
@@ -70,7 +71,7 @@
 //! | Modules | Contents |
 //! |---|---|
 //! | [`base`], [`error`], [`mod@choices`], [`quantity`] | positions, watermarks, locks; values |
-//! | [`disk`], [`record`], [`options`] | the operating system; the encoding of a message; settings |
+//! | [`disk`], [`record`], [`options`] | the operating system; message encoding; settings |
 //! | [`segment`], [`layout`], [`retention`] | one file of the log; file names; disk policy |
 //! | [`directory`] | which directory has which segment |
 //! | [`log`](mod@crate::log) | the commit log: append, flush, read, scan, failover |

@@ -54,11 +54,7 @@ impl Indexing {
     /// Takes more records from the ring if all previous ones are used up.
     fn refill(&mut self, ring: &RecordRing) {
         if self.consumed == self.received.len() {
-            debug_assert_eq!(
-                self.consumed_hashes,
-                self.received_hashes.len(),
-                "no hash is left over"
-            );
+            debug_assert_eq!(self.consumed_hashes, self.received_hashes.len(), "no hash is left");
             self.received.clear();
             self.received_hashes.clear();
             self.consumed = 0;

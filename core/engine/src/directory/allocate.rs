@@ -85,7 +85,7 @@ impl Directories {
         }
     }
 
-    /// Like [`Directories::next_segment`], but relies on the last probe.
+    /// Returns a new, empty segment at `base`, in a directory that is chosen by the last probe.
     pub fn create_segment(&self, base: Position) -> Result<Arc<Segment>> {
         let mut segment = match self.take_preallocated(base) {
             Some(segment) => segment,

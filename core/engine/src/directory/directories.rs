@@ -256,11 +256,10 @@ impl Directories {
     /// whose name is not durable is flushed again, and moved if that fails.
     pub(crate) fn sync(&self) {
         for dir in self.writable_paths() {
-            if let Err(error) = self.disk.sync_dir(&dir) {
-                log::warn!(
-                    "directory fsync failed; recent files may be lost after a power failure: {error}"
-                );
-            }
+            let Err(error) = self.disk.sync_dir(&dir) else { continue };
+            log::warn!(
+                "directory fsync failed; recent files may be lost after a power failure: {error}"
+            );
         }
     }
 

@@ -31,7 +31,7 @@ pub fn registry_path(root: &Path) -> PathBuf {
 /// absolute.
 ///
 /// # Errors
-/// `Version` or `Corrupt` as [`Registry::decode`].
+/// `Version` if a newer version of spanlog wrote the file, `Corrupt` if it is invalid.
 pub fn read_registry(disk: &dyn Disk, root: &Path) -> Result<Option<Registry>> {
     let path = registry_path(root);
     let Some(bytes) = disk.read(&path)? else { return Ok(None) };
@@ -153,8 +153,8 @@ pub(super) fn is_root(disk: &dyn Disk, dir: &Path) -> bool {
 ///   store: this store is a copy. If the other root no longer exists, this store was moved and may
 ///   use the directory.
 /// * `dir` is outside the root and has no label of a store, and the caller did not pass it as an
-///   option (`is_requested`). The registry of a store from another machine can contain the path of any
-///   directory on this one.
+///   option (`is_requested`). The registry of a store from another machine can contain the path of
+///   any directory on this one.
 ///
 /// # Errors
 /// `Foreign`, in the first case with the other root.

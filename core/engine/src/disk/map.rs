@@ -273,8 +273,9 @@ impl Map {
     /// files, on macOS and before Linux 5.14.
     ///
     /// # Errors
-    /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the disk cannot read the bytes, or is full where
-    /// a sparse file needs a block. An access would raise SIGBUS instead and kill the process.
+    /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the disk cannot read the bytes, or is full
+    /// where a sparse file needs a block. An access would raise SIGBUS instead and kill the
+    /// process.
     #[doc(hidden)]
     pub fn populate(&self, range: Range<u64>, access: Access) -> Result<()> {
         let Some(path) = &self.path else { return Ok(()) };

@@ -149,9 +149,9 @@ impl Debug for Lock {
 /// contains either all of the old bytes or all of the new ones.
 ///
 /// **Errors.** Any operation may fail, because the disk is full
-/// ([`ErrorKind::Full`](crate::error::ErrorKind::Full)) or for another reason. A failed operation has not
-/// changed anything that was durable. **A failed [`File::sync`] is final for that file:** the
-/// operating system may have marked the lost pages as clean in the page cache, so that a second
+/// ([`ErrorKind::Full`](crate::error::ErrorKind::Full)) or for another reason. A failed operation
+/// has not changed anything that was durable. **A failed [`File::sync`] is final for that file:**
+/// the operating system may have marked the lost pages as clean in the page cache, so that a second
 /// fsync could succeed although the data is lost. The engine never retries it.
 ///
 /// **Corruption.** Durable bits may flip, and sectors may become unreadable. Recovery and
@@ -186,8 +186,9 @@ pub trait Disk: Send + Sync + Debug {
     /// Durably sets the label of a directory, a text that RocketMQ does not see. `None` removes it.
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()>;
 
-    /// Locks a store without blocking. Fails with [`ErrorKind::Locked`](crate::error::ErrorKind::Locked)
-    /// if the lock is held, and names the holder if the operating system reports it.
+    /// Locks a store without blocking. Fails with
+    /// [`ErrorKind::Locked`](crate::error::ErrorKind::Locked) if the lock is held, and names the
+    /// holder if the operating system reports it.
     ///
     /// For a file, this locks its first byte exclusively, as RocketMQ's store does, and creates the
     /// file if necessary. A directory is locked as a whole. RocketMQ has no lock for its log
@@ -211,8 +212,8 @@ pub trait Disk: Send + Sync + Debug {
     fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>>;
 
     /// Reads a whole small file. Returns `None` if it does not exist. Fails with
-    /// [`ErrorKind::Corrupt`](crate::error::ErrorKind::Corrupt) if the file is too large to be read into
-    /// memory.
+    /// [`ErrorKind::Corrupt`](crate::error::ErrorKind::Corrupt) if the file is too large to be read
+    /// into memory.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>>;
 
     /// Replaces the contents of a small file atomically and durably. Creates the file if necessary.
@@ -245,9 +246,9 @@ pub trait File: Send + Sync + Debug {
     }
 
     /// Allocates all missing blocks, so that later stores to a map cannot run out of space. Fails
-    /// with [`ErrorKind::Full`](crate::error::ErrorKind::Full) if the disk has too little space. If the
-    /// file system cannot allocate blocks in advance, the call succeeds and [`File::is_reserved`]
-    /// still returns false.
+    /// with [`ErrorKind::Full`](crate::error::ErrorKind::Full) if the disk has too little space. If
+    /// the file system cannot allocate blocks in advance, the call succeeds and
+    /// [`File::is_reserved`] still returns false.
     fn reserve(&self) -> Result<()> {
         if self.len_bytes() > 0 {
             self.reserve_range(0..self.len_bytes())?;

@@ -29,9 +29,8 @@ impl Log {
     /// is called without the append lock, and only before the log takes more disk space.
     ///
     /// # Errors
-    /// `TooLarge` if the records do not fit in a segment, `NotLeader`, `Poisoned`, `Closed`, or an
-    /// error of [`Directories::next_segment`](crate::directory::Directories::next_segment). Nothing
-    /// was appended then.
+    /// `TooLarge` if the records do not fit in a segment, `NotLeader`, `Poisoned`, `Closed`, and
+    /// `Full` or `Io` if no directory can take a new segment. Nothing was appended then.
     pub fn append(
         &self,
         records: &mut [u8],

@@ -170,8 +170,8 @@ impl Log {
         self.throttle.as_ref().is_some_and(Throttle::is_active)
     }
 
-    /// Returns what readers may see: everything appended or, with [`WritePath::Staged`], everything
-    /// flushed.
+    /// Returns what readers may see: everything appended or, if records are staged in memory,
+    /// everything flushed.
     #[must_use]
     pub fn visible(&self) -> Published {
         match self.path {

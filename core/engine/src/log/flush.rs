@@ -15,12 +15,7 @@ use crate::segment::{Segment, SegmentList};
 
 impl Log {
     /// Makes everything durable that was appended before the call. A segment whose flush fails is
-    /// moved to another directory.
-    ///
-    /// # Errors
-    /// The error of the flush if no other directory can take the segment. The log is poisoned then,
-    /// because a failed flush must not be repeated on the same file. A lack of process resources,
-    /// such as file descriptors, does not poison the log: the call may be repeated.
+    /// moved to another directory. For errors, see [`Log::flush_to`].
     pub(super) fn flush(&self) -> Result<()> {
         let _flushing = self.flushing.lock();
         // Checked with the lock held: a flush that failed in the meantime may have lost bytes.
@@ -135,7 +130,9 @@ impl Log {
     /// flush for all of them.
     ///
     /// # Errors
-    /// See [`Log::flush`].
+    /// The error of the flush if no other directory can take the segment. The log is poisoned then,
+    /// because a failed flush must not be repeated on the same file. A lack of process resources,
+    /// such as file descriptors, does not poison the log: the call may be repeated.
     pub fn flush_to(&self, position: Position) -> Result<()> {
         let flushed = self.flushed.wait_or_run(position, || self.flush());
         flushed.inspect_err(|_| self.save_poison())

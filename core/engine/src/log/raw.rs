@@ -30,7 +30,7 @@ impl Log {
     /// Returns the visible bytes of `range`, but none past the end of a segment.
     ///
     /// # Errors
-    /// See [`LogReader::span`](crate::log::LogReader::span).
+    /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log.
     pub fn read_raw(&self, range: Range<Position>) -> Result<Vec<u8>> {
         let reader = self.reader();
         let position = range.start;

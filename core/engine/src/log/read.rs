@@ -144,7 +144,7 @@ impl LogReader {
     /// not verified.
     ///
     /// # Errors
-    /// See [`LogReader::span`].
+    /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log.
     pub fn record(&mut self, position: Position) -> Result<Option<Span>> {
         let left = self.readable(position)?;
         let head = self.span_at(position, MIN_RECORD_BYTES.min(left) as u32)?;

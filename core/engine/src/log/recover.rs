@@ -107,10 +107,11 @@ impl Scan {
         }
     }
 
-    /// Like [`Scan::run`], but pauses after about `bytes` bytes. Returns `None` if it paused.
+    /// Calls `visit` for each record, and pauses after about `bytes` bytes. Returns why the scan
+    /// stopped, or `None` if it paused.
     ///
     /// # Errors
-    /// See [`Scan::run`].
+    /// An error of `visit`, or `Io` if the log cannot be read.
     pub fn step(
         &mut self,
         bytes: u64,

@@ -211,8 +211,8 @@ impl<'a> MessageView<'a> {
     /// other body is borrowed from the record without copying.
     ///
     /// # Errors
-    /// [`Corrupt`](crate::error::ErrorKind::Corrupt), with the record's position, if the body cannot be
-    /// decompressed or its decompressed length exceeds [`MAX_DECOMPRESSED_BYTES`].
+    /// [`Corrupt`](crate::error::ErrorKind::Corrupt), with the record's position, if the body
+    /// cannot be decompressed or its decompressed length exceeds [`MAX_DECOMPRESSED_BYTES`].
     /// [`MessageView::stored_body`] still returns the compressed bytes.
     pub fn body(&self) -> Result<Cow<'a, [u8]>> {
         if !self.is_compressed() {

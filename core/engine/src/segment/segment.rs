@@ -365,7 +365,8 @@ impl Segment {
         self.sync_name()
     }
 
-    /// Like [`Segment::sync_range`], but does not make the file's name durable.
+    /// Makes a range of positions durable that were written through the mapping, but not the name
+    /// of the file. Without a mapping, syncs the whole file.
     ///
     /// # Errors
     /// `Io`. After a failure, each later call fails without another fsync.

@@ -17,8 +17,8 @@ impl MemDisk {
     /// Overwrites the bytes at `at`.
     ///
     /// # Errors
-    /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the file does not exist or the range is not
-    /// within it.
+    /// [`ErrorKind::Io`](crate::error::ErrorKind::Io) if the file does not exist or the range is
+    /// not within it.
     pub fn corrupt(&self, path: &Path, at: u64, bytes: &[u8]) -> Result<()> {
         self.damage(path, at, bytes.len(), |target| target.copy_from_slice(bytes))
     }

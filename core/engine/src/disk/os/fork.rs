@@ -1,8 +1,8 @@
 //! Detects forks, and keeps a forked child from inheriting descriptors and locks.
 //!
-//! A lock or a connection stays open while any process has a copy of its descriptor. If a child kept
-//! those of its parent, other processes would not notice that the parent was killed, and could not
-//! open its store. Linux has no `O_CLOFORK`, so a fork handler replaces them in the child.
+//! A lock or a connection stays open while any process has a copy of its descriptor. If a child
+//! kept those of its parent, other processes would not notice that the parent was killed, and could
+//! not open its store. Linux has no `O_CLOFORK`, so a fork handler replaces them in the child.
 #![allow(unsafe_code)]
 
 use std::cell::Cell;

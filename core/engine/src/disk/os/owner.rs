@@ -41,8 +41,8 @@ pub fn give_away(file: &SystemFile, path: &Path) {
     });
 }
 
-/// Like [`give_away`] for a special file that has just been created at `path`, and that cannot be
-/// opened.
+/// If this process is root, gives the special file that it has just created at `path`, and that
+/// cannot be opened, the owner and the group of its directory. A failure is only logged.
 pub fn give_away_by_name(path: &Path, file_type: FileType) {
     give_away_with(path, |dir, name, owner| {
         // The owner could have replaced it by a link in the meantime.

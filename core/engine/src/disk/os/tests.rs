@@ -586,6 +586,7 @@ fn sync_updates_the_modification_time() {
 }
 
 #[test]
+#[allow(clippy::print_stdout)]
 fn root_gives_away_a_socket_but_no_file_in_its_place() {
     let dir = temporary();
     if !calls::is_root() || std::os::unix::fs::chown(dir.path(), Some(1234), Some(5678)).is_err() {

@@ -59,7 +59,8 @@ pub fn decode_catalogue(from: &[u8]) -> Option<Catalogue> {
 
 fn summary(row: &[u8]) -> Option<Summary> {
     let number = bytes::array(row, 0).map(u64::from_be_bytes)?;
-    let count = word(row, 8)?;
+    // Entry 0 is never used, so even an empty file has a count of 1.
+    let count = word(row, 8).filter(|&count| count >= 1)?;
     Some(Summary { number, count, begin: position(row, 12)?, end: position(row, 20)? })
 }
 
@@ -95,6 +96,14 @@ mod tests {
         assert_eq!(decode_catalogue(&encode_catalogue(&catalogue())), Some(catalogue()));
         let none = Catalogue { files: Vec::new(), ..catalogue() };
         assert_eq!(decode_catalogue(&encode_catalogue(&none)), Some(none));
+    }
+
+    /// A lookup subtracts 1 from the count.
+    #[test]
+    fn decode_rejects_a_file_with_a_count_of_zero() {
+        let mut crafted = catalogue();
+        crafted.files[0].count = 0;
+        assert_eq!(decode_catalogue(&encode_catalogue(&crafted)), None);
     }
 
     #[test]

@@ -69,10 +69,11 @@ mod describe;
 pub mod disk;
 mod encoding;
 mod filter;
+mod finding;
 mod handle;
+mod host;
 #[doc(hidden)]
 pub mod journal;
-mod open_metrics;
 mod operations;
 mod options;
 mod queue;
@@ -80,7 +81,6 @@ pub mod record;
 mod replication;
 pub mod retention;
 mod sharing;
-mod state;
 mod store;
 mod verify;
 
@@ -110,9 +110,11 @@ pub use cursor::{
 pub use delay::ParkedMessage;
 pub use describe::{DescribeOptions, Element, Elements, describe_file};
 pub use disk::{Clock, Disk, MemDisk, OsDisk, Slice};
+pub use finding::{Finding, FindingKind, VerificationReport};
 #[doc(hidden)]
 pub use handle::PerProcess;
 pub use handle::{Cursor, Queue, QueueReader, Store, Watch};
+pub use host::*;
 pub use options::{AddressSet, Options};
 pub use queue::{
     MAX_READER_NAME_BYTES, MAX_READERS, OnFull, QueueBatch, QueueDurability, QueueOptions,
@@ -124,8 +126,5 @@ pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
 pub use sharing::interruptible;
 #[doc(hidden)]
 pub use sharing::wait_in_slices;
-pub use store::*;
-pub use verify::{
-    Finding, FindingKind, Progress, RepairAction, RepairPlan, StoreCopy, Verification,
-    VerificationReport,
-};
+pub use store::Task;
+pub use verify::{Progress, RepairAction, RepairPlan, StoreCopy, Verification};

@@ -22,8 +22,8 @@ use spanlog_engine::retention::{CleanPlan, Usage};
 use crate::cursor::{CursorOffsets, CursorReport, Seek};
 use crate::delay::ParkedMessage;
 use crate::handle::Store;
+use crate::host::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
 use crate::replication::Replication;
-use crate::store::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
 
 table::operations! {
     // Durability

@@ -9,10 +9,9 @@ use spanlog_engine::background::Next;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::Result;
-#[cfg(doc)]
-use spanlog_engine::error::{Error, ErrorKind};
 use spanlog_engine::layout::with_remedy;
 
+use crate::finding::VerificationReport;
 use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::per_process::PerProcess;
 use crate::handle::reader::QueueReader;
@@ -24,7 +23,9 @@ use crate::sharing::{
     QueueRequest, RemoteQueue, ask_owner, is_interruptible, push_briefly, repeat_push,
     with_long_call,
 };
-use crate::verify::VerificationReport;
+
+#[cfg(doc)]
+use spanlog_engine::error::{Error, ErrorKind};
 
 /// Name of the reader that the methods of [`Queue`] use.
 const DEFAULT_READER: &str = "default";

@@ -9,9 +9,8 @@ use spanlog_engine::base::watermark::Published;
 use spanlog_engine::disk::{Map, Slice};
 use spanlog_engine::error::Result;
 
-use crate::queue::frame::FrameHead;
-use crate::queue::frame_reader::FrameReader;
-use crate::queue::meta::RecordBoundary;
+use crate::queue::frame::{FrameHead, RecordBoundary};
+use crate::queue::read_buffer::ReadBuffer;
 
 /// Records that were popped together.
 ///
@@ -112,17 +111,19 @@ impl QueueBatch {
 
     /// Adds a record that another process has sent.
     pub(crate) fn add_copy(&mut self, record: QueueRecord) {
+        debug_assert!(self.maps.is_empty(), "a batch has either copies or mappings");
         self.records.push(record.with_payload(Default::default()));
         self.payload_bytes += record.payload.len() as u64;
         self.copies.push(record.payload);
     }
 
-    /// Adds the record that `frames` has just read.
+    /// Adds the record that was just read into `frames`.
     ///
     /// # Errors
     /// `Io` if the process has no memory for a copy of a payload that spans several segments.
     #[inline]
-    pub(super) fn add(&mut self, head: &FrameHead, frames: &FrameReader) -> Result<()> {
+    pub(super) fn add(&mut self, head: &FrameHead, frames: &ReadBuffer) -> Result<()> {
+        debug_assert!(self.copies.is_empty(), "a batch has either copies or mappings");
         let at = match frames.mapped_payload() {
             Some((map, at)) => {
                 if !self.maps.last().is_some_and(|last| Arc::ptr_eq(last, map)) {
@@ -131,7 +132,7 @@ impl QueueBatch {
                 at
             }
             None => {
-                self.maps.push(Map::from_bytes(frames.gathered())?);
+                self.maps.push(Map::from_bytes(&frames.gathered)?);
                 0
             }
         };

@@ -1,9 +1,9 @@
-//! The order in which the mappings of a record queue are evicted: a pure function of its cursors.
+//! The order in which the mappings of a record queue are evicted: a pure function of its positions.
 //!
 //! Mappings in use are never evicted. Their users hold a reference to the segment being written, to
 //! the segments that are preallocated after it, and to the segment at each reader's position.
 
-/// Positions of a queue's cursors, as segment numbers.
+/// Positions of a queue's readers and of its writer, as segment numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EvictionContext {
     /// Segment of the oldest record that is not committed by all readers. It may be read again.
@@ -23,7 +23,7 @@ pub enum Rank {
     Committed(u64),
     /// Written recently and not yet read: newest first, since it is the farthest from the readers.
     Written(u64),
-    /// Any other segment: the farthest from all cursors first.
+    /// Any other segment: the farthest from all positions first.
     Far(u64),
     /// Being written, being read or read next: evicted last.
     Near,
@@ -46,10 +46,10 @@ impl EvictionContext {
         }
     }
 
-    /// Returns the distance to the nearest cursor, in segments.
+    /// Returns the distance to the nearest position, in segments.
     fn distance(&self, number: u64) -> u64 {
-        let cursors = self.reading.iter().chain([&self.committed, &self.writing]);
-        cursors.map(|cursor| cursor.abs_diff(number)).min().unwrap_or(0)
+        let positions = self.reading.iter().chain([&self.committed, &self.writing]);
+        positions.map(|position| position.abs_diff(number)).min().unwrap_or(0)
     }
 
     /// Returns the number of mappings that remain after an eviction pass.

@@ -10,7 +10,8 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{GAUGE_PERIOD_MS, Throttle, is_out_of_resources};
 use spanlog_engine::error::Result;
 
-use crate::queue::meta::{Meta, RecordBoundary};
+use crate::queue::frame::RecordBoundary;
+use crate::queue::meta::Meta;
 use crate::queue::options::QueueDurability;
 use crate::queue::record_queue::RecordQueue;
 
@@ -77,15 +78,19 @@ impl RecordQueue {
         let free = self.ring.base_of(self.free_below.load(Ordering::Acquire));
         // Records that all readers have durably committed are never read again and need no flush.
         let from = self.flushed.load().max(free);
-        let throttle = self.throttle.as_ref();
-        throttle.inspect(|throttle| throttle.begin_flush(boundary.position.since(from)));
+        if let Some(throttle) = &self.throttle {
+            throttle.begin_flush(boundary.position.since(from));
+        }
         let outcome = self.flush_locked(from, boundary);
-        throttle.inspect(|own| own.end_flush(self.appended.load().since(self.first_unflushed())));
-        outcome.inspect_err(|error| {
-            if !is_out_of_resources(error) {
-                self.fail(&format!("flush failed: {error}"));
-            }
-        })
+        if let Some(throttle) = &self.throttle {
+            throttle.end_flush(self.appended.load().since(self.first_unflushed()));
+        }
+        if let Err(error) = &outcome
+            && !is_out_of_resources(error)
+        {
+            self.fail(&format!("flush failed: {error}"));
+        }
+        outcome
     }
 
     fn flush_locked(&self, from: Position, boundary: RecordBoundary) -> Result<()> {
@@ -142,9 +147,10 @@ impl RecordQueue {
         self.write_meta(&mut meta, clean)?;
         let version = meta.version();
         drop(meta);
-        file.sync().inspect_err(|error| {
+        if let Err(error) = file.sync() {
             self.fail(&format!("cannot flush the meta page: {error}"));
-        })?;
+            return Err(error);
+        }
         self.meta.lock().set_synced(version);
         // The next owner of a shared queue needs an inode for its socket.
         if !file.overwrites_in_place() || self.options.shared {

@@ -16,6 +16,7 @@
 
 use spanlog_engine::base::bytes::{array, put};
 use spanlog_engine::base::crc::{crc, extend_checksum};
+use spanlog_engine::base::offsets::Position;
 
 /// Length of a frame's header, in bytes.
 pub const FRAME_HEAD_BYTES: u64 = 24;
@@ -102,6 +103,26 @@ impl FrameHead {
     }
 }
 
+/// A boundary between two records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RecordBoundary {
+    /// Position of the end of the previous record.
+    pub position: Position,
+    /// Number of records before the boundary.
+    pub number: u64,
+}
+
+impl RecordBoundary {
+    /// Returns the boundary at the end of a record.
+    #[inline]
+    pub fn after(head: &FrameHead) -> Self {
+        Self {
+            position: Position::new(head.position + head.frame_bytes()),
+            number: head.number + 1,
+        }
+    }
+}
+
 /// Returns the length of a frame with the given payload length, in bytes.
 #[must_use]
 #[inline]
@@ -114,6 +135,7 @@ pub fn frame_bytes(payload_bytes: u64) -> u64 {
 #[must_use]
 #[inline]
 pub fn frame_start(position: u64, segment_bytes: u64) -> u64 {
+    debug_assert!(segment_bytes.is_multiple_of(FRAME_ALIGN_BYTES), "frames stay aligned");
     let left = segment_bytes - position % segment_bytes;
     if left < FRAME_HEAD_BYTES { position + left } else { position }
 }

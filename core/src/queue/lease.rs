@@ -15,22 +15,11 @@ use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::Result;
 
 use crate::queue::batch::{QueueBatch, QueueRecord};
-use crate::queue::local_reader::{LocalReader, Reader};
-use crate::queue::meta::RecordBoundary;
-use crate::queue::readers::removed;
+use crate::queue::frame::RecordBoundary;
+use crate::queue::local_reader::LocalReader;
+use crate::queue::reader::{Leases, Reader, removed};
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::report::ReaderStat;
-
-/// The records of a reader that were popped and not committed, by number.
-#[derive(Debug, Default)]
-pub struct Leases {
-    /// Records in process. The payload identifies the client.
-    held: BTreeMap<u64, QueueRecord<u64>>,
-    /// Records whose client has ended or rewound. They are delivered first.
-    returned: BTreeMap<u64, QueueRecord<u64>>,
-    /// Number of clients that ever opened the reader.
-    clients: u64,
-}
 
 /// The owner's side of one client's reader.
 #[derive(Debug)]
@@ -159,7 +148,7 @@ impl LeasingReader {
     pub fn stat(&self) -> Result<ReaderStat> {
         let leases = self.leases();
         let mut stat = self.local.stat()?;
-        for record in leases.returned.values().filter(|one| one.position >= stat.committed) {
+        for record in leases.returned.values().filter(|record| record.position >= stat.committed) {
             stat.reading = stat.reading.min(record.position);
             stat.unread_records += 1;
             stat.unread_bytes += record.end - record.position;

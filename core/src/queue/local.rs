@@ -8,15 +8,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use spanlog_engine::background::{Next, Workers};
+use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::disk::{Clock, Disk, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
+use crate::finding::{Finding, FindingKind, VerificationReport};
 use crate::queue::batch::QueueRecord;
+use crate::queue::frame::RecordBoundary;
 use crate::queue::local_reader::LocalReader;
 use crate::queue::open::{self, QueueRecovery};
 use crate::queue::options::QueueOptions;
+use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
+use crate::queue::report::{QueueStat, ReaderStat};
 
 /// A record queue with its lock and its threads. Dropping it closes the queue.
 #[derive(Debug)]
@@ -82,6 +87,67 @@ impl LocalQueue {
         self.queue.directories.space.descriptor()
     }
 
+    pub fn stat(&self) -> QueueStat {
+        let queue = &self.queue;
+        let (meta, end) = queue.lock_with_end();
+        let start = meta.start;
+        QueueStat {
+            start: start.position,
+            end: end.position,
+            flushed: queue.flushed.load(),
+            pushed: end.number,
+            records: end.number.saturating_sub(start.number),
+            bytes: end.position.since(start.position),
+            dropped: meta.dropped,
+            segment_size: queue.options.segment_size,
+            capacity_segments: queue.capacity(),
+            segments: queue.ring.files() as u64,
+            mapped_segments: queue.budget.in_use() as u64,
+            readers: meta
+                .readers
+                .iter()
+                .map(|positions| ReaderStat::new(positions, start, end))
+                .collect(),
+        }
+    }
+
+    pub fn verify(&self) -> Result<VerificationReport> {
+        let queue = &self.queue;
+        queue.check_open()?;
+        let visible = queue.appended.published();
+        let start = queue.meta.lock().start.position;
+        let mut at = start;
+        let mut frames = ReadBuffer::default();
+        let mut report =
+            VerificationReport { range: start..visible.end(), ..VerificationReport::default() };
+        if queue.options.read_only && self.recovery.meta_lost {
+            let text = "the meta page is lost: all readers start at the oldest record again";
+            let finding = Finding::new(FindingKind::File, queue.meta_path(), text);
+            report.findings.push(finding.repairable_if(false));
+        }
+        while at < visible.end() {
+            let read = queue.read_frame(&mut frames, at, visible);
+            if let Ok(Some(head)) = read {
+                report.records += 1;
+                at = RecordBoundary::after(&head).position;
+                continue;
+            }
+            // The record may have been committed in the meantime, and its file reused.
+            let kept = queue.current_start()?.position;
+            if at < kept {
+                at = kept;
+                continue;
+            }
+            let next = read.and_then(|_| queue.find_record(&mut frames, at))?.position;
+            if at >= queue.current_start()?.position {
+                report.findings.push(queue.corrupt_range(at, next));
+            }
+            at = next;
+        }
+        report.is_sound = report.findings.is_empty();
+        Ok(report)
+    }
+
     pub fn run(&self) -> Result<Next> {
         let queue = &self.queue;
         let _workers = self.workers.lock();
@@ -105,11 +171,11 @@ impl LocalQueue {
             return Ok(());
         }
         let mut workers = self.workers.lock();
-        let own = Arc::clone(queue);
-        let prepare = Box::new(move |_| Ok(own.prepare()));
+        let preparer = Arc::clone(queue);
+        let prepare = Box::new(move |_| Ok(preparer.prepare()));
         workers.spawn("queue-prepare", &queue.prepare_notifier, prepare)?;
-        let own = Arc::clone(queue);
-        let flush = Box::new(move |now_ms| own.flush_if_due(now_ms));
+        let flusher = Arc::clone(queue);
+        let flush = Box::new(move |now_ms| flusher.flush_if_due(now_ms));
         workers.spawn("queue-flush", &queue.flush_notifier, flush)
     }
 
@@ -135,7 +201,10 @@ impl LocalQueue {
         queue.meta.lock().close();
         // If files that batches still use cannot be replaced by copies, the queue stays locked
         // until this process exits: another process would overwrite them.
-        queue.ring.close().inspect_err(|_| std::mem::forget(lock.take()))?;
+        if let Err(error) = queue.ring.close() {
+            std::mem::forget(lock.take());
+            return Err(error);
+        }
         drop(queue.directories.close());
         *lock = None;
         outcome
@@ -147,6 +216,18 @@ impl Drop for LocalQueue {
         if let Err(error) = self.close() {
             log::warn!("cannot close the queue cleanly: {error}");
         }
+    }
+}
+
+impl RecordQueue {
+    fn corrupt_range(&self, from: Position, to: Position) -> Finding {
+        let segment = self.ring.get(self.ring.number_of(from));
+        let path = segment.as_ref().map_or(&*self.root, |segment| segment.path());
+        let base = segment.as_ref().map_or(from, |segment| segment.base());
+        Finding::new(FindingKind::Record, path, "no valid record at this position")
+            .repairable_if(false)
+            .with_bytes(from - base..to - base)
+            .with_range(from.get()..to.get())
     }
 }
 

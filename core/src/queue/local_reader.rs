@@ -2,22 +2,20 @@
 
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::base::sync::{Mutex, MutexGuard};
+use spanlog_engine::base::sync::MutexGuard;
 use spanlog_engine::base::waiting::Waiter;
 use spanlog_engine::base::watermark::Published;
-use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::queue::batch::QueueBatch;
-use crate::queue::frame::FrameHead;
-use crate::queue::frame_reader::FrameReader;
-use crate::queue::lease::Leases;
-use crate::queue::meta::RecordBoundary;
+use crate::queue::frame::{FrameHead, RecordBoundary};
+use crate::queue::read_buffer::ReadBuffer;
+use crate::queue::reader::Reader;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::report::ReaderStat;
 
@@ -26,51 +24,6 @@ use crate::queue::report::ReaderStat;
 pub struct LocalReader {
     pub queue: Arc<RecordQueue>,
     pub reader: Arc<Waiter<Reader>>,
-}
-
-/// What all handles of a reader share. Its positions are in the meta page. As the condition of a
-/// [`Waiter`], it is met when there are records after `seen`.
-#[derive(Debug)]
-pub struct Reader {
-    pub name: Box<str>,
-    /// Locked during each call that reads or moves the reader.
-    pub frames: Mutex<FrameReader>,
-    /// Locked before `frames`. Only used if the queue is shared.
-    pub leases: Mutex<Leases>,
-    seen: AtomicU64,
-    /// Readable while the condition is met. Created with the first handle.
-    pub event: OnceLock<EventFd>,
-    /// A caller has the descriptor. Until then, it is not updated.
-    pub is_polled: AtomicBool,
-}
-
-impl Reader {
-    pub fn new(name: &str) -> Self {
-        let (frames, seen, event, is_polled, leases) = Default::default();
-        Self { name: name.into(), frames, seen, event, is_polled, leases }
-    }
-
-    /// Returns true if the condition is met, and signals the event in that case.
-    pub fn check(&self, appended: Position) -> bool {
-        let is_met = appended.get() > self.seen.load(Ordering::Relaxed);
-        if is_met {
-            self.raise();
-        }
-        is_met
-    }
-
-    fn polled_event(&self) -> Option<&EventFd> {
-        self.event.get().filter(|_| self.is_polled.load(Ordering::SeqCst))
-    }
-
-    pub fn raise(&self) {
-        self.polled_event().inspect(|event| event.raise());
-    }
-
-    pub fn reset(&self, seen: Position) {
-        self.seen.store(seen.get(), Ordering::Relaxed);
-        self.polled_event().inspect(|event| event.clear());
-    }
 }
 
 impl LocalReader {
@@ -109,10 +62,10 @@ impl LocalReader {
     }
 
     /// Reads the boundary at `end`, which must be the end of a popped record.
-    fn read_boundary(&self, frames: &mut FrameReader, end: Position) -> Result<RecordBoundary> {
+    fn read_boundary(&self, frames: &mut ReadBuffer, end: Position) -> Result<RecordBoundary> {
         let next = self.next_kept()?;
         let head = if end < next.position {
-            frames.read(&self.queue, end, self.queue.appended.published())?
+            self.queue.read_frame(frames, end, self.queue.appended.published())?
         } else {
             None
         };
@@ -146,7 +99,7 @@ impl LocalReader {
         let from = before.position;
         if from < self.next_kept()?.position
             || from >= visible.end()
-            || frames.read(queue, from, visible)?.is_some()
+            || queue.read_frame(&mut frames, from, visible)?.is_some()
         {
             return Ok(None);
         }
@@ -198,7 +151,7 @@ impl LocalReader {
     ///
     /// # Errors
     /// `Closed` if the queue was closed.
-    fn open(&self) -> Result<MutexGuard<'_, FrameReader>> {
+    fn open(&self) -> Result<MutexGuard<'_, ReadBuffer>> {
         let frames = self.reader.condition().frames.lock();
         // Checked under the lock: `close` waits for it, and the reader must not move afterwards.
         self.queue.check_open()?;
@@ -257,7 +210,7 @@ impl LocalReader {
 
     /// Moves past dropped records and returns the next record. Fails with `Gone` if any were
     /// dropped that the reader would have read next; each range is reported once.
-    fn skip_dropped(&self, frames: &mut FrameReader) -> Result<RecordBoundary> {
+    fn skip_dropped(&self, frames: &mut ReadBuffer) -> Result<RecordBoundary> {
         let mut meta = self.queue.meta.lock();
         let start = meta.start;
         let progress = meta.progress(&self.reader)?;
@@ -284,11 +237,11 @@ impl LocalReader {
     #[inline]
     fn read_record(
         &self,
-        frames: &mut FrameReader,
+        frames: &mut ReadBuffer,
         at: RecordBoundary,
         visible: Published,
     ) -> Result<FrameHead> {
-        match frames.read(&self.queue, at.position, visible)? {
+        match self.queue.read_frame(frames, at.position, visible)? {
             Some(head) if head.number == at.number => Ok(head),
             _ => Err(self.queue.corrupt(at.position)),
         }

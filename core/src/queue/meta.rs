@@ -15,59 +15,10 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::waiting::{Waiter, Waiters};
 use spanlog_engine::disk::slots::Slots;
 use spanlog_engine::disk::{Disk, File};
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::queue::frame::FrameHead;
-use crate::queue::local_reader::Reader;
-use crate::queue::record_queue::closed;
-
-/// A boundary between two records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RecordBoundary {
-    /// Position of the end of the previous record.
-    pub position: Position,
-    /// Number of records before the boundary.
-    pub number: u64,
-}
-
-impl RecordBoundary {
-    /// Returns the boundary at the end of a record.
-    #[inline]
-    pub fn after(head: &FrameHead) -> Self {
-        Self {
-            position: Position::new(head.position + head.frame_bytes()),
-            number: head.number + 1,
-        }
-    }
-}
-
-/// The positions of a reader. Only `committed` is restored from the meta page.
-#[derive(Debug)]
-pub struct ReaderPositions {
-    pub reader: Arc<Waiter<Reader>>,
-    /// Boundary before which all records are committed.
-    pub committed: RecordBoundary,
-    /// The next record to be read.
-    pub next: RecordBoundary,
-    /// Dropped records before this boundary were reported to the reader.
-    pub reported: RecordBoundary,
-    /// Boundaries from which corrupt records were skipped. Without a valid record there, their
-    /// record numbers are not known from the segments.
-    pub skipped: Vec<RecordBoundary>,
-}
-
-impl ReaderPositions {
-    /// Returns the positions of a reader that continues after its last commit.
-    pub fn new(reader: Arc<Waiter<Reader>>, committed: RecordBoundary) -> Self {
-        let (reported, skipped) = Default::default();
-        Self { reader, committed, next: committed, reported, skipped }
-    }
-
-    /// Returns the name of the reader.
-    pub fn name(&self) -> &str {
-        &self.reader.condition().name
-    }
-}
+use crate::queue::frame::RecordBoundary;
+use crate::queue::reader::{Reader, ReaderPositions, removed};
 
 /// The content of the meta page, and its file.
 #[derive(Debug, Default)]
@@ -182,6 +133,24 @@ impl Meta {
         Self::decode(content?, readable)
     }
 
+    /// Returns the positions of a reader.
+    ///
+    /// # Errors
+    /// `Closed` if the reader was removed.
+    pub fn progress(&mut self, reader: &Arc<Waiter<Reader>>) -> Result<&mut ReaderPositions> {
+        let found =
+            self.readers.iter_mut().find(|positions| Arc::ptr_eq(&positions.reader, reader));
+        found.ok_or_else(removed)
+    }
+
+    /// Returns the reader `name`, if it exists.
+    pub fn reader(&self, name: &str) -> Option<Arc<Waiter<Reader>>> {
+        self.readers
+            .iter()
+            .find(|positions| positions.name() == name)
+            .map(|positions| Arc::clone(&positions.reader))
+    }
+
     /// Writes the page without flushing it: it survives the crash of the process, but not a power
     /// loss. Does nothing if it has not changed.
     ///
@@ -194,7 +163,10 @@ impl Meta {
         if self.buffer == self.written {
             return Ok(());
         }
-        slots.put(&self.buffer).inspect_err(|_| self.written.clear())?;
+        if let Err(error) = slots.put(&self.buffer) {
+            self.written.clear();
+            return Err(error);
+        }
         if without_progress(&self.buffer) != without_progress(&self.written) {
             self.changes += 1;
         }
@@ -204,6 +176,7 @@ impl Meta {
 
     /// Returns the version of the page. Requires: it was just written.
     pub fn version(&self) -> MetaVersion {
+        debug_assert!(!self.written.is_empty(), "the page was written");
         MetaVersion { changes: self.changes, flushed: self.flushed.position }
     }
 
@@ -247,12 +220,17 @@ impl Meta {
             self.writing.get(),
             self.dropped,
         ];
-        numbers.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
-        for own in &self.readers {
-            out.push(u8::try_from(own.name().len()).expect("at most MAX_READER_NAME_BYTES"));
-            out.extend_from_slice(own.name().as_bytes());
-            let committed = own.committed;
-            for number in [committed.position.get(), committed.number, own.next.position.get()] {
+        for number in numbers {
+            out.extend_from_slice(&number.to_be_bytes());
+        }
+        assert_eq!(out.len(), HEAD_BYTES, "the readers start where `decode` expects them");
+        for positions in &self.readers {
+            out.push(u8::try_from(positions.name().len()).expect("at most MAX_READER_NAME_BYTES"));
+            out.extend_from_slice(positions.name().as_bytes());
+            let committed = positions.committed;
+            for number in
+                [committed.position.get(), committed.number, positions.next.position.get()]
+            {
                 out.extend_from_slice(&number.to_be_bytes());
             }
         }
@@ -294,4 +272,9 @@ impl Meta {
 /// Returns the bytes of a page before and after [`PROGRESS_FIELDS`].
 fn without_progress(page: &[u8]) -> Option<(&[u8], &[u8])> {
     page.get(..PROGRESS_FIELDS.start).zip(page.get(PROGRESS_FIELDS.end..))
+}
+
+/// Returns the error of all calls on a closed queue.
+pub fn closed() -> Error {
+    Error::new(ErrorKind::Closed, "the queue was closed")
 }

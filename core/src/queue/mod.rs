@@ -1,15 +1,24 @@
-//! Layer 6: the record queue. A persistent queue with a fixed budget of memory and disk space,
-//! built on the same segments and disk interface as the commit log, with a record format of its
-//! own.
+//! The record queue: a persistent queue with a fixed budget of memory and disk space. It uses the
+//! same segments and disk interface as the commit log, with a record format of its own.
 //!
 //! Records are pushed at the end and popped by named readers, each with its own position. Once
 //! every reader has committed all records of a segment, its file is renamed and reused.
+//!
+//! [`RecordQueue`] is the shared state. `open`, `push`, `preallocate`, `flush`, `read` and
+//! `readers` each add one activity to it. [`LocalQueue`], [`LocalReader`] and [`LeasingReader`] are
+//! what the public handles and `sharing` call.
+//!
+//! # Lock order
+//!
+//! `LocalQueue::lock`, `LocalQueue::workers`, `Reader::leases`, `Reader::frames`, the turn of
+//! `flushed`, `tail`, the turn of `allocated`, `flushing`, `preallocated`, `meta`, then the
+//! engine's locks of directories and segments. Unlike an append to the commit log, a push may flush
+//! while it holds `tail`.
 
 mod batch;
 mod eviction;
 mod flush;
 pub(crate) mod frame;
-mod frame_reader;
 mod lease;
 mod local;
 mod local_reader;
@@ -18,11 +27,14 @@ mod open;
 mod options;
 mod preallocate;
 mod push;
-mod read_only;
+mod read;
+mod read_buffer;
+mod reader;
 mod readers;
 mod record_queue;
 mod report;
 mod ring;
+mod tail;
 #[cfg(test)]
 mod tests;
 

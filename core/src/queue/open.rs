@@ -21,13 +21,13 @@ use spanlog_engine::log::{Poison, rewrite};
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::segment::Budget;
 
-use crate::queue::frame::frame_seed;
-use crate::queue::frame_reader::FrameReader;
-use crate::queue::meta::{Meta, RecordBoundary};
+use crate::queue::frame::{RecordBoundary, frame_seed};
+use crate::queue::meta::Meta;
 use crate::queue::options::{QueueDurability, QueueOptions};
-use crate::queue::push::QueueTail;
+use crate::queue::read_buffer::ReadBuffer;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::ring::Ring;
+use crate::queue::tail::QueueTail;
 
 /// The result of recovery by [`Queue::open`](crate::Queue::open).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,9 +179,8 @@ impl RecordQueue {
         if options.read_only {
             options.capacity = meta.capacity_segments.saturating_mul(options.segment_size);
         }
-        let paths = registry.directories.into_iter().map(|own| (own.id, own.path)).collect();
-        let own_disk = Arc::clone(disk);
-        let own_budget = Arc::clone(&budget);
+        let paths = registry.directories.into_iter().map(|entry| (entry.id, entry.path)).collect();
+
         let throttle = match options.durability {
             QueueDurability::Interval { interval_ms, .. } => {
                 Some(Throttle::new(&clock, interval_ms, options.background))
@@ -190,7 +189,7 @@ impl RecordQueue {
         };
         Ok(Self {
             throttle,
-            ring: Ring::new(own_disk, own_budget, options.segment_size, paths),
+            ring: Ring::new(Arc::clone(disk), Arc::clone(&budget), options.segment_size, paths),
             root,
             options,
             disk: Arc::clone(disk),
@@ -250,6 +249,7 @@ impl RecordQueue {
         let durable = self.flushed_boundary().max(start);
         self.check_segments_exist(start, durable)?;
         let end = self.find_end(durable)?;
+        assert!(end >= durable, "recovery keeps every durable record");
         recovery.found_records = end.number - durable.number;
         if !self.options.read_only {
             self.check_capacity(start, end)?;
@@ -263,10 +263,12 @@ impl RecordQueue {
         self.set_start(&mut meta, start);
         // A reader before the start keeps its position, so that the dropped records are reported to
         // it.
-        for own in meta.readers.iter_mut().filter(|own| own.committed.position > end.position) {
-            recovery.clamped.push(own.name().to_owned());
-            own.committed = end;
-            own.next = end;
+        for positions in
+            meta.readers.iter_mut().filter(|positions| positions.committed.position > end.position)
+        {
+            recovery.clamped.push(positions.name().to_owned());
+            positions.committed = end;
+            positions.next = end;
         }
         drop(meta);
         self.appended.reset(end.position);
@@ -284,18 +286,19 @@ impl RecordQueue {
         if !is_meta_lost {
             return Ok(start);
         }
-        let found = FrameReader::default().find(self, start.position, Published::all())?;
+        let found =
+            self.find_frame(&mut ReadBuffer::default(), start.position, Published::all())?;
         Ok(found.unwrap_or(start))
     }
 
     /// Returns the end of the last valid record. Reads only records after `durable`, the last
     /// durable position.
     fn find_end(&self, durable: RecordBoundary) -> Result<RecordBoundary> {
-        let mut frames = FrameReader::default();
+        let mut frames = ReadBuffer::default();
         // The records of one push are recovered together or not at all.
         let mut end = durable;
         let mut at = durable;
-        while let Some(head) = frames.read(self, at.position, Published::all())? {
+        while let Some(head) = self.read_frame(&mut frames, at.position, Published::all())? {
             if head.number != at.number {
                 break;
             }
@@ -334,8 +337,8 @@ impl RecordQueue {
         if used <= self.capacity() {
             return Ok(());
         }
-        let [used, capacity] =
-            [used, self.capacity()].map(|segments| segments * self.options.segment_size);
+        let used = used * self.options.segment_size;
+        let capacity = self.capacity() * self.options.segment_size;
         let text = format!(
             "the capacity of {capacity} bytes is less than the {used} bytes in use; use a larger \
              one until readers have committed more"

@@ -6,14 +6,14 @@ use spanlog_engine::directory::NO_QUEUE_FILES;
 use spanlog_engine::error::Result;
 use spanlog_engine::options::value::duration;
 use spanlog_engine::options::{
-    DirectoryOptions, OptionKind, Placement, Thresholds, check_range, multiple,
+    DirectoryOptions, OptionKind, Options as EngineOptions, Placement, Thresholds, check_range,
+    multiple,
 };
 use spanlog_engine::quantity::parse_duration_ms;
 use spanlog_engine::{option_table, values};
 
 use crate::options::check_shared;
 use crate::queue::frame::{MAX_FRAME_PAYLOAD_BYTES, frame_bytes};
-use spanlog_engine::options::Options as EngineOptions;
 
 /// Segment lengths are multiples of this page size.
 const PAGE_BYTES: u64 = 4096;
@@ -199,7 +199,8 @@ impl QueueOptions {
             return Err(multiple("segment_size", self.segment_size, PAGE_BYTES));
         }
         if self.capacity > 0 {
-            let [min, max] = [MIN_SEGMENTS, MAX_SEGMENTS].map(|n| n * self.segment_size);
+            let min = MIN_SEGMENTS * self.segment_size;
+            let max = MAX_SEGMENTS * self.segment_size;
             check_range("capacity", self.capacity, min..=max)?;
         }
         if let QueueDurability::Interval { interval_ms, records } = self.durability {

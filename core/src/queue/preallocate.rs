@@ -9,8 +9,8 @@ use spanlog_engine::disk::Access;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::segment::Segment;
 
-use crate::queue::push::OpenSegment;
 use crate::queue::record_queue::RecordQueue;
+use crate::queue::tail::OpenSegment;
 
 /// Maximum number of segments that are preallocated at a time.
 const MAX_PREALLOCATED: u64 = 16;
@@ -111,11 +111,14 @@ impl RecordQueue {
         let file = segment.file()?;
         let is_empty = segment.base() >= self.appended.load();
         if !file.is_reserved() {
-            file.reserve().inspect_err(|_| {
-                if is_empty && let Err(error) = self.ring.remove_from(number) {
-                    log::debug!("cannot remove a segment file without disk space: {error}");
-                }
-            })?;
+            let reserved = file.reserve();
+            if reserved.is_err()
+                && is_empty
+                && let Err(error) = self.ring.remove_from(number)
+            {
+                log::debug!("cannot remove a segment file without disk space: {error}");
+            }
+            reserved?;
         }
         if file.is_reserved() {
             segment.set_allocated();

@@ -1,24 +1,20 @@
 //! Pushing records: reserve the next bytes of the queue, copy the records and publish them. This
 //! holds one lock briefly. Frequent pushes need no system call where blocks can be reserved.
 
-use std::collections::VecDeque;
 use std::mem;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use spanlog_engine::base::bytes::put;
 use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::{Deadline, HEAD_BYTES, MapWriter, is_out_of_resources};
+use spanlog_engine::disk::{Deadline, HEAD_BYTES, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::log::erase;
-use spanlog_engine::segment::Segment;
 
-use crate::queue::frame::{FRAME_HEAD_BYTES, FrameHead, frame_bytes, frame_start};
-use crate::queue::meta::RecordBoundary;
+use crate::queue::frame::{FRAME_HEAD_BYTES, FrameHead, RecordBoundary, frame_bytes, frame_start};
 use crate::queue::options::{OnFull, QueueDurability};
 use crate::queue::record_queue::RecordQueue;
+use crate::queue::tail::QueueTail;
 
 /// How often a waiting push retries when nothing would notify it: while a disk is full, or while a
 /// batch still uses a free file.
@@ -29,131 +25,6 @@ const KEPT_BYTES: usize = 1 << 20;
 
 /// Where the records of a push begin, and their end.
 type Pushed = (Position, RecordBoundary);
-
-/// The end of the queue. Protected by its lock.
-#[derive(Debug, Default)]
-pub struct QueueTail {
-    /// End of the queue when this process opened it.
-    opened_at: Position,
-    end: Position,
-    number: u64,
-    /// The segment being written, and later ones that are already open.
-    open: VecDeque<OpenSegment>,
-    /// The first record that starts in each segment, without records from before the queue was
-    /// opened. Only for queues that drop the oldest records.
-    first_records: VecDeque<RecordBoundary>,
-    /// A failed push may have written data up to this position.
-    failed_end: Position,
-    /// The current push may use the mappings.
-    is_fast: bool,
-    /// Collects the records of a push that may not.
-    gathered: Vec<u8>,
-}
-
-/// A segment that is open for writing.
-#[derive(Debug)]
-pub struct OpenSegment {
-    pub segment: Arc<Segment>,
-    /// None if the blocks of the file cannot be reserved. It is then written by system calls, so
-    /// that a full disk is an error and not a signal.
-    pub map: Option<MapWriter>,
-}
-
-impl OpenSegment {
-    #[inline]
-    fn write(&mut self, at: Position, bytes: &[u8], is_fast: bool) -> Result<()> {
-        let at = at - self.segment.base();
-        match &mut self.map {
-            Some(map) if is_fast => map.put(at, bytes),
-            Some(map) => map.put_sparingly(self.segment.file(), at, bytes)?,
-            None => self.segment.file()?.write_at(at, bytes)?,
-        }
-        Ok(())
-    }
-}
-
-impl QueueTail {
-    /// Returns the tail of a queue that ends at `boundary`.
-    pub fn at(boundary: RecordBoundary) -> Self {
-        let end = boundary.position;
-        Self { opened_at: end, end, number: boundary.number, ..Self::default() }
-    }
-
-    pub fn boundary(&self) -> RecordBoundary {
-        RecordBoundary { position: self.end, number: self.number }
-    }
-
-    /// Writes `bytes` at `at`, which can span several of the open segments.
-    #[inline]
-    fn write(&mut self, at: Position, bytes: &[u8]) -> Result<()> {
-        let first = self.open.front_mut().expect("a segment is open");
-        if at + bytes.len() as u64 <= first.segment.end() {
-            return first.write(at, bytes, self.is_fast);
-        }
-        self.write_across(at, bytes)
-    }
-
-    fn write_across(&mut self, mut at: Position, mut bytes: &[u8]) -> Result<()> {
-        for open in &mut self.open {
-            if bytes.is_empty() {
-                break;
-            }
-            if at >= open.segment.end() {
-                continue;
-            }
-            let available =
-                usize::try_from(open.segment.end() - at).expect("segment lengths fit usize");
-            let (now, later) = bytes.split_at(available.min(bytes.len()));
-            open.write(at, now, self.is_fast)?;
-            at += now.len() as u64;
-            bytes = later;
-        }
-        assert!(bytes.is_empty(), "segments are open for all pushed bytes");
-        Ok(())
-    }
-
-    /// Zeros the data of a failed push. Otherwise one of its records could directly follow the end
-    /// of a later, shorter push and be mistaken for a valid record.
-    fn erase_failed_push(&mut self) -> Result<()> {
-        for OpenSegment { segment, .. } in &self.open {
-            let from = self.end.max(segment.base());
-            let to = self.failed_end.min(segment.end());
-            if from < to {
-                let file = segment.file()?;
-                erase(file.as_ref(), from - segment.base(), (to - from) as usize)?;
-            }
-        }
-        self.failed_end = Position::ZERO;
-        Ok(())
-    }
-
-    /// Releases the segments that are full. Their files stay open if the push `will_flush` them.
-    #[inline]
-    fn retire(&mut self, will_flush: bool) {
-        while let Some(full) = self.open.front().filter(|open| open.segment.end() <= self.end) {
-            if !will_flush && full.map.is_some() {
-                full.segment.close_file();
-            }
-            self.open.pop_front();
-        }
-    }
-
-    /// Returns the first record that starts at or after `position`, or the end of the queue.
-    /// Returns None if that is unknown because this process did not push all of these records.
-    pub fn first_record_from(&self, position: Position) -> Option<RecordBoundary> {
-        let at = self.first_records.partition_point(|first| first.position < position);
-        let first = self.first_records.get(at).copied().unwrap_or_else(|| self.boundary());
-        (position >= self.opened_at).then_some(first)
-    }
-
-    /// Releases all segments.
-    pub fn close(&mut self) {
-        if let Err(error) = self.erase_failed_push() {
-            log::debug!("cannot erase the data of a failed push: {error}");
-        }
-        self.open.clear();
-    }
-}
 
 /// Returns true if writing to an open segment failed because the disk is full. Dropping records
 /// does not help then: it frees other segments.
@@ -222,6 +93,7 @@ impl RecordQueue {
         self.check_open()?;
         let start = tail.end;
         let end = self.end_after(start, payloads);
+        debug_assert!(end > start, "a push has at least one record");
         self.check_space(start, end)?;
         let durability = self.options.durability;
         self.open_segments_to(&mut tail, end)?;
@@ -230,8 +102,10 @@ impl RecordQueue {
         }
         tail.erase_failed_push()?;
         tail.is_fast = self.gauge.count_write(end - tail.end);
-        self.write_records(&mut tail, payloads, first_checksum)
-            .inspect_err(|_| tail.failed_end = end)?;
+        if let Err(error) = self.write_records(&mut tail, payloads, first_checksum) {
+            tail.failed_end = end;
+            return Err(error);
+        }
         if self.options.on_full == OnFull::DropOldest {
             self.save_first_records(&mut tail, payloads);
         }
@@ -313,6 +187,7 @@ impl RecordQueue {
     /// Saves the first record of each segment, so that dropping the oldest records does not have to
     /// search for it. `payloads` were written at the end of `tail`.
     fn save_first_records(&self, tail: &mut QueueTail, payloads: &[&[u8]]) {
+        debug_assert_eq!(self.options.on_full, OnFull::DropOldest, "no other policy needs them");
         let number_of = |first: &RecordBoundary| self.ring.number_of(first.position);
         let mut last = tail.first_records.back().map(number_of);
         let mut at = tail.boundary();
@@ -340,6 +215,7 @@ impl RecordQueue {
         payloads: &[&[u8]],
         first_checksum: u32,
     ) -> Result<()> {
+        debug_assert!(tail.failed_end <= tail.end, "the data of a failed push was erased");
         let start = tail.boundary();
         if tail.is_fast || payloads.len() == 1 {
             return self

@@ -1,41 +1,17 @@
-//! The readers of a queue. The slowest one determines which records are kept.
+//! Creating, committing and removing readers. The slowest one determines which records are kept.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::waiting::Waiter;
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::queue::batch::{QueueBatch, QueueRecord};
-use crate::queue::frame_reader::FrameReader;
-use crate::queue::local_reader::Reader;
-use crate::queue::meta::{
-    MAX_READER_NAME_BYTES, MAX_READERS, Meta, ReaderPositions, RecordBoundary,
-};
+use crate::queue::frame::RecordBoundary;
+use crate::queue::meta::{MAX_READER_NAME_BYTES, MAX_READERS, Meta};
+use crate::queue::read_buffer::ReadBuffer;
+use crate::queue::reader::{Reader, ReaderPositions};
 use crate::queue::record_queue::RecordQueue;
-
-impl Meta {
-    /// Returns the positions of a reader.
-    ///
-    /// # Errors
-    /// `Closed` if the reader was removed.
-    pub fn progress(&mut self, reader: &Arc<Waiter<Reader>>) -> Result<&mut ReaderPositions> {
-        let found = self.readers.iter_mut().find(|own| Arc::ptr_eq(&own.reader, reader));
-        found.ok_or_else(removed)
-    }
-
-    /// Returns the reader `name`, if it exists.
-    pub fn reader(&self, name: &str) -> Option<Arc<Waiter<Reader>>> {
-        self.readers.iter().find(|own| own.name() == name).map(|own| Arc::clone(&own.reader))
-    }
-}
-
-/// Returns the error of all calls on a reader that was removed.
-pub fn removed() -> Error {
-    Error::new(ErrorKind::Closed, "the reader was removed")
-}
 
 impl RecordQueue {
     /// Returns the reader `name`. Creates it at the first record kept if it does not exist.
@@ -63,47 +39,12 @@ impl RecordQueue {
         if self.options.read_only {
             return Ok(reader);
         }
-        self.write_meta(&mut meta, false).inspect_err(|_| {
+        if let Err(error) = self.write_meta(&mut meta, false) {
             meta.readers.pop();
             self.readable.unregister(&reader);
-        })?;
+            return Err(error);
+        }
         Ok(reader)
-    }
-
-    /// Returns the record that a new reader would pop first.
-    pub fn peek_oldest(&self) -> Result<Option<QueueRecord>> {
-        let mut frames = FrameReader::default();
-        loop {
-            let start = self.current_start()?;
-            let visible = self.appended.published();
-            if start.position >= visible.end() {
-                return Ok(None);
-            }
-            match frames.read(self, start.position, visible) {
-                Ok(Some(head)) => {
-                    let mut batch = QueueBatch::new();
-                    return batch.add(&head, &frames).map(|()| batch.get(0));
-                }
-                // The record was committed or dropped in the meantime.
-                _ if self.current_start()? != start => {}
-                Ok(None) => return Err(self.corrupt(start.position)),
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Returns the error for a position without a valid record.
-    pub fn corrupt(&self, at: Position) -> Error {
-        let ring = &self.ring;
-        let number = ring.number_of(at);
-        match ring.get(number) {
-            Some(segment) => Error::new(ErrorKind::Corrupt, "no valid record at this position")
-                .at(segment.path())
-                .with_offset(at.get()),
-            None => Error::new(ErrorKind::Offline, "the segment file is missing")
-                .at(&self.root)
-                .with_range(ring.base_of(number).get()..ring.base_of(number + 1).get()),
-        }
     }
 
     /// Removes a reader, so that no records are kept for it.
@@ -114,7 +55,7 @@ impl RecordQueue {
     pub fn remove_reader(&self, name: &str) -> Result<()> {
         self.check_writable()?;
         let mut meta = self.meta.lock();
-        let Some(at) = meta.readers.iter().position(|own| own.name() == name) else {
+        let Some(at) = meta.readers.iter().position(|positions| positions.name() == name) else {
             let text = format!("the queue has no reader {name:?}");
             return Err(Error::new(ErrorKind::Invalid, text).at(&self.root));
         };
@@ -133,7 +74,13 @@ impl RecordQueue {
 
     /// Wakes all calls that wait for records of the reader `name`.
     pub fn wake_reader(&self, name: &str) {
-        self.readable.notify(|reader| (*reader.name == *name).then(|| reader.raise()).is_some());
+        self.readable.notify(|reader| {
+            let is_named = *reader.name == *name;
+            if is_named {
+                reader.raise();
+            }
+            is_named
+        });
     }
 
     /// Notifies a waiter that was just rearmed, if there are records. Taking the lock of the tail
@@ -165,7 +112,7 @@ impl RecordQueue {
 
     /// Moves the start to the last commit of the slowest reader and writes the meta page.
     fn update_start(&self, meta: &mut Meta) -> Result<()> {
-        let slowest = meta.readers.iter().map(|own| own.committed).min();
+        let slowest = meta.readers.iter().map(|positions| positions.committed).min();
         let start = slowest.map_or(meta.start, |slowest| slowest.max(meta.start));
         self.set_start(meta, start);
         self.write_meta(meta, false)
@@ -198,12 +145,13 @@ impl RecordQueue {
         let boundary = match known {
             Some(boundary) => boundary,
             // Not under the lock of the meta page: reading can evict mappings, which needs it.
-            None => self.find_record(&mut FrameReader::default(), next)?,
+            None => self.find_record(&mut ReadBuffer::default(), next)?,
         };
         let mut meta = self.meta.lock();
         if meta.start != start {
             return Ok(true);
         }
+        debug_assert!(boundary.position > start.position, "dropping records advances the start");
         meta.dropped += boundary.number - start.number;
         self.set_start(&mut meta, boundary);
         self.write_meta(&mut meta, false)?;
@@ -221,16 +169,12 @@ impl RecordQueue {
     /// Releases the segments of all readers.
     pub fn release_segments(&self) {
         let meta = self.meta.lock();
-        let readers: Vec<_> = meta.readers.iter().map(|own| Arc::clone(&own.reader)).collect();
+        let readers: Vec<_> =
+            meta.readers.iter().map(|positions| Arc::clone(&positions.reader)).collect();
         drop(meta);
-        readers.iter().for_each(|reader| reader.condition().frames.lock().release());
-    }
-
-    /// Returns the first valid record at or after `from`, or the end of the queue.
-    pub fn find_record(&self, frames: &mut FrameReader, from: Position) -> Result<RecordBoundary> {
-        // Loaded first: a record that is pushed in the meantime must be found, not skipped.
-        let end = self.end_boundary();
-        Ok(frames.find(self, from, self.appended.published())?.unwrap_or(end))
+        for reader in readers {
+            reader.condition().frames.lock().release();
+        }
     }
 }
 

@@ -12,17 +12,19 @@ use spanlog_engine::base::watermark::Watermark;
 use spanlog_engine::directory::Directories;
 use spanlog_engine::disk::{Clock, Disk, Throttle, WriteGauge};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{QUEUE_META, private_dir};
 use spanlog_engine::log::Poison;
 use spanlog_engine::segment::{Budget, Segment};
 
 use crate::queue::eviction::{EvictionContext, Rank};
-use crate::queue::local_reader::Reader;
-use crate::queue::meta::{Meta, RecordBoundary};
+use crate::queue::frame::RecordBoundary;
+use crate::queue::meta::{Meta, closed};
 use crate::queue::options::QueueOptions;
-use crate::queue::push::{OpenSegment, QueueTail};
+use crate::queue::reader::Reader;
 use crate::queue::ring::Ring;
+use crate::queue::tail::{OpenSegment, QueueTail};
 
-/// The state of one queue. Locks are acquired in the order of the fields, from `tail` on.
+/// The state of one queue. Its locks are listed in their order, from `tail` on.
 #[derive(Debug)]
 pub struct RecordQueue {
     pub root: PathBuf,
@@ -87,6 +89,34 @@ impl RecordQueue {
         Ok(())
     }
 
+    /// Fails with `Invalid` if the queue was opened read-only.
+    #[inline]
+    pub fn check_writable(&self) -> Result<()> {
+        if self.options.read_only {
+            let error = Error::new(ErrorKind::Invalid, "the queue was opened read-only");
+            return Err(error.at(&self.root));
+        }
+        Ok(())
+    }
+
+    /// Returns the first record kept. A read-only queue first reads it again: the process that has
+    /// the queue open may reuse the file of any record that all readers have committed.
+    pub fn current_start(&self) -> Result<RecordBoundary> {
+        if self.options.read_only {
+            let identity = self.meta.lock().identity;
+            let saved =
+                Meta::read(self.disk.as_ref(), &self.meta_path(), identity, &Waiters::default())?;
+            let mut meta = self.meta.lock();
+            meta.start = meta.start.max(saved.start);
+        }
+        Ok(self.meta.lock().start)
+    }
+
+    /// Returns the path of the meta page.
+    pub fn meta_path(&self) -> PathBuf {
+        private_dir(&self.root).join(QUEUE_META)
+    }
+
     /// Returns the end of the queue.
     pub fn end_boundary(&self) -> RecordBoundary {
         self.tail.lock().boundary()
@@ -120,14 +150,9 @@ impl RecordQueue {
         let meta = self.meta.lock();
         EvictionContext {
             committed: number_of(meta.start),
-            reading: meta.readers.iter().map(|own| number_of(own.next)).collect(),
+            reading: meta.readers.iter().map(|positions| number_of(positions.next)).collect(),
             writing: self.ring.number_of(self.appended.load()),
             max: self.options.max_maps as u64,
         }
     }
-}
-
-/// Returns the error of all calls on a closed queue.
-pub fn closed() -> Error {
-    Error::new(ErrorKind::Closed, "the queue was closed")
 }

@@ -1,14 +1,10 @@
-//! Statistics and verification of a queue.
+//! Statistics of a queue and its readers.
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::error::Result;
 
-use crate::queue::frame_reader::FrameReader;
-use crate::queue::local::LocalQueue;
-use crate::queue::meta::{ReaderPositions, RecordBoundary};
-use crate::queue::record_queue::RecordQueue;
-use crate::verify::{Finding, FindingKind, VerificationReport};
+use crate::queue::frame::RecordBoundary;
+use crate::queue::reader::ReaderPositions;
 
 /// Statistics of a [`Queue`](crate::Queue).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,87 +54,20 @@ pub struct ReaderStat {
 
 impl ReaderStat {
     /// Returns the statistics of a reader. The queue contains the records from `start` to `end`.
-    pub(super) fn new(own: &ReaderPositions, start: RecordBoundary, end: RecordBoundary) -> Self {
-        let committed = own.committed.max(start);
-        let next = own.next.max(start);
+    pub(super) fn new(
+        positions: &ReaderPositions,
+        start: RecordBoundary,
+        end: RecordBoundary,
+    ) -> Self {
+        let committed = positions.committed.max(start);
+        let next = positions.next.max(start);
         Self {
-            name: own.name().to_owned(),
+            name: positions.name().to_owned(),
             committed: committed.position,
             reading: next.position,
             records: end.number.saturating_sub(committed.number),
             unread_records: end.number.saturating_sub(next.number),
             unread_bytes: end.position.since(next.position),
         }
-    }
-}
-
-impl LocalQueue {
-    pub fn stat(&self) -> QueueStat {
-        let queue = &self.queue;
-        let (meta, end) = queue.lock_with_end();
-        let start = meta.start;
-        QueueStat {
-            start: start.position,
-            end: end.position,
-            flushed: queue.flushed.load(),
-            pushed: end.number,
-            records: end.number.saturating_sub(start.number),
-            bytes: end.position.since(start.position),
-            dropped: meta.dropped,
-            segment_size: queue.options.segment_size,
-            capacity_segments: queue.capacity(),
-            segments: queue.ring.files() as u64,
-            mapped_segments: queue.budget.in_use() as u64,
-            readers: meta.readers.iter().map(|own| ReaderStat::new(own, start, end)).collect(),
-        }
-    }
-
-    pub fn verify(&self) -> Result<VerificationReport> {
-        let queue = &self.queue;
-        queue.check_open()?;
-        let visible = queue.appended.published();
-        let start = queue.meta.lock().start.position;
-        let mut at = start;
-        let mut frames = FrameReader::default();
-        let mut report =
-            VerificationReport { range: start..visible.end(), ..VerificationReport::default() };
-        if queue.options.read_only && self.recovery.meta_lost {
-            let text = "the meta page is lost: all readers start at the oldest record again";
-            let finding = Finding::new(FindingKind::File, queue.meta_path(), text);
-            report.findings.push(finding.repairable_if(false));
-        }
-        while at < visible.end() {
-            let read = frames.read(queue, at, visible);
-            if let Ok(Some(head)) = read {
-                report.records += 1;
-                at = RecordBoundary::after(&head).position;
-                continue;
-            }
-            // The record may have been committed in the meantime, and its file reused.
-            let kept = queue.current_start()?.position;
-            if at < kept {
-                at = kept;
-                continue;
-            }
-            let next = read.and_then(|_| queue.find_record(&mut frames, at))?.position;
-            if at >= queue.current_start()?.position {
-                report.findings.push(queue.corrupt_range(at, next));
-            }
-            at = next;
-        }
-        report.is_sound = report.findings.is_empty();
-        Ok(report)
-    }
-}
-
-impl RecordQueue {
-    fn corrupt_range(&self, from: Position, to: Position) -> Finding {
-        let segment = self.ring.get(self.ring.number_of(from));
-        let path = segment.as_ref().map_or(&*self.root, |segment| segment.path());
-        let base = segment.as_ref().map_or(from, |segment| segment.base());
-        Finding::new(FindingKind::Record, path, "no valid record at this position")
-            .repairable_if(false)
-            .with_bytes(from - base..to - base)
-            .with_range(from.get()..to.get())
     }
 }

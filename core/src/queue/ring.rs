@@ -201,6 +201,7 @@ impl Ring {
     }
 
     fn rename(&self, files: &mut Files, number: u64, to: u64) -> Result<Arc<Segment>> {
+        debug_assert!(number < to, "a file is reused for a later segment");
         let directory = files.directories[&number];
         let old = self.segment(files, number).expect("the segment has a file");
         let location = self.location(to, directory);

@@ -10,7 +10,7 @@ use spanlog_engine::disk::slots::Slots;
 use spanlog_engine::disk::{Access, Clock, Disk, MemDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use super::meta::RecordBoundary;
+use super::frame::RecordBoundary;
 use super::*;
 use crate::handle::{Queue, QueueReader};
 

@@ -19,9 +19,9 @@ use spanlog_engine::{Engine, recovery};
 
 use crate::cursor::{AppendDurable, CursorRegistry, Cursors};
 use crate::delay::{Delay, remove_stale_snapshot};
+use crate::host::HostState;
 use crate::options::Options;
 use crate::replication::{Acks, Replica};
-use crate::state::HostState;
 use crate::store::task::Task;
 
 /// The parts of an open store.

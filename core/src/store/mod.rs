@@ -10,7 +10,6 @@ mod destroy;
 mod directories;
 mod local;
 mod maintenance;
-mod metrics;
 mod parked;
 mod read;
 #[cfg(test)]
@@ -28,7 +27,4 @@ mod watch_tests;
 
 pub(crate) use destroy::destroy;
 pub(crate) use local::LocalStore;
-pub use metrics::Metrics;
-// With a wildcard, a new report is public without another edit.
-pub use report::*;
 pub use task::Task;

@@ -1,121 +1,17 @@
-//! Reports on the state of a store, for monitoring and the command line.
+//! Collects the reports and the metrics of a store.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::{NextOffsets, Position};
-use spanlog_engine::base::report::path_text;
 use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::error::Result;
-use spanlog_engine::options::{Role, Thresholds};
-use spanlog_engine::retention::{Directory, Pressure, Usage};
+use spanlog_engine::retention::{Directory, Usage};
+use spanlog_engine::segment::Segment;
 
+use crate::host::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
 use crate::store::LocalStore;
-
-/// The positions that describe the progress of a store.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Watermarks {
-    /// Start of the log: the first position that retention has not deleted.
-    pub start: Position,
-    /// Everything before this position is durable.
-    pub flushed: Position,
-    /// Everything before this position is in the consume queues.
-    pub indexed: Position,
-    /// End of the log.
-    pub appended: Position,
-}
-
-/// State of a directory.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct DirectoryReport {
-    /// Path of the directory.
-    #[serde(serialize_with = "path_text")]
-    pub path: PathBuf,
-    /// Role of the directory.
-    pub role: Role,
-    /// Id of its file system. Directories with the same id share their free space.
-    pub device: u64,
-    /// Disk usage thresholds.
-    pub thresholds: Thresholds,
-    /// Used space of the disk, from 0 to 1, if known.
-    pub used_ratio: Option<f64>,
-    /// Used space of the disk in bytes, if known.
-    pub used_bytes: Option<u64>,
-    /// Free space of the disk in bytes, if known.
-    pub available_bytes: Option<u64>,
-    /// Highest threshold in effect on its disk.
-    pub pressure: Pressure,
-    /// Why the directory is offline, if it is.
-    pub offline: Option<String>,
-    /// True if the next segment can be placed here.
-    pub takes_segments: bool,
-    /// Number of segments.
-    pub segments: usize,
-    /// Total length of the segments, in bytes.
-    pub segment_bytes: u64,
-}
-
-/// State of a segment.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct SegmentReport {
-    /// Position of its first byte.
-    pub base: Position,
-    /// Length in bytes.
-    pub len_bytes: u64,
-    /// Path of its file.
-    #[serde(serialize_with = "path_text")]
-    pub path: PathBuf,
-    /// Store time of its last record, in milliseconds since 1970, if known.
-    pub last_store_ms: Option<i64>,
-    /// True if a message or batch is using it.
-    pub held: bool,
-    /// True if retention has deleted it. Its disk space is freed when nothing uses it.
-    pub deleted: bool,
-}
-
-/// State of a consume queue.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueueReport {
-    /// Topic of the queue.
-    pub topic: String,
-    /// Number of the queue within its topic.
-    pub queue: u32,
-    /// First offset kept and end of the queue.
-    pub bounds: Bounds,
-    /// The reason why index entries cannot be written to files, if writing failed. They are kept in
-    /// memory until it succeeds.
-    pub failure: Option<String>,
-}
-
-/// Complete state of a store.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Inspection {
-    /// Root directory of the store.
-    #[serde(serialize_with = "path_text")]
-    pub root: PathBuf,
-    /// True if the store had been closed cleanly when it was opened.
-    pub was_clean: bool,
-    /// The watermarks.
-    pub watermarks: Watermarks,
-    /// Length of each segment, in bytes.
-    pub segment_size: u64,
-    /// The directories.
-    pub directories: Vec<DirectoryReport>,
-    /// The segments, ordered by position. Deleted segments that are still in use come first.
-    pub segments: Vec<SegmentReport>,
-    /// The queues, ordered by topic and number.
-    pub queues: Vec<QueueReport>,
-    /// Ranges of the log that are in offline directories, as positions.
-    pub offline: Vec<Range<u64>>,
-    /// Number of files that are mapped into memory.
-    pub maps: usize,
-    /// Why appends are refused, if they are.
-    pub refused: Option<String>,
-    /// Why the store is poisoned, if it is. It must then be reopened.
-    pub poisoned: Option<String>,
-}
 
 impl LocalStore {
     pub(crate) fn watermarks(&self) -> Result<Watermarks> {
@@ -136,7 +32,7 @@ impl LocalStore {
 
     pub(crate) fn segments(&self) -> Result<Vec<SegmentReport>> {
         let engine = &self.engine;
-        let report = |segment: &spanlog_engine::segment::Segment, deleted| SegmentReport {
+        let report = |segment: &Segment, deleted| SegmentReport {
             base: segment.base(),
             len_bytes: segment.len_bytes(),
             path: segment.path().to_owned(),
@@ -179,6 +75,38 @@ impl LocalStore {
             maps: self.engine.budget.in_use(),
             refused: self.engine.log.no_appends.clone().or(refused),
             poisoned: self.engine.log.poison().cause().map(str::to_owned),
+        })
+    }
+
+    pub(crate) fn metrics(&self) -> Result<Metrics> {
+        self.engine.check_open()?;
+        let directories = self.disks()?;
+        let cursors = self.cursors()?;
+        let engine = &self.engine;
+        let counters = &engine.log.counters;
+        let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let flush_buckets: Vec<_> = counters.flush_buckets.iter().map(get).collect();
+        let ends = engine.queues.all().into_iter().map(|queue| queue.next());
+        Ok(Metrics {
+            is_writer: !engine.options.read_only,
+            is_full: engine.directories.check_accepting().is_err()
+                || engine.directories.space.needed().is_some(),
+            is_poisoned: engine.log.poison().cause().is_some(),
+            appended_messages: ends.fold(0, u64::saturating_add),
+            appended_bytes: engine.log.appended().get(),
+            refused_appends: get(&counters.refused_appends),
+            read_messages: get(&counters.read_messages),
+            read_bytes: get(&counters.read_bytes),
+            delivered_messages: get(&self.cursors.counters.delivered_messages),
+            delivered_bytes: get(&self.cursors.counters.delivered_bytes),
+            redelivered_messages: get(&self.cursors.counters.redelivered_messages),
+            dead_letters: get(&self.cursors.counters.dead_letters),
+            flushes: flush_buckets.iter().sum(),
+            flush_time_us: get(&counters.flush_time_us),
+            flush_buckets,
+            watermarks: self.watermarks()?,
+            cursors,
+            directories,
         })
     }
 

@@ -17,9 +17,9 @@ use spanlog_engine::recovery::Survey;
 
 use crate::cursor::{CursorState, read_cursors};
 use crate::delay::PendingSet;
+use crate::finding::{Finding, FindingKind};
 use crate::journal::{Journal, is_intact};
 use crate::replication::read_membership;
-use crate::verify::{Finding, FindingKind};
 
 /// The end of the log, and the position and the store time of its last record.
 #[derive(Clone, Copy, Debug)]

@@ -20,8 +20,8 @@ use spanlog_engine::record::MessageView;
 use spanlog_engine::recovery::Survey;
 use spanlog_engine::segment::Budget;
 
+use crate::finding::{Finding, FindingKind};
 use crate::verify::report::Report;
-use crate::verify::{Finding, FindingKind};
 
 const WRONG_RECORD: &str = "the entry does not point to a record with its key";
 const OUT_OF_ORDER: &str = "the entry is not in log order";

@@ -6,7 +6,6 @@
 //! torn tail from corruption.
 
 mod files;
-mod finding;
 mod key_audit;
 mod queue_audit;
 mod repair;
@@ -14,7 +13,6 @@ mod report;
 mod transfer;
 mod verification;
 
-pub use finding::{Finding, FindingKind, Progress, VerificationReport};
 pub use repair::{RepairAction, RepairPlan};
 pub use transfer::StoreCopy;
-pub use verification::Verification;
+pub use verification::{Progress, Verification};

@@ -18,8 +18,8 @@ use spanlog_engine::disk::is_out_of_resources;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::{DELAY_TOPIC, MessageView};
 
+use crate::finding::{Finding, FindingKind};
 use crate::verify::report::Report;
-use crate::verify::{Finding, FindingKind};
 
 /// Number of entries read at once.
 const BUFFER_ENTRIES: u64 = 256;

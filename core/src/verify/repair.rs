@@ -21,10 +21,11 @@ use spanlog_engine::recovery::Survey;
 use spanlog_engine::segment::{Segment, SegmentList};
 
 use crate::cursor::replace_corrupt_journal;
+use crate::finding::{Finding, FindingKind};
 use crate::handle::Store;
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::verify::{Finding, FindingKind, Verification};
+use crate::verify::verification::Verification;
 
 /// One action of a repair.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use spanlog_engine::base::offsets::Position;
 
-use crate::verify::{Finding, VerificationReport};
+use crate::finding::{Finding, VerificationReport};
 
 /// Findings that are kept. Further ones are only counted.
 const MAX_FINDINGS: usize = 10_000;

@@ -10,7 +10,7 @@ use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 
 use crate::cursor::{CursorOffsets, CursorQueue, CursorReport};
 use crate::handle::Store;
-use crate::verify::Progress;
+use crate::verify::verification::Progress;
 
 /// Bytes of the log that one step copies.
 const STEP_BYTES: u64 = 4 << 20;

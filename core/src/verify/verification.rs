@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use serde::Serialize;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::watermark::Published;
 use spanlog_engine::directory::Fault;
@@ -14,12 +15,13 @@ use spanlog_engine::log::{Scan, StopReason, written_after};
 use spanlog_engine::recovery::Survey;
 use spanlog_engine::segment::Segment;
 
+use crate::finding::{Finding, FindingKind, VerificationReport};
 use crate::handle::Store;
 use crate::options::Options;
+use crate::verify::files;
 use crate::verify::key_audit::KeyAudit;
 use crate::verify::queue_audit::QueueAudit;
 use crate::verify::report::Report;
-use crate::verify::{Finding, FindingKind, Progress, VerificationReport, files};
 
 /// Bytes of the log that one step reads.
 const STEP_BYTES: u64 = 16 << 20;
@@ -27,6 +29,15 @@ const STEP_BYTES: u64 = 16 << 20;
 const TORN: &str = "a torn write: the next open truncates the log";
 const TORN_BEFORE_RECORDS: &str =
     "a torn write followed by whole records: the next open saves them and truncates the log";
+
+/// The progress of a verification or a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Progress {
+    /// The amount of work done: bytes of the log and, in a verification, queues and other files.
+    pub done: u64,
+    /// The total amount, as far as it is known.
+    pub total: u64,
+}
 
 /// Reads and compares all files of a store: record checksums and positions, the sequence of
 /// segments across directories, index entries and records against each other, and every file of

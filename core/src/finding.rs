@@ -1,4 +1,4 @@
-//! The findings of a verification, and its progress.
+//! The findings of a verification of a store or of a record queue.
 
 use std::fmt;
 use std::ops::Range;
@@ -150,15 +150,6 @@ impl fmt::Display for Finding {
             None => Ok(()),
         }
     }
-}
-
-/// The progress of a verification or a copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Progress {
-    /// The amount of work done: bytes of the log and, in a verification, queues and other files.
-    pub done: u64,
-    /// The total amount, as far as it is known.
-    pub total: u64,
 }
 
 /// Result of a verification.

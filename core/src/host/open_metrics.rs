@@ -9,8 +9,8 @@ use prometheus_client::registry::Registry;
 use spanlog_engine::base::counters::FLUSH_LIMITS_US;
 
 use crate::cursor::Lag;
+use crate::host::report::{DirectoryReport, Metrics, Watermarks};
 use crate::queue::QueueStat;
-use crate::store::{DirectoryReport, Metrics, Watermarks};
 
 impl Metrics {
     /// Returns the metrics as OpenMetrics 1.0 text, which Prometheus can scrape. It omits the

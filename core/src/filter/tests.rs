@@ -1,5 +1,7 @@
 //! Examples from RocketMQ's documentation and tests, and invalid conditions.
 
+use spanlog_engine::error::ErrorKind;
+
 use super::*;
 
 /// A condition, properties as `name=value` words, and whether the condition matches them.

@@ -9,7 +9,7 @@ use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token};
 
-use super::{Condition, EQUAL, Operand};
+use crate::filter::condition::{Condition, EQUAL, Operand};
 
 /// Maximum nesting depth. Each level uses 70 KiB of stack in an unoptimized build.
 const MAX_DEPTH: usize = 16;
@@ -22,7 +22,7 @@ const GREATER_OR_EQUAL: &[Ordering] = &[Ordering::Greater, Ordering::Equal];
 /// Result of a conversion of sqlparser's expressions.
 type Parsed<T> = std::result::Result<T, ParserError>;
 
-pub(super) fn parse(text: &str) -> Result<Condition> {
+pub fn parse(text: &str) -> Result<Condition> {
     let dialect = GenericDialect {};
     let parser = Parser::new(&dialect).with_recursion_limit(MAX_DEPTH);
     let failed = |error| parse_error(text, error);

@@ -1,0 +1,160 @@
+//! Reports on the state of a store, for monitoring and the command line.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::report::path_text;
+use spanlog_engine::consume_queue::Bounds;
+use spanlog_engine::options::{Role, Thresholds};
+use spanlog_engine::retention::Pressure;
+
+use crate::cursor::CursorReport;
+
+/// The positions that describe the progress of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Watermarks {
+    /// Start of the log: the first position that retention has not deleted.
+    pub start: Position,
+    /// Everything before this position is durable.
+    pub flushed: Position,
+    /// Everything before this position is in the consume queues.
+    pub indexed: Position,
+    /// End of the log.
+    pub appended: Position,
+}
+
+/// State of a directory.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DirectoryReport {
+    /// Path of the directory.
+    #[serde(serialize_with = "path_text")]
+    pub path: PathBuf,
+    /// Role of the directory.
+    pub role: Role,
+    /// Id of its file system. Directories with the same id share their free space.
+    pub device: u64,
+    /// Disk usage thresholds.
+    pub thresholds: Thresholds,
+    /// Used space of the disk, from 0 to 1, if known.
+    pub used_ratio: Option<f64>,
+    /// Used space of the disk in bytes, if known.
+    pub used_bytes: Option<u64>,
+    /// Free space of the disk in bytes, if known.
+    pub available_bytes: Option<u64>,
+    /// Highest threshold in effect on its disk.
+    pub pressure: Pressure,
+    /// Why the directory is offline, if it is.
+    pub offline: Option<String>,
+    /// True if the next segment can be placed here.
+    pub takes_segments: bool,
+    /// Number of segments.
+    pub segments: usize,
+    /// Total length of the segments, in bytes.
+    pub segment_bytes: u64,
+}
+
+/// State of a segment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SegmentReport {
+    /// Position of its first byte.
+    pub base: Position,
+    /// Length in bytes.
+    pub len_bytes: u64,
+    /// Path of its file.
+    #[serde(serialize_with = "path_text")]
+    pub path: PathBuf,
+    /// Store time of its last record, in milliseconds since 1970, if known.
+    pub last_store_ms: Option<i64>,
+    /// True if a message or batch is using it.
+    pub held: bool,
+    /// True if retention has deleted it. Its disk space is freed when nothing uses it.
+    pub deleted: bool,
+}
+
+/// State of a consume queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueReport {
+    /// Topic of the queue.
+    pub topic: String,
+    /// Number of the queue within its topic.
+    pub queue: u32,
+    /// First offset kept and end of the queue.
+    pub bounds: Bounds,
+    /// The reason why index entries cannot be written to files, if writing failed. They are kept in
+    /// memory until it succeeds.
+    pub failure: Option<String>,
+}
+
+/// Complete state of a store.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Inspection {
+    /// Root directory of the store.
+    #[serde(serialize_with = "path_text")]
+    pub root: PathBuf,
+    /// True if the store had been closed cleanly when it was opened.
+    pub was_clean: bool,
+    /// The watermarks.
+    pub watermarks: Watermarks,
+    /// Length of each segment, in bytes.
+    pub segment_size: u64,
+    /// The directories.
+    pub directories: Vec<DirectoryReport>,
+    /// The segments, ordered by position. Deleted segments that are still in use come first.
+    pub segments: Vec<SegmentReport>,
+    /// The queues, ordered by topic and number.
+    pub queues: Vec<QueueReport>,
+    /// Ranges of the log that are in offline directories, as positions.
+    pub offline: Vec<Range<u64>>,
+    /// Number of files that are mapped into memory.
+    pub maps: usize,
+    /// Why appends are refused, if they are.
+    pub refused: Option<String>,
+    /// Why the store is poisoned, if it is. It must then be reopened.
+    pub poisoned: Option<String>,
+}
+
+/// The metrics of a store. Counters start at 0 when the store is opened, except for those of
+/// appended messages and bytes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Metrics {
+    /// True if the metrics come from the writing process. A store opened read-only counts only its
+    /// own reads.
+    pub is_writer: bool,
+    /// True if appends are refused because the disks are full.
+    pub is_full: bool,
+    /// True if the store is poisoned. It must then be reopened.
+    pub is_poisoned: bool,
+    /// Number of messages that were ever appended to queues.
+    pub appended_messages: u64,
+    /// Number of bytes that were ever appended to the log, including the padding of segments.
+    pub appended_bytes: u64,
+    /// Number of appends that failed for lack of space. A batch counts once.
+    pub refused_appends: u64,
+    /// Number of messages that reads and lookups returned.
+    pub read_messages: u64,
+    /// Total length of the records that reads and lookups returned, in bytes.
+    pub read_bytes: u64,
+    /// Number of messages that cursors delivered, including redeliveries.
+    pub delivered_messages: u64,
+    /// Total length of the records that cursors delivered, in bytes.
+    pub delivered_bytes: u64,
+    /// Number of deliveries of messages that the same cursor had delivered before.
+    pub redelivered_messages: u64,
+    /// Number of messages that cursors moved to dead-letter topics.
+    pub dead_letters: u64,
+    /// Number of flushes of the log.
+    pub flushes: u64,
+    /// Total duration of the flushes, in microseconds.
+    pub flush_time_us: u64,
+    /// Number of flushes by duration: up to 0.1 ms, 1 ms, 10 ms, 100 ms, 1 s, 10 s, and longer.
+    /// Each flush counts once.
+    pub flush_buckets: Vec<u64>,
+    /// The watermarks.
+    pub watermarks: Watermarks,
+    /// The cursors with their lag.
+    pub cursors: Vec<CursorReport>,
+    /// The directories with their disk usage.
+    pub directories: Vec<DirectoryReport>,
+}

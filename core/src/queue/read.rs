@@ -1,0 +1,178 @@
+//! Reads records from segments, whose files can be reused at any time.
+
+use spanlog_engine::base::crc::checksum;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::watermark::Published;
+use spanlog_engine::disk::Access;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
+use crate::queue::batch::{QueueBatch, QueueRecord};
+use crate::queue::frame::{
+    FRAME_ALIGN_BYTES, FRAME_HEAD_BYTES, FrameHead, RecordBoundary, frame_start,
+};
+use crate::queue::read_buffer::ReadBuffer;
+use crate::queue::record_queue::RecordQueue;
+
+impl RecordQueue {
+    /// Returns the header of the record that follows `at`, the end of the previous one. Returns
+    /// None if there is no valid record that ends at or before the end of `visible`.
+    ///
+    /// # Errors
+    /// `Full` if all mappings are in use, or any error of the disk.
+    #[inline]
+    pub fn read_frame(
+        &self,
+        frames: &mut ReadBuffer,
+        at: Position,
+        visible: Published,
+    ) -> Result<Option<FrameHead>> {
+        let segment_len = self.options.segment_size;
+        let start = Position::new(frame_start(at.get(), segment_len));
+        if visible.end().since(start) < FRAME_HEAD_BYTES || !self.load_segment(frames, start)? {
+            return Ok(None);
+        }
+        let (segment, map) = frames.current.as_ref().expect("loaded above");
+        let readable = visible.relative_to(segment.base());
+        let from = start - segment.base();
+        let head_bytes = map.bytes(from..from + FRAME_HEAD_BYTES, readable);
+        let Some(head) = head_bytes.and_then(|bytes| FrameHead::decode(bytes, start.get())) else {
+            return Ok(None);
+        };
+        if visible.end().since(start) < head.frame_bytes() {
+            return Ok(None);
+        }
+        let payload = from + FRAME_HEAD_BYTES..from + FRAME_HEAD_BYTES + u64::from(head.len);
+        // In a read-only queue, the file may be reused at any time: only a copy stays valid.
+        if payload.end > segment_len || self.options.read_only {
+            let head_bytes: [u8; FRAME_HEAD_BYTES as usize] =
+                head_bytes.and_then(|bytes| bytes.try_into().ok()).expect("checked by decode");
+            let is_valid = self.gather_payload(frames, &head, visible)?
+                && head.is_valid(self.seed, &head_bytes, checksum(&frames.gathered));
+            frames.payload_at = None;
+            return Ok(is_valid.then_some(head));
+        }
+        let bytes = map.bytes(payload.clone(), readable).expect("below the checked end");
+        map.prefetch(payload.end, head.len + FRAME_HEAD_BYTES as u32);
+        let payload_checksum = checksum(bytes);
+        let is_valid =
+            head_bytes.is_some_and(|found| head.is_valid(self.seed, found, payload_checksum));
+        frames.payload_at = Some(payload.start);
+        Ok(is_valid.then_some(head))
+    }
+
+    /// Collects a payload that continues in later segments. Returns false if one of them is
+    /// missing.
+    fn gather_payload(
+        &self,
+        frames: &mut ReadBuffer,
+        head: &FrameHead,
+        visible: Published,
+    ) -> Result<bool> {
+        frames.gathered.clear();
+        let mut at = Position::new(head.position + FRAME_HEAD_BYTES);
+        let end = at + u64::from(head.len);
+        // Grow the buffer per segment: a corrupt length must not allocate more than there is data.
+        while at < end {
+            if !self.load_segment(frames, at)? {
+                return Ok(false);
+            }
+            let (segment, map) = frames.current.as_ref().expect("loaded above");
+            let base = segment.base();
+            let to = end.min(segment.end());
+            let bytes = map.bytes(at - base..to - base, visible.relative_to(base));
+            frames
+                .gathered
+                .extend_from_slice(bytes.expect("below the end that the caller checked"));
+            at = to;
+        }
+        debug_assert_eq!(frames.gathered.len(), head.len as usize, "the payload is complete");
+        Ok(true)
+    }
+
+    /// Maps the segment that contains `position` and loads its pages. Returns false if it has no
+    /// file.
+    fn load_segment(&self, frames: &mut ReadBuffer, position: Position) -> Result<bool> {
+        if frames.current.as_ref().is_some_and(|(segment, _)| segment.covers(position)) {
+            return Ok(true);
+        }
+        frames.current = None;
+        let Some(segment) = self.ring.get(self.ring.number_of(position)) else {
+            return Ok(false);
+        };
+        self.evict_for(&segment);
+        let map = segment.map()?;
+        // Accessing a page that cannot be read would kill the process. This returns an error
+        // instead.
+        let resident = map.populate(0..segment.len_bytes(), Access::Read);
+        resident.map_err(|error| error.at(segment.path()))?;
+        frames.current = Some((segment, map));
+        Ok(true)
+    }
+
+    /// Returns the start of the first valid record at or after `from`, or None if there is none
+    /// before the end of `visible`.
+    ///
+    /// # Errors
+    /// Same as [`RecordQueue::read_frame`].
+    pub fn find_frame(
+        &self,
+        frames: &mut ReadBuffer,
+        from: Position,
+        visible: Published,
+    ) -> Result<Option<RecordBoundary>> {
+        let mut at = Position::new(from.get().next_multiple_of(FRAME_ALIGN_BYTES));
+        let end = visible.end().min(self.ring.base_of(self.ring.end()));
+        while at < end {
+            if let Some(head) = self.read_frame(frames, at, visible)? {
+                let position = Position::new(head.position);
+                return Ok(Some(RecordBoundary { position, number: head.number }));
+            }
+            at += FRAME_ALIGN_BYTES;
+        }
+        Ok(None)
+    }
+
+    /// Returns the first valid record at or after `from`, or the end of the queue.
+    pub fn find_record(&self, frames: &mut ReadBuffer, from: Position) -> Result<RecordBoundary> {
+        // Loaded first: a record that is pushed in the meantime must be found, not skipped.
+        let end = self.end_boundary();
+        Ok(self.find_frame(frames, from, self.appended.published())?.unwrap_or(end))
+    }
+
+    /// Returns the record that a new reader would pop first.
+    pub fn peek_oldest(&self) -> Result<Option<QueueRecord>> {
+        let mut frames = ReadBuffer::default();
+        loop {
+            let start = self.current_start()?;
+            let visible = self.appended.published();
+            if start.position >= visible.end() {
+                return Ok(None);
+            }
+            match self.read_frame(&mut frames, start.position, visible) {
+                Ok(Some(head)) => {
+                    let mut batch = QueueBatch::new();
+                    batch.add(&head, &frames)?;
+                    return Ok(batch.get(0));
+                }
+                // The record was committed or dropped in the meantime.
+                _ if self.current_start()? != start => {}
+                Ok(None) => return Err(self.corrupt(start.position)),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns the error for a position without a valid record.
+    pub fn corrupt(&self, at: Position) -> Error {
+        let ring = &self.ring;
+        let number = ring.number_of(at);
+        match ring.get(number) {
+            Some(segment) => Error::new(ErrorKind::Corrupt, "no valid record at this position")
+                .at(segment.path())
+                .with_offset(at.get()),
+            None => Error::new(ErrorKind::Offline, "the segment file is missing")
+                .at(&self.root)
+                .with_range(ring.base_of(number).get()..ring.base_of(number + 1).get()),
+        }
+    }
+}

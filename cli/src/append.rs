@@ -76,7 +76,7 @@ pub struct AppendArgs {
     #[arg(long, value_name = "N", conflicts_with_all = ["body", "body_file"],
         value_parser = value_parser!(u16).range(1..))]
     pub key_column: Option<u16>,
-    /// Time until the messages appear in their topic; see `spanlog pending`. The printed offsets
+    /// Time until the messages appear in their topic; see `spanlog parked`. The printed offsets
     /// are then those in the system topic in which they wait
     #[arg(long, value_name = "DURATION", value_parser = spanlog::quantity::parse_duration_ms)]
     pub delay: Option<u64>,

@@ -8,7 +8,7 @@ use clap::{ArgAction, ColorChoice, CommandFactory, FromArgMatches, Parser, Subco
 use crate::failure::Failure;
 use crate::{
     append, bench, clean, copy, cursors, delete, destroy, disks, dump, export, generate, groups,
-    hand_over, import, inspect, map, metrics, pending, query, queue, read, recover, repair,
+    hand_over, import, inspect, map, metrics, parked, query, queue, read, recover, repair,
     replication, serve, tail, truncate, verify,
 };
 
@@ -83,7 +83,8 @@ pub enum Command {
     /// Print the last messages, and optionally follow new ones
     Tail(tail::TailArgs),
     /// List, cancel and deliver delayed messages; list and decide open transactions
-    Pending(pending::PendingArgs),
+    #[command(alias = "pending")]
+    Parked(parked::ParkedArgs),
     /// List, reset, copy, import and export named consumers
     Cursors(cursors::CursorsArgs),
     /// Show watermarks, directories, segments and consume queues

@@ -22,7 +22,7 @@ Examples:
   spanlog hand-over --conf broker.conf
 
 The command adds the missing topics and queues to config/topics.json, advances the offsets in
-config/consumerOffset.json to those of the cursors, and does the work of `spanlog pending
+config/consumerOffset.json to those of the cursors, and does the work of `spanlog parked
 hand-over`. It never removes a topic or moves an offset back, so it can be repeated. Then it
 completes the key index, verifies the store, and prints the lines that broker.conf needs.
 

@@ -33,7 +33,7 @@ mod metrics;
 mod opening;
 mod options;
 mod output;
-mod pending;
+mod parked;
 mod progress;
 mod properties;
 mod query;
@@ -85,7 +85,7 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Tail(args) => tail::run(args, output),
         Command::Cursors(args) => cursors::run(args, output),
         Command::Append(args) => append::run(args, output),
-        Command::Pending(args) => pending::run(args, output),
+        Command::Parked(args) => parked::run(args, output),
         Command::Read(args) => read::run(args, output),
         Command::Query(args) => query::query(args, output),
         Command::Get(args) => query::get(args, output),

@@ -268,6 +268,7 @@ impl State {
         }
         self.is_compact = false;
         self.end += frame.len() as u64;
+        debug_assert!(self.end <= self.start + half, "a frame stays within its half");
         self.written += 1;
         Ok(())
     }
@@ -285,9 +286,13 @@ impl State {
         }
         if self.flushed < self.written {
             // The other half may be the only durable one.
-            file.sync().inspect_err(|_| self.file = None)?;
+            if let Err(error) = file.sync() {
+                self.file = None;
+                return Err(error);
+            }
             self.flushed = self.written;
         }
+        debug_assert_eq!(self.flushed, self.written, "the half that remains is durable");
         let start = half - self.start;
         file.write_at(start, &image)?;
         self.unmap();

@@ -40,8 +40,8 @@ store_options! {
     /// Time after which a call fails with the error `unresponsive` if the owner of a shared store
     /// has not answered.
     owner_timeout: Duration = "20s" from "100ms" to "1d";
-    /// Whether delayed messages are delivered when they are due; otherwise they stay pending, and
-    /// retention keeps the log from the first pending message on.
+    /// Whether delayed messages are delivered when they are due; otherwise they stay parked, and
+    /// retention keeps the log from the first parked message on.
     deliver: bool = "true";
     /// The `peer_listen` addresses of all nodes of a replication group, separated by commas. The
     /// store follows the leader among them, until it is promoted itself.

@@ -58,7 +58,7 @@ def leave_steps(producer, consumer):
         consumer.ack(message)
 
 
-def leave_pending(later, transfers):
+def leave_parked(later, transfers):
     now = int(time.time())
     later.send("delivered", due=now + 3)
     later.send("pending", due=now + LONG)
@@ -74,7 +74,7 @@ def fill(home):
         driver = Driver("java", broker.address, home)
         leave_orders(driver.producer(), driver.simple())
         leave_steps(driver.producer("steps"), driver.simple("steps", "ordered"))
-        leave_pending(driver.producer("later"), driver.producer("transfers"))
+        leave_parked(driver.producer("later"), driver.producer("transfers"))
         driver.kill()
         java = jvm.java(jvm.HERE / "java/target/broker", home)
         subprocess.run([*java, *jvm.SHORT_RUN, "Classic", broker.name_server], check=True)

@@ -22,8 +22,8 @@ def test_delays_and_recalls_survive_a_kill(server, clients):
     assert (message.id, message.body, message.tag) == (soon.id, "soon", "reminder")
     consumer.expect_nothing()
     server.stop()
-    pending = spanlog("pending", "delayed", "--root", server.root, "--json").splitlines()
-    assert len(pending) == 1 and "far-2" in pending[0]
+    parked = spanlog("parked", "delayed", "--root", server.root, "--json").splitlines()
+    assert len(parked) == 1 and "far-2" in parked[0]
     assert read_back(server) == {"soon": 1}
 
 

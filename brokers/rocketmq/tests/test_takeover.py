@@ -86,9 +86,9 @@ def test_delayed_messages_and_open_transactions_are_completed(take_over):
 
 
 @pytest.mark.parametrize(
-    ("version", "pending"), [("v49", ["later-2h"]), ("v5", ["later-2h", "timer-3"])]
+    ("version", "parked"), [("v49", ["later-2h"]), ("v5", ["later-2h", "timer-3"])]
 )
-def test_stores_of_classic_clients_are_served(take_over, version, pending):
+def test_stores_of_classic_clients_are_served(take_over, version, parked):
     clients = take_over(jvm.REPOSITORY / "tests/brokers" / version)
 
     def keys(topic, group, count):
@@ -103,6 +103,6 @@ def test_stores_of_classic_clients_are_served(take_over, version, pending):
     keys("Orders", "audit", 0)
     keys("Bulk", "new", 120)
     keys("Batches", "new", 8)
-    assert keys("Later", "audit", len(pending)) == pending
+    assert keys("Later", "audit", len(parked)) == parked
     assert keys("Transfers", "new", 3) == ["tx-0", "tx-2", "tx-3"]
     assert keys("Photos", "new", 5) == [f"photo-{number}" for number in range(5)]

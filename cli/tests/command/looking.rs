@@ -15,8 +15,8 @@ const LOOKING: &[&str] = &[
     "query --topic web key",
     "get 0",
     "tail",
-    "pending delayed",
-    "pending transactions",
+    "parked delayed",
+    "parked transactions",
     "cursors list",
     "cursors lag",
     "cursors export",
@@ -41,8 +41,8 @@ const LOOKING: &[&str] = &[
 
 /// The other commands: they change a store, or do not open one.
 const OTHERS: &str = "append, trim, delete-topic, recover, serve, promote, import, copy, \
-    hand-over, bench, dump, completions, man, pending cancel, pending deliver, pending commit, \
-    pending rollback, pending hand-over, cursors reset, cursors copy, cursors delete, cursors import, queue push, \
+    hand-over, bench, dump, completions, man, parked cancel, parked deliver, parked commit, \
+    parked rollback, parked hand-over, cursors reset, cursors copy, cursors delete, cursors import, queue push, \
     queue bench, queue import";
 
 /// Returns the commands that the help of `parent` lists, down to the last level.

@@ -11,7 +11,7 @@ mod looking;
 mod lookups;
 mod messages;
 mod operating;
-mod pending;
+mod parked;
 mod queue;
 mod replication;
 mod reports;

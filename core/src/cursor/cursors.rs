@@ -1,50 +1,229 @@
-//! [`Cursors`]: what the rest of a store sees of its cursors.
+//! [`Cursors`]: creates, finds, copies and deletes the cursors of an open store.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::cleaner::Hold;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::Message;
 use spanlog_engine::retention::Holder;
 
 use crate::cursor::counters::CursorCounters;
-use crate::cursor::registry::CursorRegistry;
+use crate::cursor::entry::{Entry, Key};
+use crate::cursor::name::check_name;
+use crate::cursor::saved::{SavedCursors, journal_path};
+use crate::cursor::state::CursorState;
+use crate::journal::Journal;
 
 /// Appends a message, and returns when it is as safe as the store can make it.
 pub type AppendDurable = Box<dyn Fn(&Message<'_>) -> Result<()> + Send + Sync>;
 
-/// What the cursors of an open store share. Thread-safe.
+/// The cursors of an open store, by topic and name. One journal saves all of them. Thread-safe.
 pub struct Cursors {
     pub(super) engine: Arc<Engine>,
-    pub registry: CursorRegistry,
+    /// The journal, or the reason why it cannot be used.
+    journal: Result<Arc<Journal>>,
+    entries: Mutex<BTreeMap<Key, Arc<Entry>>>,
+    /// Number of members that ever joined a cursor.
+    joined: AtomicU32,
     pub counters: CursorCounters,
     /// Appends dead letters.
     pub(super) append_durable: AppendDurable,
 }
 
 impl Cursors {
-    pub fn new(
-        engine: &Arc<Engine>,
-        registry: CursorRegistry,
-        append_durable: AppendDurable,
-    ) -> Self {
-        let counters = CursorCounters::default();
-        Self { engine: Arc::clone(engine), registry, counters, append_durable }
+    pub fn new(engine: &Arc<Engine>, saved: SavedCursors, append_durable: AppendDurable) -> Self {
+        Self {
+            engine: Arc::clone(engine),
+            journal: saved.journal,
+            entries: Mutex::new(saved.entries),
+            joined: AtomicU32::new(0),
+            counters: CursorCounters::default(),
+            append_durable,
+        }
+    }
+
+    fn journal(&self) -> Result<&Arc<Journal>> {
+        self.journal.as_ref().map_err(Error::duplicate)
+    }
+
+    /// Returns all cursors, ordered by topic and name.
+    ///
+    /// # Errors
+    /// `Corrupt` if the journal is corrupt.
+    pub fn all(&self) -> Result<Vec<Arc<Entry>>> {
+        self.journal()?;
+        Ok(self.entries.lock().values().cloned().collect())
+    }
+
+    /// Returns the cursor with this topic and name, if it exists.
+    #[must_use]
+    pub fn find(&self, topic: &str, name: &str) -> Option<Arc<Entry>> {
+        self.entries.lock().get(&(topic.into(), name.into())).cloned()
+    }
+
+    /// Returns the cursor with this topic and name.
+    ///
+    /// # Errors
+    /// `Invalid` if it does not exist, `Corrupt` if the journal is corrupt.
+    pub fn get(&self, topic: &str, name: &str) -> Result<Arc<Entry>> {
+        self.journal()?;
+        self.find(topic, name).ok_or_else(|| {
+            let text = format!("topic {topic} has no cursor {name}");
+            Error::new(ErrorKind::Invalid, text).at(&journal_path(&self.engine.root))
+        })
+    }
+
+    /// Adds a member to a cursor, until [`Entry::leave`] is called, and returns its number. Creates
+    /// the cursor with the state `initial` if it does not exist. An existing one gets the settings
+    /// of `initial`, and if these include a fixed list of queues, the queues that it lacks.
+    ///
+    /// # Errors
+    /// `Invalid` for an invalid name, `Corrupt` if the journal is corrupt, `Closed` if the store is
+    /// closed, or any error of the disk.
+    pub fn join(&self, topic: &str, name: &str, initial: CursorState) -> Result<(Arc<Entry>, u32)> {
+        let mut entries = self.entries.lock();
+        let entry = self.find_or_new(&entries, topic, name)?;
+        let is_new = !entries.contains_key(&entry.key());
+        let mut state = entry.state();
+        let new = if is_new { initial } else { state.clone().with_settings(initial) };
+        if is_new || new != *state {
+            entry.replace(&mut state, new)?;
+        }
+        drop(state);
+        entries.insert(entry.key(), Arc::clone(&entry));
+        entry.join();
+        let member = self.joined.fetch_add(1, Ordering::Relaxed);
+        Ok((entry, member))
+    }
+
+    /// Returns a cursor of `entries`, or a new one that is neither saved nor in `entries`.
+    fn find_or_new(
+        &self,
+        entries: &BTreeMap<Key, Arc<Entry>>,
+        topic: &str,
+        name: &str,
+    ) -> Result<Arc<Entry>> {
+        if let Some(entry) = entries.get(&(topic.into(), name.into())) {
+            return Ok(Arc::clone(entry));
+        }
+        check_name(name)?;
+        let journal = Arc::clone(self.journal()?);
+        Ok(Arc::new(Entry::new(journal, topic, name, CursorState::default())))
+    }
+
+    /// Creates a cursor, or replaces the content of an existing one.
+    ///
+    /// # Errors
+    /// `Invalid` for an invalid name, `Locked` if the cursor is open, `Corrupt` if the journal is
+    /// corrupt, `Closed` if the store is closed, or any error of the disk.
+    pub fn put(&self, topic: &str, name: &str, state: CursorState) -> Result<()> {
+        let mut entries = self.entries.lock();
+        let entry = self.find_or_new(&entries, topic, name)?;
+        entry.check_unused()?;
+        entry.replace(&mut entry.state(), state)?;
+        entries.insert(entry.key(), entry);
+        Ok(())
+    }
+
+    /// Makes everything saved so far survive a power failure.
+    ///
+    /// # Errors
+    /// `Corrupt` if the journal is corrupt, `Closed` if the store is closed, or any error of the
+    /// disk. The call may be repeated.
+    pub fn flush(&self) -> Result<()> {
+        self.journal()?.flush()
+    }
+
+    /// Creates the cursor `to` durably, with the progress of the cursor `from`.
+    ///
+    /// # Errors
+    /// `Invalid` if `from` does not exist or `to` exists, or any error of [`Cursors::put`].
+    pub fn copy(&self, topic: &str, from: &str, to: &str) -> Result<()> {
+        let entry = self.get(topic, from)?;
+        if self.find(topic, to).is_some() {
+            let text = format!("topic {topic} already has a cursor {to}");
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        let mut state = entry.state().clone();
+        // The members of `from` do not process the messages of `to`.
+        for progress in state.queues.values_mut() {
+            progress.release(|_| true);
+        }
+        self.put(topic, to, state)?;
+        self.flush()
+    }
+
+    /// Deletes a cursor durably.
+    ///
+    /// # Errors
+    /// `Invalid` if the cursor does not exist, `Locked` if it is open, `Corrupt` if the journal is
+    /// corrupt, `Closed` if the store is closed, or any error of the disk.
+    pub fn remove(&self, topic: &str, name: &str) -> Result<()> {
+        let entry = self.get(topic, name)?;
+        let mut entries = self.entries.lock();
+        if entries.get(&entry.key()).is_none_or(|current| !Arc::ptr_eq(current, &entry)) {
+            // Another thread has deleted it in the meantime.
+            return Ok(());
+        }
+        entry.check_unused()?;
+        entry.erase()?;
+        entries.remove(&entry.key());
+        drop(entries);
+        self.flush()
+    }
+
+    /// See [`Journal::tick`].
+    pub fn tick(&self, now_ms: i64) {
+        if let Ok(journal) = &self.journal {
+            journal.tick(now_ms);
+        }
+    }
+
+    /// Saves all cursors durably and refuses any later change.
+    ///
+    /// # Errors
+    /// Any error of the disk.
+    pub fn close(&self) -> Result<()> {
+        self.journal.as_ref().map_or(Ok(()), |journal| journal.close())
     }
 }
 
 impl Hold for Cursors {
+    /// Returns the cursors that keep segments from being deleted, each with the first record that
+    /// it has not acknowledged durably: a power failure sets it back to that record.
     fn holders(&self) -> Vec<Holder> {
         // Otherwise the cursors would not hold messages that were just appended.
         self.engine.index_appended();
-        self.registry.holders(&self.engine.queues, self.engine.log.start())
+        let queues = &self.engine.queues;
+        let start = self.engine.log.start();
+        let Ok(journal) = &self.journal else { return Vec::new() };
+        let mut entries: Vec<_> = self.entries.lock().values().cloned().collect();
+        entries.retain(|entry| {
+            let state = entry.state();
+            state.hold_age_ms.or(state.hold_bytes).is_some()
+        });
+        if entries.is_empty() {
+            return Vec::new();
+        }
+        let first: Vec<_> = entries.iter().map(|entry| entry.first_held(queues, start)).collect();
+        let flushed = journal.flush();
+        let holder = |(entry, first): (&Arc<Entry>, Result<Option<Position>>)| {
+            // If the progress cannot be saved, everything is kept.
+            let first = if flushed.is_ok() { first.unwrap_or(Some(start)) } else { Some(start) };
+            Some(entry.holder(first?))
+        };
+        entries.iter().zip(first).filter_map(holder).collect()
     }
 }
 
 impl fmt::Debug for Cursors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.registry.fmt(f)
+        f.debug_struct("Cursors").field("entries", &self.entries).finish_non_exhaustive()
     }
 }

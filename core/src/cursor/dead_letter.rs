@@ -7,8 +7,10 @@ use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::{ReadLimits, read_queue};
 use spanlog_engine::record::{Message, offset_id, property};
 
+use crate::cursor::delivery::Delivery;
+use crate::cursor::member::Member;
 use crate::cursor::name::dead_letter_topic;
-use crate::cursor::{Delivery, Member, Progress};
+use crate::cursor::progress::Progress;
 
 /// Properties that the broker adds: where the message came from.
 const ORIGIN: [&str; 4] =
@@ -52,9 +54,9 @@ impl Member {
         let mut state = self.entry.state();
         let Some(progress) = state.queues.get_mut(&queue) else { return false };
         let pending = progress.pending().get(&offset.get());
-        let is_own = pending.is_some_and(|pending| pending.due_ms == due_ms);
+        let is_unchanged = pending.is_some_and(|pending| pending.due_ms == due_ms);
         let due_ms = self.due_ms(self.engine.clock.now_ms());
-        is_own && progress.postpone(offset.get(), Some(self.member), due_ms).is_ok()
+        is_unchanged && progress.postpone(offset.get(), Some(self.id), due_ms).is_ok()
     }
 
     fn copy_dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {

@@ -7,7 +7,7 @@ use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, Result};
 use spanlog_engine::read::{Batch, ReadLimits, Stored};
 
-use crate::cursor::Progress;
+use crate::cursor::progress::Progress;
 
 /// Messages delivered by one poll, grouped by queue and in queue order.
 ///
@@ -43,11 +43,16 @@ pub struct MissedRange {
 
 impl Delivery {
     pub(crate) fn new(limits: ReadLimits) -> Self {
-        let (batches, missed, failures, exhausted) = Default::default();
-        let len = 0;
-        let len_bytes = 0;
-        let is_incomplete = false;
-        Self { batches, len, len_bytes, missed, failures, limits, exhausted, is_incomplete }
+        Self {
+            batches: Vec::new(),
+            len: 0,
+            len_bytes: 0,
+            missed: Vec::new(),
+            failures: Vec::new(),
+            limits,
+            exhausted: Vec::new(),
+            is_incomplete: false,
+        }
     }
 
     /// Returns the messages.
@@ -113,12 +118,10 @@ impl Delivery {
         progress: &mut Progress,
         min: QueueOffset,
     ) -> bool {
-        let gone = progress.skip_deleted(min.get());
-        let offsets = gone.map(|gone| QueueOffset::new(gone.start)..QueueOffset::new(gone.end));
-        let missed = offsets.map(|offsets| MissedRange { queue, offsets });
-        let is_missed = missed.is_some();
-        self.missed.extend(missed);
-        is_missed
+        let Some(gone) = progress.skip_deleted(min.get()) else { return false };
+        let offsets = QueueOffset::new(gone.start)..QueueOffset::new(gone.end);
+        self.missed.push(MissedRange { queue, offsets });
+        true
     }
 
     /// Adds the messages of a queue.
@@ -127,6 +130,7 @@ impl Delivery {
             self.len += batch.len();
             self.len_bytes += batch.len_bytes();
             self.batches.push(batch);
+            debug_assert!(self.len <= self.limits.max_messages, "a poll respects its limit");
         }
     }
 
@@ -140,6 +144,7 @@ impl Delivery {
     /// Returns the size that this delivery may have after the next of the remaining `queues`, or
     /// `None` if the limits of the poll are reached.
     pub(super) fn next_goal(&self, queues: usize) -> Option<ReadLimits> {
+        debug_assert!(queues > 0, "the next queue is one of the remaining ones");
         let len = self.len();
         let bytes = self.len_bytes();
         let max_messages = self.limits.max_messages.saturating_sub(len + self.missed.len());

@@ -11,9 +11,14 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
 use spanlog_engine::record::check_topic;
 
+use crate::cursor::cursors::Cursors;
+use crate::cursor::entry::Entry;
 use crate::cursor::name::dead_letter_topic;
-use crate::cursor::seek::targets;
-use crate::cursor::{CursorOptions, CursorReport, CursorState, Cursors, Entry, Progress, Seek};
+use crate::cursor::options::CursorOptions;
+use crate::cursor::progress::Progress;
+use crate::cursor::report::CursorReport;
+use crate::cursor::seek::{Seek, targets};
+use crate::cursor::state::CursorState;
 
 /// One of the open handles of a cursor. [`Cursor`](crate::Cursor) documents the methods.
 #[derive(Debug)]
@@ -23,7 +28,7 @@ pub struct Member {
     pub(super) entry: Arc<Entry>,
     pub(super) options: CursorOptions,
     /// Identifies this handle among the open handles of the cursor.
-    pub(super) member: u32,
+    pub(super) id: u32,
 }
 
 impl Member {
@@ -46,15 +51,9 @@ impl Member {
         }
         engine.index_appended();
         let initial = initial_state(engine, topic, &options);
-        let (entry, member) = cursors.registry.join(topic, name, initial)?;
+        let (entry, id) = cursors.join(topic, name, initial)?;
         entry.state().is_ordered |= options.ordered;
-        Ok(Self {
-            engine: Arc::clone(engine),
-            cursors: Arc::clone(cursors),
-            entry,
-            options,
-            member,
-        })
+        Ok(Self { engine: Arc::clone(engine), cursors: Arc::clone(cursors), entry, options, id })
     }
 
     pub fn name(&self) -> &str {
@@ -67,9 +66,9 @@ impl Member {
 
     /// Returns the cursor's queues as of now.
     pub(super) fn queues(&self) -> Vec<Arc<ConsumeQueue>> {
-        let is_own = |queue: &&Arc<ConsumeQueue>| self.options.includes(queue.id());
+        let is_included = |queue: &&Arc<ConsumeQueue>| self.options.includes(queue.id());
         let queues = &self.entry.queues;
-        queues.with(&self.engine.queues, |all| all.iter().filter(is_own).cloned().collect())
+        queues.with(&self.engine.queues, |all| all.iter().filter(is_included).cloned().collect())
     }
 
     pub fn ack(&self, queue: u32, offset: QueueOffset) -> Result<()> {
@@ -83,7 +82,8 @@ impl Member {
     pub fn nack(&self, queue: u32, offset: QueueOffset, delay: Duration) -> Result<()> {
         let due_ms = self.time_after(delay);
         self.change(queue, offset, &|progress| {
-            let attempts = progress.pending().get(&offset.get()).map_or(0, |one| one.attempts);
+            let attempts =
+                progress.pending().get(&offset.get()).map_or(0, |pending| pending.attempts);
             let is_last = self.options.max_attempts.is_some_and(|most| attempts >= most);
             progress.postpone(offset.get(), None, if is_last { 0 } else { due_ms })
         })
@@ -97,7 +97,7 @@ impl Member {
 
     /// Returns the member whose closing ends the leases that this handle grants.
     pub(super) fn lease_holder(&self) -> Option<u32> {
-        (!self.options.keep_leases).then_some(self.member)
+        (!self.options.keep_leases).then_some(self.id)
     }
 
     pub(super) fn time_after(&self, delay: Duration) -> i64 {
@@ -171,15 +171,15 @@ impl Member {
     }
 
     pub(super) fn next_due_in(&self, state: &CursorState) -> Option<i64> {
-        let own = state.queues.iter().filter(|(queue, _)| self.options.includes(**queue));
-        own.filter_map(|(_, progress)| self.redelivery_ms(progress)).min()
+        let included = state.queues.iter().filter(|(queue, _)| self.options.includes(**queue));
+        included.filter_map(|(_, progress)| self.redelivery_ms(progress)).min()
     }
 
     /// Makes the messages of this handle due again, and commits. If the store was closed, that has
     /// already committed the cursor.
     pub(crate) fn release(&self) -> Result<()> {
         for progress in self.entry.state().queues.values_mut() {
-            progress.release(|member| member == self.member);
+            progress.release(|member| member == self.id);
         }
         self.commit().or_else(|error| match error.kind() {
             ErrorKind::Closed => Ok(()),

@@ -1,18 +1,30 @@
-//! Layer 6: named consumers of the log. Tracks and saves which messages of each queue were
-//! delivered to a consumer and which ones it has acknowledged.
+//! Cursors: named consumers of a topic. They track and save which messages of each queue were
+//! delivered and which were acknowledged. A delivery is *pending* until it is acknowledged.
+//!
+//! [`Cursors`] has an `Entry` for each cursor of a store, with a [`Progress`] for each of its
+//! queues. Each open handle of a cursor is a [`Member`]. `poll`, `dead_letter` and `reclaim` add
+//! one activity each to it. One journal saves all cursors; `saved` loads it, and `state` has the
+//! encoding of its values.
+//!
+//! # Lock order
+//!
+//! `Cursors::entries`, then `Entry::state` of one cursor, then the locks of the engine. Those of
+//! the journal come last, because they are held only during calls of the disk. `Entry::moving` is
+//! taken before `Entry::state`, and held while a dead letter is read and appended.
 
 mod counters;
 mod cursors;
 mod dead_letter;
 mod delivery;
+mod entry;
 mod member;
 mod name;
 mod options;
 mod poll;
 mod progress;
 mod reclaim;
-mod registry;
 mod report;
+mod saved;
 mod seek;
 mod state;
 #[cfg(test)]
@@ -24,7 +36,7 @@ pub use member::Member;
 pub use name::check_name;
 pub use options::CursorOptions;
 pub use progress::{MAX_PENDING, Progress};
-pub use registry::{CursorRegistry, Entry, decode_value, read_cursors, replace_corrupt_journal};
 pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
-pub use seek::{Seek, reset};
+pub use saved::{SavedCursors, decode_value, journal_path, read_cursors, replace_corrupt_journal};
+pub use seek::Seek;
 pub use state::CursorState;

@@ -3,7 +3,7 @@
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::cursor::MAX_PENDING;
+use crate::cursor::progress::MAX_PENDING;
 use crate::filter::PropertyFilter;
 
 /// Options for [`Store::cursor`](crate::Store::cursor).
@@ -99,6 +99,6 @@ impl CursorOptions {
 
     /// Returns true if the cursor consumes the queue.
     pub(super) fn includes(&self, queue: u32) -> bool {
-        self.queues.as_ref().is_none_or(|own| own.contains(&queue))
+        self.queues.as_ref().is_none_or(|queues| queues.contains(&queue))
     }
 }

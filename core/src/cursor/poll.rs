@@ -11,7 +11,9 @@ use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
 
-use crate::cursor::{Delivery, Member, Progress};
+use crate::cursor::delivery::Delivery;
+use crate::cursor::member::Member;
+use crate::cursor::progress::Progress;
 
 impl Member {
     pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
@@ -166,7 +168,7 @@ impl Member {
         for (offset, _) in dead {
             // No other member may handle it at the same time.
             let due_ms = self.due_ms(now_ms);
-            progress.postpone(offset, Some(self.member), due_ms)?;
+            progress.postpone(offset, Some(self.id), due_ms)?;
             delivery.exhausted.push((queue.id(), QueueOffset::new(offset), due_ms));
         }
         due.sort_unstable();
@@ -271,8 +273,8 @@ impl Member {
         let due_ms = self.due_ms(self.engine.clock.now_ms());
         let mut attempts = Vec::with_capacity(batch.len());
         let mut end = offsets.start;
-        let own = batch.iter().map(|stored| stored.queue_offset().get());
-        for offset in own.take_while(|offset| offsets.contains(offset)) {
+        let read = batch.iter().map(|stored| stored.queue_offset().get());
+        for offset in read.take_while(|offset| offsets.contains(offset)) {
             // The offsets between the messages have none that the cursor delivers.
             progress.skip(end..offset);
             attempts.push(progress.deliver(offset, self.lease_holder(), due_ms));

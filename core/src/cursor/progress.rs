@@ -49,8 +49,9 @@ impl Progress {
     /// Returns progress as loaded from the journal.
     #[must_use]
     pub fn saved(next: u64, pending: BTreeMap<u64, Pending>) -> Self {
+        debug_assert!(pending.keys().all(|&offset| offset < next), "they were delivered");
         let due = pending.iter().map(|(&offset, pending)| (pending.due_ms, offset)).collect();
-        let in_hand = pending.values().filter(|one| one.member.is_some()).count();
+        let in_hand = pending.values().filter(|pending| pending.member.is_some()).count();
         Self { next, pending, in_hand, due, is_changed: false, lacks_room: false }
     }
 
@@ -100,12 +101,14 @@ impl Progress {
         self.in_hand += usize::from(pending.member.is_some());
         self.pending.insert(offset, pending);
         self.due.insert((pending.due_ms, offset));
+        debug_assert!(self.in_hand <= self.pending.len(), "members only process pending messages");
         self.is_changed = true;
     }
 
     fn remove(&mut self, offset: u64) {
         if let Some(old) = self.pending.remove(&offset) {
-            self.due.remove(&(old.due_ms, offset));
+            let was_listed = self.due.remove(&(old.due_ms, offset));
+            debug_assert!(was_listed, "each pending message has a time");
             self.in_hand -= usize::from(old.member.is_some());
             self.is_changed = true;
         }
@@ -115,7 +118,9 @@ impl Progress {
     /// before.
     pub fn skip(&mut self, offsets: Range<u64>) {
         let pending: Vec<u64> = self.pending.range(offsets.clone()).map(|(&at, _)| at).collect();
-        pending.into_iter().for_each(|offset| self.remove(offset));
+        for offset in pending {
+            self.remove(offset);
+        }
         if self.next < offsets.end {
             self.next = offsets.end;
             self.is_changed = true;
@@ -159,10 +164,10 @@ impl Progress {
     /// Makes the messages of the members that `is_gone` selects due immediately, because these
     /// process them no more.
     pub fn release(&mut self, is_gone: impl Fn(u32) -> bool) {
-        let own = |(&offset, pending): (&u64, &Pending)| {
+        let abandoned = |(&offset, pending): (&u64, &Pending)| {
             pending.member.is_some_and(&is_gone).then_some((offset, *pending))
         };
-        for (offset, pending) in self.pending.iter().filter_map(own).collect::<Vec<_>>() {
+        for (offset, pending) in self.pending.iter().filter_map(abandoned).collect::<Vec<_>>() {
             self.set(offset, Pending { due_ms: 0, member: None, ..pending });
         }
     }
@@ -177,20 +182,21 @@ impl Progress {
 
     /// Restores a delivery, unless the message was acknowledged or delivered again in the meantime.
     pub fn reclaim(&mut self, offset: u64, delivery: Pending) {
-        if self.pending.get(&offset).is_some_and(|own| own.attempts == delivery.attempts) {
+        if self.pending.get(&offset).is_some_and(|pending| pending.attempts == delivery.attempts) {
             self.set(offset, delivery);
         }
     }
 
     /// Undoes a delivery that no consumer has received, unless there was a later one.
     pub fn withdraw(&mut self, offset: u64, attempt: u32, now_ms: i64) {
-        if self.pending.get(&offset).is_some_and(|own| own.attempts == attempt) {
+        if self.pending.get(&offset).is_some_and(|pending| pending.attempts == attempt) {
             self.set(offset, Pending { attempts: attempt - 1, due_ms: now_ms, member: None });
         }
     }
 
     /// Makes all messages due `ms` milliseconds earlier, because the clock was set back by as much.
     pub fn move_back(&mut self, ms: i64) {
+        debug_assert!(ms > 0, "messages only become due earlier");
         for pending in self.pending.values_mut() {
             pending.due_ms = pending.due_ms.saturating_sub(ms).max(0);
         }
@@ -242,10 +248,11 @@ impl Progress {
     /// missed, from the first unacknowledged message on, if there is one.
     pub fn skip_deleted(&mut self, min: u64) -> Option<Range<u64>> {
         let first = self.floor();
-        (first < min).then(|| {
-            self.skip(0..min);
-            first..min
-        })
+        if first >= min {
+            return None;
+        }
+        self.skip(0..min);
+        Some(first..min)
     }
 
     /// Removes the progress past `max`, the end of the queue. After a power loss the offsets from

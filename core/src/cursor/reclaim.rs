@@ -10,8 +10,10 @@ use std::time::Duration;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
 
+use crate::cursor::cursors::Cursors;
+use crate::cursor::delivery::Delivery;
+use crate::cursor::member::Member;
 use crate::cursor::progress::{Pending, Progress};
-use crate::cursor::{CursorRegistry, Delivery, Member};
 
 /// Time for clients to reclaim their messages from a new owner, in milliseconds.
 const GRACE_MS: i64 = 2000;
@@ -39,7 +41,7 @@ impl Member {
         self.change_deliveries(|queues| {
             for (queue, offset, attempts, time) in held {
                 let due_ms = self.time_after(time);
-                let member = Some(self.member);
+                let member = Some(self.id);
                 if let Some(progress) = queues.get_mut(&queue) {
                     progress.reclaim(offset.get(), Pending { attempts, due_ms, member });
                 }
@@ -58,7 +60,7 @@ impl Member {
     }
 }
 
-impl CursorRegistry {
+impl Cursors {
     /// Gives the clients of the previous owner time to reclaim the messages that they process.
     pub fn start_grace_period(&self, now_ms: i64) {
         for entry in self.all().unwrap_or_default() {

@@ -9,7 +9,8 @@ use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::error::Result;
 use spanlog_engine::read::{ReadLimits, read_queue};
 
-use crate::cursor::{CursorState, Progress};
+use crate::cursor::progress::Progress;
+use crate::cursor::state::CursorState;
 
 /// Lag of a cursor: the messages that it has not acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +86,8 @@ impl CursorReport {
     /// Returns the report on a cursor with the given state.
     pub(crate) fn of(
         engine: &Engine,
-        (topic, name): (&str, &str),
+        topic: &str,
+        name: &str,
         mut state: CursorState,
         is_open: bool,
     ) -> Result<Self> {

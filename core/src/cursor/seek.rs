@@ -9,7 +9,8 @@ use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::{Boundary, offset_at};
 
-use crate::cursor::{CursorRegistry, Progress};
+use crate::cursor::cursors::Cursors;
+use crate::cursor::progress::Progress;
 
 /// Where a cursor continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,22 +33,18 @@ pub enum Seek {
     },
 }
 
-/// Moves a cursor that is not open, durably.
-pub fn reset(
-    engine: &Engine,
-    registry: &CursorRegistry,
-    topic: &str,
-    name: &str,
-    seek: Seek,
-) -> Result<()> {
-    let mut state = registry.get(topic, name)?.state().clone();
-    let mut own = engine.queues.of_topic(topic);
-    own.retain(|queue| !state.fixed_queues || state.queues.contains_key(&queue.id()));
-    for (queue, offset) in targets(engine, topic, &own, seek)? {
-        state.queues.insert(queue, Progress::new(offset));
+impl Cursors {
+    /// Moves a cursor that is not open, durably.
+    pub fn reset(&self, topic: &str, name: &str, seek: Seek) -> Result<()> {
+        let mut state = self.get(topic, name)?.state().clone();
+        let mut queues = self.engine.queues.of_topic(topic);
+        queues.retain(|queue| !state.fixed_queues || state.queues.contains_key(&queue.id()));
+        for (queue, offset) in targets(&self.engine, topic, &queues, seek)? {
+            state.queues.insert(queue, Progress::new(offset));
+        }
+        self.put(topic, name, state)?;
+        self.flush()
     }
-    registry.put(topic, name, state)?;
-    registry.flush()
 }
 
 /// Returns the offset in each queue to which a seek leads.
@@ -69,10 +66,8 @@ pub fn targets(
             each(&|queue| offset_at(engine, topic, queue.id(), time_ms, Boundary::Lower))
         }
         Seek::Offset { queue, offset } => {
-            let found = engine
-                .queues
-                .find(topic, queue)
-                .filter(|found| queues.iter().any(|own| own.id() == found.id()));
+            let is_listed = queues.iter().any(|listed| listed.id() == queue);
+            let found = engine.queues.find(topic, queue).filter(|_| is_listed);
             let found = found.ok_or_else(|| {
                 let text = format!("the cursor has no queue {queue} of topic {topic}");
                 Error::new(ErrorKind::Invalid, text)

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use spanlog_engine::base::bytes::{array, put};
 
-use crate::cursor::progress::{Pending, UNCLAIMED};
-use crate::cursor::{MAX_PENDING, Progress};
+use crate::cursor::progress::{MAX_PENDING, Pending, Progress, UNCLAIMED};
 
 const SETTINGS_BYTES: usize = 17;
 
@@ -57,7 +56,9 @@ impl CursorState {
     pub fn update_time(&mut self, now_ms: i64) {
         let back_ms = self.updated_ms.saturating_sub(now_ms);
         if back_ms > 0 {
-            self.queues.values_mut().for_each(|progress| progress.move_back(back_ms));
+            for progress in self.queues.values_mut() {
+                progress.move_back(back_ms);
+            }
         }
         self.updated_ms = now_ms;
     }
@@ -113,6 +114,7 @@ pub fn encode_progress(progress: &Progress) -> Vec<u8> {
         }
         end = first + count;
     }
+    debug_assert!(end <= progress.next(), "the decoder refuses pending messages after `next`");
     out
 }
 

@@ -1,4 +1,4 @@
-//! Background work: delivers messages that are due, and moves pending ones out of old segments.
+//! Background work: delivers messages that are due, and moves parked ones out of old segments.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,15 +10,15 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::record::MessageView;
 
-use crate::delay::pending::{HALF, TIMER};
 use crate::delay::record::{TIMER_TOPIC, parked_ms};
 use crate::delay::replay::read_parked;
-use crate::delay::state::{Parking, SAVE_BYTES, append_copy, append_moved, unparked};
+use crate::delay::set::{HALF, TIMER};
+use crate::delay::state::{ParkingState, SAVE_BYTES, append_copy, append_moved, unparked};
 
 /// Blocks that one step reads.
 const STEP_BLOCKS: usize = 16;
 
-/// The longest sleep while messages are pending. It limits their lateness if the clock jumps, or if
+/// The longest sleep while messages are parked. It limits their lateness if the clock jumps, or if
 /// an appender did not notice that the thread was going to sleep.
 const POLL_MS: i64 = 50;
 
@@ -29,28 +29,28 @@ const RETRY_MS: i64 = 10_000;
 const SAVE_MS: u64 = 10_000;
 
 /// Returns the step that delivers messages and saves the snapshot.
-pub fn deliver_step(engine: Arc<Engine>, parking: Arc<Mutex<Parking>>) -> Step {
+pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Step {
     let mut saved_ms = engine.clock.now_ms();
     Box::new(move |now_ms| {
-        let mut parking = parking.lock();
-        if !parking.delivers {
+        let mut state = state.lock();
+        if !state.delivers {
             return Ok(Next::Idle);
         }
-        parking.refresh()?;
-        let is_due = parking.next_run(now_ms) == Next::Again;
+        state.refresh()?;
+        let is_due = state.next_run(now_ms) == Next::Again;
         let before = engine.log.appended();
         if is_due {
-            let outcome = (0..STEP_BLOCKS).try_for_each(|_| parking.deliver_block(now_ms));
+            let outcome = (0..STEP_BLOCKS).try_for_each(|_| state.deliver_block(now_ms));
             engine.publish_appended().and(outcome)?;
         }
         let delivered = before..if is_due { engine.log.appended() } else { before };
-        parking.mark_ended()?;
-        if now_ms.abs_diff(saved_ms) >= SAVE_MS && parking.needs_saving() {
+        state.mark_ended()?;
+        if now_ms.abs_diff(saved_ms) >= SAVE_MS && state.needs_saving() {
             saved_ms = now_ms;
-            parking.save()?;
+            state.save()?;
         }
-        let next = parking.next_run(now_ms);
-        drop(parking);
+        let next = state.next_run(now_ms);
+        drop(state);
         engine.throttle(delivered);
         Ok(match next {
             Next::At(_) | Next::Idle if is_due => Next::Soon,
@@ -59,24 +59,25 @@ pub fn deliver_step(engine: Arc<Engine>, parking: Arc<Mutex<Parking>>) -> Step {
     })
 }
 
-/// Moves pending messages before `end` to the end of the log, so that retention can delete their
+/// Moves parked messages before `end` to the end of the log, so that retention can delete their
 /// segments. Stops after half a segment, because the copies need space before any is freed.
-pub fn move_before(parking: &Mutex<Parking>, end: Position) -> Result<()> {
-    let mut left = parking.lock().start_moving();
+pub fn move_before(state: &Mutex<ParkingState>, end: Position) -> Result<()> {
+    let mut left = state.lock().start_moving();
     while left > 0 {
         // Deliveries continue between two messages.
-        let mut parking = parking.lock();
-        left = match parking.move_oldest(end, append_moved) {
+        let mut state = state.lock();
+        left = match state.move_oldest(end, append_moved) {
             Err(error) if error.kind() == ErrorKind::Full => {
-                parking.vacate_segment().map(|()| 0)?
+                state.vacate_segment()?;
+                0
             }
             moved => moved?.map_or(0, |len| left.saturating_sub(len.max(1))),
         };
     }
-    parking.lock().finish_moving()
+    state.lock().finish_moving()
 }
 
-impl Parking {
+impl ParkingState {
     /// Returns the number of bytes to move. If the log only has moved messages, moving them again
     /// would free nothing.
     fn start_moving(&mut self) -> u64 {
@@ -103,8 +104,8 @@ impl Parking {
             return Ok(None);
         }
         self.refresh()?;
-        let oldest = self.pending.oldest(&self.engine)?.filter(|&(position, _)| position < end);
-        let first = oldest.and_then(|(_, lane)| self.pending.ids(lane..=lane).next());
+        let oldest = self.set.oldest(&self.engine)?.filter(|&(position, _)| position < end);
+        let first = oldest.and_then(|(_, lane)| self.set.ids(lane..=lane).next());
         let Some(id @ (lane, offset)) = first else { return Ok(None) };
         if lane >= TIMER {
             return self.end(id, append).map(Some);
@@ -116,14 +117,17 @@ impl Parking {
                 parked_ms(&stored.decode()?, self.levels()) <= Some(self.engine.clock.now_ms());
             Ok(())
         })?;
-        is_due.then(|| self.end(id, append_delivered)).transpose()
+        if !is_due {
+            return Ok(None);
+        }
+        self.end(id, append_delivered).map(Some)
     }
 
-    /// Ends all pending messages of the oldest segment that has any, even if the copies need a new
+    /// Ends all parked messages of the oldest segment that has any, even if the copies need a new
     /// segment above `refuse`. Retention then deletes the old one, so the log does not grow.
     fn vacate_segment(&mut self) -> Result<()> {
         let engine = Arc::clone(&self.engine);
-        let Some((first, _)) = self.pending.oldest(&engine)? else { return Ok(()) };
+        let Some((first, _)) = self.set.oldest(&engine)? else { return Ok(()) };
         let len = engine.options.segment_size;
         let end = first + (len - first.get() % len);
         let mut outcome = Ok(Some(0));
@@ -136,16 +140,16 @@ impl Parking {
     }
 
     fn needs_saving(&self) -> bool {
-        let growth = self.engine.log.appended().since(self.pending.position);
-        if self.pending.is_dirty {
+        let growth = self.engine.log.appended().since(self.set.position);
+        if self.set.is_dirty {
             // Replaying a short log is cheaper than wearing out the disk with snapshots.
             return growth >= self.engine.options.checkpoint_bytes.max(self.saved_bytes);
         }
-        growth >= SAVE_BYTES && self.pending.blocks(0..=HALF).next().is_some()
+        growth >= SAVE_BYTES && self.set.blocks(0..=HALF).next().is_some()
     }
 
     fn next_run(&self, now_ms: i64) -> Next {
-        match self.pending.by_time().next() {
+        match self.set.by_time().next() {
             None => Next::Idle,
             Some((due_ms, _)) if due_ms <= now_ms => Next::Again,
             Some((due_ms, _)) => Next::At(due_ms.min(now_ms.saturating_add(POLL_MS))),
@@ -154,9 +158,9 @@ impl Parking {
 
     /// Delivers the due messages of the earliest block, until another block has an earlier one.
     fn deliver_block(&mut self, now_ms: i64) -> Result<()> {
-        let first = self.pending.by_time().next().filter(|&(due_ms, _)| due_ms <= now_ms);
+        let first = self.set.by_time().next().filter(|&(due_ms, _)| due_ms <= now_ms);
         let Some((_, block)) = first else { return Ok(()) };
-        let second = self.pending.by_time().nth(1);
+        let second = self.set.by_time().nth(1);
         let mut next_ms = i64::MAX;
         for (due_ms, offset) in self.due_times(block) {
             match due_ms {
@@ -168,7 +172,7 @@ impl Parking {
                 _ => next_ms = now_ms.saturating_add(RETRY_MS),
             }
         }
-        self.pending.set_time(block, next_ms);
+        self.set.set_time(block, next_ms);
         Ok(())
     }
 
@@ -186,7 +190,7 @@ impl Parking {
     /// record cannot be read. Cancellations and deleted records are due at once, which removes
     /// them.
     fn due_times(&self, block: (u64, u64)) -> Vec<(Option<i64>, u64)> {
-        let offsets: Vec<_> = self.pending.offsets(block).collect();
+        let offsets: Vec<_> = self.set.offsets(block).collect();
         let mut times = [Some(i64::MIN); 64];
         let read = |offsets: &[u64], times: &mut [_; 64]| {
             read_parked(&self.engine, block.0, offsets, |stored| {

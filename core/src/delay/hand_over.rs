@@ -1,4 +1,4 @@
-//! Writes the files from which a RocketMQ broker learns which delayed messages are pending
+//! Writes the files from which a RocketMQ broker learns which delayed messages are parked
 //! (decision 42).
 
 use std::path::Path;
@@ -7,15 +7,15 @@ use spanlog_engine::disk::{Disk, store_dir_exists};
 use spanlog_engine::error::Result;
 use spanlog_engine::segment::name::parse_segment_name;
 
-use crate::delay::pending::{TIMER, UNKNOWN_MS};
 use crate::delay::record::{parked_ms, slot_ms};
 use crate::delay::replay::{lanes, read_parked};
-use crate::delay::state::{Parking, append_moved};
+use crate::delay::set::{TIMER, UNKNOWN_MS};
+use crate::delay::state::{ParkingState, append_moved};
 
 /// Length of a broker's file `timercheck`, in bytes.
 const TIMER_CHECKPOINT_BYTES: usize = 4096;
 
-impl Parking {
+impl ParkingState {
     /// Saves the snapshot. If a broker uses the store too, updates its files first.
     pub fn close(&mut self) -> Result<()> {
         let is_parking = self.delivers && lanes(&self.engine).next().is_some();
@@ -32,10 +32,10 @@ impl Parking {
         if has_broker {
             self.write_broker_files()?;
         }
-        if !self.pending.is_unused()
+        if !self.set.is_unused()
             && let Err(error) = self.save()
         {
-            log::warn!("the next open has to find the pending messages in the log: {error}");
+            log::warn!("the next open has to find the parked messages in the log: {error}");
         }
         Ok(())
     }
@@ -61,7 +61,7 @@ impl Parking {
             disk.make_dir(&config)?;
         }
         disk.replace(&config.join("delayOffset.json"), self.level_offsets().as_bytes())?;
-        if self.pending.next(TIMER) == 0 {
+        if self.set.next(TIMER) == 0 {
             return Ok(());
         }
         // In this order, a crash can cause repeated deliveries by the broker, but no losses.
@@ -69,13 +69,13 @@ impl Parking {
         remove_timer_wheel(disk, &engine.root)
     }
 
-    /// Moves pending messages until all others are before them: the broker delivers everything from
+    /// Moves parked messages until all others are before them: the broker delivers everything from
     /// one offset on.
     fn gather_timers(&mut self) -> Result<()> {
         self.read_new_blocks()?;
-        let mut offsets = self.pending.first(TIMER)..self.pending.next(TIMER);
-        let gap = offsets.rfind(|&offset| !self.pending.contains((TIMER, offset))).unwrap_or(0);
-        let before: Vec<_> = self.pending.ids(TIMER..=TIMER).take_while(|id| id.1 < gap).collect();
+        let mut offsets = self.set.first(TIMER)..self.set.next(TIMER);
+        let gap = offsets.rfind(|&offset| !self.set.contains((TIMER, offset))).unwrap_or(0);
+        let before: Vec<_> = self.set.ids(TIMER..=TIMER).take_while(|id| id.1 < gap).collect();
         before.into_iter().try_for_each(|id| self.end(id, append_moved).map(drop))?;
         self.refresh()?;
         self.read_new_blocks()
@@ -84,18 +84,18 @@ impl Parking {
     /// Sets the times of blocks that the background step has not read yet, and removes their
     /// cancellations. A broker could deliver an overdue one as a message.
     fn read_new_blocks(&mut self) -> Result<()> {
-        let unread = self.pending.by_time().take_while(|&(time_ms, _)| time_ms == UNKNOWN_MS);
+        let unread = self.set.by_time().take_while(|&(time_ms, _)| time_ms == UNKNOWN_MS);
         for (_, block) in unread.collect::<Vec<_>>() {
-            let offsets: Vec<_> = self.pending.offsets(block).collect();
+            let offsets: Vec<_> = self.set.offsets(block).collect();
             let mut first_ms = i64::MAX;
             read_parked(&self.engine, block.0, &offsets, |stored| {
                 match parked_ms(&stored.decode_verified()?, &self.engine.options.delay_levels) {
                     Some(due_ms) => first_ms = first_ms.min(due_ms),
-                    None => self.pending.remove((block.0, stored.queue_offset().get())),
+                    None => self.set.remove((block.0, stored.queue_offset().get())),
                 }
                 Ok(())
             })?;
-            self.pending.set_time(block, first_ms);
+            self.set.set_time(block, first_ms);
         }
         Ok(())
     }
@@ -103,15 +103,15 @@ impl Parking {
     fn level_offsets(&self) -> String {
         let levels = lanes(&self.engine).filter(|(lane, _)| *lane < TIMER);
         let offsets = levels.map(|(lane, queue)| {
-            format!("{}:{}", lane + 1, self.pending.first(lane).max(queue.bounds().min.get()))
+            format!("{}:{}", lane + 1, self.set.first(lane).max(queue.bounds().min.get()))
         });
         format!("{{\"offsetTable\":{{{}}}}}", offsets.collect::<Vec<_>>().join(","))
     }
 
     fn timer_checkpoint(&self) -> Vec<u8> {
-        let offset = self.pending.first(TIMER) as i64;
+        let offset = self.set.first(TIMER) as i64;
         // The broker never reads the slots of its wheel before this time.
-        let first_ms = self.pending.by_time().next().map_or(i64::MAX, |(time_ms, _)| time_ms);
+        let first_ms = self.set.by_time().next().map_or(i64::MAX, |(time_ms, _)| time_ms);
         let fields = [slot_ms(first_ms.min(self.engine.clock.now_ms())), 0, offset, offset];
         let mut bytes: Vec<_> = fields.into_iter().flat_map(i64::to_be_bytes).collect();
         bytes.resize(TIMER_CHECKPOINT_BYTES, 0);

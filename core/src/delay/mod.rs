@@ -1,23 +1,32 @@
-//! Layer 6: parked messages, which are delayed or prepared and not in their own topic yet.
+//! Delayed messages and transactions. Both wait in a system topic before they appear in their own.
 //!
-//! A message is *pending* from the record that parks it to the record that delivers, commits,
-//! cancels or moves it. Each change is a single record, so the log determines the pending messages
-//! after any crash (decision 41).
+//! A message is *parked* from the record that stores it there to the record that *ends* it, by
+//! delivering, committing, canceling or moving it. Each change is a single record, so the log
+//! determines the parked messages after any crash (decision 41).
+//!
+//! [`Parking`] is what a store calls. It locks a [`ParkingState`], which keeps a [`ParkedSet`] in
+//! agreement with the log. `append` parks messages, `deliver` and `requests` end them, `replay`
+//! finds them after a restart, and `record` has RocketMQ's formats for all of this.
+//!
+//! # Lock order
+//!
+//! There is one lock, that of [`Parking`]. It is taken after `Node::state` of replication and
+//! before all locks of the engine. Appends do not take it.
 
-mod delay;
+mod append;
 mod deliver;
 mod hand_over;
-mod park;
-mod pending;
+mod parking;
 pub mod record;
 mod replay;
 mod requests;
+mod set;
 mod state;
 
-pub use delay::Delay;
-pub use park::prepare;
-pub use pending::{HALF, PendingSet, TIMER};
+pub use append::prepare;
+pub use parking::Parking;
 pub use record::MAX_DELAY_MS;
 pub use replay::remove_stale_snapshot;
 pub use requests::ParkedMessage;
-pub use state::Parking;
+pub use set::{HALF, ParkedSet, TIMER};
+pub use state::ParkingState;

@@ -108,7 +108,8 @@ pub fn may_end(record: &MessageView<'_>) -> bool {
 /// offsets are not compared: a broker does not store them, and copying a store changes them.
 pub fn ends(record: &MessageView<'_>, parked: &MessageView<'_>) -> bool {
     if let Some(id) = canceled_id(record) {
-        return (record.topic(), Some(id)) == (parked.topic(), parked.unique_id())
+        return record.topic() == parked.topic()
+            && parked.unique_id() == Some(id)
             && shares(record, parked, [REAL_TOPIC, SLOT_MS])
             && (record.keys().next().is_none() || shares(record, parked, [property::KEYS]));
     }
@@ -122,7 +123,8 @@ pub fn ends(record: &MessageView<'_>, parked: &MessageView<'_>) -> bool {
 }
 
 fn is_copy_of(record: &MessageView<'_>, other: &MessageView<'_>) -> bool {
-    (record.born_ms(), record.body_checksum()) == (other.born_ms(), other.body_checksum())
+    record.born_ms() == other.born_ms()
+        && record.body_checksum() == other.body_checksum()
         && shares(record, other, [property::KEYS, property::TAGS, SLOT_MS])
         && (other.topic() != TIMER_TOPIC || shares(record, other, [DELIVER_MS]))
         && other.unique_id().is_none_or(|id| record.unique_id() == Some(id))

@@ -1,4 +1,4 @@
-//! Derives the pending messages from the log, starting at the last snapshot.
+//! Derives the parked messages from the log, starting at the last snapshot.
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
@@ -15,8 +15,8 @@ use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use spanlog_engine::record::MessageView;
 
-use crate::delay::pending::{HALF, PendingSet, lane_of, queue_of};
 use crate::delay::record::{END_TOPIC, canceled_id, ends, is_parked, may_end};
+use crate::delay::set::{HALF, ParkedSet, lane_of, queue_of};
 
 /// Returns the lanes that exist, with their queues.
 pub fn lanes(engine: &Engine) -> impl Iterator<Item = (u64, &Arc<ConsumeQueue>)> {
@@ -34,12 +34,13 @@ pub fn read_parked(
     mut offsets: &[u64],
     mut visit: impl FnMut(Stored<'_>) -> Result<()>,
 ) -> Result<()> {
+    debug_assert!(offsets.is_sorted(), "the offsets are read in order");
     while let Some(&first) = offsets.first() {
         let max_messages = offsets.iter().zip(first..).take_while(|(a, b)| *a == b).count();
         let limits = ReadLimits { max_messages, ..ReadLimits::default() };
         let batch = read_queue(engine, queue_of(lane), QueueOffset::new(first), limits)?;
         let skips = engine.options.on_damage == OnDamage::Skip;
-        batch.iter().filter(|own| !skips || own.decode().is_ok()).try_for_each(&mut visit)?;
+        batch.iter().filter(|stored| !skips || stored.decode().is_ok()).try_for_each(&mut visit)?;
         let next = batch.next().get().max(first + 1);
         offsets = &offsets[offsets.partition_point(|&offset| offset < next)..];
     }
@@ -51,14 +52,14 @@ pub fn snapshot_path(engine: &Engine) -> PathBuf {
 }
 
 /// Returns the snapshot, unless it is missing, bad or ahead of the log.
-pub fn read_snapshot(engine: &Engine) -> Result<Option<PendingSet>> {
+pub fn read_snapshot(engine: &Engine) -> Result<Option<ParkedSet>> {
     let path = snapshot_path(engine);
     let bytes = match engine.disk.read(&path) {
         Err(_) if is_unreadable(engine.disk.as_ref(), &path) => None,
         other => other?,
     };
     let end = |(topic, id)| engine.queues.find(topic, id).map_or(0, |queue| queue.next());
-    Ok(bytes.and_then(|bytes| PendingSet::decode(&bytes)).filter(|set| {
+    Ok(bytes.and_then(|bytes| ParkedSet::decode(&bytes)).filter(|set| {
         set.position <= engine.indexed()
             && (0..=HALF).all(|lane| set.next(lane) <= end(queue_of(lane)))
     }))
@@ -74,8 +75,8 @@ pub fn remove_stale_snapshot(engine: &Engine) -> Result<()> {
     Ok(())
 }
 
-impl PendingSet {
-    /// Returns the position and lane of the first record that is pending or was not added yet.
+impl ParkedSet {
+    /// Returns the position and lane of the first record that is parked or was not added yet.
     pub fn oldest(&self, engine: &Engine) -> Result<Option<(Position, u64)>> {
         let mut found = Vec::new();
         for (lane, queue) in lanes(engine) {
@@ -84,11 +85,11 @@ impl PendingSet {
         Ok(found.into_iter().min())
     }
 
-    /// Applies the indexed records after [`PendingSet::position`].
+    /// Applies the indexed records after [`ParkedSet::position`].
     pub fn replay(mut self, engine: &Engine) -> Result<Self> {
         let end = engine.indexed();
         let mut from = self.oldest(engine)?.map_or(end, |(oldest, _)| oldest.max(self.position));
-        // The pending messages by a hash of their id. Built when the first record needs it.
+        // The parked messages by a hash of their id. Built when the first record needs it.
         let mut by_id = None;
         // Closing interrupts a replay, except for the one that its hand-over needs.
         let is_closing = engine.is_closed();
@@ -121,7 +122,9 @@ impl PendingSet {
     ) -> Result<()> {
         if view.topic() == END_TOPIC && view.verify().is_ok() {
             let offsets = str::from_utf8(view.stored_body()).unwrap_or_default().split(',');
-            offsets.filter_map(|offset| offset.parse().ok()).for_each(|offset| self.mark(offset));
+            for offset in offsets.filter_map(|offset| offset.parse().ok()) {
+                self.mark(offset);
+            }
         } else if may_end(view) {
             let index = by_id.take().map_or_else(|| self.index(engine), Ok)?;
             self.apply_end(engine, view, by_id.insert(index))?;
@@ -146,7 +149,7 @@ impl PendingSet {
         }
     }
 
-    /// Returns hash, lane and offset of each pending message.
+    /// Returns hash, lane and offset of each parked message.
     fn index(&self, engine: &Engine) -> Result<BTreeSet<[u64; 3]>> {
         let mut index = BTreeSet::new();
         for id in self.ids(0..=HALF) {
@@ -155,7 +158,7 @@ impl PendingSet {
         Ok(index)
     }
 
-    /// Removes the first pending message that `view` ends.
+    /// Removes the first parked message that `view` ends.
     fn apply_end(
         &mut self,
         engine: &Engine,

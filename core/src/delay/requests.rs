@@ -1,4 +1,4 @@
-//! Listing, canceling and deciding pending messages.
+//! Listing, canceling and deciding parked messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use spanlog_engine::key_index::KeyKind;
 use spanlog_engine::read::{KeyQuery, query_from};
 use spanlog_engine::record::{Message, MessageView, sys_flag};
 
-use crate::delay::pending::{HALF, TIMER, queue_of};
 use crate::delay::record::{
     CANCELS, DELIVER_MS, REAL_QUEUE, REAL_TOPIC, SLOT_MS, TIMER_TOPIC, destination, parked_ms,
 };
 use crate::delay::replay::read_parked;
-use crate::delay::state::{Parking, append_copy, unparked};
+use crate::delay::set::{HALF, TIMER, queue_of};
+use crate::delay::state::{ParkingState, append_copy, unparked};
 
-/// Up to this number, reading all pending messages is faster than using the key index.
+/// Up to this number, reading all parked messages is faster than using the key index.
 const SCANNED_MESSAGES: usize = 8;
 
 /// A delayed or prepared message that is not in its topic yet.
@@ -53,7 +53,7 @@ impl ParkedMessage {
     }
 }
 
-impl Parking {
+impl ParkingState {
     /// Returns the `max` earliest messages that are wanted: prepared ones if `lane` is [`HALF`],
     /// otherwise delayed ones.
     pub fn list(
@@ -62,18 +62,19 @@ impl Parking {
         max: usize,
         is_wanted: impl Fn(&ParkedMessage) -> bool,
     ) -> Result<Vec<ParkedMessage>> {
+        debug_assert!(matches!(lane, TIMER | HALF), "delay levels are listed with `TIMER`");
         self.engine.check_open()?;
         self.refresh()?;
         let blocks: Vec<_> = match lane {
-            HALF => self.pending.blocks(HALF..=HALF).map(|block| (i64::MIN, block)).collect(),
-            _ => self.pending.by_time().collect(),
+            HALF => self.set.blocks(HALF..=HALF).map(|block| (i64::MIN, block)).collect(),
+            _ => self.set.by_time().collect(),
         };
         let mut found = BTreeMap::new();
         for (time_ms, block) in blocks {
             if found.len() == max && found.keys().next_back() < Some(&(time_ms, block)) {
                 break;
             }
-            let offsets: Vec<_> = self.pending.offsets(block).collect();
+            let offsets: Vec<_> = self.set.offsets(block).collect();
             read_parked(&self.engine, block.0, &offsets, |stored| {
                 let id = (block.0, stored.queue_offset().get());
                 let message =
@@ -90,9 +91,9 @@ impl Parking {
 
     /// See [`Store::cancel`](crate::Store::cancel).
     pub fn cancel(&mut self, topic: &str, key: &str) -> Result<usize> {
-        let is_wanted = |own: &ParkedMessage| {
-            let has_key = own.id == key || own.keys.iter().any(|own| own == key);
-            own.topic == topic && has_key && !own.id.is_empty()
+        let is_wanted = |message: &ParkedMessage| {
+            let has_key = message.id == key || message.keys.iter().any(|other| other == key);
+            message.topic == topic && has_key && !message.id.is_empty()
         };
         let offsets = self.find(TIMER, key, is_wanted)?;
         for &offset in &offsets {
@@ -121,7 +122,10 @@ impl Parking {
     }
 
     fn find_transaction(&mut self, id: &str) -> Result<u64> {
-        self.find(HALF, id, |own| own.id == id)?.first().copied().ok_or_else(|| not_open(id))
+        self.find(HALF, id, |message| message.id == id)?
+            .first()
+            .copied()
+            .ok_or_else(|| not_open(id))
     }
 
     /// Returns the offsets of the wanted messages, which must have `key` as a key or as their id.
@@ -143,39 +147,42 @@ impl Parking {
             })?;
             Ok(found)
         };
-        let all = || self.pending.ids(lane..=lane).map(|(_, offset)| offset);
+        let all = || self.set.ids(lane..=lane).map(|(_, offset)| offset);
         let by_index = || scan(&self.look_up(lane, key)?);
         let by_scan = || scan(&all().collect::<Vec<_>>());
         // Each way can fail because of an unreadable record that the other one does not need.
-        let found = match self.engine.options.key_index && all().nth(SCANNED_MESSAGES).is_some() {
-            true => by_index().or_else(|_| by_scan()),
-            false => by_scan().or_else(|_| by_index()),
-        }?;
-        // The key index omits offline records, whose messages are still pending.
-        let is_offline = || self.engine.directories.all().iter().any(|own| !own.is_online());
+        let has_many = self.engine.options.key_index && all().nth(SCANNED_MESSAGES).is_some();
+        let found = if has_many {
+            by_index().or_else(|_| by_scan())?
+        } else {
+            by_scan().or_else(|_| by_index())?
+        };
+        // The key index omits offline records, whose messages are still parked.
+        let is_offline =
+            || self.engine.directories.all().iter().any(|directory| !directory.is_online());
         if found.is_empty() && is_offline() { by_scan() } else { Ok(found) }
     }
 
-    /// Returns the pending offsets that may have a key or id, in order.
+    /// Returns the parked offsets that may have a key or id, in order.
     fn look_up(&self, lane: u64, key: &str) -> Result<Vec<u64>> {
         let mut offsets = Vec::new();
         for kind in [KeyKind::Key, KeyKind::UniqueId] {
             match self.candidates(lane, key, kind)? {
                 Some(found) => offsets.extend(found),
-                None => return Ok(self.pending.ids(lane..=lane).map(|id| id.1).collect()),
+                None => return Ok(self.set.ids(lane..=lane).map(|id| id.1).collect()),
             }
         }
-        offsets.retain(|&offset| self.pending.contains((lane, offset)));
+        offsets.retain(|&offset| self.set.contains((lane, offset)));
         offsets.sort_unstable();
         offsets.dedup();
         Ok(offsets)
     }
 
-    /// Returns the offsets with a key, from the first pending one on. Returns `None` if reading
-    /// all pending messages is faster: a reused key has many ended ones.
+    /// Returns the offsets with a key, from the first parked one on. Returns `None` if reading
+    /// all parked messages is faster: a reused key has many ended ones.
     fn candidates(&self, lane: u64, key: &str, kind: KeyKind) -> Result<Option<Vec<u64>>> {
         let (topic, id) = queue_of(lane);
-        let first = QueueOffset::new(self.pending.first(lane));
+        let first = QueueOffset::new(self.set.first(lane));
         let Some(queue) = self.engine.queues.find(topic, id) else { return Ok(None) };
         let from = queue.position_from(first)?.unwrap_or_default();
         let mut newest = KeyQuery { kind, ..KeyQuery::default() };
@@ -185,7 +192,7 @@ impl Parking {
                 return Ok(Some(batch.iter().map(|stored| stored.queue_offset().get()).collect()));
             }
             newest.max_messages *= 4;
-            if self.pending.ids(lane..=lane).nth(newest.max_messages).is_none() {
+            if self.set.ids(lane..=lane).nth(newest.max_messages).is_none() {
                 return Ok(None);
             }
         }

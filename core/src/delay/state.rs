@@ -1,4 +1,4 @@
-//! [`Parking`]: keeps the set of pending messages and the log in agreement.
+//! [`ParkingState`]: keeps the set of parked messages and the log in agreement.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,25 +12,25 @@ use spanlog_engine::options::OnDamage;
 use spanlog_engine::record::{Encoding, Message, MessageView, property};
 use spanlog_engine::retention::Holder;
 
-use crate::delay::pending::{PendingSet, TIMER, UNMARKED, queue_of};
 use crate::delay::record::{END_TOPIC, MOVES, destination, is_parked};
 use crate::delay::replay::{lanes, read_parked, read_snapshot, snapshot_path};
+use crate::delay::set::{ParkedSet, TIMER, UNMARKED, queue_of};
 
 /// Growth of the log after which an unchanged set is saved again, to shorten the next replay.
 pub(super) const SAVE_BYTES: u64 = 64 << 20;
 
-/// The parked messages of an open store. It is used under a lock, which appends do not take.
+/// What the lock of [`Parking`](crate::delay::Parking) protects.
 #[derive(Debug)]
-pub struct Parking {
+pub struct ParkingState {
     pub(super) engine: Arc<Engine>,
-    pub(super) pending: PendingSet,
+    pub(super) set: ParkedSet,
     /// Whether the snapshot was read and the log after it replayed.
     is_loaded: bool,
-    /// Whether the store delivers messages. All records that end a pending message are then
+    /// Whether the store delivers messages. All records that end a parked message are then
     /// appended here. Otherwise they may come from another process, a copy or an import, and
-    /// `pending` is only changed by replaying the log.
+    /// `set` is only changed by replaying the log.
     pub(super) delivers: bool,
-    /// No record after this position has ended a pending message.
+    /// No record after this position has ended a parked message.
     changed_to: Position,
     /// The position of the snapshot from which the log was replayed, or that a replay wrote.
     replayed_from: Position,
@@ -40,7 +40,7 @@ pub struct Parking {
     pub(super) saved_bytes: u64,
 }
 
-impl Parking {
+impl ParkingState {
     /// Creates the state without reading anything.
     pub fn new(engine: &Arc<Engine>, may_deliver: bool) -> Self {
         let options = &engine.options;
@@ -48,7 +48,7 @@ impl Parking {
         let may_append = log.no_appends.is_none() && log.check_unfenced().is_ok();
         Self {
             engine: Arc::clone(engine),
-            pending: PendingSet::default(),
+            set: ParkedSet::default(),
             is_loaded: false,
             delivers: may_deliver && !options.read_only && may_append,
             changed_to: Position::ZERO,
@@ -74,10 +74,10 @@ impl Parking {
             return self.replay();
         }
         for (lane, queue) in lanes(&self.engine) {
-            if self.pending.next(lane) < queue.next() {
+            if self.set.next(lane) < queue.next() {
                 self.engine.flush_and_index_to(self.engine.log.appended())?;
                 let bounds = queue.bounds();
-                self.pending.extend(lane, bounds.min.get()..bounds.max.get());
+                self.set.extend(lane, bounds.min.get()..bounds.max.get());
             }
         }
         Ok(())
@@ -91,15 +91,14 @@ impl Parking {
         if !engine.options.read_only {
             engine.flush_and_index_to(engine.log.appended())?;
         }
-        let known =
-            if self.is_loaded { Some(self.pending.clone()) } else { read_snapshot(engine)? };
+        let known = if self.is_loaded { Some(self.set.clone()) } else { read_snapshot(engine)? };
         let known = known.unwrap_or_default();
         if !self.is_loaded {
             self.replayed_from = known.position;
         }
-        self.pending = known.replay(engine)?;
+        self.set = known.replay(engine)?;
         self.is_loaded = true;
-        self.changed_to = self.pending.position;
+        self.changed_to = self.set.position;
         self.save_replayed();
         Ok(())
     }
@@ -108,62 +107,64 @@ impl Parking {
     /// follower, would read more of the log after every restart.
     fn save_replayed(&mut self) {
         let engine = &self.engine;
-        let position = self.pending.position;
+        let position = self.set.position;
         let is_long =
             position.since(self.replayed_from) >= SAVE_BYTES.min(engine.options.segment_size);
         if !is_long || engine.options.read_only || engine.log.no_appends.is_some() {
             return;
         }
-        let write = |()| engine.disk.replace(&snapshot_path(engine), &self.pending.encode());
+        let write = |()| engine.disk.replace(&snapshot_path(engine), &self.set.encode());
         match engine.log.flush_to(position).and_then(write) {
             Ok(()) => self.replayed_from = position,
-            Err(error) => log::debug!("cannot save the pending messages: {error}"),
+            Err(error) => log::debug!("cannot save the parked messages: {error}"),
         }
     }
 
     /// Writes the snapshot. Requires: the store delivers messages.
     pub(super) fn save(&mut self) -> Result<()> {
+        assert!(self.delivers, "only a store that delivers knows its set without a replay");
         let position = self.engine.log.appended();
         self.refresh()?;
         self.engine.log.flush_to(self.engine.log.appended())?;
-        self.pending.position = position;
-        let snapshot = self.pending.encode();
+        self.set.position = position;
+        let snapshot = self.set.encode();
         let disk = self.engine.disk.as_ref();
         let write = || disk.replace(&snapshot_path(&self.engine), &snapshot);
         rebuilding_bad_files(disk, &self.engine.root, write)?;
         self.saved_bytes = snapshot.len() as u64;
-        self.pending.is_dirty = false;
+        self.set.is_dirty = false;
         Ok(())
     }
 
-    /// Returns what keeps the pending messages from being deleted. If they are unknown, it keeps
+    /// Returns what keeps the parked messages from being deleted. If they are unknown, it keeps
     /// the whole log.
     pub fn holder(&mut self) -> Option<Holder> {
         let (from, lane) = self.first_needed().unwrap_or_else(|error| {
-            log::warn!("cannot determine the pending delayed and prepared messages: {error}");
+            log::warn!("cannot determine the parked messages: {error}");
             Some((Position::ZERO, TIMER))
         })?;
         let topic = queue_of(lane).0.into();
-        let cursor = "pending".into();
+        let cursor = "parked".into();
         Some(Holder { topic, cursor, from, max_age_ms: None, max_bytes: None })
     }
 
     fn first_needed(&mut self) -> Result<Option<(Position, u64)>> {
         self.refresh()?;
-        // A parked record is needed until the record that ended it is durable.
+        // A record that parked a message is needed until the one that ended it is durable.
         if !self.engine.options.read_only && self.engine.log.flushed() < self.changed_to {
             self.engine.log.flush_to(self.changed_to)?;
         }
-        self.pending.oldest(&self.engine)
+        self.set.oldest(&self.engine)
     }
 
-    /// Ends a pending message with the record that `append` creates from it. Returns the length of
+    /// Ends a parked message with the record that `append` creates from it. Returns the length of
     /// the parked record, or 0 if it no longer exists.
     pub(super) fn end(
         &mut self,
         id: (u64, u64),
         append: fn(&Engine, &MessageView<'_>) -> Result<()>,
     ) -> Result<u64> {
+        debug_assert!(id.0 < UNMARKED, "the message has not ended yet");
         let mut len = 0;
         read_parked(&self.engine, id.0, &[id.1], |stored| {
             let view = match stored.decode_verified() {
@@ -178,7 +179,7 @@ impl Parking {
         })?;
         self.changed_to = self.engine.log.appended();
         if self.delivers || len == 0 {
-            self.pending.end(id);
+            self.set.end(id);
         }
         Ok(len)
     }
@@ -188,19 +189,19 @@ impl Parking {
         let body = offset.to_string();
         append(&self.engine, Message::new(END_TOPIC, 0, body.as_bytes()).tags("d"))?;
         self.changed_to = self.engine.log.appended();
-        self.pending.mark(offset);
+        self.set.mark(offset);
         Ok(())
     }
 
     /// Appends the end markers that are missing. Only a broker needs them.
     pub(super) fn mark_ended(&mut self) -> Result<()> {
-        let unmarked: Vec<_> = self.pending.ids(UNMARKED..=UNMARKED).collect();
+        let unmarked: Vec<_> = self.set.ids(UNMARKED..=UNMARKED).collect();
         unmarked.into_iter().try_for_each(|(_, offset)| self.mark(offset))
     }
 }
 
 /// Appends a message without flushing it, so that an error means that it is not in the log. The
-/// threshold `refuse` does not apply: ending a pending message allows retention to free space.
+/// threshold `refuse` does not apply: ending a parked message allows retention to free space.
 fn append(engine: &Engine, message: Message<'_>) -> Result<()> {
     if let Some(why) = &engine.log.no_appends {
         return Err(Error::new(ErrorKind::Offline, why.as_str()));

@@ -12,7 +12,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::FileKind;
 
 use crate::cursor::{CursorState, decode_value};
-use crate::delay::{HALF, PendingSet};
+use crate::delay::{HALF, ParkedSet};
 use crate::describe::element::{Element, Elements, hex};
 use crate::describe::entries;
 use crate::journal::{Journal, Values, salvage};
@@ -76,13 +76,15 @@ pub fn describe_file(
             }
         }
         FileKind::Catalogue => vec![decode(whole("catalogue"), path, &read()?, catalogue)],
-        FileKind::Parked => vec![decode(whole("pending set"), path, &read()?, pending_set)],
+        FileKind::Parked => vec![decode(whole("parked set"), path, &read()?, parked_set)],
         FileKind::Cursors => vec![journal(whole("cursors"), disk, path, cursors)?],
         FileKind::State => vec![journal(whole("state"), disk, path, state)?],
         FileKind::Replication => vec![membership(whole("replication"), disk, path)?],
         FileKind::Lock | FileKind::Abort | FileKind::Registry | FileKind::Label => {
             let mut element = whole("text");
-            String::from_utf8_lossy(&read()?).lines().for_each(|line| element.add("line", line));
+            for line in String::from_utf8_lossy(&read()?).lines() {
+                element.add("line", line);
+            }
             vec![element]
         }
         FileKind::Reserve | FileKind::Socket | FileKind::Destroying => vec![whole("unwritten")],
@@ -194,15 +196,15 @@ fn catalogue(mut element: Element, bytes: &[u8]) -> Option<Element> {
     Some(element)
 }
 
-fn pending_set(mut element: Element, bytes: &[u8]) -> Option<Element> {
-    let set = PendingSet::decode(bytes)?;
+fn parked_set(mut element: Element, bytes: &[u8]) -> Option<Element> {
+    let set = ParkedSet::decode(bytes)?;
     element.add("position", set.position);
     for lane in (0..=HALF).filter(|&lane| set.next(lane) > 0) {
         element.add("lane", format!("{lane}: next offset {}", set.next(lane)));
     }
     for block in set.blocks(0..=u64::MAX) {
         let offsets: Vec<_> = set.offsets(block).collect();
-        element.add("pending", format!("lane {}: offsets {offsets:?}", block.0));
+        element.add("parked", format!("lane {}: offsets {offsets:?}", block.0));
     }
     Some(element)
 }

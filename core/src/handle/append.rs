@@ -179,7 +179,7 @@ impl Store {
             let text = "cannot hand over a shared store: other processes could continue to deliver";
             return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
         }
-        self.local()?.delay.lock().hand_over()
+        self.local()?.parking.lock().hand_over()
     }
 
     /// Appends bytes that [`Store::read_log`] returned for `position` in another store with the

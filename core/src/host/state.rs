@@ -57,6 +57,7 @@ impl HostState {
         check_key(key)?;
         let journal = self.journal(engine)?;
         let old = journal.with_values(|all| entry_bytes(key, all.get(key).map(Vec::as_slice)));
+        assert!(old <= self.bytes, "the total includes every entry");
         let bytes = self.bytes - old + entry_bytes(key, new);
         if bytes > MAX_STATE_BYTES.max(self.bytes) {
             let error = Error::new(ErrorKind::TooLarge, "the state would be too large");

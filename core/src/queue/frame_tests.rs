@@ -56,12 +56,12 @@ fn frame_of_earlier_lap_is_rejected() {
 
 #[test]
 fn frame_of_another_queue_is_rejected() {
-    let own = frame_seed(Some(7));
+    let seed = frame_seed(Some(7));
     let other = frame_seed(Some(8));
     let head = FrameHead { len: 3, more: false, position: 0, number: 0 };
-    let bytes = head.encode(own, checksum(b"tea"));
+    let bytes = head.encode(seed, checksum(b"tea"));
     let is_valid = |seed| head.is_valid(seed, &bytes, checksum(b"tea"));
-    assert!(is_valid(own) && !is_valid(other) && !is_valid(frame_seed(None)));
+    assert!(is_valid(seed) && !is_valid(other) && !is_valid(frame_seed(None)));
 }
 
 #[test]

@@ -439,8 +439,8 @@ fn dropped_records_are_neither_backlog_nor_corruption() {
     let positions = (stat.readers[0].committed, stat.readers[0].reading);
     assert_eq!(positions, (stat.start, stat.start));
     let check = |reader: &QueueReader| {
-        let own = reader.stat().unwrap();
-        assert_eq!((own.unread_records, own.unread_bytes), (stat.records, stat.bytes));
+        let progress = reader.stat().unwrap();
+        assert_eq!((progress.unread_records, progress.unread_bytes), (stat.records, stat.bytes));
         assert_eq!(reader.skip_damaged().unwrap(), None);
         assert_eq!(kind(reader.pop(NO_WAIT)), ErrorKind::Gone);
     };

@@ -8,8 +8,8 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::Result;
 use spanlog_engine::record::{PADDING_BYTES, is_padding};
 
-use super::protocol::FETCH_BYTES;
-use super::report::{Replication, ReplicationState};
+use crate::replication::protocol::FETCH_BYTES;
+use crate::replication::report::{Replication, ReplicationState};
 
 /// Returns bytes of the other log at a position, or none if it does not contain the position.
 pub type Source<'a> = dyn FnMut(Position) -> Result<Vec<u8>> + 'a;
@@ -64,10 +64,10 @@ fn first_difference(
     let mut position = from;
     while position < log.flushed() {
         let other = source(position)?;
-        let own = log.read_raw(position..position + (other.len() as u64).min(FETCH_BYTES))?;
-        let equal = own.iter().zip(&other).take_while(|(own, other)| own == other).count();
+        let local = log.read_raw(position..position + (other.len() as u64).min(FETCH_BYTES))?;
+        let equal = local.iter().zip(&other).take_while(|(a, b)| a == b).count();
         position += equal as u64;
-        if own.is_empty() || equal < own.len() {
+        if local.is_empty() || equal < local.len() {
             let record = log.record_around(from, position)?;
             let head = log.read_raw(record.start..record.start + PADDING_BYTES)?;
             // The bytes after the header of a padding are undefined.

@@ -9,9 +9,9 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 use spanlog_engine::recovery::Rewind;
 
-use super::acks::Acks;
-use super::report::Replication;
 use crate::options::Options;
+use crate::replication::acks::Acks;
+use crate::replication::report::Replication;
 
 /// A store that cannot be a member of a group.
 pub struct Replica {

@@ -6,12 +6,12 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::millis;
 use spanlog_engine::recovery::Rewind;
 
-use super::compare::{find_obstacle, obstacle};
-use super::membership::Epoch;
-use super::node::{Node, check_promised, superseded};
-use super::protocol::{Call, Intent, Request, Status};
-use super::report::{Replication, ReplicationState};
 use crate::delay::record::{END_TOPIC, may_end};
+use crate::replication::compare::{find_obstacle, obstacle};
+use crate::replication::membership::Epoch;
+use crate::replication::node::{Node, check_promised, superseded};
+use crate::replication::protocol::{Call, Intent, Request, Status};
+use crate::replication::report::{Replication, ReplicationState};
 
 /// The progress of the thread that keeps a node in contact with its peers.
 #[derive(Debug, Default)]
@@ -197,12 +197,13 @@ impl Node {
 
     /// Returns an obstacle that follows from the status of the other node alone.
     fn find_rewind(&self, other: &Status) -> Result<Option<Obstacle>> {
-        let (own, log) = (self.status(&self.state.lock())?, &self.engine.log);
+        let local = self.status(&self.state.lock())?;
+        let log = &self.engine.log;
         let reopen = |at, text, rewind| {
             let text = format!("the store must be reopened: {text}");
             Ok(Some((obstacle(ReplicationState::Reopen, at, text), Some(rewind))))
         };
-        let len = own.segment_len;
+        let len = local.segment_len;
         let other_len = other.segment_len;
         if len != other_len {
             let text = format!("its segments have {len} bytes, the leader's {other_len}");
@@ -213,8 +214,8 @@ impl Node {
                 }
             };
         }
-        let Some(at) = own.superseded_at(other) else { return Ok(None) };
-        if at < own.start || other.start < own.start && self.ends_pending(at)? {
+        let Some(at) = local.superseded_at(other) else { return Ok(None) };
+        if at < local.start || other.start < local.start && self.ends_parked(at)? {
             let text = format!("the log has diverged at {at}, and retention has deleted too much");
             return Ok(Some((obstacle(ReplicationState::Behind, None, text), None)));
         }
@@ -222,16 +223,13 @@ impl Node {
         if log.record_around(Position::new(at.get() / len * len), at)?.start != at {
             return Ok(None);
         }
-        reopen(
-            Some(at),
-            format!("an old leader wrote the records from {at} on"),
-            Rewind::Truncate(at),
-        )
+        let text = format!("an old leader wrote the records from {at} on");
+        reopen(Some(at), text, Rewind::Truncate(at))
     }
 
     /// Returns true if a record from `position` on may have delivered, moved or ended a parked one.
-    /// Retention may have deleted that one, which truncation would make pending again.
-    fn ends_pending(&self, position: Position) -> Result<bool> {
+    /// Retention may have deleted that one, which truncation would park again.
+    fn ends_parked(&self, position: Position) -> Result<bool> {
         let log = &self.engine.log;
         let mut is_found = false;
         log.walk(position..log.flushed(), &mut |view| {
@@ -270,16 +268,16 @@ impl Node {
         received.and(self.flush())?;
         upstream.next += bytes.len() as u64;
         if !state.member.is_complete && upstream.next >= upstream.status.end {
-            self.save(state, |member| member.is_complete = true)
-        } else {
-            Ok(())
+            self.save(state, |member| member.is_complete = true)?;
         }
+        Ok(())
     }
 
     /// Sets what a follower reports, and logs changes.
     pub(super) fn set_report(&self, new: Replication) {
         let old = &mut self.state.lock().report;
-        let kind = |own: &Replication| (own.state, own.leader.clone(), own.problem.is_some());
+        let kind =
+            |report: &Replication| (report.state, report.leader.clone(), report.problem.is_some());
         let is_new = kind(old) != kind(&new);
         if is_new && !self.is_leading() && !self.engine.is_closed() {
             match (&new.problem, &new.leader) {

@@ -31,10 +31,11 @@ impl Incoming {
         if engine.log.appended().get() / PREPARE_STEP_BYTES != before.get() / PREPARE_STEP_BYTES {
             engine.notifiers.prepare.notify_always();
         }
-        outcome.inspect_err(|error| {
+        if let Err(error) = &outcome {
             engine.count_refusal(error);
             *self = Self::default();
-        })
+        }
+        outcome
     }
 
     fn try_append(&mut self, engine: &Engine, position: Position, bytes: &[u8]) -> Result<()> {
@@ -68,7 +69,7 @@ impl Incoming {
     /// Checks that `position` continues the log. An empty log may begin at any segment.
     fn seek(&mut self, engine: &Engine, position: Position) -> Result<()> {
         let end = engine.log.appended();
-        if (self.start, self.next) == (end, position) && position != end {
+        if self.start == end && self.next == position && position != end {
             return Ok(());
         }
         if position != end {
@@ -86,6 +87,7 @@ impl Incoming {
 
     /// Discards the bytes before `end`.
     fn advance(&mut self, end: Position) {
+        debug_assert!(end <= self.next, "only received bytes are appended");
         self.bytes.drain(..self.bytes.len() - (self.next - end) as usize);
         self.start = end;
     }
@@ -110,9 +112,8 @@ fn whole_records(bytes: &[u8], position: Position, left: u64) -> Result<usize> {
 
 /// Returns the length of the record at the start of `bytes`, or `None` if it is incomplete.
 fn record_len(bytes: &[u8], position: Position, left: u64) -> Result<Option<usize>> {
-    let (Some(size), Some(magic)) = (read_i32(bytes, 0), read_i32(bytes, 4)) else {
-        return Ok(None);
-    };
+    let Some(size) = read_i32(bytes, 0) else { return Ok(None) };
+    let Some(magic) = read_i32(bytes, 4) else { return Ok(None) };
     let corrupt = |damage: Damage| {
         let text = format!("cannot append an invalid record: {damage}");
         Err(Error::new(ErrorKind::Corrupt, text).with_offset(position.get()))

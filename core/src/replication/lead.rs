@@ -10,9 +10,9 @@ use spanlog_engine::consume_queue::{Bounds, Times};
 use spanlog_engine::error::Result;
 use spanlog_engine::read::Watcher;
 
-use super::node::{Node, NodeState};
-use super::protocol::{FETCH_BYTES, Intent, Request, Status};
-use super::report::FollowerReport;
+use crate::replication::node::{Node, NodeState};
+use crate::replication::protocol::{FETCH_BYTES, Intent, Request, Status};
+use crate::replication::report::FollowerReport;
 
 /// Queues in one response.
 const MAX_QUEUES: usize = 4096;
@@ -42,8 +42,10 @@ impl Node {
         let mut queues = Vec::new();
         for queue in self.engine.queues.all() {
             let first = QueueOffset::new(queue.first_at(position)?);
-            let row = ((queue.topic().to_owned(), queue.id()), Bounds { min: first, max: first });
-            queues.extend((first > QueueOffset::ZERO).then_some(row));
+            if first > QueueOffset::ZERO {
+                let key = (queue.topic().to_owned(), queue.id());
+                queues.push((key, Bounds { min: first, max: first }));
+            }
         }
         let queues = queues.into_iter().skip(known).take(MAX_QUEUES).collect();
         Ok(OffsetTable { position, last: None, queues, times: Times::default() }.encode())
@@ -57,7 +59,7 @@ impl Node {
         match intent {
             Intent::Found if is_current => self.save(state, |member| member.is_complete = true)?,
             Intent::Follow(..) if is_current => {
-                let is_peer = |own: &_| *own == (sender.member.node, sender.listens);
+                let is_peer = |peer: &_| *peer == (sender.member.node, sender.listens);
                 let is_counted = self.counts_everyone() || state.peers.values().any(is_peer);
                 let address = address.to_owned();
                 let position = sender.end;
@@ -81,9 +83,10 @@ impl Node {
         }
         state.followers.insert(report.address.clone(), (name, report));
         let mut by_name = BTreeMap::new();
-        for (name, own) in state.followers.values().filter(|(_, own)| own.is_counted) {
-            let known = by_name.entry(name).or_insert(own.position);
-            *known = own.position.max(*known);
+        for (name, follower) in state.followers.values().filter(|(_, follower)| follower.is_counted)
+        {
+            let known = by_name.entry(name).or_insert(follower.position);
+            *known = follower.position.max(*known);
         }
         let mut positions: Vec<_> = by_name.into_values().collect();
         positions.sort_unstable();
@@ -91,7 +94,11 @@ impl Node {
         // Before a follower has reached this epoch, a promotion could still prefer another log.
         let first = state.member.epochs.last().map_or(Position::ZERO, |(_, start)| *start);
         let reached = positions.len().checked_sub(needed).and_then(|at| positions.get(at));
-        reached.filter(|&&end| end >= first).inspect(|&&end| self.acks.raise(end));
+        if let Some(&end) = reached
+            && end >= first
+        {
+            self.acks.raise(end);
+        }
     }
 
     /// Forgets the follower whose connection from `address` has ended.

@@ -10,10 +10,10 @@ use spanlog_engine::base::bytes::array;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use super::compare::{find_obstacle, last_record};
-use super::node::Node;
-use super::report::{Replication, ReplicationState};
+use crate::replication::compare::{find_obstacle, last_record};
 use crate::replication::network::{Network, Stream};
+use crate::replication::node::Node;
+use crate::replication::report::{Replication, ReplicationState};
 
 /// Silence after which RocketMQ ends a connection. It sends a heartbeat every 5 seconds.
 pub const HA_TIMEOUT: Duration = Duration::from_secs(20);
@@ -49,7 +49,9 @@ impl<'a> MasterLog<'a> {
     }
 
     fn acknowledge(&mut self, position: Position) -> Result<()> {
-        self.stream.as_mut().map_or(Ok(()), |own| own.write_all(&position.get().to_be_bytes()))
+        self.stream
+            .as_mut()
+            .map_or(Ok(()), |stream| stream.write_all(&position.get().to_be_bytes()))
     }
 
     fn next_frame(&mut self) -> Result<()> {
@@ -100,9 +102,9 @@ impl<'a> MasterLog<'a> {
         while low < high {
             let middle = low + (high - low) / 2;
             if probe.read(Position::new(middle * segment_len))?.is_empty() {
-                low = middle + 1
+                low = middle + 1;
             } else {
-                high = middle
+                high = middle;
             }
         }
         Ok(Position::new(high * segment_len))
@@ -121,7 +123,8 @@ impl<'a> MasterLog<'a> {
         let source = &mut |position: Position| {
             // The master ends a connection on which nothing arrives.
             let bytes = self.read(position)?;
-            self.acknowledge(position.min(last)).map(|()| bytes)
+            self.acknowledge(position.min(last))?;
+            Ok(bytes)
         };
         let obstacle = find_obstacle(engine, start, node.diverged_at(), source)?;
         Ok(obstacle.map_or(Ok(engine.log.appended().max(start)), Err))
@@ -160,7 +163,7 @@ pub fn follow_master(node: &Node, network: &Network, address: &str) -> Result<()
         // With another connection, because a master with `SYNC_MASTER` needs this one.
         if bytes.is_empty()
             && heartbeats == 0
-            && !MasterLog::new(network, address).compare(node)?.is_ok_and(|own| own <= next)
+            && !MasterLog::new(network, address).compare(node)?.is_ok_and(|start| start <= next)
         {
             return Ok(());
         }

@@ -8,6 +8,12 @@
 //! thread, so that a simulation can run them. `replicator` adds both; `master` and `slave` speak
 //! RocketMQ's HA protocol. Without the Cargo feature `replication`, only `acks`,
 //! `membership` and `report` remain.
+//!
+//! # Lock order
+//!
+//! `Node::state`, then the lock of the parked messages, which a change of the role takes, then the
+//! locks of the engine. `Node::state` is never held during a call of another node. The lock of
+//! [`Acks`] is taken last.
 
 mod acks;
 #[cfg(feature = "replication")]

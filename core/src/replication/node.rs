@@ -11,12 +11,12 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 
-use super::acks::Acks;
-use super::incoming::Incoming;
-use super::membership::{Epoch, Membership, read_membership};
-use super::protocol::{Intent, Request, Status, epoch_after, random_id};
-use super::report::{FollowerReport, Replication, ReplicationState};
 use crate::options::Options;
+use crate::replication::acks::Acks;
+use crate::replication::incoming::Incoming;
+use crate::replication::membership::{Epoch, Membership, read_membership};
+use crate::replication::protocol::{Intent, Request, Status, epoch_after, random_id};
+use crate::replication::report::{FollowerReport, Replication, ReplicationState};
 
 /// Fences the log or lifts its fence, and stops or starts whatever appends in the background.
 pub type SetFenced = Box<dyn Fn(bool) + Send + Sync>;
@@ -85,8 +85,8 @@ impl Node {
             }
         }
         if state.member.is_leader && !options.read_only {
-            self.save(state, |own| {
-                own.min_followers = options.min_followers.max(own.min_followers)
+            self.save(state, |member| {
+                member.min_followers = options.min_followers.max(member.min_followers)
             })?;
         }
         // Otherwise a forgotten option would acknowledge messages that no follower has.
@@ -166,15 +166,17 @@ impl Node {
     /// `Foreign` if that node belongs to another group.
     pub(super) fn observe(&self, state: &mut NodeState, other: &Status) -> Result<()> {
         other.check()?;
-        let own = &state.member;
+        let local = &state.member;
         let other = &other.member;
         // Concurrent first promotions create several groups, so only a log binds a node to one.
-        let is_later = match (own.epochs.is_empty(), other.epochs.is_empty()) {
-            (false, false) if own.group != other.group => {
+        let is_later = match (local.epochs.is_empty(), other.epochs.is_empty()) {
+            (false, false) if local.group != other.group => {
                 return Err(Error::new(ErrorKind::Foreign, "the node belongs to another group"));
             }
-            (is_new, other_is_new) if own.group != other.group && is_new != other_is_new => is_new,
-            _ => other.promised > own.promised,
+            (is_new, other_is_new) if local.group != other.group && is_new != other_is_new => {
+                is_new
+            }
+            _ => other.promised > local.promised,
         };
         if is_later { self.promise(state, other.group, other.promised) } else { Ok(()) }
     }
@@ -183,7 +185,9 @@ impl Node {
     pub(super) fn promise_next(&self, state: &mut NodeState) -> Result<Epoch> {
         let group = if state.member.group == 0 { random_id() } else { state.member.group };
         let epoch = epoch_after(state.member.promised);
-        self.promise(state, group, epoch).map(|()| epoch)
+        assert!(epoch > state.member.promised, "a new epoch is later than all promised ones");
+        self.promise(state, group, epoch)?;
+        Ok(epoch)
     }
 
     fn promise(&self, state: &mut NodeState, group: u64, epoch: Epoch) -> Result<()> {
@@ -195,7 +199,11 @@ impl Node {
         state.followers.clear();
         state.report = Replication { state: ReplicationState::Waiting, ..Replication::default() };
         self.flush()?;
-        self.save(state, |own| (own.group, own.promised, own.is_leader) = (group, epoch, false))
+        self.save(state, |member| {
+            member.group = group;
+            member.promised = epoch;
+            member.is_leader = false;
+        })
     }
 
     /// Becomes the leader of `epoch`.
@@ -212,6 +220,7 @@ impl Node {
             member.is_complete = true;
             member.min_followers = self.options.min_followers;
         })?;
+        assert_eq!(state.member.promised, epoch, "a node only leads the epoch that it promised");
         self.set_leading(true);
         log::info!("leading epoch {} from position {end}", epoch >> 32);
         Ok(())
@@ -242,7 +251,9 @@ impl Node {
         // Later appends take their offsets from the queues.
         let indexed = engine.check_writable().and_then(|()| engine.flush_and_index_to(end));
         engine.notify_appended();
-        outcome.and(indexed).map(|()| end)
+        outcome?;
+        indexed?;
+        Ok(end)
     }
 
     /// Blocks until changes that began before the store was closed have ended.
@@ -255,20 +266,20 @@ impl Node {
         let engine = &self.engine;
         let state = self.state.lock();
         let waits = self.options.min_followers > 0;
-        let role = match self.is_leading() {
-            true => Replication {
+        let role = if self.is_leading() {
+            Replication {
                 acknowledged: waits.then(|| self.acks.load()),
                 followers: state.followers.values().map(|(_, report)| report.clone()).collect(),
                 ..Replication::default()
-            },
-            false if state.member.is_leader => {
-                let problem = Some(lower_minimum(&self.options, state.member.min_followers));
-                Replication { state: ReplicationState::Waiting, problem, ..Default::default() }
             }
-            false => state.report.clone(),
+        } else if state.member.is_leader {
+            let problem = Some(lower_minimum(&self.options, state.member.min_followers));
+            Replication { state: ReplicationState::Waiting, problem, ..Default::default() }
+        } else {
+            state.report.clone()
         };
         let epoch = state.member.promised >> 32;
-        let address = address.map(|own| own.to_string());
+        let address = address.map(|address| address.to_string());
         Replication { epoch, address, flushed: engine.log.flushed(), ..role }
     }
 }

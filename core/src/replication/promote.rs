@@ -7,11 +7,11 @@
 
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use super::follow::Upstream;
-use super::membership::Epoch;
-use super::node::{Node, check_promised, lower_minimum};
-use super::protocol::{Call, Intent, Status};
-use super::report::ReplicationState;
+use crate::replication::follow::Upstream;
+use crate::replication::membership::Epoch;
+use crate::replication::node::{Node, check_promised, lower_minimum};
+use crate::replication::protocol::{Call, Intent, Status};
+use crate::replication::report::ReplicationState;
 
 /// The peers that have answered, with their addresses.
 type Answers<'a> = Vec<(&'a String, Status)>;
@@ -27,15 +27,15 @@ pub fn promote(node: &Node, call: &mut Call<'_>, force: bool) -> Result<()> {
     if node.is_leading() {
         return Ok(());
     }
-    let known = with_own(node, &asked)?;
-    let is_first = known.iter().all(|own| own.member.epochs.is_empty());
+    let known = with_local(node, &asked)?;
+    let is_first = known.iter().all(|status| status.member.epochs.is_empty());
     let limit = if force { None } else { missing_limit(node, &known, is_first)? };
     let check = |answers: &Answers<'_>, failures: &[String]| match limit {
-        Some(limit) => check_quorum(node, &with_own(node, answers)?, failures, is_first, limit),
+        Some(limit) => check_quorum(node, &with_local(node, answers)?, failures, is_first, limit),
         None => Ok(()),
     };
     check(&asked, &failures)?;
-    let addresses: Vec<_> = asked.iter().map(|own| own.0).collect();
+    let addresses: Vec<_> = asked.iter().map(|(address, _)| *address).collect();
     // A peer that was asked before this node learned of a later epoch cannot be read yet.
     let promised = node.state.lock().member.promised;
     asked.retain(|(_, status)| status.member.promised == promised);
@@ -61,10 +61,10 @@ fn ask_all<'a>(
     failures: &mut Vec<String>,
 ) -> Answers<'a> {
     let mut answers = Answers::new();
-    let own = node.state.lock().member.node;
+    let local_id = node.state.lock().member.node;
     for address in addresses {
         match node.ask(address, intent, call) {
-            Ok((status, _)) if status.member.node == own => {}
+            Ok((status, _)) if status.member.node == local_id => {}
             Ok((status, _)) => answers.push((address, status)),
             Err(error) => failures.push(format!("{address}: {error}")),
         }
@@ -72,15 +72,15 @@ fn ask_all<'a>(
     answers
 }
 
-fn with_own(node: &Node, answers: &Answers<'_>) -> Result<Vec<Status>> {
-    let own = node.status(&node.state.lock())?;
-    Ok(answers.iter().map(|(_, status)| status.clone()).chain([own]).collect())
+fn with_local(node: &Node, answers: &Answers<'_>) -> Result<Vec<Status>> {
+    let local = node.status(&node.state.lock())?;
+    Ok(answers.iter().map(|(_, status)| status.clone()).chain([local]).collect())
 }
 
 /// Returns how many nodes may be missing, or `None` if no append has waited for followers.
 fn missing_limit(node: &Node, nodes: &[Status], is_first: bool) -> Result<Option<usize>> {
     let options = &node.options;
-    let counts = nodes.iter().map(|own| own.member.min_followers).filter(|&count| count > 0);
+    let counts = nodes.iter().map(|status| status.member.min_followers).filter(|&count| count > 0);
     match counts.min() {
         // Otherwise both sides of a partition could found a group, and the two would never merge.
         _ if is_first => Ok(Some(0)),
@@ -102,7 +102,7 @@ fn check_quorum(
     is_first: bool,
     limit: usize,
 ) -> Result<()> {
-    let new = nodes.iter().filter(|own| !own.member.is_complete && !is_first).count();
+    let new = nodes.iter().filter(|status| !status.member.is_complete && !is_first).count();
     let text = match failures.len() + new {
         _ if node.options.peers.is_empty() && !is_first => {
             "cannot promote without force: the option peers is not set".to_owned()
@@ -127,9 +127,11 @@ fn find_source<'a>(
     call: &mut Call<'_>,
     force: bool,
 ) -> Result<Option<(&'a String, Status)>> {
-    let own = node.status(&node.state.lock())?.progress();
+    let local_progress = node.status(&node.state.lock())?.progress();
     answers.sort_by_key(|(_, status)| status.progress());
-    while let Some((address, status)) = answers.pop_if(|(_, status)| status.progress() > own) {
+    while let Some((address, status)) =
+        answers.pop_if(|(_, status)| status.progress() > local_progress)
+    {
         match node.compare(address, &status, call)? {
             None => return Ok(Some((address, status))),
             Some(_) if force => {}

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use super::membership::{Epoch, Membership};
+use crate::replication::membership::{Epoch, Membership};
 
 /// Bytes of the log in one response.
 pub const FETCH_BYTES: u64 = 1 << 20;
@@ -62,11 +62,11 @@ impl Status {
     /// Returns the position at which `other` has left this log for an epoch that this log does not
     /// have, if it has. Records after it were never acknowledged.
     pub fn superseded_at(&self, other: &Self) -> Option<Position> {
-        let own = &self.member.epochs;
+        let epochs = &self.member.epochs;
         let others = &other.member.epochs;
-        let shared = own.iter().zip(others).take_while(|(own, other)| own == other).count();
-        let (_, left) = others.get(shared).filter(|_| !own.is_empty())?;
-        let at = own.get(shared).map_or(*left, |(_, start)| *start.min(left));
+        let shared = epochs.iter().zip(others).take_while(|(a, b)| a == b).count();
+        let (_, left) = others.get(shared).filter(|_| !epochs.is_empty())?;
+        let at = epochs.get(shared).map_or(*left, |(_, start)| *start.min(left));
         (at < self.end).then_some(at)
     }
 

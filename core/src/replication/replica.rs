@@ -7,13 +7,13 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::Result;
 use spanlog_engine::recovery::Rewind;
 
-use super::acks::Acks;
-use super::network::Network;
-use super::node::Node;
-use super::promote::promote;
-use super::replicator::Replicator;
-use super::report::Replication;
 use crate::options::Options;
+use crate::replication::acks::Acks;
+use crate::replication::network::Network;
+use crate::replication::node::Node;
+use crate::replication::promote::promote;
+use crate::replication::replicator::Replicator;
+use crate::replication::report::Replication;
 
 /// The role of an open store in its group, and its connections. A store without replication is a
 /// leader without followers. Thread-safe.
@@ -51,6 +51,7 @@ impl Replica {
 
     /// Starts to answer other nodes.
     pub fn connect(&mut self, network: Network) -> Result<()> {
+        assert!(self.replicator.is_none(), "a replica is connected once");
         self.replicator = Some(Replicator::new(&self.node, network)?);
         Ok(())
     }
@@ -87,6 +88,7 @@ impl Replica {
     /// Ends all connections and threads, and waits for running calls. Requires: the store is
     /// closed.
     pub fn stop(&self) {
+        assert!(self.node.engine.is_closed(), "the threads end only if the store is closed");
         if let Some(replicator) = &self.replicator {
             replicator.stop();
         }

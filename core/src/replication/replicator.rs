@@ -16,16 +16,16 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::recovery::Rewind;
 
-use super::compare::obstacle;
-use super::follow::Contact;
-use super::master::{HA_TIMEOUT, follow_master};
-use super::node::Node;
-use super::promote::promote;
-use super::protocol::{FETCH_BYTES, Intent, Request, Status};
-use super::report::ReplicationState;
-use super::slave::serve_slave;
 use crate::encoding::{Bytes, decode, encode};
+use crate::replication::compare::obstacle;
+use crate::replication::follow::Contact;
+use crate::replication::master::{HA_TIMEOUT, follow_master};
 use crate::replication::network::{Network, Stream};
+use crate::replication::node::Node;
+use crate::replication::promote::promote;
+use crate::replication::protocol::{FETCH_BYTES, Intent, Request, Status};
+use crate::replication::report::ReplicationState;
+use crate::replication::slave::serve_slave;
 
 /// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ
 /// master does not take it for an acknowledgement.
@@ -52,10 +52,12 @@ pub struct Replicator {
 impl Replicator {
     /// Starts to answer other nodes, if the store listens.
     pub fn new(node: &Arc<Node>, network: Network) -> Result<Self> {
-        let node = Arc::clone(node);
-        let network = Arc::new(network);
-        let (closing, threads) = Default::default();
-        let replicator = Self { node, network, closing, threads };
+        let replicator = Self {
+            node: Arc::clone(node),
+            network: Arc::new(network),
+            closing: Arc::default(),
+            threads: Mutex::default(),
+        };
         if replicator.address().is_some() {
             replicator.spawn("listen", accept_all)?;
         }
@@ -109,7 +111,9 @@ impl Replicator {
     pub fn stop(&self) {
         self.network.close();
         self.closing.notify_always();
-        self.threads.lock().drain(..).for_each(|thread| drop(thread.join()));
+        for thread in self.threads.lock().drain(..) {
+            drop(thread.join());
+        }
     }
 }
 
@@ -126,7 +130,7 @@ fn follow(node: &Arc<Node>, network: &Network, closing: &Notifier) {
                     node.set_report(obstacle(ReplicationState::Waiting, None, error.to_string()));
                 });
                 // A node that was unreachable during the promotion learns of it here.
-                options.peers.iter().any(|own| node.is_promoted_at(own, call))
+                options.peers.iter().any(|peer| node.is_promoted_at(peer, call))
             }
             None => contact.step(node, call),
         };
@@ -180,7 +184,8 @@ fn receive(stream: &mut Stream) -> Result<Vec<u8>> {
         return Err(error.with_offset(len).with_limit(MAX_FRAME_BYTES));
     }
     let mut frame = vec![0; len as usize];
-    stream.read_exact(&mut frame).map(|()| frame)
+    stream.read_exact(&mut frame)?;
+    Ok(frame)
 }
 
 /// Serves each connection in a thread of its own, until the store is closed.
@@ -189,25 +194,28 @@ fn accept_all(node: &Arc<Node>, network: &Network, _: &Notifier) {
     let last_warning = Arc::new(Mutex::new(String::new()));
     while let Some(stream) = network.accept() {
         threads.retain(|thread| !thread.is_finished());
-        let own = Arc::clone(node);
+        let server = Arc::clone(node);
         let last_warning = Arc::clone(&last_warning);
         let thread = spawn("serve", &node.engine.root, move || {
             let address = stream.address();
-            let outcome = serve(&own, stream);
-            own.disconnect(&address.to_string());
+            let outcome = serve(&server, stream);
+            server.disconnect(&address.to_string());
             let Err(error) = outcome else { return };
             // A refused peer tries again every few seconds.
             let text = format!("refused {}: {error}", address.ip());
             let is_new = std::mem::replace(&mut *last_warning.lock(), text.clone()) != text;
             let is_usual = matches!(error.kind(), ErrorKind::Io | ErrorKind::Closed);
-            log::log!(
-                if is_new && !is_usual { log::Level::Warn } else { log::Level::Debug },
-                "{text}"
-            );
+            let level = if is_new && !is_usual { log::Level::Warn } else { log::Level::Debug };
+            log::log!(level, "{text}");
         });
-        threads.extend(thread.inspect_err(|error| log::warn!("cannot serve a peer: {error}")));
+        match thread {
+            Ok(thread) => threads.push(thread),
+            Err(error) => log::warn!("cannot serve a peer: {error}"),
+        }
     }
-    threads.into_iter().for_each(|thread| drop(thread.join()));
+    for thread in threads {
+        drop(thread.join());
+    }
 }
 
 fn serve(node: &Arc<Node>, mut stream: Stream) -> Result<()> {

@@ -92,21 +92,20 @@ impl World {
             .forced_clean(false)
             .background(false);
         let machine = |_| Machine { disk: Arc::default(), store: None, contact: None }.into();
-        let (cut, depth, delayed, waiting, acknowledged, has_lost, truncations) =
-            Default::default();
+
         let world = Self {
             options,
             clock: Arc::new(Clock::manual(1_700_000_000_000)),
             machines: (0..nodes).map(machine).collect(),
             has_faults: Cell::new(true),
             forces,
-            cut,
-            depth,
-            delayed,
-            waiting,
-            acknowledged,
-            has_lost,
-            truncations,
+            cut: RefCell::default(),
+            depth: Cell::default(),
+            delayed: RefCell::default(),
+            waiting: RefCell::default(),
+            acknowledged: RefCell::default(),
+            has_lost: Cell::default(),
+            truncations: Cell::default(),
         };
         (0..nodes).for_each(|at| world.start(at));
         world
@@ -127,8 +126,9 @@ impl World {
     /// Opens the store of a machine, or reopens it if it asks for that.
     fn start(&self, at: usize) {
         let machine = &mut *self.machines[at].borrow_mut();
-        let asks =
-            |own: &Rc<LocalStore>| own.replica.node.report(None).state == ReplicationState::Reopen;
+        let asks = |store: &Rc<LocalStore>| {
+            store.replica.node.report(None).state == ReplicationState::Reopen
+        };
         let contact = machine.contact.as_ref().filter(|_| machine.store.as_ref().is_some_and(asks));
         let rewind = contact.and_then(|contact| contact.rewind);
         if machine.store.is_some() && rewind.is_none() {
@@ -150,7 +150,7 @@ impl World {
     }
 
     fn is_running(&self, store: &Rc<LocalStore>) -> bool {
-        self.stores().iter().any(|own| Rc::ptr_eq(own, store))
+        self.stores().iter().any(|other| Rc::ptr_eq(other, store))
     }
 
     /// Lets other events happen while a call is under way, and fails if it is lost.
@@ -160,10 +160,10 @@ impl World {
             self.event();
         }
         self.depth.set(self.depth.get() - 1);
-        match self.cut.borrow()[from][to] || self.fails(40) || !self.is_running(caller) {
-            true => Err(Error::new(ErrorKind::Io, "the call was lost")),
-            false => Ok(()),
+        if self.cut.borrow()[from][to] || self.fails(40) || !self.is_running(caller) {
+            return Err(Error::new(ErrorKind::Io, "the call was lost"));
         }
+        Ok(())
     }
 
     fn deliver(&self, from: usize, to: usize, request: &Request) -> Result<(Status, Vec<u8>)> {
@@ -206,10 +206,10 @@ impl World {
     }
 
     fn promote(&self, at: usize) -> bool {
-        let promoted = |own: &Rc<LocalStore>| {
-            promote(&own.replica.node, &mut self.caller(at, own), self.forces)
+        let promoted = |store: &Rc<LocalStore>| {
+            promote(&store.replica.node, &mut self.caller(at, store), self.forces)
         };
-        self.store(at).as_ref().is_some_and(|own| promoted(own).is_ok())
+        self.store(at).as_ref().is_some_and(|store| promoted(store).is_ok())
     }
 
     fn append(&self, store: &Rc<LocalStore>) {
@@ -246,7 +246,7 @@ impl World {
             90 => self.cut.borrow_mut()[at].fill(true),
             91..94 => self.heal(),
             94..97 => {
-                let run = |own: Rc<LocalStore>| own.engine.write_checkpoint(false);
+                let run = |store: Rc<LocalStore>| store.engine.write_checkpoint(false);
                 drop(self.store(at).map(run));
             }
             _ => {
@@ -261,11 +261,11 @@ impl World {
     fn may_lose_disk(&self) -> bool {
         let stores = self.stores();
         let members: Vec<_> =
-            stores.iter().map(|own| own.replica.node.state.lock().member.clone()).collect();
-        let new = members.iter().filter(|own| !own.is_complete).count();
+            stores.iter().map(|store| store.replica.node.state.lock().member.clone()).collect();
+        let new = members.iter().filter(|member| !member.is_complete).count();
         self.depth.get() == 0
             && stores.len() == self.machines.len()
-            && members.iter().all(|own| own.promised == members[0].promised)
+            && members.iter().all(|member| member.promised == members[0].promised)
             && new < self.options.min_followers as usize
     }
 
@@ -280,17 +280,17 @@ impl World {
     /// Completes the appends that followers have acknowledged, and checks all leaders.
     fn check(&self) {
         let mut acknowledged = self.acknowledged.borrow_mut();
-        self.waiting.borrow_mut().retain(|(store, own)| {
+        self.waiting.borrow_mut().retain(|(store, written)| {
             let is_running = self.is_running(store);
-            let end = own.position + own.bytes.len() as u64;
+            let end = written.position + written.bytes.len() as u64;
             let is_done = is_running && store.acks.wait(end).is_ok();
             let epoch = store.replica.node.state.lock().member.epochs.last().unwrap().0;
-            acknowledged.extend(is_done.then(|| Written { epoch, ..own.clone() }));
+            acknowledged.extend(is_done.then(|| Written { epoch, ..written.clone() }));
             is_running && !is_done
         });
         for store in self.stores().iter().filter(|store| store.replica.node.is_leading()) {
             let epoch = promised(store);
-            let is_lost = |own: &Written| own.epoch <= epoch && !has(store, own);
+            let is_lost = |written: &Written| written.epoch <= epoch && !has(store, written);
             self.has_lost.set(self.has_lost.get() || acknowledged.iter().any(is_lost));
         }
     }
@@ -307,12 +307,12 @@ impl World {
         self.append(&leader);
         let is_done = || {
             let end = leader.engine.log.appended();
-            let has_all = |own: &Rc<LocalStore>| {
-                let report = own.replica.node.report(None);
+            let has_all = |store: &Rc<LocalStore>| {
+                let report = store.replica.node.report(None);
                 report.flushed == end && report.problem.is_none() && report.leader_end >= Some(end)
             };
             self.waiting.borrow().is_empty()
-                && self.stores().iter().filter(|own| !Rc::ptr_eq(own, &leader)).all(has_all)
+                && self.stores().iter().filter(|store| !Rc::ptr_eq(store, &leader)).all(has_all)
         };
         for round in 0.. {
             all.clone().for_each(|at| (self.step(at), self.start(at)).1);
@@ -320,11 +320,11 @@ impl World {
                 break;
             }
             let reports: Vec<_> =
-                self.stores().iter().map(|own| own.replica.node.report(None)).collect();
+                self.stores().iter().map(|store| store.replica.node.report(None)).collect();
             assert!(round < 500, "{reports:?}");
         }
         for store in self.stores() {
-            assert!(self.acknowledged.borrow().iter().all(|own| has(&store, own)));
+            assert!(self.acknowledged.borrow().iter().all(|written| has(&store, written)));
             assert_eq!(first_difference(&log(&store), &log(&leader)), None);
             assert_eq!(queues(&store), queues(&leader));
         }

@@ -13,9 +13,9 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use super::node::Node;
-use super::report::FollowerReport;
 use crate::replication::network::Stream;
+use crate::replication::node::Node;
+use crate::replication::report::FollowerReport;
 
 /// Length of a frame. Only records and paddings that are longer are cut.
 const FRAME_BYTES: u64 = 256 << 10;
@@ -31,10 +31,10 @@ pub fn serve_slave(node: &Arc<Node>, mut stream: Stream, end: Position) -> Resul
     // An empty slave accepts the start of any segment.
     let next = if end == Position::ZERO { log.start() } else { end };
     let boundary = find_boundary(node, next)?;
-    let own = Arc::clone(node);
+    let leader = Arc::clone(node);
     let mut writer = stream.try_clone()?;
     let sender = spawn("slave", &node.engine.root, move || {
-        let outcome = send_log(&own, &mut writer, epoch, next, boundary);
+        let outcome = send_log(&leader, &mut writer, epoch, next, boundary);
         outcome.unwrap_or_else(|error| log::info!("stopped sending to a slave: {error}"));
         writer.shutdown();
     })?;
@@ -116,7 +116,8 @@ fn send_log(
 fn next_bytes(node: &Node, position: Position, timeout: Duration) -> Result<Vec<u8>> {
     let engine = &node.engine;
     let end = if node.counts_everyone() || node.options.min_followers == 0 {
-        node.wait_for_records(position, timeout).map(|()| engine.log.flushed())?
+        node.wait_for_records(position, timeout)?;
+        engine.log.flushed()
     } else {
         node.acks.wait_at_most(position + 1, timeout)
     };
@@ -128,6 +129,7 @@ fn next_bytes(node: &Node, position: Position, timeout: Duration) -> Result<Vec<
 /// Returns the end of the last whole record in `bytes`, which begin at `start`, or of the first
 /// record if that is longer. A record begins at `boundary`.
 fn last_boundary(bytes: &[u8], start: Position, mut boundary: Position) -> Result<Position> {
+    debug_assert!(boundary >= start, "a frame never extends past the next boundary");
     while let Some(len) = read_i32(bytes, (boundary - start) as usize) {
         if len <= 0 {
             let error = Error::new(ErrorKind::Corrupt, "no valid record at this position");

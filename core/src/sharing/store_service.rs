@@ -84,7 +84,7 @@ impl Service for LocalStore {
                 Arc::new(self.cursor(name, topic, options)?)
             }
             OpenRequest::WatchCursor(topic, name) => {
-                Arc::new(cursors.registry.get(topic, name)?.watch(engine)?)
+                Arc::new(cursors.get(topic, name)?.watch(engine)?)
             }
             OpenRequest::Watch(topic, queue) => Arc::new(self.watch(topic, queue)?),
             OpenRequest::Space => serve_space(&engine.directories.space),

@@ -29,6 +29,7 @@ impl LocalStore {
         let mut receipts = results.iter().flatten();
         if let Some(first) = receipts.next() {
             let last = receipts.next_back().unwrap_or(first);
+            debug_assert!(first.position <= last.position, "messages are appended in order");
             self.engine.complete(first.position..last.end, true)?;
         }
         self.acks.confirm_each(&mut results);
@@ -55,7 +56,7 @@ impl LocalStore {
     #[inline]
     fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         if messages.iter().any(Message::has_delay) {
-            return self.delay.write(messages, durable);
+            return self.parking.write(messages, durable);
         }
         self.engine.write(messages, durable)
     }

@@ -2,12 +2,12 @@
 
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
-use spanlog_engine::layout::{CURSORS, private_dir, with_remedy};
+use spanlog_engine::layout::with_remedy;
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::{
     CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Progress, Seek, check_name,
-    read_cursors, reset,
+    journal_path, read_cursors,
 };
 use crate::store::LocalStore;
 
@@ -20,29 +20,29 @@ impl LocalStore {
         self.engine.check_open()?;
         let engine = &self.engine;
         if engine.options.read_only {
-            let path = private_dir(&engine.root).join(CURSORS);
+            let path = journal_path(&engine.root);
             let cursors = read_cursors(engine.disk.as_ref(), &path).map_err(with_remedy)?;
             let report = |((topic, name), state): ((String, String), CursorState)| {
-                CursorReport::of(engine, (&topic, &name), state, false)
+                CursorReport::of(engine, &topic, &name, state, false)
             };
             return cursors.into_iter().map(report).collect();
         }
-        self.cursors.registry.all()?.iter().map(|entry| entry.report(engine)).collect()
+        self.cursors.all()?.iter().map(|entry| entry.report(engine)).collect()
     }
 
     pub(crate) fn copy_cursor(&self, topic: &str, from: &str, to: &str) -> Result<()> {
         self.engine.check_writable()?;
-        self.cursors.registry.copy(topic, from, to)
+        self.cursors.copy(topic, from, to)
     }
 
     pub(crate) fn reset_cursor(&self, topic: &str, name: &str, seek: Seek) -> Result<()> {
         self.engine.check_writable()?;
-        reset(&self.engine, &self.cursors.registry, topic, name, seek)
+        self.cursors.reset(topic, name, seek)
     }
 
     pub(crate) fn delete_cursor(&self, topic: &str, name: &str) -> Result<()> {
         self.engine.check_writable()?;
-        self.cursors.registry.remove(topic, name)
+        self.cursors.remove(topic, name)
     }
 
     pub(crate) fn set_cursors(&self, all: &[CursorOffsets]) -> Result<()> {
@@ -58,11 +58,11 @@ impl LocalStore {
                 let end = self.engine.queues.find(topic, queue).map(|queue| queue.bounds().max);
                 (queue, Progress::new(offset.min(end.map_or(0, QueueOffset::get))))
             };
-            let known = self.cursors.registry.find(topic, name);
+            let known = self.cursors.find(topic, name);
             let known = known.map_or_else(CursorState::default, |entry| entry.state().clone());
             let state = CursorState { queues: offsets.iter().map(progress).collect(), ..known };
-            self.cursors.registry.put(topic, name, state)?;
+            self.cursors.put(topic, name, state)?;
         }
-        self.cursors.registry.flush()
+        self.cursors.flush()
     }
 }

@@ -14,21 +14,22 @@ impl LocalStore {
             let error = Error::new(ErrorKind::Invalid, "the position is past the end of the log");
             return Err(error.with_offset(before.get()).with_limit(end.get()));
         }
-        self.cleaner.trim(before).map(|()| self.engine.log.start())
+        self.cleaner.trim(before)?;
+        Ok(self.engine.log.start())
     }
 
     pub(crate) fn delete_topic(&self, topic: &str) -> Result<()> {
         // Serializes deletions, and makes `close` wait for this one.
         let _state = self.state.lock();
         self.check_deletable(topic)?;
-        let mut cursors = self.cursors.registry.all()?;
+        let mut cursors = self.cursors.all()?;
         cursors.retain(|cursor| &*cursor.topic == topic);
         cursors.iter().try_for_each(|cursor| cursor.check_unused())?;
         // Messages first: after a crash in between, a new cursor would deliver them again.
         self.engine.delete_messages(topic)?;
-        cursors.iter().try_for_each(|cursor| self.cursors.registry.remove(topic, &cursor.name))?;
+        cursors.iter().try_for_each(|cursor| self.cursors.remove(topic, &cursor.name))?;
         // An earlier call may have failed to flush the removal of a cursor.
-        self.cursors.registry.flush()
+        self.cursors.flush()
     }
 
     fn check_deletable(&self, topic: &str) -> Result<()> {
@@ -38,8 +39,10 @@ impl LocalStore {
             let text = format!("cannot delete the system topic {topic}");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        let offline = self.engine.log.no_appends.as_deref();
-        offline.map_or(Ok(()), |why| Err(Error::new(ErrorKind::Offline, why)))
+        if let Some(why) = &self.engine.log.no_appends {
+            return Err(Error::new(ErrorKind::Offline, why.as_str()));
+        }
+        Ok(())
     }
 
     /// Returns true if a record of `source` was copied to this store, and then deleted with its

@@ -114,8 +114,8 @@ fn remove_files(disk: &dyn Disk, dir: &Path, depth: usize, file: &StoreFile) -> 
 /// Removes temporary files that a killed process left.
 fn remove_unnamed(disk: &dyn Disk, dir: &Path) -> Result<()> {
     remove_unnamed_files(disk, dir)?;
-    let own = private_dir(dir);
-    if disk.stat(&own)?.is_some() { remove_if_empty(disk, &own) } else { Ok(()) }
+    let private = private_dir(dir);
+    if disk.stat(&private)?.is_some() { remove_if_empty(disk, &private) } else { Ok(()) }
 }
 
 /// Returns the final name of a temporary file: `NAME` for `.NAME.new`.

@@ -34,7 +34,10 @@ impl LocalStore {
                 let text = "the directory still contains segments";
                 return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
             }
-            directory.is_missing().then(|| self.lost_ranges()).transpose()
+            if !directory.is_missing() {
+                return Ok(None);
+            }
+            self.lost_ranges().map(Some)
         })
     }
 
@@ -44,7 +47,9 @@ impl LocalStore {
     }
 
     fn lost_ranges(&self) -> Result<Vec<Range<u64>>> {
-        self.missing_ranges().inspect(|lost| log::warn!("abandoning ranges of the log: {lost:?}"))
+        let lost = self.missing_ranges()?;
+        log::warn!("abandoning ranges of the log: {lost:?}");
+        Ok(lost)
     }
 
     fn writable_directories(&self) -> Result<&Directories> {

@@ -150,8 +150,9 @@ fn lists_of_directories_are_split() {
     let disk = Arc::new(MemDisk::new());
     disk.make_dir(Path::new("/x:y")).unwrap();
     let listing = |list: &str| Options::new().directory(list).segment_size(4096).background(false);
-    let paths =
-        |store: &Store| Vec::from_iter(store.disks().unwrap().into_iter().map(|own| own.path));
+    let paths = |store: &Store| {
+        Vec::from_iter(store.disks().unwrap().into_iter().map(|directory| directory.path))
+    };
     let store = open(&disk, listing("/a:/b,/x:y/log")).unwrap();
     store.add_directory(&"/c:/d".into()).unwrap();
     let expected = ["/a", "/b", "/x:y/log", "/c", "/d"].map(Path::new);

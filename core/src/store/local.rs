@@ -17,8 +17,8 @@ use spanlog_engine::read::ReadOnlyView;
 use spanlog_engine::recovery::{Opened, Recovery, Rewind};
 use spanlog_engine::{Engine, recovery};
 
-use crate::cursor::{AppendDurable, CursorRegistry, Cursors};
-use crate::delay::{Delay, remove_stale_snapshot};
+use crate::cursor::{AppendDurable, Cursors, SavedCursors};
+use crate::delay::{Parking, remove_stale_snapshot};
 use crate::host::HostState;
 use crate::options::Options;
 use crate::replication::{Acks, Replica};
@@ -31,7 +31,7 @@ pub struct LocalStore {
     pub options: Options,
     pub cursors: Arc<Cursors>,
     pub(super) cleaner: Arc<Cleaner>,
-    pub delay: Arc<Delay>,
+    pub parking: Arc<Parking>,
     pub acks: Arc<Acks>,
     /// The state of the host. Its lock is also held while a topic is deleted.
     pub(super) state: Mutex<HostState>,
@@ -94,7 +94,7 @@ impl LocalStore {
             root,
             &options.for_engine(),
             rewind,
-            &CursorRegistry::recover,
+            &SavedCursors::recover,
         )?;
         let store = Self::new(opened, options);
         // Before anything can append, which closing the store may do too.
@@ -107,15 +107,16 @@ impl LocalStore {
         Ok(store)
     }
 
-    fn new(opened: Opened<CursorRegistry>, options: &Options) -> Self {
-        let Opened { engine, loaded: registry, recovery, lock } = opened;
+    fn new(opened: Opened<SavedCursors>, options: &Options) -> Self {
+        let Opened { engine, loaded: saved_cursors, recovery, lock } = opened;
         let acks = Arc::new(Acks::new(&engine, options));
-        let delay = Arc::new(Delay::new(&engine, options.deliver));
-        let cursors = Arc::new(Cursors::new(&engine, registry, append_durable(&engine, &acks)));
+        let parking = Arc::new(Parking::new(&engine, options.deliver));
+        let cursors =
+            Arc::new(Cursors::new(&engine, saved_cursors, append_durable(&engine, &acks)));
         // In this order, a message that is delivered in between is held by one of the two.
-        let holds: Vec<Arc<dyn Hold>> = vec![delay.clone(), cursors.clone()];
-        let fenced_delay = Arc::clone(&delay);
-        let set_fenced = move |is_fenced| fenced_delay.set_fenced(is_fenced);
+        let holds: Vec<Arc<dyn Hold>> = vec![parking.clone(), cursors.clone()];
+        let fenced = Arc::clone(&parking);
+        let set_fenced = move |is_fenced| fenced.set_fenced(is_fenced);
         Self {
             cleaner: Arc::new(Cleaner::new(&engine, holds)),
             replica: Replica::new(&engine, options, &acks, set_fenced),
@@ -127,7 +128,7 @@ impl LocalStore {
             options: options.in_effect(&engine.options),
             recovery,
             acks,
-            delay,
+            parking,
             cursors,
             engine,
         }
@@ -135,6 +136,7 @@ impl LocalStore {
 
     /// Starts a thread for each background step.
     fn start_threads(&self) -> Result<()> {
+        assert!(!self.options.read_only, "a read-only store has no background work");
         self.replica.start_following()?;
         let mut workers = self.workers.lock();
         for task in Task::ALL {
@@ -152,6 +154,7 @@ impl LocalStore {
             let text = "cannot run a background task: the store was opened with background threads";
             return Err(Error::new(ErrorKind::Invalid, text));
         }
+        assert_eq!(steps.len(), Task::ALL.len(), "without threads, each task has a step");
         steps[task as usize](self.engine.clock.now_ms())
     }
 
@@ -163,7 +166,7 @@ impl LocalStore {
                 let cursors = Arc::clone(&self.cursors);
                 let mut flush = flush_step(engine);
                 Box::new(move |now_ms| {
-                    cursors.registry.tick(now_ms);
+                    cursors.tick(now_ms);
                     flush(now_ms)
                 })
             }
@@ -175,7 +178,7 @@ impl LocalStore {
             }
             Task::Clean => clean_step(Arc::clone(&self.cleaner)),
             Task::Prepare => prepare_step(engine),
-            Task::Deliver => self.delay.step(),
+            Task::Deliver => self.parking.step(),
         }
     }
 
@@ -189,7 +192,7 @@ impl LocalStore {
             Task::Probe => &notifiers.probe,
             Task::Clean => &notifiers.clean,
             Task::Prepare => &notifiers.prepare,
-            Task::Deliver => self.delay.notifier(),
+            Task::Deliver => self.parking.notifier(),
         }
     }
 
@@ -204,13 +207,15 @@ impl LocalStore {
         self.workers.lock().stop();
         // Wait for a step that a caller is running.
         drop(self.steps.lock());
-        self.view.iter().for_each(|view| view.stop());
+        if let Some(view) = &self.view {
+            view.stop();
+        }
         self.cleaner.wait_for_deletion();
         self.close_state();
-        let handed_over = self.delay.lock().close();
+        let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories.close();
-        let save = || self.cursors.registry.close();
+        let save = || self.cursors.close();
         let outcome = self.engine.shut_down(self.recovery.was_clean, save);
         drop(locks);
         *lock = None;

@@ -1,5 +1,20 @@
 //! [`LocalStore`], a store whose files this process has open. It connects the engine with the
-//! features, and implements each operation as a plain method. `Store` documents them.
+//! features, which do not know of each other, and implements each operation as a plain method.
+//! [`Store`](crate::Store) documents them.
+//!
+//! # Lock order
+//!
+//! Locks are taken in this order, outermost first. In a shared store, those of `sharing` come
+//! before all of them.
+//!
+//! 1. `LocalStore::lock`, `workers`, `steps`, then `Directories::locks`. `close` joins the
+//!    background threads while it holds the first two, so no step may take them. A change of the
+//!    directories holds the last one while it waits for appends and flushes.
+//! 2. In a read-only store, the scan of its view. In others, `LocalStore::state` or
+//!    `Cleaner::deleting`, never both.
+//! 3. `Node::state` of replication, then the lock of `Parking`.
+//! 4. The locks of `cursor`.
+//! 5. The other locks of the engine.
 
 mod append;
 #[cfg(test)]

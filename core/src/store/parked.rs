@@ -5,7 +5,7 @@ use std::time::Duration;
 use spanlog_engine::error::Result;
 use spanlog_engine::options::millis;
 
-use crate::delay::{HALF, ParkedMessage, Parking, TIMER};
+use crate::delay::{HALF, ParkedMessage, ParkingState, TIMER};
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -15,19 +15,19 @@ impl LocalStore {
         max_messages: usize,
     ) -> Result<Vec<ParkedMessage>> {
         let is_wanted = |message: &ParkedMessage| topic.is_none_or(|topic| message.topic == topic);
-        self.with_refresh(|| self.delay.lock().list(TIMER, max_messages, is_wanted))
+        self.with_refresh(|| self.parking.lock().list(TIMER, max_messages, is_wanted))
     }
 
     pub(crate) fn cancel(&self, topic: &str, key: &str) -> Result<usize> {
-        self.end_parked(|parking| parking.cancel(topic, key))
+        self.end_parked(|state| state.cancel(topic, key))
     }
 
     pub(crate) fn commit(&self, id: &str) -> Result<()> {
-        self.end_parked(|parking| parking.commit(id))
+        self.end_parked(|state| state.commit(id))
     }
 
     pub(crate) fn rollback(&self, id: &str) -> Result<()> {
-        self.end_parked(|parking| parking.rollback(id))
+        self.end_parked(|state| state.rollback(id))
     }
 
     pub(crate) fn transactions(
@@ -37,16 +37,17 @@ impl LocalStore {
     ) -> Result<Vec<ParkedMessage>> {
         let latest_ms = self.engine.clock.now_ms().saturating_sub_unsigned(millis(min_age));
         let is_wanted = |message: &ParkedMessage| min_age.is_zero() || message.time_ms <= latest_ms;
-        self.with_refresh(|| self.delay.lock().list(HALF, max_messages, is_wanted))
+        self.with_refresh(|| self.parking.lock().list(HALF, max_messages, is_wanted))
     }
 
     /// Calls `end`, which appends records, and publishes them.
-    fn end_parked<T>(&self, end: impl FnOnce(&mut Parking) -> Result<T>) -> Result<T> {
+    fn end_parked<T>(&self, end: impl FnOnce(&mut ParkingState) -> Result<T>) -> Result<T> {
         self.engine.log.check_unfenced()?;
-        let outcome = end(&mut self.delay.lock());
+        let outcome = end(&mut self.parking.lock());
         let ended = outcome.inspect_err(|error| self.engine.count_refusal(error))?;
         let end = self.engine.log.appended();
         self.engine.publish_appended()?;
-        self.acks.wait(end).map(|()| ended)
+        self.acks.wait(end)?;
+        Ok(ended)
     }
 }

@@ -250,8 +250,8 @@ fn reader_descriptor_becomes_readable_without_refresh() {
     let both = both(&options());
     let disk = both.writer.local().unwrap().engine.disk.clone();
     let clock = Arc::clone(&both.clock);
-    let own = options().read_only(true).background(true);
-    let reader = Store::open_on(disk, clock, "/store", own).unwrap();
+    let read_only = options().read_only(true).background(true);
+    let reader = Store::open_on(disk, clock, "/store", read_only).unwrap();
     let watch = reader.watch("orders", None).unwrap();
     let tail = reader.watch_appended().unwrap();
     let fd = watch.event_fd().unwrap();

@@ -10,13 +10,11 @@ use spanlog_engine::directory::{SavedWatermarks, read_registry};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{
-    CURSORS, FileKind, IfBad, StoreFile, is_unreadable, private_dir, with_remedy,
-};
+use spanlog_engine::layout::{FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
 use spanlog_engine::recovery::Survey;
 
-use crate::cursor::{CursorState, read_cursors};
-use crate::delay::PendingSet;
+use crate::cursor::{CursorState, journal_path, read_cursors};
+use crate::delay::ParkedSet;
 use crate::finding::{Finding, FindingKind};
 use crate::journal::{Journal, is_intact};
 use crate::replication::read_membership;
@@ -60,7 +58,9 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Registry => drop(read_registry(disk, &survey.root)?),
         FileKind::Replication => drop(read_membership(disk, path)?),
         FileKind::Deletions => {
-            disk.read(path)?.map(|bytes| decode_deletions(&bytes, path)).transpose()?;
+            if let Some(bytes) = disk.read(path)? {
+                decode_deletions(&bytes, path)?;
+            }
         }
         // The key audit decodes the catalogue. The others only have to be readable.
         FileKind::Catalogue | FileKind::Label | FileKind::Lock => drop(disk.read(path)?),
@@ -188,7 +188,7 @@ fn checkpoint(path: &Path, survey: &Survey, log: LogEnd) -> Result<Vec<Finding>>
         // The values describe a record that is offline.
         return Ok(found);
     }
-    let is_own = has_last_records(survey, end);
+    let wrote_last = has_last_records(survey, end);
     let offset_table = survey.offset_table.as_ref().and_then(|offset_table| offset_table.last);
     // If the last record was lost with its directory, only the offset table contains its position.
     let is_lost = |last: Position| survey.is_lost(&(last.get()..last.get() + 1));
@@ -198,7 +198,7 @@ fn checkpoint(path: &Path, survey: &Survey, log: LogEnd) -> Result<Vec<Finding>>
         let limit = limit.unwrap_or(begin.get().cast_signed());
         let value = read_i64(&page, at).unwrap_or(0);
         // RocketMQ may confirm another position than that of the last record.
-        let is_right = if is_own { value == limit } else { at == 32 || value <= limit };
+        let is_right = if wrote_last { value == limit } else { at == 32 || value <= limit };
         if !is_right {
             let text = format!("the checkpoint value is {value}, but the log implies {limit}");
             let finding = Finding::new(FindingKind::Checkpoint, path, text);
@@ -211,7 +211,7 @@ fn checkpoint(path: &Path, survey: &Survey, log: LogEnd) -> Result<Vec<Finding>>
 /// Checks the journal of the cursors and, in a closed store, that no cursor is past the end of its
 /// queue.
 fn cursors(survey: &Survey) -> Result<Vec<Finding>> {
-    let path = private_dir(&survey.root).join(CURSORS);
+    let path = journal_path(&survey.root);
     let cursors = read_cursors(survey.disk.as_ref(), &path)?;
     if !survey.clean {
         return Ok(Vec::new());
@@ -263,7 +263,7 @@ fn floors(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {
 }
 
 fn parked(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {
-    let corrupt = survey.disk.read(path)?.filter(|bytes| PendingSet::decode(bytes).is_none());
-    let text = "the snapshot of the pending messages is corrupt";
+    let corrupt = survey.disk.read(path)?.filter(|bytes| ParkedSet::decode(bytes).is_none());
+    let text = "the snapshot of the parked messages is corrupt";
     Ok(corrupt.map(|_| Finding::new(FindingKind::File, path, text)).into_iter().collect())
 }

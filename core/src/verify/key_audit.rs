@@ -84,7 +84,9 @@ impl KeyAudit {
             hashes: Vec::new(),
         };
         match found.map(|bytes| decode_catalogue(&bytes)) {
-            Some(Some(catalogue)) if fits(&catalogue) => audit.list_own(&catalogue, report)?,
+            Some(Some(catalogue)) if fits(&catalogue) => {
+                audit.list_catalogued(&catalogue, report)?
+            }
             Some(None) => {
                 let text = "the catalogue of the key index is corrupt";
                 report.add(Finding::new(FindingKind::KeyFile, path, text));
@@ -95,7 +97,7 @@ impl KeyAudit {
         Ok(audit)
     }
 
-    fn list_own(&mut self, catalogue: &Catalogue, report: &mut Report) -> Result<()> {
+    fn list_catalogued(&mut self, catalogue: &Catalogue, report: &mut Report) -> Result<()> {
         self.storage.shape = catalogue.shape;
         self.covered = 0..catalogue.position.get();
         let found = index_files(self.storage.disk.as_ref(), &self.storage.dir)?;
@@ -103,10 +105,10 @@ impl KeyAudit {
         for &summary in &catalogue.files {
             let exists = found.contains(&(summary.number, catalogue.shape.file_len()));
             let is_expired = summary.end < report.start() && Some(summary.number) != last;
-            match exists {
-                true => self.files.push_back(summary),
-                false if is_expired => {}
-                false => self.fail(summary, MISSING_FILE, report),
+            if exists {
+                self.files.push_back(summary);
+            } else if !is_expired {
+                self.fail(summary, MISSING_FILE, report);
             }
         }
         for (number, len) in found {
@@ -191,9 +193,9 @@ impl KeyAudit {
         self.expected.extend(self.hashes.iter().map(|&hash| (hash, false)));
         while let Some(entry) = self.next_up_to(position, report)? {
             if entry.position < position {
-                self.check_unmatched(&entry, u64::MAX, report)
+                self.check_unmatched(&entry, u64::MAX, report);
             } else {
-                self.compare(&entry, view.store_ms(), report)
+                self.compare(&entry, view.store_ms(), report);
             }
         }
         let has_tag = self.is_foreign && view.tags().is_some();
@@ -222,9 +224,12 @@ impl KeyAudit {
         let number = scan.summary().number;
         let bytes = scan.bytes_of(entry);
         let has_record_time = scan.check_time(entry, store_ms);
-        let own = self.expected.iter_mut().filter(|(hash, _)| *hash == entry.hash);
-        let is_own = own.map(|(_, is_found)| *is_found = true).count() > 0;
-        if !is_own {
+        let mut has_key = false;
+        for (_, is_found) in self.expected.iter_mut().filter(|(hash, _)| *hash == entry.hash) {
+            *is_found = true;
+            has_key = true;
+        }
+        if !has_key {
             report.extend(self.finding(number, bytes, WRONG_RECORD));
         } else if !has_record_time {
             report.extend(self.finding(number, bytes, WRONG_TIME));
@@ -300,6 +305,7 @@ impl KeyAudit {
 
     /// Checks the slots and the header of a file after its last entry.
     fn close(&mut self, scan: &FileScan, report: &mut Report) -> Result<()> {
+        assert!(scan.is_finished(), "slots are checked against all entries");
         let is_last = self.files.is_empty();
         let number = scan.summary().number;
         let is_closed = report.is_closed || !is_last;

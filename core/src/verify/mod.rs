@@ -1,9 +1,14 @@
-//! Layer 6: verification, repair and copying of stores.
+//! Verification, repair and copying of stores.
 //!
 //! A [`Verification`] reads and compares all files of a store. It changes nothing and takes no
 //! lock, so it works on a closed store, after a crash, and while another process writes to the
 //! store. It also reads stores that cannot be opened. It uses the code of recovery to distinguish a
 //! torn tail from corruption.
+//!
+//! `verification` reads the log once and feeds its records to `queue_audit` and `key_audit`.
+//! `files` checks the small files. A [`RepairPlan`] turns the findings into actions, which it
+//! applies while it has the store's file locks. [`StoreCopy`] works on two open stores. Each of the
+//! three is used by one thread, so there is no lock order.
 
 mod files;
 mod key_audit;

@@ -333,7 +333,10 @@ impl QueueScan {
         let Some(files) = &self.files else { return Ok(None) };
         match files.next_written(offset) {
             Ok(found) => Ok(found),
-            Err(error) => self.fail_to_read(error, report).map(|()| None),
+            Err(error) => {
+                self.fail_to_read(error, report)?;
+                Ok(None)
+            }
         }
     }
 

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{check_ownership, find_aside, set_aside};
-use spanlog_engine::disk::{Access, Clock, Disk, File};
+use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{CURSORS, LOCK, REPLICATION, STATE, discard, private_dir};
-use spanlog_engine::log::{fill, save_bytes, save_file};
+use spanlog_engine::log::{can_fill, fill, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::recovery::Survey;
 use spanlog_engine::segment::{Segment, SegmentList};
@@ -200,7 +200,9 @@ impl RepairPlan {
             unrepairable: Vec::new(),
         };
         let aside = survey.files_aside()?;
-        verification.findings().iter().for_each(|finding| plan.add(finding, &aside));
+        for finding in verification.findings() {
+            plan.add(finding, &aside);
+        }
         let is_missing = |found: &Finding| found.kind == FindingKind::Missing && found.is_damage;
         if plan.unrepairable.iter().any(is_missing) {
             // Missing directories may become available again, and all other actions depend on them.
@@ -264,7 +266,7 @@ impl RepairPlan {
 
     fn can_pad(&self, range: &Range<u64>) -> bool {
         let mut parts = parts(&self.survey.snapshot, range);
-        parts.all(|(segment, part)| spanlog_engine::log::can_fill(&segment, &part))
+        parts.all(|(segment, part)| can_fill(&segment, &part))
     }
 
     /// Returns the planned actions in order.
@@ -299,6 +301,7 @@ impl RepairPlan {
     /// store. Run another verification before you try again; saved files are kept.
     pub fn apply(self) -> Result<Vec<PathBuf>> {
         self.check_not_replicated()?;
+        assert!(self.actions.is_sorted_by_key(order), "files are repaired before the log");
         let mut saved = Vec::new();
         {
             let _locks = self.lock()?;
@@ -340,7 +343,7 @@ impl RepairPlan {
     fn check_not_replicated(&self) -> Result<()> {
         let path = private_dir(&self.survey.root).join(REPLICATION);
         let removes =
-            |own: &_| matches!(own, RepairAction::Pad { .. } | RepairAction::Abandon { .. });
+            |action: &_| matches!(action, RepairAction::Pad { .. } | RepairAction::Abandon { .. });
         if self.actions.iter().any(removes) && self.survey.disk.stat(&path)?.is_some() {
             let text = "cannot repair the log of a replicated store: replace it with a new \
                         follower, or remove this file if no other node has the log";
@@ -351,7 +354,7 @@ impl RepairPlan {
 
     /// Locks the store and its directories, so that neither this store nor another root that uses
     /// them can be open.
-    fn lock(&self) -> Result<Vec<spanlog_engine::disk::Lock>> {
+    fn lock(&self) -> Result<Vec<Lock>> {
         let Survey { disk, root, options, snapshot, .. } = &*self.survey;
         let dirs = snapshot.segments().iter().filter_map(|segment| segment.path().parent());
         let mut dirs: Vec<_> = dirs.map(Path::to_owned).collect();
@@ -384,7 +387,6 @@ impl RepairPlan {
             RepairAction::RebuildKeys => self.remove_catalogue()?,
             RepairAction::RepairCursors { path } => saved.extend(self.repair_cursors(path)?),
             RepairAction::RewriteState => {
-                let disk = self.survey.disk.as_ref();
                 let path = private_dir(&self.survey.root).join(STATE);
                 Journal::replace(disk, &path, Journal::read(disk, &path)?)?;
             }

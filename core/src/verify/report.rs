@@ -39,9 +39,9 @@ impl Report {
     pub(super) fn add(&mut self, finding: Finding) {
         self.result.is_sound &= !finding.is_damage;
         if self.result.findings.len() < MAX_FINDINGS {
-            self.result.findings.push(finding)
+            self.result.findings.push(finding);
         } else {
-            self.result.more_findings += 1
+            self.result.more_findings += 1;
         }
     }
 

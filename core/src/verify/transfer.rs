@@ -65,7 +65,7 @@ impl<'a> StoreCopy<'a> {
             let text = "the target was opened read-only or shared";
             return Err(Error::new(ErrorKind::Invalid, text).at(target.root()));
         }
-        target.local()?.delay.lock().stop_delivering();
+        target.local()?.parking.lock().stop_delivering();
         source.wait_indexed()?;
         target.wait_indexed()?;
         let Engine { log, queues, .. } = &*source.local()?.engine;
@@ -141,6 +141,7 @@ impl<'a> StoreCopy<'a> {
 
     /// Makes everything durable, and reserves the offsets of messages that the source lacks.
     fn finish(&mut self) -> Result<()> {
+        assert!(!self.is_done, "a copy is finished once");
         self.target.wait_indexed()?;
         self.target.flush()?;
         self.target.local()?.engine.reserve_offsets(&self.queue_ends)?;

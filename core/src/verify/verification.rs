@@ -185,7 +185,9 @@ impl Verification {
         }
         let log = files::LogEnd { end, last: self.scan.last() };
         let found = files::check(&StoreFile::ALL[self.checked_files], &self.survey, log)?;
-        found.into_iter().for_each(|finding| self.report.add(finding));
+        for finding in found {
+            self.report.add(finding);
+        }
         self.checked_files += 1;
         if self.is_complete() { self.check_not_opened() } else { Ok(()) }
     }
@@ -247,15 +249,17 @@ impl Verification {
             let text = format!("a directory of the store is offline: {why}");
             report.add(Finding::new(FindingKind::Missing, path, text).damage_if(is_damage));
         }
-        self.survey.inventory.faults.iter().for_each(|fault| report.add(segment_finding(fault)));
+        for fault in &self.survey.inventory.faults {
+            report.add(segment_finding(fault));
+        }
         let known = self.survey.flushed().max(self.start);
         let end = self.survey.snapshot.last().map_or(known, |last| last.base());
         for gap in self.survey.snapshot.gaps_in(self.start..end) {
             let overlaps = |other: &Range<Position>| other.start < gap.end && gap.start < other.end;
             if self.earlier_gaps.as_ref().is_none_or(|gaps| gaps.iter().any(overlaps)) {
-                self.report_gap(gap)
+                self.report_gap(gap);
             } else {
-                self.report.add_unreadable(gap)
+                self.report.add_unreadable(gap);
             }
         }
     }
@@ -280,6 +284,7 @@ impl Verification {
     }
 
     fn step_log(&mut self) -> Result<()> {
+        assert!(self.end.is_none(), "the log is read once");
         let report = &mut self.report;
         let stopped = self.scan.step(STEP_BYTES, &mut |view| {
             report.result.records += 1;
@@ -421,10 +426,9 @@ impl Verification {
         let is_open = self.survey.disk.stat(&self.survey.abort_path())?.is_some();
         if self.survey.clean && is_open && !self.is_sound() {
             let text = "the store was opened during the verification: verify it again";
-            Err(Error::new(ErrorKind::Locked, text).at(&self.survey.root))
-        } else {
-            Ok(())
+            return Err(Error::new(ErrorKind::Locked, text).at(&self.survey.root));
         }
+        Ok(())
     }
 }
 
@@ -440,13 +444,10 @@ fn segment_finding(fault: &Fault) -> Finding {
 /// Returns the position below which all records must have index entries.
 fn indexed_end(survey: &Survey) -> Position {
     // An offset table without a last record was invalidated by recovery.
-    let is_valid =
-        |offset_table: &&spanlog_engine::checkpoint::OffsetTable| offset_table.last.is_some();
-    let offset_table =
-        survey.offset_table.as_ref().filter(is_valid).map(|offset_table| offset_table.position);
+    let table = survey.offset_table.as_ref().filter(|table| table.last.is_some());
     match (survey.clean, &survey.watermarks) {
         (true, _) => Position::new(u64::MAX),
-        (false, Some(_)) => offset_table.unwrap_or(Position::ZERO),
+        (false, Some(_)) => table.map_or(Position::ZERO, |table| table.position),
         (false, None) => Position::new(survey.rocketmq.queue_position.unsigned_abs()),
     }
 }

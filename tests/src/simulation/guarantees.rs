@@ -230,7 +230,7 @@ impl Model {
             return Ok(());
         }
         let may_be_new = allowed.contains(&State::Published)
-            || (message.was_due && allowed.contains(&State::Pending));
+            || (message.was_due && allowed.contains(&State::Parked));
         match (seen, message.state()) {
             (State::Stored(place), _) if may_be_new => {
                 let is_unused = !self.offsets[message.queue].contains_key(&place.offset);

@@ -63,7 +63,7 @@ fn check_deliveries(world: &mut World) -> Checked {
     let now_ms = world.clock.now_ms();
     for (number, message) in world.model.messages.iter().enumerate() {
         let is_due = matches!(message.kind, Kind::Delayed(due_ms) if due_ms <= now_ms);
-        let is_late = is_due && message.state() == State::Pending;
+        let is_late = is_due && message.state() == State::Parked;
         ensure!(Liveness, !is_late, "message {number} is due, but is not delivered");
     }
     Ok(())
@@ -98,7 +98,7 @@ fn check_cleaning(world: &mut World) -> Checked {
     make_writable(world)?;
     let segments = world.owner().segments()?;
     let last = segments.last().map_or(0, |segment| segment.base.get());
-    // Each round moves up to half a segment of pending messages.
+    // Each round moves up to half a segment of parked messages.
     for _ in 0..4 * segments.len() {
         if world.owner().watermarks()?.start.get() < last {
             // Longer than any retention.

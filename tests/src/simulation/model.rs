@@ -46,7 +46,7 @@ pub enum State {
     /// Never stored, discarded or deleted.
     Absent,
     /// Delayed or prepared.
-    Pending,
+    Parked,
     /// In its queue.
     Stored(Place),
     /// In its queue, at a place that is not known yet. Only the model has this state.

@@ -117,7 +117,7 @@ fn send<T>(
         message.properties(properties).deliver_at_ms(due_ms)
     });
     let outcome = call(&world.processes[process].store, &messages.collect::<Vec<_>>());
-    let stored = if kind == Kind::Plain { State::Published } else { State::Pending };
+    let stored = if kind == Kind::Plain { State::Published } else { State::Parked };
     for message in &mut world.model.messages[first..] {
         message.allowed = if outcome.is_ok() { vec![stored] } else { vec![State::Absent, stored] };
     }
@@ -254,13 +254,13 @@ fn prepare(world: &mut World) -> Checked {
     send(world, 1, Kind::Prepared, |store, messages| store.prepare(&messages[0])).map(drop)
 }
 
-/// Returns the number of a random message that is pending. Sends one if there is none.
-fn any_pending(world: &mut World, is_prepared: bool) -> Checked<usize> {
+/// Returns the number of a random message that is parked. Sends one if there is none.
+fn any_parked(world: &mut World, is_prepared: bool) -> Checked<usize> {
     let messages = world.model.messages.iter().enumerate();
-    let pending = messages.filter(|(_, sent)| {
-        sent.state() == State::Pending && (sent.kind == Kind::Prepared) == is_prepared
+    let parked = messages.filter(|(_, sent)| {
+        sent.state() == State::Parked && (sent.kind == Kind::Prepared) == is_prepared
     });
-    if let Some(number) = world.rng.choice(pending.map(|(number, _)| number).collect::<Vec<_>>()) {
+    if let Some(number) = world.rng.choice(parked.map(|(number, _)| number).collect::<Vec<_>>()) {
         return Ok(number);
     }
     if is_prepared { prepare(world) } else { delay(world) }?;
@@ -269,38 +269,38 @@ fn any_pending(world: &mut World, is_prepared: bool) -> Checked<usize> {
 }
 
 fn cancel(world: &mut World) -> Checked {
-    let number = any_pending(world, false)?;
+    let number = any_parked(world, false)?;
     world.note(format!("  message {number}"));
     let topic = world.model.queues[world.model.messages[number].queue].0;
-    end_pending(world, number, State::Absent, |store| {
+    end_parked(world, number, State::Absent, |store| {
         store.cancel(topic, &number.to_string()).map(|count| count > 0)
     })
 }
 
 fn decide(world: &mut World) -> Checked {
-    let number = any_pending(world, true)?;
+    let number = any_parked(world, true)?;
     let next = if world.rng.u32(..3) > 0 { State::Published } else { State::Absent };
     world.note(format!("  message {number} becomes {next:?}"));
     let call = if next == State::Published { Store::commit } else { Store::rollback };
-    end_pending(world, number, next, |store| match call(store, &number.to_string()) {
+    end_parked(world, number, next, |store| match call(store, &number.to_string()) {
         Err(error) if error.kind() == ErrorKind::Invalid => Ok(false),
         outcome => outcome.map(|()| true),
     })
 }
 
-/// Ends a pending message with `call`, which returns false if the store does not know it.
-fn end_pending(
+/// Ends a parked message with `call`, which returns false if the store does not know it.
+fn end_parked(
     world: &mut World,
     number: usize,
     next: State,
     call: impl FnOnce(&Store) -> Result<bool, Error>,
 ) -> Checked {
     world.model.messages[number].allow(next);
-    let was_pending = call(world.any_store())?;
+    let was_parked = call(world.any_store())?;
     // After a failed flush, the store may have ended it without writing that to a file.
     let may_be_ended = world.may_fail() || world.model.messages[number].is_abandoned;
-    ensure!(Parked, was_pending || may_be_ended, "message {number} is not pending");
-    if was_pending {
+    ensure!(Parked, was_parked || may_be_ended, "message {number} is not parked");
+    if was_parked {
         world.model.messages[number].allowed = vec![next];
     }
     Ok(())
@@ -368,7 +368,7 @@ fn delete_topic(world: &mut World) -> Checked {
     let may_fail = world.may_fail();
     for message in world.model.of_topic(topic) {
         // After a failed flush, a message may have been published without being in a file.
-        if message.state() != State::Pending || may_fail {
+        if message.state() != State::Parked || may_fail {
             message.allow(State::Absent);
         }
         message.ack = message.ack.min(Ack::Maybe);

@@ -24,7 +24,7 @@ listed! {
         /// A job that was taken or rejected while the clock was ahead can stay invisible until that
         /// time comes. Needs leases that do not depend on the clock.
         ClockStepDelaysJob,
-        /// An update of a backup does not learn that a pending message was ended or moved, if
+        /// An update of a backup does not learn that a parked message was ended or moved, if
         /// retention has deleted that record from the source. Needs one order of events too.
         BackupRevivesPendingMessage,
     }

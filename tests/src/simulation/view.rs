@@ -50,7 +50,7 @@ impl View {
             view.dead_letters.insert(model.identify(&stored.decode_verified()?)?);
             Ok(())
         })?;
-        view.add_pending(store, model)?;
+        view.add_parked(store, model)?;
         // Each call of a read-only store reads the whole file.
         for key in STATE_KEYS.into_iter().filter(|key| model.state.contains_key(key)) {
             view.state.extend(store.state(key)?.map(|value| (key, value)));
@@ -71,12 +71,12 @@ impl View {
         self.set(model, number, State::Stored(place))
     }
 
-    fn add_pending(&mut self, store: &Store, model: &Model) -> Checked {
+    fn add_parked(&mut self, store: &Store, model: &Model) -> Checked {
         let delayed = store.delayed(None, usize::MAX)?;
-        for pending in delayed.iter().chain(&store.transactions(Duration::ZERO, usize::MAX)?) {
-            let number = pending.id.parse().unwrap_or(usize::MAX);
-            ensure!(Parked, number < self.messages.len(), "{pending:?} was never sent");
-            self.set(model, number, State::Pending)?;
+        for parked in delayed.iter().chain(&store.transactions(Duration::ZERO, usize::MAX)?) {
+            let number = parked.id.parse().unwrap_or(usize::MAX);
+            ensure!(Parked, number < self.messages.len(), "{parked:?} was never sent");
+            self.set(model, number, State::Parked)?;
         }
         Ok(())
     }

@@ -300,7 +300,7 @@ impl World {
         let before = self.model.messages.clone();
         self.model.rewind(end);
         let mut pairs = before.iter().zip(&self.model.messages);
-        if pairs.any(|(old, new)| old.ack == Ack::Committed && new.state() == State::Pending) {
+        if pairs.any(|(old, new)| old.ack == Ack::Committed && new.state() == State::Parked) {
             self.tolerate(Postponed::CommittedJobReturns);
         }
     }

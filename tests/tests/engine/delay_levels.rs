@@ -1,4 +1,4 @@
-//! Messages that a broker with its own delay levels has left pending.
+//! Messages that a broker with its own delay levels has left parked.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -75,8 +75,8 @@ fn bodies(store: &Store) -> BTreeMap<QueueOffset, String> {
     rows.map(|(at, view)| (at, String::from_utf8_lossy(view.stored_body()).into())).collect()
 }
 
-/// Returns the keys of all pending messages.
-fn pending(store: &Store) -> Vec<String> {
+/// Returns the keys of all parked messages.
+fn parked(store: &Store) -> Vec<String> {
     let open = store.transactions(Duration::ZERO, usize::MAX).unwrap();
     let all = store.delayed(None, usize::MAX).unwrap().into_iter().chain(open);
     all.flat_map(|message| message.keys).collect()
@@ -137,7 +137,7 @@ fn every_accepted_message_can_be_moved_and_delivered() {
 }
 
 #[test]
-fn retention_moves_pending_messages_or_keeps_their_segments() {
+fn retention_moves_parked_messages_or_keeps_their_segments() {
     for deliver in [true, false] {
         let machine = Machine::new(bare_options().deliver(deliver));
         machine.delay("late", 30 * DAY_MS).unwrap();
@@ -204,7 +204,7 @@ fn snapshot_of_a_truncated_log_is_discarded() {
 }
 
 #[test]
-fn copy_has_the_same_pending_messages() {
+fn copy_has_the_same_parked_messages() {
     let source = Machine::new(bare_options());
     for (name, delay_ms) in [("early", 1), ("canceled", 2), ("late", 3)] {
         source.fill().and_then(|_| source.delay(name, delay_ms)).unwrap();
@@ -219,7 +219,7 @@ fn copy_has_the_same_pending_messages() {
 }
 
 #[test]
-fn full_store_recovers_despite_pending_messages() {
+fn full_store_recovers_despite_parked_messages() {
     for delay_ms in [1, DAY_MS] {
         let machine = Machine::new(bare_options());
         let names: Vec<_> = (0..40).map(|at| at.to_string()).collect();
@@ -237,7 +237,7 @@ fn full_store_recovers_despite_pending_messages() {
         }
         let delivered = machine.store.bounds(TOPIC, 0).unwrap().unwrap_or_default().max.get();
         let expected = if delay_ms == 1 { (40, 0) } else { (0, 40) };
-        assert_eq!((delivered, pending(&machine.store).len()), expected);
+        assert_eq!((delivered, parked(&machine.store).len()), expected);
     }
 }
 

@@ -49,7 +49,7 @@ fn a_lost_first_queue_file_is_still_rebuilt() {
 }
 
 #[test]
-fn a_store_that_does_not_deliver_saves_its_pending_messages() {
+fn a_store_that_does_not_deliver_saves_its_parked_messages() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options().deliver(false)).unwrap();
     store.append(&Message::new(TOPIC, 0, b"later").delay(Duration::from_secs(60))).unwrap();

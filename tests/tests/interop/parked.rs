@@ -18,7 +18,7 @@ fn deliver(store: &Store) -> Vec<String> {
 }
 
 #[test]
-fn rocketmq_delivers_only_pending_messages() {
+fn rocketmq_delivers_only_parked_messages() {
     let Some(oracle) = Oracle::find() else { return };
     let world = World::new();
     let start_ms = Clock::system().now_ms() - 60_000;

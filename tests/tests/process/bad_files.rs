@@ -211,7 +211,7 @@ fn ask(store: &Store) -> Answers {
         ("keys", store.query("other", "key", &Default::default()).map(|found| found.len())),
         ("cursors", store.cursors().map(|cursors| cursors.len())),
         ("state", store.state_keys("").map(|keys| keys.len())),
-        ("delayed", store.delayed(None, 10).map(|pending| pending.len())),
+        ("delayed", store.delayed(None, 10).map(|parked| parked.len())),
     ])
 }
 

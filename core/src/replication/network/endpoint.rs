@@ -114,8 +114,12 @@ impl Network {
     /// Frees the port, wakes [`Network::accept`], and shuts down all connections.
     pub fn close(&self) {
         let connections = self.connections.lock().take();
-        connections.iter().flatten().filter_map(Weak::upgrade).for_each(|open| open.socket.end());
-        self.port.read().iter().for_each(TcpPort::stop);
+        for connection in connections.iter().flatten().filter_map(Weak::upgrade) {
+            connection.socket.end();
+        }
+        if let Some(port) = &*self.port.read() {
+            port.stop();
+        }
         *self.port.write() = None;
     }
 

@@ -149,6 +149,7 @@ impl Stream {
 
     /// Returns true if a read of this plain stream would not block. Requires: it has no clone.
     pub fn has_input(&self) -> bool {
+        debug_assert!(self.session.is_none(), "TLS would buffer input");
         let socket = &self.connection.socket;
         let peeked = socket.set_nonblocking(true).and_then(|()| socket.peek(&mut [0]));
         socket.set_nonblocking(false).is_ok() && peeked.is_ok_and(|len| len > 0)

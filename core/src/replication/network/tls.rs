@@ -129,7 +129,7 @@ impl Session {
         processed.and(self.send(socket))
     }
 
-    /// Sends all pending records.
+    /// Sends all buffered records.
     fn send(&mut self, mut socket: &TcpStream) -> io::Result<()> {
         let mut records = Vec::new();
         while self.0.wants_write() {

@@ -107,11 +107,11 @@ fn a_diverged_node_is_promoted_only_with_force() {
 }
 
 #[test]
-fn an_old_leader_that_has_moved_a_pending_message_must_be_replaced() {
+fn an_old_leader_that_has_moved_a_parked_message_must_be_replaced() {
     let machines = group::<2>();
     let [old, new] = machines.each_ref().map(Machine::open);
     old.promote(false).unwrap();
-    old.prepare(&Message::new("pending", 0, b"")).unwrap();
+    old.prepare(&Message::new("parked", 0, b"")).unwrap();
     append(&old, 0..40);
     drop(new);
     assert_eq!(old.trim(Position::new(4096)).unwrap().get(), 4096);

@@ -41,7 +41,7 @@ fn trim_deletes_nothing_after_its_position_during_a_round_of_cleaning() {
 }
 
 #[test]
-fn trim_moves_a_pending_message_or_stops_before_it() {
+fn trim_moves_a_parked_message_or_stops_before_it() {
     for is_corrupt in [false, true] {
         let (disk, store) = filled(60);
         let message = Message::new("later", 0, b"tea").delay(Duration::from_secs(60));

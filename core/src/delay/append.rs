@@ -75,13 +75,14 @@ fn parked_properties<'a>(
         return Err(Error::new(ErrorKind::Invalid, text));
     }
     let mut list = message.properties.to_vec();
-    list.retain(|own| !is_parking_property(own.0) && added.iter().all(|new| new.0 != own.0));
+    list.retain(|(name, _)| !is_parking_property(name) && added.iter().all(|new| new.0 != *name));
     list.extend(added);
     list.extend([(REAL_TOPIC, message.topic), (MOVES, RESERVED)]);
     record_bytes(&message.clone().properties(&list), &engine.encoding)?;
     record_bytes(&parked(message, topic, &list), &engine.encoding)?;
     engine.queues.claim(message.topic)?;
-    list.pop();
+    let reserved = list.pop();
+    debug_assert_eq!(reserved, Some((MOVES, RESERVED)), "the placeholder is not stored");
     Ok(list)
 }
 

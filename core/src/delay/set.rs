@@ -1,4 +1,4 @@
-//! The set of pending messages: a bit for each queue offset, and a time for each 64 of them. It
+//! The set of parked messages: a bit for each queue offset, and a time for each 64 of them. It
 //! uses no disk, clock or lock.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,10 +40,10 @@ pub fn lane_of(topic: &str, queue: u32) -> Option<u64> {
     lanes.into_iter().find(|&lane| queue_of(lane) == (topic, queue))
 }
 
-/// The pending messages. A message is identified by its lane and offset, and a *block* of 64 by its
+/// The parked messages. A message is identified by its lane and offset, and a *block* of 64 by its
 /// lane and first offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PendingSet {
+pub struct ParkedSet {
     /// All records before this position were applied.
     pub position: Position,
     /// For each lane, the first offset that was not added yet.
@@ -56,7 +56,7 @@ pub struct PendingSet {
     pub is_dirty: bool,
 }
 
-impl PendingSet {
+impl ParkedSet {
     /// Returns true if no record was ever added.
     pub fn is_unused(&self) -> bool {
         self.next.is_empty()
@@ -67,16 +67,19 @@ impl PendingSet {
         self.next.get(&lane).copied().unwrap_or(0)
     }
 
-    /// Returns the first offset that is pending or was not added yet.
+    /// Returns the first offset that is parked or was not added yet.
     pub fn first(&self, lane: u64) -> u64 {
         self.ids(lane..=lane).next().map_or(self.next(lane), |(_, offset)| offset)
     }
 
     /// Adds those of `offsets` that were not added before.
     pub fn extend(&mut self, lane: u64, offsets: Range<u64>) {
+        debug_assert!(lane <= HALF, "records are only added to the lane of a queue");
         let next = self.next(lane);
         if next < offsets.end {
-            (offsets.start.max(next)..offsets.end).for_each(|offset| self.insert((lane, offset)));
+            for offset in offsets.start.max(next)..offsets.end {
+                self.insert((lane, offset));
+            }
             self.next.insert(lane, offsets.end);
         }
     }
@@ -121,12 +124,14 @@ impl PendingSet {
     }
 
     fn set(&mut self, block: (u64, u64), bits: u64, time_ms: i64) {
+        debug_assert!(block.1.is_multiple_of(64), "a block is named by its first offset");
         let before = match bits {
             0 => self.blocks.remove(&block),
             _ => self.blocks.insert(block, (bits, time_ms)),
         };
         if let Some((_, time_ms)) = before {
-            self.by_time.remove(&(time_ms, block));
+            let was_listed = self.by_time.remove(&(time_ms, block));
+            debug_assert_eq!(was_listed, block.0 <= TIMER, "`by_time` has all delayed blocks");
         }
         if bits != 0 && block.0 <= TIMER {
             self.by_time.insert((time_ms, block));
@@ -146,7 +151,8 @@ impl PendingSet {
 
     /// Returns the messages of some lanes, in order.
     pub fn ids(&self, lanes: RangeInclusive<u64>) -> impl Iterator<Item = (u64, u64)> {
-        self.blocks(lanes).flat_map(|block| self.offsets(block).map(move |own| (block.0, own)))
+        self.blocks(lanes)
+            .flat_map(|block| self.offsets(block).map(move |offset| (block.0, offset)))
     }
 
     /// Returns the offsets of the messages of a block, in order.
@@ -197,25 +203,25 @@ mod tests {
 
     #[test]
     fn snapshot_has_four_bits_per_message() {
-        let mut set = PendingSet::default();
+        let mut set = ParkedSet::default();
         set.extend(TIMER, 0..64_000);
         assert!(set.encode().len() < 33_000);
     }
 
     #[test]
     fn changed_and_truncated_snapshots_are_rejected() {
-        let mut set = PendingSet::default();
+        let mut set = ParkedSet::default();
         set.extend(TIMER, 60..70);
         set.extend(HALF, 0..2);
         set.end((HALF, 1));
         set.set_time((TIMER, 64), -5);
         let bytes = set.encode();
-        assert_eq!(PendingSet::decode(&bytes), Some(PendingSet { is_dirty: false, ..set }));
+        assert_eq!(ParkedSet::decode(&bytes), Some(ParkedSet { is_dirty: false, ..set }));
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[at] ^= 1;
-            assert_eq!(PendingSet::decode(&changed), None);
-            assert_eq!(PendingSet::decode(&bytes[..at]), None);
+            assert_eq!(ParkedSet::decode(&changed), None);
+            assert_eq!(ParkedSet::decode(&bytes[..at]), None);
         }
     }
 }

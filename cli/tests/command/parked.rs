@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use spanlog::{Clock, Message, Options, OsDisk, Store};
 
-use crate::run::Cli;
+use crate::run::{Cli, run_with};
 
 /// Creates a store with an overdue message and the open transactions `a` and `b`.
 fn filled() -> Cli {
@@ -27,23 +27,23 @@ fn messages_are_only_delivered_on_request() {
     let cli = filled();
     let copy = format!("copy --to {}", cli.text("copy"));
     let append = "append --topic t --key k --delay 2d later";
-    for line in [append, "recover", "clean", "repair --apply", &copy, &copy, "pending hand-over"] {
+    for line in [append, "recover", "clean", "repair --apply", &copy, &copy, "parked hand-over"] {
         cli.run(line).text();
-        assert_eq!(cli.run("pending delayed --json").objects().len(), 2, "{line}");
+        assert_eq!(cli.run("parked delayed --json").objects().len(), 2, "{line}");
     }
-    cli.run("pending deliver").text();
+    cli.run("parked deliver").text();
     assert_eq!(cli.run("read --topic t --json").object()["body"], "overdue");
-    assert_eq!(cli.run("pending cancel --topic t k").text().trim(), "canceled 1 message");
-    assert!(cli.run("pending delayed --json").objects().is_empty());
+    assert_eq!(cli.run("parked cancel --topic t k").text().trim(), "canceled 1 message");
+    assert!(cli.run("parked delayed --json").objects().is_empty());
 }
 
 #[test]
 fn transactions_are_listed_and_decided() {
     let cli = filled();
-    cli.run("pending rollback a").text();
-    assert!(cli.run("pending transactions --min-age 1d").text().contains("2023-11-14"));
-    cli.run("pending commit b").text();
-    assert_eq!(cli.run("pending commit a --json").error(3)["kind"], "invalid");
+    cli.run("parked rollback a").text();
+    assert!(cli.run("parked transactions --min-age 1d").text().contains("2023-11-14"));
+    cli.run("parked commit b").text();
+    assert_eq!(cli.run("parked commit a --json").error(3)["kind"], "invalid");
     assert_eq!(cli.run("read --topic t --json").object()["body"], "b");
 }
 
@@ -53,7 +53,14 @@ fn commands_work_as_clients_of_a_shared_store() {
     let _owner = Store::open(cli.path("store"), Options::new().shared(true)).unwrap();
     let receipt = cli.run("append --shared --json --topic t --key k --delay 2d later").object();
     assert_eq!(receipt["topic"], "rmq_sys_wheel_timer");
-    assert_eq!(cli.run("pending cancel --shared --json --topic t k").object()["canceled"], 1);
+    assert_eq!(cli.run("parked cancel --shared --json --topic t k").object()["canceled"], 1);
     assert_eq!(cli.run("metrics --shared --json").object()["is_writer"], true);
     cli.run("clean --shared --json").error(2);
+}
+
+#[test]
+fn the_old_name_is_a_hidden_alias() {
+    let cli = filled();
+    assert_eq!(cli.run("pending delayed --json").objects().len(), 1);
+    assert!(!run_with(&["--help"], b"").text().contains("pending"));
 }

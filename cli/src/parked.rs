@@ -1,4 +1,4 @@
-//! `spanlog pending`: delayed messages and open transactions.
+//! `spanlog parked`: delayed messages and open transactions.
 
 use std::time::Duration;
 
@@ -15,17 +15,17 @@ use crate::table::{Cell, Table};
 const AFTER_HELP: &str = "\
 Examples:
   spanlog append --root /data/log --topic reminders --key order-7 --delay 2h 'please pay'
-  spanlog pending delayed --root /data/log
-  spanlog pending cancel --root /data/log --topic reminders order-7
-  spanlog pending transactions --root /data/log --min-age 1m
+  spanlog parked delayed --root /data/log
+  spanlog parked cancel --root /data/log --topic reminders order-7
+  spanlog parked transactions --root /data/log --min-age 1m
 
 A program delivers delayed messages while it has the store open. Commands other than
-`spanlog pending deliver` do not, unless they have --shared.";
+`spanlog parked deliver` do not, unless they have --shared.";
 
-/// The arguments of `spanlog pending`.
+/// The arguments of `spanlog parked`.
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
-pub struct PendingArgs {
+pub struct ParkedArgs {
     #[command(subcommand)]
     action: Action,
 }
@@ -65,7 +65,7 @@ enum Action {
     Commit(DecisionArgs),
     /// Discard a prepared message
     Rollback(DecisionArgs),
-    /// Write the files that a RocketMQ broker needs to deliver only the pending messages
+    /// Write the files that a RocketMQ broker needs to deliver only the parked messages
     HandOver(StoreArgs),
 }
 
@@ -86,8 +86,8 @@ struct DecisionArgs {
     store: StoreArgs,
 }
 
-/// Runs `spanlog pending`.
-pub fn run(args: &PendingArgs, output: &mut Output) -> Outcome<()> {
+/// Runs `spanlog parked`.
+pub fn run(args: &ParkedArgs, output: &mut Output) -> Outcome<()> {
     match &args.action {
         Action::Delayed { topic, list } => {
             let store = list.store.target()?.open_read_only(output)?;

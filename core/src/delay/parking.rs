@@ -1,4 +1,4 @@
-//! [`Delay`]: what the rest of a store sees of its parked messages.
+//! [`Parking`]: what the rest of a store sees of its parked messages.
 
 use std::sync::Arc;
 
@@ -13,35 +13,35 @@ use spanlog_engine::error::Result;
 use spanlog_engine::record::Message;
 use spanlog_engine::retention::Holder;
 
+use crate::delay::append::write_delayed;
 use crate::delay::deliver::{deliver_step, move_before};
-use crate::delay::park::write_delayed;
-use crate::delay::state::Parking;
+use crate::delay::state::ParkingState;
 
 /// The delayed and prepared messages of an open store. Thread-safe.
 #[derive(Debug)]
-pub struct Delay {
+pub struct Parking {
     engine: Arc<Engine>,
     /// The option `deliver`.
     may_deliver: bool,
-    parking: Arc<Mutex<Parking>>,
+    state: Arc<Mutex<ParkingState>>,
     /// Wakes the step that delivers.
     notifier: Arc<Notifier>,
 }
 
-impl Delay {
+impl Parking {
     /// Creates the state without reading anything.
     pub fn new(engine: &Arc<Engine>, may_deliver: bool) -> Self {
         Self {
             engine: Arc::clone(engine),
             may_deliver,
-            parking: Arc::new(Mutex::new(Parking::new(engine, may_deliver))),
+            state: Arc::new(Mutex::new(ParkingState::new(engine, may_deliver))),
             notifier: Arc::default(),
         }
     }
 
     /// Locks the parked messages. Appends do not take this lock.
-    pub fn lock(&self) -> MutexGuard<'_, Parking> {
-        self.parking.lock()
+    pub fn lock(&self) -> MutexGuard<'_, ParkingState> {
+        self.state.lock()
     }
 
     /// Like [`Engine::write`], for a batch in which a message has a delay.
@@ -55,24 +55,24 @@ impl Delay {
     /// Fences the log, or lifts its fence, between two deliveries. The parked messages are then
     /// read again, because another log may have ended some.
     pub fn set_fenced(&self, is_fenced: bool) {
-        let mut parking = self.lock();
+        let mut state = self.lock();
         self.engine.log.set_fenced(is_fenced);
-        *parking = Parking::new(&self.engine, self.may_deliver);
+        *state = ParkingState::new(&self.engine, self.may_deliver);
         self.notifier.notify_always();
     }
 
     /// Returns the background step that delivers messages.
     pub fn step(&self) -> Step {
-        deliver_step(Arc::clone(&self.engine), Arc::clone(&self.parking))
+        deliver_step(Arc::clone(&self.engine), Arc::clone(&self.state))
     }
 
-    /// Returns the notifier that wakes [`Delay::step`].
+    /// Returns the notifier that wakes [`Parking::step`].
     pub fn notifier(&self) -> &Arc<Notifier> {
         &self.notifier
     }
 }
 
-impl Hold for Delay {
+impl Hold for Parking {
     fn holders(&self) -> Vec<Holder> {
         Vec::from_iter(self.lock().holder())
     }
@@ -82,8 +82,8 @@ impl Hold for Delay {
     }
 
     fn move_before(&self, end: Position) {
-        if let Err(error) = move_before(&self.parking, end) {
-            log::warn!("cannot move pending messages out of old segments: {error}");
+        if let Err(error) = move_before(&self.state, end) {
+            log::warn!("cannot move parked messages out of old segments: {error}");
         }
     }
 }

@@ -1,0 +1,190 @@
+//! [`Entry`]: one cursor, which all its members share, and its values in the journal.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::sync::{Mutex, MutexGuard};
+use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
+use spanlog_engine::consume_queue::{ConsumeQueue, Queues};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::read::Watcher;
+use spanlog_engine::retention::Holder;
+
+use crate::cursor::report::CursorReport;
+use crate::cursor::state::{CursorState, encode_progress, encode_settings};
+use crate::journal::{Change, Journal};
+
+/// Topic and name of a cursor.
+pub type Key = (Arc<str>, Arc<str>);
+
+/// One cursor.
+#[derive(Debug)]
+pub struct Entry {
+    /// The cursor's topic.
+    pub topic: Arc<str>,
+    /// The cursor's name.
+    pub name: Arc<str>,
+    /// The queues of the topic. All handles share them, so that each can wake the others.
+    pub queues: Arc<TopicQueues>,
+    /// Held while a message is moved to the dead-letter topic, so that it is copied only once.
+    /// Locked before the state.
+    pub moving: Mutex<()>,
+    journal: Arc<Journal>,
+    state: Mutex<CursorState>,
+    /// Number of open handles. Increased only under the lock of `Cursors::entries`.
+    members: AtomicU32,
+}
+
+impl Entry {
+    pub fn new(journal: Arc<Journal>, topic: &str, name: &str, state: CursorState) -> Self {
+        Self {
+            topic: topic.into(),
+            name: name.into(),
+            queues: Arc::new(TopicQueues::new(topic)),
+            moving: Mutex::default(),
+            journal,
+            state: Mutex::new(state),
+            members: AtomicU32::new(0),
+        }
+    }
+
+    pub fn key(&self) -> Key {
+        (Arc::clone(&self.topic), Arc::clone(&self.name))
+    }
+
+    fn settings_key(&self) -> String {
+        format!("{}/{}", self.topic, self.name)
+    }
+
+    fn queue_key(&self, queue: u32) -> String {
+        format!("{}/{}/{queue}", self.topic, self.name)
+    }
+
+    /// Returns the cursor's state and lag.
+    ///
+    /// # Errors
+    /// As [`Cursor::lag`](crate::Cursor::lag).
+    pub fn report(&self, engine: &Engine) -> Result<CursorReport> {
+        // Copied, because counting may read files and must not hold the lock.
+        let state = self.state().clone();
+        CursorReport::of(engine, &self.topic, &self.name, state, self.is_open())
+    }
+
+    /// See [`Cursor::watch`](crate::Cursor::watch).
+    pub fn watch(&self, engine: &Arc<Engine>) -> Result<Watcher> {
+        engine.check_open()?;
+        let target = WaitTarget::Topic(Arc::clone(&self.queues));
+        Ok(Watcher::new(engine, WaitCondition::new(target, 0), None))
+    }
+
+    /// Locks and returns the state in memory.
+    pub fn state(&self) -> MutexGuard<'_, CursorState> {
+        self.state.lock()
+    }
+
+    /// Returns true if the cursor is open.
+    pub fn is_open(&self) -> bool {
+        self.members.load(Ordering::Acquire) > 0
+    }
+
+    /// Adds a member. Requires: the lock of `Cursors::entries` is held.
+    pub fn join(&self) {
+        self.members.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Removes a member.
+    pub fn leave(&self) {
+        let members = self.members.fetch_sub(1, Ordering::AcqRel);
+        assert!(members > 0, "only a member that has joined leaves");
+    }
+
+    /// Fails with `Locked` if the cursor is open.
+    pub fn check_unused(&self) -> Result<()> {
+        if self.is_open() {
+            let text = format!("cursor {:?} of topic {:?} is open", self.name, self.topic);
+            return Err(Error::new(ErrorKind::Locked, text));
+        }
+        Ok(())
+    }
+
+    /// Replaces the cursor's state, which `state` locks, with `new`.
+    pub fn replace(&self, state: &mut CursorState, mut new: CursorState) -> Result<()> {
+        let old = state.queues.keys().filter(|queue| !new.queues.contains_key(queue));
+        let removed = old.map(|&queue| (self.queue_key(queue), None));
+        let mut changes = vec![(self.settings_key(), Some(encode_settings(&new)))];
+        changes.extend(removed);
+        new.queues.values_mut().for_each(|progress| progress.is_changed = true);
+        changes.extend(self.changes(&new));
+        self.journal.write(changes)?;
+        new.queues.values_mut().for_each(|progress| progress.is_changed = false);
+        *state = new;
+        Ok(())
+    }
+
+    /// Removes the cursor from the journal, without flushing it.
+    pub fn erase(&self) -> Result<()> {
+        let queues = self.state().queues.keys().map(|&queue| self.queue_key(queue)).collect();
+        let keys = [vec![self.settings_key()], queues].concat();
+        self.journal.write(keys.into_iter().map(|key| (key, None)).collect())
+    }
+
+    /// Saves the queues that changed. They survive a crash of the process then. `state` is the
+    /// cursor's state, which the caller has locked.
+    ///
+    /// # Errors
+    /// `Closed`, or any error of the disk. The next call saves the changes as well.
+    pub fn save(&self, state: &mut CursorState) -> Result<()> {
+        let changes: Vec<_> = self.changes(state).collect();
+        if !changes.is_empty() {
+            self.journal.write(changes)?;
+            state.queues.values_mut().for_each(|progress| progress.is_changed = false);
+        }
+        Ok(())
+    }
+
+    /// Returns the new values of the queues that changed.
+    fn changes(&self, state: &CursorState) -> impl Iterator<Item = Change> {
+        let queues = state.queues.iter().filter(|(_, progress)| progress.is_changed);
+        queues.map(|(&queue, progress)| (self.queue_key(queue), Some(encode_progress(progress))))
+    }
+
+    /// Makes everything saved so far durable, for all cursors of the store.
+    ///
+    /// # Errors
+    /// `Closed`, or any error of the disk. The call may be repeated.
+    pub fn flush(&self) -> Result<()> {
+        self.save(&mut self.state())?;
+        self.journal.flush()
+    }
+
+    pub fn holder(&self, from: Position) -> Holder {
+        let state = self.state();
+        let max_age_ms = state.hold_age_ms;
+        let max_bytes = state.hold_bytes;
+        let topic = Arc::clone(&self.topic);
+        let cursor = Arc::clone(&self.name);
+        Holder { topic, cursor, from, max_age_ms, max_bytes }
+    }
+
+    /// Saves the cursor. Returns the position of the first message that it has not acknowledged. If
+    /// a queue cannot be read, this is the start of the log.
+    pub fn first_held(&self, queues: &Queues, start: Position) -> Result<Option<Position>> {
+        // Copied, because looking up positions may read files and must not hold the lock.
+        let state = {
+            let mut state = self.state();
+            self.save(&mut state)?;
+            state.clone()
+        };
+        let first = |queue: &Arc<ConsumeQueue>| {
+            let floor = match state.queues.get(&queue.id()) {
+                Some(progress) => progress.floor(),
+                None if state.fixed_queues => return None,
+                None => 0,
+            };
+            queue.position_from(QueueOffset::new(floor)).unwrap_or(Some(start))
+        };
+        Ok(queues.of_topic(&self.topic).iter().filter_map(first).min())
+    }
+}

@@ -823,8 +823,8 @@ export class Store {
    * cursor holds, and all segments after them. The request is not remembered: call again once they
    * are released. Messages between the new start and `before` can still be read.
    *
-   * Each call moves up to half a segment of pending delayed and prepared messages to the end of the
-   * log. The remaining ones keep their segments.
+   * Each call moves up to half a segment of parked messages to the end of the log. The remaining
+   * ones keep their segments.
    *
    * @param before A position in the log, such as that of a receipt.
    * @returns The new start of the log.
@@ -1472,8 +1472,8 @@ export interface Options {
    */
   ownerTimeout?: Duration;
   /**
-   * Whether delayed messages are delivered when they are due; otherwise they stay pending, and
-   * retention keeps the log from the first pending message on. Default: `true`.
+   * Whether delayed messages are delivered when they are due; otherwise they stay parked, and
+   * retention keeps the log from the first parked message on. Default: `true`.
    */
   deliver?: boolean;
   /**

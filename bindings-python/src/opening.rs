@@ -79,7 +79,7 @@ use crate::store::Store;
 ///     owner_timeout: Time after which a call fails with the error `unresponsive` if the owner of a
 ///         shared store has not answered. Default: "20s"; range: "100ms" to "1d".
 ///     deliver: Whether delayed messages are delivered when they are due; otherwise they stay
-///         pending, and retention keeps the log from the first pending message on. Default: True.
+///         parked, and retention keeps the log from the first parked message on. Default: True.
 ///     peers: The `peer_listen` addresses of all nodes of a replication group, separated by commas.
 ///         The store follows the leader among them, until it is promoted itself. Default: "none".
 ///     master: Address of the HA port of a RocketMQ master, which the store follows until a node of

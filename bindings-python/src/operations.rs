@@ -340,8 +340,8 @@ impl Store {
     /// that a cursor holds, and all segments after them. The request is not remembered: call again
     /// once they are released. Messages between the new start and `before` can still be read.
     ///
-    /// Each call moves up to half a segment of pending delayed and prepared messages to the end of
-    /// the log. The remaining ones keep their segments.
+    /// Each call moves up to half a segment of parked messages to the end of the log. The remaining
+    /// ones keep their segments.
     ///
     /// Args:
     ///     before: A position in the log, such as that of a receipt.

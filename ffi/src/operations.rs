@@ -260,8 +260,8 @@ pub extern "C" fn spanlog_store_state_keys(
 /// cursor holds, and all segments after them. The request is not remembered: call again once they
 /// are released. Messages between the new start and `before` can still be read.
 ///
-/// Each call moves up to half a segment of pending delayed and prepared messages to the end of the
-/// log. The remaining ones keep their segments.
+/// Each call moves up to half a segment of parked messages to the end of the log. The remaining
+/// ones keep their segments.
 ///
 /// Arguments:
 /// - `before`: a position in the log, such as that of a receipt.

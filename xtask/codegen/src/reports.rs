@@ -19,9 +19,10 @@ const WRITTEN: [(&str, &[&str]); 3] = [
 ];
 
 /// Public structures that implement `Serialize` only for the calls of a shared store.
-const NOT_REPORTS: [&str; 10] = [
+const NOT_REPORTS: [&str; 11] = [
     "CursorOffsets",
     "Delivery",
+    "Description",
     "DirectoryOptions",
     "KeyQuery",
     "QueueRecord",

@@ -5,7 +5,5 @@
 
 #[path = "../../core/engine/src/base/mod.rs"]
 mod base;
-#[path = "../../core/engine/src/error.rs"]
-mod error;
 #[path = "../../core/engine/src/indexer/ring.rs"]
 mod ring;

@@ -4,7 +4,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use crate::base::offsets::Position;
 use crate::base::sync::{AtomicU64, Condvar, Mutex, Ordering, wait};
-use crate::error::Result;
 
 /// Proof that every byte below a position was written before the position was published, and does
 /// not change for the lifetime of its file. It is obtained by loading a [`Watermark`]. While a
@@ -88,7 +87,11 @@ impl Watermark {
     ///
     /// # Errors
     /// Those of `run`. The watermark may not have advanced then.
-    pub fn wait_or_run(&self, target: Position, mut run: impl FnMut() -> Result<()>) -> Result<()> {
+    pub fn wait_or_run<E>(
+        &self,
+        target: Position,
+        mut run: impl FnMut() -> Result<(), E>,
+    ) -> Result<(), E> {
         let mut running = self.running.lock();
         while self.load() < target {
             if *running {
@@ -116,13 +119,14 @@ mod tests {
     #[test]
     fn a_panicking_run_releases_the_watermark() {
         let watermark = Watermark::default();
-        let run = || watermark.wait_or_run(Position::new(1), || panic!("a bug in the engine"));
+        let run =
+            || watermark.wait_or_run::<()>(Position::new(1), || panic!("a bug in the engine"));
         assert!(catch_unwind(AssertUnwindSafe(run)).is_err());
         let run = || {
             watermark.publish(Position::new(1));
             Ok(())
         };
-        watermark.wait_or_run(Position::new(1), run).expect("the next run succeeds");
+        watermark.wait_or_run::<()>(Position::new(1), run).expect("the next run succeeds");
     }
 }
 
@@ -178,7 +182,7 @@ mod loom_tests {
                 watermark.publish(Position::new(to));
                 Ok(())
             };
-            watermark.wait_or_run(Position::new(target), run).expect("no run fails");
+            watermark.wait_or_run::<()>(Position::new(target), run).expect("no run fails");
             assert!(watermark.load() >= Position::new(target));
         };
         let spawn = |target: &u64| {
@@ -218,14 +222,14 @@ mod loom_tests {
             let watermark = Arc::new(Watermark::default());
             let other = Arc::clone(&watermark);
             let thread = thread::spawn(move || {
-                let fail = || Err(crate::error::Error::new(crate::error::ErrorKind::Io, "no"));
+                let fail = || Err("no");
                 other.wait_or_run(Position::new(1), fail)
             });
             let run = || {
                 watermark.publish(Position::new(1));
                 Ok(())
             };
-            watermark.wait_or_run(Position::new(1), run).expect("this run succeeds");
+            watermark.wait_or_run::<()>(Position::new(1), run).expect("this run succeeds");
             let _ = thread.join().expect("the thread with the failing run does not panic");
         });
     }

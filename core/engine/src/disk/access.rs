@@ -9,8 +9,19 @@ use super::{Access, Disk, File};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The remedy for a denied access.
-pub(super) const GRANT_ACCESS: &str =
+const GRANT_ACCESS: &str =
     "give this user access to it and its directory, for example with chown -R";
+
+/// Returns a function that turns an I/O error of `operation` on `path` into an [`Error`].
+pub(super) fn failed<'a>(
+    operation: &'a str,
+    path: &'a Path,
+) -> impl FnOnce(io::Error) -> Error + 'a {
+    move |source| {
+        let error = Error::io(operation, path, source);
+        if is_denied(&error) { error.with_advice(GRANT_ACCESS) } else { error }
+    }
+}
 
 /// Returns true if the permissions of a file or directory forbid the operation.
 pub fn is_denied(error: &Error) -> bool {

@@ -17,7 +17,8 @@ use self::file::MemFile;
 use self::inode::Inode;
 use self::names::canonical;
 use self::state::DiskState;
-use super::{Access, Disk, Entry, File, Lock, Space, Stat, failed};
+use super::access::failed;
+use super::{Access, Disk, Entry, File, Lock, Space, Stat};
 use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 

@@ -40,12 +40,11 @@ pub(crate) use map::prefetch;
 pub(crate) use os::{ReleaseOnFork, UNNAMED_PREFIX, ok_unless_exhausted, release_on_fork, timed};
 
 use std::fmt::{self, Debug};
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// The type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -315,12 +314,4 @@ fn head_last(at: u64, bytes: &[u8], head: usize) -> [(u64, &[u8]); 2] {
     let head = if is_within_page { bytes.len() } else { head.min(bytes.len()) };
     let (head, rest) = bytes.split_at(head);
     [(at + head.len() as u64, rest), (at, head)]
-}
-
-/// Returns a function that turns an I/O error of `operation` on `path` into an [`Error`].
-fn failed<'a>(operation: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> Error + 'a {
-    move |source| {
-        let error = Error::io(operation, path, source);
-        if is_denied(&error) { error.with_advice(access::GRANT_ACCESS) } else { error }
-    }
 }

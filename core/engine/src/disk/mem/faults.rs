@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::MemDisk;
 use super::inode::Inode;
 use super::names::canonical;
-use crate::disk::failed;
+use crate::disk::access::failed;
 use crate::error::Result;
 
 /// Fault injection. Bytes change in place and in all open maps at once, as with bad memory or a bad

@@ -9,7 +9,8 @@ use super::inode::Inode;
 use super::names::canonical;
 use super::state::DiskState;
 use crate::base::sync::Mutex;
-use crate::disk::{Access, File, Map, failed};
+use crate::disk::access::failed;
+use crate::disk::{Access, File, Map};
 use crate::error::{Error, ErrorKind, Result};
 
 /// A handle of a file.

@@ -16,7 +16,8 @@ use super::paths::{PRIVATE_DIR, UNNAMED_PREFIX, rename_no_replace};
 use super::resources::is_resource_error;
 use super::{calls, owner, system};
 use crate::base::sync::Mutex;
-use crate::disk::{Access, File, Map, failed};
+use crate::disk::access::failed;
+use crate::disk::{Access, File, Map};
 use crate::error::{Error, ErrorKind, Result};
 
 /// `st_blocks` counts blocks of this size on every file system.

@@ -13,7 +13,8 @@ use super::paths::{
     make_dir, make_dir_with, none_if_missing, remove, rename_no_replace, replace, sync_dir,
 };
 use super::{calls, label, owner};
-use crate::disk::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat, failed};
+use crate::disk::access::failed;
+use crate::disk::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The content of RocketMQ's lock file.

@@ -14,7 +14,6 @@ use crate::store::LocalStore;
 ///
 /// ```text
 /// /// Documentation.
-/// #[cfg(feature = "name")]
 /// #[sharing(long, asks_owner)]
 /// #[bindings(blocking, result = count)]
 /// fn name(topic: &str, path: impl AsRef<Path> as &Path, #[named] limit: usize = 256) -> usize;
@@ -45,7 +44,6 @@ use crate::store::LocalStore;
 macro_rules! operations {
     ($(
         $(#[doc = $doc:literal])+
-        $(#[cfg($condition:meta)])?
         $(#[sharing($($marker:ident),+)])?
         $(#[bindings $bindings:tt])?
         fn $name:ident(
@@ -61,7 +59,6 @@ macro_rules! operations {
 
         impl Store {$(
             $(#[doc = $doc])+
-            $(#[cfg($condition)])?
             pub fn $name(&self, $($argument: $type),*) -> Result<$response> {
                 $($(let $argument: $borrowed = $argument.as_ref();)?)*
                 Operation::new(stringify!($name))$($(.$marker())+)?.call(
@@ -77,7 +74,6 @@ macro_rules! operations {
             pub(crate) fn dispatch(&self, name: &str, arguments: &[u8]) -> Result<Vec<u8>> {
                 match name {
                     $(
-                        $(#[cfg($condition)])?
                         stringify!($name) => {
                             let ($($argument,)*) = decode(arguments)?;
                             let response: $response =

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use spanlog::record::sys_flag;
 use spanlog::{
-    Boundary, Error, KeyQuery, Message, Position, PropertyFilter, QueueOffset, ReadLimits, Receipt,
+    Boundary, KeyQuery, Message, Position, PropertyFilter, QueueOffset, ReadLimits, Receipt,
     Result, Store, TagFilter, Task, Usage, Verification,
 };
 use tempfile::TempDir;

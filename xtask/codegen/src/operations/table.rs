@@ -79,8 +79,11 @@ impl Table {
     fn parse(source: &str, reports: &Definitions) -> Result<Self> {
         let (_, body) = source.split_once("operations! {").context("there is no table")?;
         let (body, _) = body.split_once("\n}\n").context("the table has no end")?;
+        let mut sections = body.split("\n    // ");
+        let untitled = sections.next().unwrap_or_default();
+        ensure!(untitled.trim().is_empty(), "the first row needs a title above it: // Title");
         let mut rows = Vec::new();
-        for section in body.split("\n    // ").skip(1) {
+        for section in sections {
             let (title, text) = section.split_once('\n').context("a section is empty")?;
             let parser = |input: ParseStream<'_>| parse_rows(input, title);
             rows.extend(parser.parse_str(text).with_context(|| format!("section {title:?}"))?);

@@ -96,6 +96,7 @@ impl Member {
 
     /// Sorts the queues by the order in which they are served. `served` was served last.
     fn sort_queues(&self, queues: &mut [Arc<ConsumeQueue>], served: Option<u32>) {
+        debug_assert!(queues.is_sorted_by_key(|queue| queue.id()), "queues are listed by number");
         if self.options.by_priority {
             queues.reverse();
         } else if let Some(served) = served {
@@ -194,6 +195,7 @@ impl Member {
         offsets: Range<u64>,
         goal: ReadLimits,
     ) -> Result<u64> {
+        debug_assert!(offsets.start <= progress.next(), "a cursor never passes over a message");
         let is_new = offsets.start == progress.next();
         let count = if is_new {
             self.free_slots(progress)
@@ -275,6 +277,7 @@ impl Member {
         let mut end = offsets.start;
         let read = batch.iter().map(|stored| stored.queue_offset().get());
         for offset in read.take_while(|offset| offsets.contains(offset)) {
+            debug_assert!(offset >= end, "a batch is in the order of its queue");
             // The offsets between the messages have none that the cursor delivers.
             progress.skip(end..offset);
             attempts.push(progress.deliver(offset, self.lease_holder(), due_ms));

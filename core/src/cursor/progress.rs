@@ -189,6 +189,7 @@ impl Progress {
 
     /// Undoes a delivery that no consumer has received, unless there was a later one.
     pub fn withdraw(&mut self, offset: u64, attempt: u32, now_ms: i64) {
+        debug_assert!(attempt > 0, "attempts are counted from 1");
         if self.pending.get(&offset).is_some_and(|pending| pending.attempts == attempt) {
             self.set(offset, Pending { attempts: attempt - 1, due_ms: now_ms, member: None });
         }

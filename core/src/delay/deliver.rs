@@ -158,6 +158,7 @@ impl ParkingState {
 
     /// Delivers the due messages of the earliest block, until another block has an earlier one.
     fn deliver_block(&mut self, now_ms: i64) -> Result<()> {
+        debug_assert!(self.delivers, "otherwise the set would not learn of the deliveries");
         let first = self.set.by_time().next().filter(|&(due_ms, _)| due_ms <= now_ms);
         let Some((_, block)) = first else { return Ok(()) };
         let second = self.set.by_time().nth(1);

@@ -112,6 +112,7 @@ impl ParkingState {
         let offset = self.set.first(TIMER) as i64;
         // The broker never reads the slots of its wheel before this time.
         let first_ms = self.set.by_time().next().map_or(i64::MAX, |(time_ms, _)| time_ms);
+        debug_assert!(self.set.next(TIMER) > 0, "a store without timers needs no checkpoint");
         let fields = [slot_ms(first_ms.min(self.engine.clock.now_ms())), 0, offset, offset];
         let mut bytes: Vec<_> = fields.into_iter().flat_map(i64::to_be_bytes).collect();
         bytes.resize(TIMER_CHECKPOINT_BYTES, 0);

@@ -126,6 +126,7 @@ impl RecordQueue {
     /// # Errors
     /// `Closed` if the queue was closed. After any other error the previous page is still valid.
     pub fn write_meta(&self, meta: &mut Meta, clean: bool) -> Result<()> {
+        debug_assert!(!clean || self.closed.load(Ordering::Acquire), "an open queue is not clean");
         meta.clean = clean;
         meta.poisoned = self.poison.cause().is_some();
         meta.writing = self.appended.load();

@@ -175,6 +175,7 @@ impl LocalReader {
         max_bytes: u64,
         advance: bool,
     ) -> Result<usize> {
+        debug_assert!(batch.is_empty(), "the limits apply to the whole batch");
         let mut frames = self.open()?;
         let mut next = self.skip_dropped(&mut frames)?;
         let visible = self.queue.appended.published();

@@ -245,6 +245,7 @@ impl RecordQueue {
     /// Finds the end of the queue and removes everything after it. Requires: no other thread uses
     /// the queue yet.
     fn recover(&self, recovery: &mut QueueRecovery) -> Result<()> {
+        assert_eq!(self.appended.load(), Position::ZERO, "recovery precedes all pushes");
         let start = self.find_start(recovery.meta_lost)?;
         let durable = self.flushed_boundary().max(start);
         self.check_segments_exist(start, durable)?;
@@ -355,6 +356,7 @@ impl RecordQueue {
         durable: RecordBoundary,
         end: RecordBoundary,
     ) -> Result<()> {
+        assert!(!self.options.read_only, "only the holder of the lock changes files");
         let ring = &self.ring;
         let meta = self.meta.lock();
         let tail = ring.number_of(end.position);

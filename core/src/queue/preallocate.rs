@@ -77,6 +77,7 @@ impl RecordQueue {
     /// [`Watermark::wait_or_run`](spanlog_engine::base::watermark::Watermark::wait_or_run) ensures.
     fn preallocate_next(&self) -> Result<()> {
         let number = self.ring.number_of(self.allocated.load());
+        debug_assert_eq!(self.ring.base_of(number), self.allocated.load(), "segments are whole");
         let segment = match self.ring.get(number) {
             Some(segment) => segment,
             None => self.new_segment(number)?,

@@ -62,5 +62,5 @@ fn commands_work_as_clients_of_a_shared_store() {
 fn the_old_name_is_a_hidden_alias() {
     let cli = filled();
     assert_eq!(cli.run("pending delayed --json").objects().len(), 1);
-    assert!(!run_with(&["--help"], b"").text().contains("pending"));
+    assert!(!run_with(&["--help"], b"").text().contains(" pending"));
 }

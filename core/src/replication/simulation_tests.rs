@@ -383,8 +383,8 @@ fn acknowledged_messages_survive_all_faults() {
             (world.acknowledged.borrow().len(), world.truncations.get())
         });
         let counts = outcome.unwrap_or_else(|_| panic!("seed {seed} has failed"));
-        messages = messages + counts.0;
-        truncations = truncations + counts.1;
+        messages += counts.0;
+        truncations += counts.1;
     }
     assert!(messages > 500 && truncations > 10, "{messages} messages, {truncations} truncations");
 }

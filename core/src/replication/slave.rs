@@ -105,7 +105,7 @@ fn send_log(
         if !bytes.is_empty() || heartbeat.remaining().is_zero() {
             let len = (bytes.len() as u32).to_be_bytes();
             stream.write_all(&[&next.get().to_be_bytes()[..], &len, &bytes].concat())?;
-            next = next + bytes.len() as u64;
+            next += bytes.len() as u64;
             heartbeat = Deadline::after(HEARTBEAT);
         }
     }

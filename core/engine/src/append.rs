@@ -1,9 +1,10 @@
 //! Appending messages.
 //!
 //! A message is encoded without a lock. The log then takes the append lock, starts a new segment if
-//! necessary, has position, queue offset, time and checksum stamped into the record, copies it and
-//! publishes `appended`. Callers that need durability wait for `flushed`; one of them flushes for
-//! all. A writer that is faster than the disk is throttled.
+//! necessary, stamps position, queue offset, time and checksum into the record, copies it and
+//! publishes `appended`. The copy goes to the segment's mapping, or with group durability to a
+//! buffer that the flush writes: see `log::WritePath`. Callers that need durability wait for
+//! `flushed`; one of them flushes for all. A writer that is faster than the disk is throttled.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -68,7 +69,8 @@ thread_local! {
 
 impl Engine {
     /// Appends messages of one topic and queue: all of them or none. They are durable when this
-    /// returns if `durable` is true, or with group durability.
+    /// returns if `durable` is true, or with group durability. Delays are ignored: the caller
+    /// has to append such a message to another topic.
     pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         let receipt = self.write(messages, durable)?;
         self.complete(receipt.position..receipt.end, durable)?;

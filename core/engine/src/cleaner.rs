@@ -129,7 +129,7 @@ impl Cleaner {
         self.engine.check_open()?;
         // An earlier call may have failed to save the start.
         self.remove_files()?;
-        self.move_held_records(now_ms, false, before);
+        self.move_needed_records(now_ms, false, before);
         let plan = self.plan_for(now_ms, false, before, &self.holds);
         let is_trimmed = |decision: &&SegmentDecision| decision.reason == Reason::Trimmed;
         for decision in plan.deleted().iter().take_while(is_trimmed) {
@@ -145,7 +145,7 @@ impl Cleaner {
     }
 
     /// Lets each hold move its records out of the segments that only it keeps.
-    fn move_held_records(&self, now_ms: i64, manual: bool, trim: Position) {
+    fn move_needed_records(&self, now_ms: i64, manual: bool, trim: Position) {
         for hold in self.holds.iter().filter(|hold| hold.can_move()) {
             let mut others = self.holds.clone();
             others.retain(|other| !Arc::ptr_eq(other, hold));
@@ -263,7 +263,7 @@ impl Cleaner {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
         self.held.lock().retain(|segment| !segment.unmap_if_unused());
-        self.move_held_records(now_ms, manual, Position::ZERO);
+        self.move_needed_records(now_ms, manual, Position::ZERO);
         self.plan(now_ms, manual).deleted().iter().rev().cloned().collect()
     }
 

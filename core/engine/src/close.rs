@@ -34,7 +34,7 @@ impl Engine {
     pub fn shut_down(&self, was_clean: bool, save: impl FnOnce() -> Result<()>) -> Result<()> {
         assert!(self.is_closed(), "an engine is closed before it is shut down");
         let persist = || {
-            self.seal()?;
+            self.finish_log()?;
             save()?;
             self.mark_clean(was_clean)
         };
@@ -46,8 +46,8 @@ impl Engine {
     }
 
     /// Waits for running appends and accepts no more. Then makes the log durable and indexes it.
-    fn seal(&self) -> Result<()> {
-        self.log.seal();
+    fn finish_log(&self) -> Result<()> {
+        self.log.stop_appends();
         let end = self.log.appended();
         self.log.flush_to(end)?;
         self.index_to(end)?;
@@ -60,9 +60,9 @@ impl Engine {
     }
 
     /// Writes the last checkpoint, and marks the store as closed cleanly unless it needs recovery.
-    /// `was_clean` is true if it needed none when it was opened. Requires: the engine is sealed.
+    /// `was_clean` is true if it needed none when it was opened. Requires: the log is finished.
     fn mark_clean(&self, was_clean: bool) -> Result<()> {
-        debug_assert_eq!(self.log.flushed(), self.log.appended(), "a sealed log is durable");
+        debug_assert_eq!(self.log.flushed(), self.log.appended(), "a finished log is durable");
         self.write_checkpoint(true)?;
         if self.log.no_appends.is_some() && !was_clean {
             // The log must be recovered once its end is back online.

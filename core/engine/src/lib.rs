@@ -58,7 +58,7 @@
 //! | `start` | first byte kept | cleaning |
 //! | `flushed` | everything below is durable | flushing |
 //! | `indexed` | everything below is in its consume queue | the index step |
-//! | `appended` | everything below is written | appending |
+//! | `appended` | everything below has been accepted | appending |
 //!
 //! A message can be read from its queue once it is below `indexed`. With group durability,
 //! `indexed` never passes `flushed`. Consume queues and the key index are **derived** from the log
@@ -79,16 +79,20 @@
 //! | [`checkpoint`], `indexer`, [`condition`] | saved progress; indexing; what callers wait for |
 //! | [`Engine`] | all these parts of one open store, and their lock order |
 //! | [`background`] | flushing, indexing and checkpoints as steps |
-//! | [`append`], [`read`], [`cleaner`], `close` | operations on an open store |
+//! | [`append`], [`read`], [`cleaner`], [`deletions`] | operations on an open store |
 //! | [`recovery`] | opening a store |
 //!
 //! # Hooks
+//!
+//! The engine only lists the [files](layout) and the [kinds of errors](error::ErrorKind) of the
+//! features. One feature, the *record queue*, uses its segments and directories for a format of its
+//! own. The others need these hooks:
 //!
 //! - **Files.** [`recovery::open()`] calls `load` once the log is recovered, and
 //!   [`Engine::shut_down`] calls `save` once it is durable. They read and write the caller's files.
 //! - **Holds.** A [`Hold`](cleaner::Hold) keeps the segments of needed records from being deleted.
 //! - **The fence.** A [fenced](crate::log::Log::set_fenced) log refuses messages, and only accepts
-//!   the bytes of another log.
+//!   the bytes of another log. The error is `NotLeader`.
 //! - **Steps.** The caller decides where the [steps](background::Step) run: on
 //!   [`Workers`](background::Workers), together with steps of its own, or in its own loop.
 #![deny(unsafe_code)]
@@ -102,6 +106,7 @@ pub mod cleaner;
 mod close;
 pub mod condition;
 pub mod consume_queue;
+pub mod deletions;
 pub mod directory;
 pub mod disk;
 mod engine;

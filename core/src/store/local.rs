@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, slice};
 
-use spanlog_engine::background::{Next, Step, Workers, checkpoint_step, flush_step, prepare_step};
+use spanlog_engine::background::{
+    Next, Step, Workers, checkpoint_step, flush_step, index_step, prepare_step, probe_step,
+};
 use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::cleaner::{Cleaner, Hold, clean_step};
@@ -170,12 +172,9 @@ impl LocalStore {
                     flush(now_ms)
                 })
             }
-            Task::Index => Box::new(move |now_ms| engine.run_index_step(now_ms)),
+            Task::Index => index_step(engine),
             Task::Checkpoint => checkpoint_step(engine),
-            // On a timer of its own, so that slow deletions do not delay it.
-            Task::Probe => {
-                Box::new(move |now_ms| Ok(Next::At(now_ms.saturating_add_unsigned(engine.probe()))))
-            }
+            Task::Probe => probe_step(engine),
             Task::Clean => clean_step(Arc::clone(&self.cleaner)),
             Task::Prepare => prepare_step(engine),
             Task::Deliver => self.parking.step(),

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use spanlog_engine::background::decode_deletions;
 use spanlog_engine::base::bytes::read_i64;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::checkpoint::{Floors, OffsetTable};
+use spanlog_engine::deletions::decode_deletions;
 use spanlog_engine::directory::{SavedWatermarks, read_registry};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};

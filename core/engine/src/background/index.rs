@@ -4,7 +4,9 @@
 //! adds the keys to the key index, which may lag behind. A reader that needs later messages runs
 //! the same code in its own thread, through [`Engine::index_to`].
 
-use crate::background::Next;
+use std::sync::Arc;
+
+use crate::background::{Next, Step};
 use crate::base::offsets::Position;
 use crate::consume_queue::ConsumeQueue;
 use crate::engine::Engine;
@@ -20,6 +22,11 @@ const STEP_BATCHES: usize = 16;
 
 /// Delay in milliseconds before another attempt to write the key index after an error.
 const RETRY_MS: u64 = 1000;
+
+/// Returns the step that adds records to their consume queues and to the key index.
+pub fn index_step(engine: Arc<Engine>) -> Step {
+    Box::new(move |now_ms| engine.run_index_step(now_ms))
+}
 
 impl Engine {
     /// Returns the position below which all records are in their consume queues.
@@ -114,7 +121,7 @@ impl Engine {
     ///
     /// # Errors
     /// Those of [`Engine::index_to`].
-    pub fn run_index_step(&self, now_ms: i64) -> Result<Next> {
+    fn run_index_step(&self, now_ms: i64) -> Result<Next> {
         let visible = self.log.visible().end();
         if self.indexed() >= visible {
             // Readers that keep up index the messages themselves. If this step became idle then,

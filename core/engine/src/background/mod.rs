@@ -4,19 +4,15 @@
 //! | Step | Work |
 //! |---|---|
 //! | [`flush_step`] | advances `flushed` |
-//! | [`Engine::run_index_step`] | advances `indexed`, notifies waiters, adds keys |
+//! | [`index_step`] | advances `indexed`, notifies waiters, adds keys |
 //! | [`checkpoint_step`] | saves the watermarks and the offsets of the queues |
 //! | [`prepare_step`] | creates pages and the next segment ahead of the appender |
-//! | [`Engine::probe`] | measures the disks, and wakes callers that wait for space |
+//! | [`probe_step`] | measures the disks, and wakes callers that wait for space |
 //! | [`clean_step`](crate::cleaner::clean_step) | advances `start` |
 //!
 //! [`Workers`] runs each step on a thread of its own.
-//!
-//! [`Engine::run_index_step`]: crate::Engine::run_index_step
-//! [`Engine::probe`]: crate::Engine::probe
 
 mod checkpoint;
-mod deletions;
 mod flush;
 mod index;
 mod notify;
@@ -25,9 +21,10 @@ mod space;
 mod threads;
 
 pub use checkpoint::checkpoint_step;
-pub use deletions::decode_deletions;
 pub use flush::{flush_step, keep_pace};
+pub use index::index_step;
 pub use prepare::{STEP_BYTES as PREPARE_STEP_BYTES, prepare_step};
+pub use space::probe_step;
 pub use threads::{Workers, sleep, spawn};
 
 use crate::error::Result;

@@ -2,10 +2,19 @@
 //!
 //! A refused append clears the directories' space signal. The probe step sets it again.
 
+use std::sync::Arc;
+
+use crate::background::{Next, Step};
 use crate::base::counters::count;
 use crate::base::offsets::Position;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind};
+
+/// Returns the step that measures the disks. It has a timer of its own, so that slow deletions do
+/// not delay it.
+pub fn probe_step(engine: Arc<Engine>) -> Step {
+    Box::new(move |now_ms| Ok(Next::At(now_ms.saturating_add_unsigned(engine.probe()))))
+}
 
 impl Engine {
     /// Called with the error of an append.

@@ -1,4 +1,4 @@
-//! The disk of everything that only looks at a store or queue.
+//! A disk that refuses all changes, for read-only stores and for verification.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -136,7 +136,7 @@ impl Log {
     pub(super) fn lock_tail(&self) -> Result<MutexGuard<'_, Tail>> {
         let tail = self.tail.lock();
         self.check()?;
-        if self.sealed.load(Ordering::Relaxed) {
+        if self.is_stopped.load(Ordering::Relaxed) {
             return Err(Error::new(ErrorKind::Closed, "the store was closed"));
         }
         Ok(tail)

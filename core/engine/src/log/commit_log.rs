@@ -39,7 +39,7 @@ pub struct Log {
     /// True if ranges without a segment were lost with their directory. Otherwise they are offline.
     pub(super) gaps_are_lost: bool,
     /// Appending has ended. Written with the append lock held.
-    pub(super) sealed: AtomicBool,
+    pub(super) is_stopped: AtomicBool,
     /// Only records of another log are accepted. Written with the append lock held.
     pub(super) is_fenced: AtomicBool,
     pub(super) path: WritePath,
@@ -84,7 +84,7 @@ impl Log {
             poison: Poison::default(),
             suspect_tail: AtomicBool::new(false),
             gaps_are_lost: false,
-            sealed: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
             is_fenced: AtomicBool::new(false),
             path,
             gauge: WriteGauge::default(),
@@ -215,13 +215,13 @@ impl Log {
     }
 
     /// Ends appending. No append is accepted once this returns.
-    pub(crate) fn seal(&self) {
+    pub(crate) fn stop_appends(&self) {
         let mut tail = self.tail.lock();
-        self.sealed.store(true, Ordering::Relaxed);
+        self.is_stopped.store(true, Ordering::Relaxed);
         tail.try_erase_torn_write();
     }
 
-    /// Closes the files. Requires: the log is sealed and no flush follows.
+    /// Closes the files. Requires: appends were stopped, and no flush follows.
     pub(crate) fn close_files(&self) {
         *self.watermarks_file.lock() = None;
         self.tail.lock().open = None;

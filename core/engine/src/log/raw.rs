@@ -12,7 +12,7 @@ use crate::record::PADDING_BYTES;
 
 impl Log {
     /// Sets whether the log is *fenced*: it then refuses new records, and only accepts the bytes of
-    /// another log. No append of the earlier kind is running when this returns.
+    /// another log. Appends that were admitted before the call have ended when it returns.
     pub fn set_fenced(&self, is_fenced: bool) {
         let _tail = self.tail.lock();
         self.is_fenced.store(is_fenced, Ordering::Relaxed);

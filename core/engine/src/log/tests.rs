@@ -343,10 +343,10 @@ fn flush_that_waited_for_a_failed_flush_fails() {
 }
 
 #[test]
-fn sealed_log_refuses_appends() {
+fn stopped_log_refuses_appends() {
     let world = World::new(WritePath::Mapped);
     world.append(300).unwrap();
-    world.log.seal();
+    world.log.stop_appends();
     assert_eq!(kind(world.append(300)), Some(ErrorKind::Closed));
     world.flush().unwrap();
     assert_eq!(world.log.flushed().get(), 300);

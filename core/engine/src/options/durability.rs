@@ -4,8 +4,8 @@
 use crate::choices;
 use crate::quantity::{parse_duration_ms, parse_size_bytes};
 
-/// When appended records are flushed to disk. `append_durable` always returns after its own record
-/// is flushed.
+/// When appended records are flushed to disk. A durable append always returns after its records
+/// are flushed.
 ///
 /// ```
 /// use spanlog::Durability;

@@ -206,9 +206,8 @@ impl<'a> Stored<'a> {
         self.batch.messages[self.at].0
     }
 
-    /// Returns how many times the message has been delivered if it is from a
-    /// `Delivery`, starting at 1. All deliveries before the store was last
-    /// opened count as one. Returns 0 for other messages.
+    /// Returns how many times the message has been delivered if it is from a cursor, starting at 1.
+    /// All deliveries before the store was last opened count as one. Returns 0 for other messages.
     #[must_use]
     pub fn attempt(&self) -> u32 {
         self.batch.attempts.get(self.at).copied().unwrap_or(0)

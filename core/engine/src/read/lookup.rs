@@ -16,7 +16,7 @@ use crate::options::OnDamage;
 use crate::read::{Batch, ReadStatus};
 use crate::record::{MessageView, parse_offset_id};
 
-/// Options for `Store::query`.
+/// Options for a lookup by key.
 ///
 /// ```
 /// use spanlog::{KeyKind, KeyQuery};

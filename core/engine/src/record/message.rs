@@ -90,9 +90,8 @@ pub struct Message<'a> {
     pub reconsume_times: i32,
     /// The position of the prepared message if this message commits a transaction, otherwise 0.
     pub prepared_position: u64,
-    /// Time from the append until the message appears in its topic, in ms: at most
-    /// `MAX_DELAY_MS`, or 0 for no delay. Until then it is parked in a
-    /// system topic, to which the receipt refers.
+    /// Time from the append until the message appears in its topic, in ms: at most 3,650 days, or 0
+    /// for no delay. Until then a `Store` parks it in a system topic, to which the receipt refers.
     pub delay_ms: u64,
     /// When the message appears in its topic, in ms since 1970. 0 and other times in the past stand
     /// for now. If `delay_ms` is set too, the later time applies.

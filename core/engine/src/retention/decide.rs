@@ -9,14 +9,14 @@ use super::plan::{CleanPlan, Reason, SegmentDecision, SegmentInfo};
 use crate::base::offsets::{ClockJump, Position};
 use crate::options::{Options, Role, millis};
 
-/// A cursor that prevents segments from being deleted until it has acknowledged their records.
+/// Something that needs records, and so prevents their segments from being deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The cursor's topic.
+    /// The topic of the records.
     pub topic: Arc<str>,
-    /// The cursor's name.
+    /// The name that the reason [`Reason::KeptForCursor`] reports.
     pub cursor: Arc<str>,
-    /// Position of the first record that it has not acknowledged.
+    /// Position of the first record that it needs.
     pub from: Position,
     /// Maximum age of the segments it keeps, in milliseconds.
     pub max_age_ms: Option<u64>,
@@ -25,7 +25,7 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// Returns true if the cursor keeps `segment`, in a log that ends at `end`.
+    /// Returns true if the holder keeps `segment`, in a log that ends at `end`.
     fn keeps(&self, segment: &SegmentInfo, age_ms: Option<u64>, end: Position) -> bool {
         self.from < segment.base + segment.len
             && self.max_age_ms.is_none_or(|most| age_ms.is_none_or(|age_ms| age_ms <= most))
@@ -51,7 +51,7 @@ pub struct Round<'a> {
     pub options: &'a Options,
     /// The store's directories. The space of deleted segments is counted as free here.
     pub directories: Vec<Directory>,
-    /// The cursors that keep segments.
+    /// Everything that keeps segments.
     pub holders: &'a [Holder],
 }
 
@@ -69,7 +69,7 @@ impl Round<'_> {
     ///   set. Their number per round is limited. The space of each deleted segment counts as free,
     ///   so no more are deleted than necessary.
     /// * Segments that end at or before [`Round::trim`] are deleted at any age.
-    /// * Segments kept by a cursor are never deleted, even if disks are full.
+    /// * Segments kept by a [`Holder`] are never deleted, even if disks are full.
     ///
     /// Rounds are idempotent: a second call in the same state deletes no segments that the first
     /// one kept, except for those kept by the limit per round.
@@ -126,7 +126,7 @@ impl Round<'_> {
         directory.is_some_and(|directory| directory.role == Role::ReadOnly)
     }
 
-    /// Returns the reason to keep a segment for a cursor, if there is one. The log ends at `end`.
+    /// Returns the reason to keep a segment for a holder, if there is one. The log ends at `end`.
     fn holder_of(
         &self,
         segment: &SegmentInfo,

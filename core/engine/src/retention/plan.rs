@@ -19,8 +19,8 @@ pub struct SegmentInfo {
     /// Time at which its last record was stored, in milliseconds since 1970, or `None` if it cannot
     /// be read. The file's modification time is never used.
     pub last_store_ms: Option<i64>,
-    /// Whether a reader still uses the segment. It can be deleted from the log, but its file is
-    /// only removed after the last reader has released it.
+    /// Whether a reader still uses the segment. It can be deleted from the log, but its space is
+    /// only freed after the last reader has released it.
     pub held: bool,
 }
 
@@ -120,7 +120,17 @@ impl Reason {
     /// Returns true if the segment is deleted.
     #[must_use]
     pub fn deletes(&self) -> bool {
-        matches!(self, Self::Expired { .. } | Self::Forced { .. } | Self::Trimmed)
+        match self {
+            Self::Expired { .. } | Self::Forced { .. } | Self::Trimmed => true,
+            Self::KeptLast
+            | Self::KeptNotOldest
+            | Self::KeptReadOnly
+            | Self::KeptForCursor { .. }
+            | Self::KeptYoung { .. }
+            | Self::KeptUndated
+            | Self::KeptNoPressure { .. }
+            | Self::KeptRoundLimit => false,
+        }
     }
 }
 
@@ -157,7 +167,7 @@ pub struct SegmentDecision {
     pub len_bytes: u64,
     /// Store time of its last record, in milliseconds since 1970, if known.
     pub last_store_ms: Option<i64>,
-    /// True if a message or batch is using it. Its file is then removed later.
+    /// True if a message or batch is using it. Its space is then freed later.
     pub held: bool,
     /// True if the segment is deleted.
     pub deletes: bool,

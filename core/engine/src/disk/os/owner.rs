@@ -1,5 +1,6 @@
-//! Root gives what it creates to the owner of the directory, as SQLite does with its journals.
-//! Otherwise one command under `sudo` would leave files that the service cannot write.
+//! The superuser gives what it creates to the owner of the directory, as SQLite does with its
+//! journals. Otherwise one command under `sudo` would leave files that the service cannot
+//! write.
 
 use std::fs::{self, File as SystemFile, Metadata, OpenOptions};
 use std::io;

@@ -5,6 +5,9 @@ use std::fs;
 use std::process::Command;
 
 use spanlog_tests::workspace;
+use syn::spanned::Spanned;
+use syn::visit::{self, Visit};
+use syn::{Expr, ExprMatch, Lit, Local, Pat, PatIdent};
 
 use crate::source::{self, Function, Source};
 
@@ -175,6 +178,97 @@ fn meaningless_names_are_detected() {
         meaningless_names(&source_with("core/src/implication.rs", "mod simple {}")),
         [""; 0]
     );
+}
+
+// Plain code.
+
+/// Collects the lines with dense code. It does not see the arguments of macros.
+#[derive(Default)]
+struct DenseCode(Vec<(usize, &'static str)>);
+
+impl Visit<'_> for DenseCode {
+    fn visit_local(&mut self, local: &Local) {
+        let pattern = match &local.pat {
+            Pat::Type(typed) => &typed.pat,
+            pattern => pattern,
+        };
+        // With `else`, the tuple is a condition on several values.
+        let value = local.init.as_ref().filter(|init| init.diverge.is_none());
+        let is_tuple = value.is_some_and(|init| matches!(*init.expr, Expr::Tuple(_)));
+        if is_tuple && matches!(pattern, Pat::Tuple(_)) {
+            self.0.push((pattern.span().start().line, "write one binding per let"));
+        }
+        visit::visit_local(self, local);
+    }
+
+    fn visit_expr_match(&mut self, expression: &ExprMatch) {
+        let is_boolean = |arm: &syn::Arm| match &arm.pat {
+            Pat::Lit(pattern) => matches!(pattern.lit, Lit::Bool(_)),
+            _ => false,
+        };
+        let arms = &expression.arms;
+        if arms.iter().any(is_boolean) && arms.iter().all(|arm| arm.guard.is_none()) {
+            let line = expression.match_token.span.start().line;
+            self.0.push((line, "write if instead of match on a boolean"));
+        }
+        visit::visit_expr_match(self, expression);
+    }
+
+    fn visit_pat_ident(&mut self, binding: &PatIdent) {
+        if binding.ident == "own" {
+            self.0.push((binding.ident.span().start().line, "write a noun instead of own"));
+        }
+        visit::visit_pat_ident(self, binding);
+    }
+}
+
+fn dense_code(sources: &[Source]) -> Vec<String> {
+    let mut faults = Vec::new();
+    for source in sources {
+        let mut found = DenseCode::default();
+        found.visit_file(&source.file);
+        faults.extend(found.0.iter().map(|(line, text)| format!("{}:{line}: {text}", source.path)));
+    }
+    faults
+}
+
+fn dense_code_in(body: &str) -> Vec<String> {
+    dense_code(&source_with("a.rs", &format!("fn f() {{\n{body}\n}}")))
+}
+
+#[test]
+fn tuples_of_unrelated_bindings_are_detected() {
+    for body in ["let (a, b) = (1, 2);", "let (a, mut b): (u8, u8) = (1, 2);"] {
+        assert_eq!(dense_code_in(body), ["a.rs:2: write one binding per let"]);
+    }
+    let valid = "let (a, b) = g(); let c = (1, 2); let (Some(d), 1) = (e, f) else { return };";
+    assert_eq!(dense_code_in(valid), [""; 0]);
+}
+
+#[test]
+fn matches_on_booleans_are_detected() {
+    for body in ["match a { true => 1, false => 2 }", "match a { false => 1, _ => 2 }"] {
+        assert_eq!(dense_code_in(body), ["a.rs:2: write if instead of match on a boolean"]);
+    }
+    assert_eq!(dense_code_in("match a { true if b => 1, true => 2, false => 3 }"), [""; 0]);
+    assert_eq!(dense_code_in("match (a, b) { (true, false) => 1, _ => 2 }"), [""; 0]);
+}
+
+#[test]
+fn bindings_named_own_are_detected() {
+    for body in ["let own = 1;", "g(|own| 1);", "for (_, own) in a {}", "fn g(own: u8) {}"] {
+        assert_eq!(dense_code_in(body), ["a.rs:2: write a noun instead of own"]);
+    }
+    assert_eq!(dense_code_in("let owner = 1;"), [""; 0]);
+}
+
+/// Includes build scripts and the crates outside of the workspace.
+#[test]
+fn all_rust_code_is_plain() {
+    let Some(files) = committed() else { return };
+    let rust = files.iter().filter(|(path, _)| path.ends_with(".rs"));
+    let sources = rust.map(|(path, bytes)| Source::new(path, &String::from_utf8_lossy(bytes)));
+    check_no_violations(&dense_code(&sources.collect::<Vec<_>>()));
 }
 
 // Test programs.

@@ -99,8 +99,8 @@ impl Store {
             MessageArgument::Body(body) => {
                 let lists = PropertyLists::new(&keys, &properties);
                 let mut message = lists.apply_to(body.message(topic, queue, tags));
-                (message.delay_ms, message.deliver_at_ms) =
-                    (delay_ms(delay)?, deliver_at_ms.unwrap_or(0));
+                message.delay_ms = delay_ms(delay)?;
+                message.deliver_at_ms = deliver_at_ms.unwrap_or(0);
                 self.put(py, &message, durable)
             }
             MessageArgument::NewMessage(_) if has_more => {

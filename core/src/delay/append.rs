@@ -17,7 +17,8 @@ const RESERVED: &str = "00000000000000000000000000000000000000000000000000000000
 /// Like [`Engine::write`], for a batch in which a message has a delay. Unless all messages are
 /// due, all are parked, so that the batch is still appended atomically.
 pub fn write_delayed(engine: &Engine, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-    engine.check_writable()?;
+    // First, because a message that is parked claims the spelling of its topic.
+    engine.check_appendable().inspect_err(|error| engine.count_refusal(error))?;
     check_batch(messages)?;
     let now_ms = engine.clock.precise_now_ms();
     let times = messages.iter().map(|message| due_ms(message, now_ms));

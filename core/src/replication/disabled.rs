@@ -16,6 +16,7 @@ use crate::replication::report::Replication;
 /// A store that cannot be a member of a group.
 pub struct Replica {
     engine: Arc<Engine>,
+    set_fenced: Box<dyn Fn(bool) + Send + Sync>,
 }
 
 impl Replica {
@@ -26,8 +27,13 @@ impl Replica {
         Ok(None)
     }
 
-    pub fn new(engine: &Arc<Engine>, _: &Options, _: &Arc<Acks>, _: impl Fn(bool)) -> Self {
-        Self { engine: Arc::clone(engine) }
+    pub fn new(
+        engine: &Arc<Engine>,
+        _: &Options,
+        _: &Arc<Acks>,
+        set_fenced: impl Fn(bool) + Send + Sync + 'static,
+    ) -> Self {
+        Self { engine: Arc::clone(engine), set_fenced: Box::new(set_fenced) }
     }
 
     /// Refuses to write to a member of a group, whose log would diverge from the others.
@@ -35,7 +41,8 @@ impl Replica {
         if self.engine.options.read_only {
             return Ok(());
         }
-        self.check_alone().inspect_err(|_| self.engine.log.set_fenced(true))
+        // Otherwise closing the store could append, or write the files of parked messages.
+        self.check_alone().inspect_err(|_| (self.set_fenced)(true))
     }
 
     pub fn connect(&mut self, network: Infallible) -> Result<()> {

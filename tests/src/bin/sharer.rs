@@ -16,7 +16,7 @@ const SHORT: Duration = Duration::from_millis(10);
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().collect();
     if args[1] == "own" {
-        return own(Path::new(&args[2]));
+        return be_owner(Path::new(&args[2]));
     }
     if args[1] == "queue" {
         return queue(&Queue::open(
@@ -56,7 +56,7 @@ fn queue(queue: &Queue) -> Result<()> {
     Ok(())
 }
 
-fn own(dir: &Path) -> Result<()> {
+fn be_owner(dir: &Path) -> Result<()> {
     let _store = Store::open(dir.join("store"), Options::new().segment_size(1 << 20).shared(true))?;
     let _queue = Queue::open(dir.join("queue"), QueueOptions::new().shared(true))?;
     print("owner", b"");

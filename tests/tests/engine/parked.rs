@@ -93,9 +93,10 @@ fn messages_are_delivered_on_time_and_in_order() {
     all.sort_by_key(|row| row.0);
     for now_ms in (4..=40).step_by(4) {
         let (due, later) = all.split_at(all.partition_point(|row| row.0 <= now_ms));
-        assert!(machine.after(4).iter().eq(due.iter().map(|own| &own.1)));
+        assert!(machine.after(4).iter().eq(due.iter().map(|row| &row.1)));
         let next = machine.store.delayed(Some(TOPIC), 5).unwrap();
-        assert!(next.iter().map(|own| &own.keys[0]).eq(later.iter().take(5).map(|own| &own.1)));
+        let keys = next.iter().map(|parked| &parked.keys[0]);
+        assert!(keys.eq(later.iter().take(5).map(|row| &row.1)));
     }
 }
 

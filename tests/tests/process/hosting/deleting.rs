@@ -140,7 +140,7 @@ fn a_corrupt_list_of_deleted_topics_is_reported() {
     disk.flip(Path::new(FILE), 40, 1).unwrap();
     let error = open(&disk, options()).unwrap_err();
     assert_eq!((error.kind(), error.path()), (ErrorKind::Corrupt, Some(Path::new(FILE))));
-    assert!(verified(&disk).findings().iter().any(|own| own.kind == FindingKind::Deletions));
+    assert!(verified(&disk).findings().iter().any(|found| found.kind == FindingKind::Deletions));
     let store = open(&disk, options().on_damage(OnDamage::Skip)).unwrap();
     check(&store, 0..6);
     store.delete_topic(TOPIC).unwrap();

@@ -54,7 +54,8 @@ impl Cursors {
 
     /// Opens a cursor.
     pub fn open(&mut self, store: &Store, step: &Value) -> Result<()> {
-        let (name, topic) = (text(step, "name"), text(step, "topic"));
+        let name = text(step, "name");
+        let topic = text(step, "topic");
         let cursor = store.cursor(name, topic, options(&step["options"]))?;
         self.0.insert(handle(step), cursor);
         Ok(())
@@ -122,7 +123,8 @@ fn delivery(delivery: &Delivery) -> Result<Value> {
         }))
     };
     let missed = |row: &MissedRange| {
-        let (from, to) = (row.offsets.start.get(), row.offsets.end.get());
+        let from = row.offsets.start.get();
+        let to = row.offsets.end.get();
         json!({ "queue": row.queue, "from": from, "to": to })
     };
     Ok(json!({

@@ -9,13 +9,16 @@ use super::values::{bytes_of_body, hex, text};
 
 /// Performs an operation. Returns nothing if `operation` is another one.
 pub fn step(store: &Store, operation: &str, step: &Value) -> Option<Result<Value>> {
-    let (null, text) = (|()| Value::Null, |name| text(step, name));
+    let null = |()| Value::Null;
+    let text = |name| text(step, name);
     Some(match operation {
         "set_state" => {
             let value = step.get("body").map(bytes_of_body);
             store.set_state(text("key"), value.as_deref()).map(null)
         }
-        "state" => store.state(text("key")).map(|own| json!({ "body": own.as_deref().map(hex) })),
+        "state" => {
+            store.state(text("key")).map(|value| json!({ "body": value.as_deref().map(hex) }))
+        }
         "escape_topic" => escape_topic(text("name")).map(|topic| json!({ "topic": topic })),
         "unescape_topic" => unescape_topic(text("topic")).map(|name| json!({ "name": name })),
         "wait_space" => store.wait_space(Duration::ZERO).map(|ready| json!({ "ready": ready })),

@@ -115,17 +115,19 @@ scenarios! {
 
 /// Returns the steps that run `step` in a client: its owner opens before and closes after it.
 fn as_client(step: &Value) -> Vec<Value> {
-    let (mut client, operation) = (step.clone(), step["op"].as_str().expect("expected text"));
+    let mut client = step.clone();
+    let operation = step["op"].as_str().expect("expected text");
     let opens = matches!(operation, "open" | "queue_open");
     if opens {
-        (client["options"]["shared"], client["options"]["background"]) = (json!(true), json!(true));
+        client["options"]["shared"] = json!(true);
+        client["options"]["background"] = json!(true);
     }
     if operation == "open" && step["options"]["delete_hours"].is_null() {
         // Prepared segments have expired long ago.
         client["options"]["delete_hours"] = json!("never");
     }
-    let (mut owner, key) =
-        (client.clone(), if operation.starts_with("queue_") { "handle" } else { "store" });
+    let mut owner = client.clone();
+    let key = if operation.starts_with("queue_") { "handle" } else { "store" };
     owner[key] = json!(format!("owner of {}", step[key].as_str().unwrap_or("main")));
     match operation {
         _ if step["error"]["code"] == "locked" => vec![step.clone()],

@@ -221,7 +221,8 @@ fn write_file(path: &Path, step: &Value) {
         .expect("cannot create the directory");
     let mut bytes = vec![0; number(step, "bytes", 0) as usize];
     for part in step["parts"].as_array().into_iter().flatten() {
-        let (path_of, part) = (number(part, "at", 0) as usize, bytes_of_hex(&part["hex"]));
+        let path_of = number(part, "at", 0) as usize;
+        let part = bytes_of_hex(&part["hex"]);
         bytes[path_of..path_of + part.len()].copy_from_slice(&part);
     }
     fs::write(path, bytes).expect("cannot write the file");
@@ -281,7 +282,9 @@ fn read_filtered(store: &Store, step: &Value) -> Result<Value> {
 fn read_where(store: &Store, step: &Value) -> Result<Value> {
     let tags = TagFilter::parse(step["tags"].as_str().unwrap_or("*"))?;
     let condition = PropertyFilter::parse(text(step, "where"))?;
-    let (topic, queue, limits) = (text(step, "topic"), queue(step), limits(step));
+    let topic = text(step, "topic");
+    let queue = queue(step);
+    let limits = limits(step);
     results::batch(&store.read_where(topic, queue, from(step), &tags, &condition, limits)?)
 }
 

@@ -26,7 +26,7 @@ fn children_use_an_inherited_store_as_clients() {
             assert_eq!(take(&cursor, NOW), Some((offset, 1)), "the parent keeps its job");
             assert!(succeeds_in_child(|| put(&store, "grandchild") == offset + 1));
             assert_eq!(take(&cursor, NOW), Some((offset + 1, 1)));
-            (offset..offset + 2).for_each(|own| cursor.ack(0, QueueOffset::new(own)).unwrap());
+            (offset..offset + 2).for_each(|at| cursor.ack(0, QueueOffset::new(at)).unwrap());
             store.close().is_ok()
         }));
     }

@@ -2346,7 +2346,7 @@ export interface SegmentDecision {
   lenBytes: number;
   /** Store time of its last record, in milliseconds since 1970, if known. */
   lastStoreMs?: number;
-  /** True if a message or batch is using it. Its file is then removed later. */
+  /** True if a message or batch is using it. Its space is then freed later. */
   held: boolean;
   /** True if the segment is deleted. */
   deletes: boolean;

@@ -167,6 +167,11 @@ impl<'a> Field<'a> {
         u32::try_from(self.integer()?).map_err(|_| self.error("an integer from 0 to 2^32 - 1"))
     }
 
+    /// Returns a time in milliseconds since 1970.
+    pub fn time(self) -> Result<i64> {
+        Ok(self.integer()? as i64)
+    }
+
     pub fn count(self) -> Result<usize> {
         Ok(self.integer32()? as usize)
     }

@@ -54,7 +54,7 @@ pub fn call(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
         "offsetAt" => {
             let topic = args.text("topic")?;
             let queue = args.queue()?;
-            let time_ms = args.required("timeMs")?.integer()? as i64;
+            let time_ms = args.required("timeMs")?.time()?;
             json!({ "offset": store.offset_at(topic, queue, time_ms, args.boundary()?)? })
         }
         "metricsText" => json!(store.metrics()?.metrics_text()),

@@ -55,7 +55,7 @@ QUANTITIES = {"checkpoint_bytes", "owner_timeout", "peer_timeout", "replication_
 def section(thing: object, title: str) -> dict[str, str]:
     """Returns the entries of a docstring section such as "Args", by name."""
     found = re.search(rf"^{title}:\n((?:    .+\n?)+)", inspect.getdoc(thing) or "", re.MULTILINE)
-    entries = re.split(r"^    (?=\w)", found[1] if found else "", flags=re.MULTILINE)[1:]
+    entries = re.split(r"^    (?=\S)", found[1] if found else "", flags=re.MULTILINE)[1:]
     return {name: text for name, _, text in (entry.partition(":") for entry in entries)}
 
 

@@ -270,6 +270,15 @@ pub fn required_choice<T: Copy>(number: i32, name: &str, choices: &[(i32, T)]) -
     choice(number, name, choices)?.ok_or_else(|| invalid(format!("{name} is 0")))
 }
 
+/// Returns the number, or `None` for -1.
+pub fn optional_u32(number: i64, name: &str) -> Result<Option<u32>> {
+    if number == -1 {
+        return Ok(None);
+    }
+    let out_of_range = |_| invalid(format!("{name} is {number}, expected -1 to 2^32 - 1"));
+    u32::try_from(number).map(Some).map_err(out_of_range)
+}
+
 /// Refuses values in reserved fields, so that later releases can give them a meaning.
 pub fn check_reserved(name: &str, reserved: i32) -> Result<()> {
     match reserved {

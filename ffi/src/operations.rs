@@ -10,7 +10,7 @@ use engine::{Position, QueueOffset};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
-use crate::input::{In, required_choice};
+use crate::input::{In, optional_u32, required_choice};
 use crate::options::ROLES;
 use crate::output::Out;
 use crate::report::{spanlog_report, write};

@@ -10,7 +10,7 @@ use engine::{Position, QueueOffset, Result, Watch};
 use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::handle::Table;
-use crate::input::{In, invalid};
+use crate::input::{In, optional_u32};
 use crate::output::Out;
 use crate::panics::call_or;
 use crate::status::spanlog_status;
@@ -107,13 +107,9 @@ pub extern "C" fn spanlog_store_watch(
     call(error, || {
         let out = watch.required("watch")?;
         let open = self::store(store)?;
-        let watch = match (topic.text_or_none("topic")?, u32::try_from(queue)) {
-            (None, _) => open.store().watch_appended(),
-            (Some(topic), Ok(queue)) => open.store().watch(topic, Some(queue)),
-            (Some(topic), Err(_)) if queue == -1 => open.store().watch(topic, None),
-            (Some(_), Err(_)) => {
-                return Err(invalid(format!("queue is {queue}, expected -1 or a queue number")));
-            }
+        let watch = match topic.text_or_none("topic")? {
+            None => open.store().watch_appended(),
+            Some(topic) => open.store().watch(topic, optional_u32(queue, "queue")?),
         };
         out.write(handle(watch?)?);
         Ok(())

@@ -31,7 +31,7 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
             field(step, "max_messages") ? number(step, "max_messages", 0) : 256,
             &out,
             error);
-        if (status >= 0) put_named_report(result, "messages", out);
+        if (status >= 0) put_json(result, "messages", out);
         return status;
     }
     if (IS("cancel")) {
@@ -48,7 +48,7 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
             field(step, "max_messages") ? number(step, "max_messages", 0) : 256,
             &out,
             error);
-        if (status >= 0) put_named_report(result, "messages", out);
+        if (status >= 0) put_json(result, "messages", out);
         return status;
     }
     if (IS("delete_cursor")) {
@@ -77,7 +77,7 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
             field(step, "prefix") ? text(step, "prefix") : "",
             &out,
             error);
-        if (status >= 0) put_named_report(result, "keys", out);
+        if (status >= 0) put_json(result, "keys", out);
         return status;
     }
     if (IS("trim")) {

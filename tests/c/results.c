@@ -144,22 +144,32 @@ void put_report(cJSON *result, spanlog_report *report) {
     put_named_report(result, "result", report);
 }
 
-void put_named_report(cJSON *result, const char *name, spanlog_report *report) {
+/* Frees the report. */
+static cJSON *parsed_report(spanlog_report *report) {
     char *text = with_digits(spanlog_report_json(report));
     cJSON *fields = cJSON_Parse(text);
     CHECK(fields != NULL);
     shorten_paths(fields);
-    if (cJSON_IsArray(fields)) {
-        cJSON_AddItemToObject(result, name, fields);
-    } else {
-        while (fields->child != NULL) {
-            cJSON *field = cJSON_DetachItemViaPointer(fields, fields->child);
-            cJSON_AddItemToObject(result, field->string, field);
-        }
-        cJSON_Delete(fields);
-    }
     free(text);
     spanlog_report_free(report);
+    return fields;
+}
+
+void put_json(cJSON *result, const char *name, spanlog_report *report) {
+    cJSON_AddItemToObject(result, name, parsed_report(report));
+}
+
+void put_named_report(cJSON *result, const char *name, spanlog_report *report) {
+    cJSON *fields = parsed_report(report);
+    if (cJSON_IsArray(fields)) {
+        cJSON_AddItemToObject(result, name, fields);
+        return;
+    }
+    while (fields->child != NULL) {
+        cJSON *field = cJSON_DetachItemViaPointer(fields, fields->child);
+        cJSON_AddItemToObject(result, field->string, field);
+    }
+    cJSON_Delete(fields);
 }
 
 static spanlog_status watermarks(spanlog_store *store, cJSON *result, spanlog_error **error) {

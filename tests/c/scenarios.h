@@ -70,6 +70,8 @@ spanlog_status report(spanlog_store *store, const char *op, cJSON *result, spanl
 void put_report(cJSON *result, spanlog_report *report);
 /* Like put_report(), but adds a report that is an array as the field `name`. */
 void put_named_report(cJSON *result, const char *name, spanlog_report *report);
+/* Adds the JSON text of a report as the field `name`, and frees the report. */
+void put_json(cJSON *result, const char *name, spanlog_report *report);
 
 /* Runs an operation of an open cursor. Returns 0 for any other operation. */
 int on_cursor(const char *op, const cJSON *step, cJSON *result, spanlog_error **error,

@@ -648,7 +648,7 @@ class SegmentDecision:
         base: Position of its first byte.
         len_bytes: Length in bytes.
         last_store_ms: Store time of its last record, in milliseconds since 1970, if known.
-        held: True if a message or batch is using it. Its file is then removed later.
+        held: True if a message or batch is using it. Its space is then freed later.
         deletes: True if the segment is deleted.
         reason: The reason why it is deleted or kept.
         text: The reason, for people.

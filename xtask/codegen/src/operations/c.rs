@@ -5,7 +5,7 @@ use anyhow::Result;
 use super::documentation::{Failure, continued, with_methods};
 use super::layout::{binding, paragraphs, rust_file, sentences};
 use super::table::{Argument, Language, Operation, Table};
-use super::types::Response;
+use super::types::{Json, Response};
 use crate::generated::{snake, wrapped};
 
 /// The generated file.
@@ -19,7 +19,7 @@ use engine::{Position, QueueOffset};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
-use crate::input::{In, required_choice};
+use crate::input::{In, optional_u32, required_choice};
 use crate::options::ROLES;
 use crate::output::Out;
 use crate::report::{spanlog_report, write};
@@ -83,8 +83,11 @@ fn call(operation: &Operation) -> String {
 }
 
 fn result_name(operation: &Operation) -> &str {
-    match operation.response {
-        Response::Report(_) | Response::Reports(_) => "report",
+    match &operation.response {
+        Response::Json(Json::List(element)) if matches!(**element, Json::Text) => {
+            operation.result_name()
+        }
+        Response::Json(_) => "report",
         _ => operation.result_name(),
     }
 }
@@ -116,9 +119,7 @@ fn result(operation: &Operation) -> Option<String> {
     let note = match &operation.response {
         Response::Nothing => return None,
         Response::Value(_) => "Can be NULL.".to_owned(),
-        Response::Report(name) => format!("Its JSON text is an object of type {name}."),
-        Response::Reports(name) => format!("Its JSON text is an array of {name}."),
-        Response::Texts => "Its JSON text is an array of strings.".to_owned(),
+        Response::Json(json) => format!("Its JSON text is {}.", json.description()),
     };
     Some(format!("`{}`: receives {about} {note}", result_name(operation)))
 }

@@ -34,8 +34,12 @@ fn method(operation: &Operation) -> String {
 fn parameter(argument: &Argument) -> String {
     let kind = argument.kind.cpp.kind;
     let space = if kind.ends_with(['&', '*']) { "" } else { " " };
-    let default = argument.default.as_ref().map(|default| format!(" = {}", default.cpp));
-    format!("{kind}{space}{}{}", argument.name, default.unwrap_or_default())
+    let default = match &argument.default {
+        Some(_) if kind.starts_with("std::optional") => " = std::nullopt".to_owned(),
+        Some(default) => format!(" = {}", default.cpp),
+        None => String::new(),
+    };
+    format!("{kind}{space}{}{default}", argument.name)
 }
 
 /// Returns the statement that calls the C function in a lambda expression.
@@ -56,6 +60,7 @@ fn comment(operation: &Operation) -> String {
     let summary = with_methods(&documentation.paragraphs[0], |name| format!("{name}()"));
     let result = match (&operation.response, &documentation.returns) {
         (Response::Nothing, _) => String::new(),
+        (Response::Value(_), _) if summary.starts_with("Returns") => String::new(),
         (Response::Value(_), Some(returns)) => {
             format!(" Returns {}", continued(returns))
         }

@@ -153,9 +153,7 @@ fn signature(operation: &Operation) -> String {
     let mut result = match &operation.response {
         Response::Nothing => "void".to_owned(),
         Response::Value(value) => value.node.to_owned(),
-        Response::Report(name) => name.clone(),
-        Response::Reports(name) => format!("{name}[]"),
-        Response::Texts => "string[]".to_owned(),
+        Response::Json(json) => json.node(),
     };
     if operation.markers.blocking {
         result = format!("Promise<{result}>");

@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::documentation::{Failure, capitalized, with_methods};
 use super::layout::{binding, first_fitting, one_per_line, paragraphs, rust_file, sentences};
 use super::table::{Argument, Language, Operation, Table};
-use super::types::Response;
+use super::types::{Json, Response};
 use crate::generated::wrapped;
 
 const IMPORTS: &str = "
@@ -92,8 +92,8 @@ fn parameters(operation: &Operation, parameter: impl Fn(&Argument) -> String) ->
 
 fn docstring(operation: &Operation) -> String {
     let documentation = &operation.documentation;
-    let translated = |text: &String| with_methods(text, str::to_owned);
-    let mut comment = paragraphs(documentation.paragraphs.iter().map(translated), "    /// ");
+    let mut comment =
+        paragraphs(documentation.paragraphs.iter().map(|text| translated(text)), "    /// ");
     let closed = "ClosedError: The store was closed.".to_owned();
     let sections: [(_, Vec<_>); 3] = [
         ("Args", operation.arguments.iter().map(argument).collect()),
@@ -109,6 +109,10 @@ fn docstring(operation: &Operation) -> String {
     comment
 }
 
+fn translated(text: &str) -> String {
+    with_methods(text, str::to_owned).replace("`true`", "True").replace("`false`", "False")
+}
+
 fn argument(argument: &Argument) -> String {
     let about = capitalized(&argument.about);
     let default = argument.default.as_ref().map(|default| format!("Default: {}.", default.python));
@@ -120,9 +124,8 @@ fn result(operation: &Operation) -> Option<String> {
     let kind = match &operation.response {
         Response::Nothing => return None,
         Response::Value(_) => String::new(),
-        Response::Report(name) => format!("{name}."),
-        Response::Reports(name) => format!("A list of {name}."),
-        Response::Texts => "A list of str.".to_owned(),
+        Response::Json(Json::List(element)) => format!("A list of {}.", element.stub()),
+        Response::Json(json) => format!("{}.", json.stub()),
     };
     Some(sentences(&[&kind, operation.documentation.returns.as_deref().unwrap_or_default()]))
 }
@@ -149,9 +152,7 @@ fn stub(operation: &Operation) -> String {
     let result = match &operation.response {
         Response::Nothing => "None".to_owned(),
         Response::Value(value) => value.stub.to_owned(),
-        Response::Report(name) => name.clone(),
-        Response::Reports(name) => format!("list[{name}]"),
-        Response::Texts => "list[str]".to_owned(),
+        Response::Json(json) => json.stub(),
     };
     let head = format!("    def {}(", operation.name);
     let tail = format!(") -> {result}: ...\n");

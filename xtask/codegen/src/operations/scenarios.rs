@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use super::layout::{first_fitting, rust_file};
 use super::table::{Argument, Language, Operation, Table};
-use super::types::Response;
+use super::types::{Json, Response};
 
 const IMPORTS: &str = "
 use std::path::Path;
@@ -18,7 +18,8 @@ use super::values::{number, text};
 
 /// Returns the field of a step's result that has the result of the operation. A report needs none.
 fn result_field(operation: &Operation) -> Option<&str> {
-    let is_object = matches!(operation.response, Response::Nothing | Response::Report(_));
+    let is_object =
+        matches!(operation.response, Response::Nothing | Response::Json(Json::Report(_)));
     (!is_object).then(|| operation.result_name())
 }
 
@@ -104,13 +105,15 @@ fn c_step(operation: &Operation) -> String {
         });
     }
     let field = operation.result_name();
+    let report = "spanlog_report *out = NULL".to_owned();
     let out = match operation.response {
         Response::Nothing => None,
         Response::Value(value) => {
             let put = if value.c == "bool" { "cJSON_AddBoolToObject" } else { "put_number" };
             Some((format!("{} out = 0", value.c), put))
         }
-        _ => Some(("spanlog_report *out = NULL".to_owned(), "put_named_report")),
+        Response::Json(Json::Report(_)) => Some((report, "put_named_report")),
+        Response::Json(_) => Some((report, "put_json")),
     };
     arguments.extend(out.iter().map(|_| "&out".to_owned()));
     arguments.push("error".to_owned());

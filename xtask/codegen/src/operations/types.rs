@@ -100,6 +100,27 @@ const ARGUMENTS: &[ArgumentType] = &[
         ..NUMBER
     },
     ArgumentType {
+        rust: "Option<u32>",
+        c: converted("i64", r#"optional_u32($, "$")?"#).noted("Can be -1 for none."),
+        cpp: converted("std::optional<std::uint32_t>", "$ ? std::int64_t{*$} : -1"),
+        python: plain("Option<u32>"),
+        stub: "int | None",
+        node_field: "integer32",
+        rust_step: r#"step["$"].as_u64().map(|number| number as u32)"#,
+        c_step: r#"field(step, "$") ? (int64_t)number(step, "$", 0) : -1"#,
+        ..NUMBER
+    },
+    ArgumentType {
+        rust: "i64",
+        c: plain("i64"),
+        cpp: plain("std::int64_t"),
+        python: plain("i64"),
+        node_field: "time",
+        rust_step: r#"number(step, "$", 0) as i64"#,
+        c_step: r#"(int64_t)number(step, "$", 0)"#,
+        ..NUMBER
+    },
+    ArgumentType {
         rust: "usize",
         c: plain("usize"),
         cpp: plain("std::size_t"),
@@ -216,12 +237,79 @@ pub fn literal(rust: &str) -> Result<Literal> {
 pub enum Response {
     Nothing,
     Value(&'static ValueType),
-    /// A structure of the core with this name. C returns it as JSON.
+    /// C returns it as JSON text.
+    Json(Json),
+}
+
+/// A type of results that the languages receive as JSON.
+pub enum Json {
+    /// A structure of the core with this name.
     Report(String),
-    /// A list of such structures.
-    Reports(String),
-    /// A list of strings. C returns it as JSON.
-    Texts,
+    Text,
+    Value(&'static ValueType),
+    List(Box<Json>),
+    Optional(Box<Json>),
+}
+
+impl Json {
+    fn of(rust: &str, reports: &Definitions) -> Option<Self> {
+        let inner = |outer| {
+            let inner = rust.strip_prefix(outer)?.strip_suffix('>')?;
+            Self::of(inner, reports).map(Box::new)
+        };
+        let name = rust.rsplit("::").next()?;
+        // JSON would round a large position.
+        let value = VALUES.iter().find(|value| value.rust == rust && !value.is_bigint());
+        if reports.get(name).is_some_and(|definition| !definition.is_enum) {
+            Some(Self::Report(name.to_owned()))
+        } else if rust == "String" {
+            Some(Self::Text)
+        } else if let Some(value) = value {
+            Some(Self::Value(value))
+        } else if let Some(element) = inner("Vec<") {
+            Some(Self::List(element))
+        } else {
+            inner("Option<").map(Self::Optional)
+        }
+    }
+
+    /// Returns the type in Python's stubs.
+    pub fn stub(&self) -> String {
+        match self {
+            Self::Report(name) => name.clone(),
+            Self::Text => "str".to_owned(),
+            Self::Value(value) => value.stub.to_owned(),
+            Self::List(element) => format!("list[{}]", element.stub()),
+            Self::Optional(inner) => format!("{} | None", inner.stub()),
+        }
+    }
+
+    /// Returns the type in TypeScript.
+    pub fn node(&self) -> String {
+        match self {
+            Self::Report(name) => name.clone(),
+            Self::Text => "string".to_owned(),
+            Self::Value(value) => value.node.to_owned(),
+            Self::List(element) if matches!(**element, Self::Optional(_)) => {
+                format!("({})[]", element.node())
+            }
+            Self::List(element) => format!("{}[]", element.node()),
+            Self::Optional(inner) => format!("{} | null", inner.node()),
+        }
+    }
+
+    /// Describes the JSON text, for C.
+    pub fn description(&self) -> String {
+        match self {
+            Self::Report(name) => format!("an object of type {name}"),
+            Self::Text | Self::Value(_) => format!("a {}", self.node()),
+            Self::List(element) => match **element {
+                Self::Text | Self::Value(_) => format!("an array of {}s", element.node()),
+                _ => format!("an array of {}", element.node()),
+            },
+            Self::Optional(inner) => format!("{}, or null", inner.description()),
+        }
+    }
 }
 
 /// A type of results that is a number or a boolean in all languages.
@@ -239,6 +327,8 @@ pub struct ValueType {
 const VALUES: &[ValueType] = &[
     ValueType { rust: "bool", ffi: "bool", c: "bool", stub: "bool", node: "boolean" },
     ValueType { rust: "usize", ffi: "usize", c: "size_t", stub: "int", node: "number" },
+    ValueType { rust: "u32", ffi: "u32", c: "uint32_t", stub: "int", node: "number" },
+    ValueType { rust: "i64", ffi: "i64", c: "int64_t", stub: "int", node: "number" },
     ValueType { rust: "u64", ffi: "u64", c: "uint64_t", stub: "int", node: "number" },
     ValueType { rust: "Position", ffi: "u64", c: "uint64_t", stub: "int", node: "bigint" },
     ValueType { rust: "QueueOffset", ffi: "u64", c: "uint64_t", stub: "int", node: "bigint" },
@@ -256,14 +346,26 @@ pub fn response(rust: &str, reports: &Definitions) -> Result<Response> {
     if let Some(value) = VALUES.iter().find(|value| value.rust == rust) {
         return Ok(Response::Value(value));
     }
-    let element = rust.strip_prefix("Vec<").and_then(|rest| rest.strip_suffix('>'));
-    let name = element.unwrap_or(rust).rsplit("::").next().unwrap_or(rust);
-    let is_report = reports.get(name).is_some_and(|definition| !definition.is_enum);
-    Ok(match element {
-        None if rust == "()" => Response::Nothing,
-        None if is_report => Response::Report(name.to_owned()),
-        Some(_) if is_report => Response::Reports(name.to_owned()),
-        Some("String") => Response::Texts,
-        _ => bail!("results of type {rust} cannot be translated: {REMEDY}"),
-    })
+    if rust == "()" {
+        return Ok(Response::Nothing);
+    }
+    let json = Json::of(rust, reports).map(Response::Json);
+    json.with_context(|| format!("results of type {rust} cannot be translated: {REMEDY}"))
+}
+
+#[test]
+fn nested_results_are_translated() {
+    let translated = |rust| {
+        let json = Json::of(rust, &Definitions::new())?;
+        Some([json.stub(), json.node(), json.description()])
+    };
+    assert_eq!(
+        translated("Option<u64>").unwrap(),
+        ["int | None", "number | null", "a number, or null"]
+    );
+    assert_eq!(
+        translated("Vec<String>").unwrap(),
+        ["list[str]", "string[]", "an array of strings"]
+    );
+    assert_eq!(translated("Vec<Position>"), None, "Node.js would round it");
 }

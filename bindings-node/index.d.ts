@@ -184,7 +184,7 @@ export class Queue {
   run(): 'again' | 'soon' | 'idle' | number;
 
   /**
-   * Closes this handle. Closing the last handle flushes and closes the queue. Pending waits of this
+   * Closes this handle. Closing the last handle flushes and closes the queue. Running waits of this
    * handle reject with `SPANLOG_CLOSED`. Closing a closed handle does nothing.
    *
    * @throws The first error that prevented a clean close, such as `SPANLOG_IO` or
@@ -889,7 +889,7 @@ export class Store {
 
   /**
    * Closes this handle and its cursors. Closing the last handle makes everything durable and closes
-   * the store, so that the next open need not recover it. Pending waits of this handle reject with
+   * the store, so that the next open need not recover it. Running waits of this handle reject with
    * `SPANLOG_CLOSED`. Batches stay valid. Closing a closed handle does nothing.
    *
    * @throws `SPANLOG_IO`, `SPANLOG_FULL`, `SPANLOG_POISONED` or `SPANLOG_CORRUPT` if the store

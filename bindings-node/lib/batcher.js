@@ -9,7 +9,7 @@ class Batcher {
   #Packer;
   #packer;
   #write;
-  #pending = [];
+  #queued = [];
   #running;
 
   /**
@@ -24,10 +24,10 @@ class Batcher {
 
   /** Adds a message to the next batch. `call` is the name of the public function, for errors. */
   add(message, call) {
-    if (this.#pending.length === 0) this.#packer.begin();
+    if (this.#queued.length === 0) this.#packer.begin();
     this.#packer.add(message, call);
     return new Promise((resolve, reject) => {
-      this.#pending.push({ resolve, reject });
+      this.#queued.push({ resolve, reject });
       // Starts in a microtask, so that all calls of the current function share a batch.
       this.#running ??= Promise.resolve().then(() => this.#run());
     });
@@ -48,10 +48,10 @@ class Batcher {
   }
 
   async #run() {
-    while (this.#pending.length > 0) {
-      const batch = this.#pending;
+    while (this.#queued.length > 0) {
+      const batch = this.#queued;
       const { bytes, words } = this.#packer.block;
-      this.#pending = [];
+      this.#queued = [];
       const { length } = batch;
       try {
         // The native module copies the block before it returns the promise.

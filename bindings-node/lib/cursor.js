@@ -174,7 +174,7 @@ class Cursor {
     return this.#call('nextDueMs');
   }
 
-  /** Ends pending polls: each checks again and finds the cursor closed. */
+  /** Ends running polls: each checks again and finds the cursor closed. */
   #endPolls() {
     this.#append = () => { throw closed('cursor'); };
     this.#errors = [];

@@ -24,7 +24,7 @@ class Store {
   #batcher;
   #waiters = new Waiters();
   #cursors = new Set();
-  /** The last pending change of each key of the state. The promises never reject. */
+  /** The last unfinished change of each key of the state. The promises never reject. */
   #changes = new Map();
   #closing = new CloseOnce();
 

@@ -25,10 +25,10 @@ function checkWaitOptions({ timeoutMs, signal, persistent = true } = {}) {
   };
 }
 
-/** The pending waits of a handle. */
+/** The running waits of a handle. */
 class Waiters {
   #notifier;
-  #pending = new Map();
+  #running = new Map();
   #lastId = 0;
   #persistentCount = 0;
   #keepAliveTimer;
@@ -46,7 +46,7 @@ class Waiters {
     if (isMet()) return true;
     if (checked.timeoutMs === 0) return false;
     const onNotify = (ids) => {
-      for (const id of ids) this.#pending.get(id)?.check();
+      for (const id of ids) this.#running.get(id)?.check();
     };
     this.#notifier ??= native(() => new binding.NativeNotifier(onNotify));
     return new Promise((resolve, reject) => {
@@ -60,7 +60,7 @@ class Waiters {
     let timeout;
     let dueTimer;
     const end = (settle, value) => {
-      if (!this.#pending.delete(id)) return;
+      if (!this.#running.delete(id)) return;
       clearTimeout(timeout);
       clearTimeout(dueTimer);
       signal?.removeEventListener('abort', onAbort);
@@ -85,7 +85,7 @@ class Waiters {
         return end(reject, error);
       }
     };
-    this.#pending.set(id, { check, fail: (error) => end(reject, error) });
+    this.#running.set(id, { check, fail: (error) => end(reject, error) });
     if (persistent) this.#keepAlive();
     signal?.addEventListener('abort', onAbort, { once: true });
     if (timeoutMs !== undefined) {
@@ -97,12 +97,12 @@ class Waiters {
 
   /** Checks all conditions again. */
   recheck() {
-    for (const wait of [...this.#pending.values()]) wait.check();
+    for (const wait of [...this.#running.values()]) wait.check();
   }
 
   /** Rejects all waits, because the handle is being closed. */
   close(what) {
-    for (const wait of [...this.#pending.values()]) wait.fail(closed(what));
+    for (const wait of [...this.#running.values()]) wait.fail(closed(what));
     this.#notifier?.close();
     this.#notifier = undefined;
   }

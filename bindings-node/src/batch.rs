@@ -62,13 +62,13 @@ enum Item<'a> {
 }
 
 /// Messages that are kept until JavaScript has allocated a block for them.
-pub struct Pending {
+pub struct Unfetched {
     messages: Messages,
     /// Whether to verify the checksums.
     verify: bool,
 }
 
-impl Pending {
+impl Unfetched {
     pub fn new(messages: Messages, verify: bool) -> Self {
         Self { messages, verify }
     }

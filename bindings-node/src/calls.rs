@@ -8,7 +8,7 @@ use napi::bindgen_prelude::*;
 use spanlog::{Queue, QueueOffset, ReadLimits, Receipt, Store};
 
 use crate::arguments::Arguments;
-use crate::batch::{MAX_BATCH_BYTES, Messages, Pending};
+use crate::batch::{MAX_BATCH_BYTES, Messages, Unfetched};
 use crate::block::Numbers;
 use crate::errors::{guarded, invalid};
 use crate::handle::{Handle, Opened};
@@ -29,13 +29,13 @@ pub struct Calls<T: Opened> {
     handle: Rc<Handle<T>>,
     scratch: Scratch,
     numbers: RefCell<Numbers>,
-    pending: RefCell<Option<Pending>>,
+    unfetched: RefCell<Option<Unfetched>>,
 }
 
 impl<T: Opened> Calls<T> {
     pub fn new(handle: &Rc<Handle<T>>, scratch: Scratch, numbers: BigUint64Array) -> Rc<Self> {
         let numbers = RefCell::new(Numbers::new(numbers));
-        Rc::new(Self { handle: Rc::clone(handle), scratch, numbers, pending: RefCell::default() })
+        Rc::new(Self { handle: Rc::clone(handle), scratch, numbers, unfetched: RefCell::default() })
     }
 
     /// Creates a JavaScript function that calls `work` with its argument.
@@ -124,11 +124,11 @@ impl Calls<Store> {
 
     fn keep(&self, messages: Messages, verify: bool) -> spanlog::Result<()> {
         self.numbers.borrow_mut().write(messages.numbers())?;
-        *self.pending.borrow_mut() = Some(Pending::new(messages, verify));
+        *self.unfetched.borrow_mut() = Some(Unfetched::new(messages, verify));
         Ok(())
     }
 
-    /// Creates `fill(rows, bytes)`: see [`Pending::fill`].
+    /// Creates `fill(rows, bytes)`: see [`Unfetched::fill`].
     pub fn fill<'env>(
         self: &Rc<Self>,
         env: &'env Env,
@@ -137,8 +137,8 @@ impl Calls<Store> {
         env.create_function_from_closure("fill", move |call| {
             let rows = call.get(0)?;
             let bytes = call.get(1)?;
-            let pending = calls.pending.take();
-            guarded(|| pending.ok_or_else(|| invalid("there are no messages"))?.fill(rows, bytes))
+            let unfetched = calls.unfetched.take();
+            guarded(|| unfetched.ok_or_else(|| invalid("there are no messages"))?.fill(rows, bytes))
         })
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use spanlog::{Cursor, QueueOffset};
 
 use crate::arguments::Arguments;
-use crate::batch::{self, Messages, Pending};
+use crate::batch::{self, Messages, Unfetched};
 use crate::errors::{guarded, invalid};
 use crate::handle::closed;
 use crate::notifier::NativeNotifier;
@@ -20,7 +20,7 @@ use crate::work::{Outcome, Work};
 #[napi]
 pub struct NativeCursor {
     cursor: RefCell<Option<Arc<Cursor>>>,
-    pending: RefCell<Option<Pending>>,
+    unfetched: RefCell<Option<Unfetched>>,
 }
 
 impl Outcome for Cursor {
@@ -28,7 +28,7 @@ impl Outcome for Cursor {
 
     fn into_js(self) -> NativeCursor {
         let cursor = RefCell::new(Some(Arc::new(self)));
-        NativeCursor { cursor, pending: RefCell::default() }
+        NativeCursor { cursor, unfetched: RefCell::default() }
     }
 }
 
@@ -60,8 +60,8 @@ impl NativeCursor {
             let verify = args.verify()?;
             let delivery = cursor.poll(args.limits()?, std::time::Duration::ZERO)?;
             let description = batch::describe(&delivery).to_string();
-            let pending = Pending::new(Messages::Delivery(delivery), verify);
-            *self.pending.borrow_mut() = Some(pending);
+            let unfetched = Unfetched::new(Messages::Delivery(delivery), verify);
+            *self.unfetched.borrow_mut() = Some(unfetched);
             Ok(description)
         })
     }
@@ -69,8 +69,8 @@ impl NativeCursor {
     /// Writes the messages to a block. Returns the errors of corrupt messages.
     #[napi(catch_unwind)]
     pub fn fill(&self, rows: BigUint64Array, bytes: Uint8Array) -> Result<Option<String>> {
-        let pending = self.pending.take();
-        guarded(|| pending.ok_or_else(|| invalid("there are no messages"))?.fill(rows, bytes))
+        let unfetched = self.unfetched.take();
+        guarded(|| unfetched.ok_or_else(|| invalid("there are no messages"))?.fill(rows, bytes))
     }
 
     /// Acknowledges the message at `offset`, or all messages before it if `isEnd` is true.

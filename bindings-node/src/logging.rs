@@ -20,7 +20,7 @@ struct Inbox {
     /// Tells JavaScript that there are messages. It does not keep the process running.
     notify: ThreadsafeFunction<(), (), (), Status, false, true>,
     /// Level and text of each message, and the number of those that were dropped.
-    pending: Mutex<(Vec<(&'static str, String)>, u64)>,
+    queued: Mutex<(Vec<(&'static str, String)>, u64)>,
 }
 
 /// The loggers of the main thread and of all workers.
@@ -62,7 +62,7 @@ impl Inbox {
         if record.level() > self.level {
             return;
         }
-        let (messages, dropped) = &mut *lock(&self.pending);
+        let (messages, dropped) = &mut *lock(&self.queued);
         if messages.is_empty() {
             // Fails only if the JavaScript environment is shutting down.
             self.notify.call((), ThreadsafeFunctionCallMode::NonBlocking);
@@ -87,7 +87,7 @@ impl NativeLogger {
         let unknown = |_| invalid(format!("level is {level}, expected error, warn, info or debug"));
         let level = guarded(|| level.parse().map_err(unknown))?;
         let notify = notify.build_threadsafe_function::<()>().weak::<true>().build()?;
-        let inbox = Arc::new(Inbox { level, notify, pending: Mutex::default() });
+        let inbox = Arc::new(Inbox { level, notify, queued: Mutex::default() });
         // Fails from the second logger on, when the list is already installed.
         let _ = log::set_logger(&INBOXES);
         INBOXES.update(Some(&inbox));
@@ -97,8 +97,8 @@ impl NativeLogger {
     /// Removes the messages. Returns them and the number of dropped ones as JSON.
     #[napi(catch_unwind)]
     pub fn take(&self) -> String {
-        let pending = self.0.as_ref().map(|inbox| std::mem::take(&mut *lock(&inbox.pending)));
-        json!(pending.unwrap_or_default()).to_string()
+        let queued = self.0.as_ref().map(|inbox| std::mem::take(&mut *lock(&inbox.queued)));
+        json!(queued.unwrap_or_default()).to_string()
     }
 
     #[napi(catch_unwind)]

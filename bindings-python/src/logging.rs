@@ -26,13 +26,13 @@ static IS_THREADLESS: AtomicBool = AtomicBool::new(false);
 /// The queue of one process.
 struct Logger {
     process: u32,
-    queue: Mutex<Pending>,
+    queue: Mutex<Backlog>,
     /// Replaces this one after a fork, which may have left it locked.
     child: OnceLock<Box<Self>>,
 }
 
 #[derive(Default)]
-struct Pending {
+struct Backlog {
     messages: Vec<(Level, String)>,
     dropped: u64,
     thread: Option<JoinHandle<()>>,
@@ -52,7 +52,7 @@ fn current() -> &'static Logger {
     logger
 }
 
-fn pending() -> MutexGuard<'static, Pending> {
+fn backlog() -> MutexGuard<'static, Backlog> {
     current().queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -64,14 +64,14 @@ impl Log for Logger {
     fn log(&self, record: &Record<'_>) {
         if self.enabled(record.metadata()) {
             let text = record.args().to_string();
-            pending().push(record.level(), text);
+            backlog().push(record.level(), text);
         }
     }
 
     fn flush(&self) {}
 }
 
-impl Pending {
+impl Backlog {
     fn push(&mut self, level: Level, text: String) {
         if self.messages.len() < MAX_PENDING {
             self.messages.push((level, text))
@@ -96,13 +96,13 @@ impl Pending {
 /// Delivers messages until there are none.
 fn deliver_all() {
     loop {
-        let mut pending = pending();
-        if pending.is_stopped || pending.messages.is_empty() {
-            pending.thread = None;
+        let mut backlog = backlog();
+        if backlog.is_stopped || backlog.messages.is_empty() {
+            backlog.thread = None;
             return;
         }
-        let messages = pending.take();
-        drop(pending);
+        let messages = backlog.take();
+        drop(backlog);
         Python::try_attach(|py| deliver(py, messages));
     }
 }
@@ -110,7 +110,7 @@ fn deliver_all() {
 /// Delivers the waiting messages if no thread does.
 pub fn deliver_if_threadless(py: Python<'_>) {
     if IS_THREADLESS.load(Ordering::Relaxed) {
-        let messages = pending().take();
+        let messages = backlog().take();
         deliver(py, messages);
     }
 }
@@ -118,7 +118,7 @@ pub fn deliver_if_threadless(py: Python<'_>) {
 /// Gives the thread a moment to end. Programs often fork right after they have opened a store.
 pub fn wait_for_delivery(py: Python<'_>) {
     for _ in 0..100 {
-        if pending().thread.is_none() {
+        if backlog().thread.is_none() {
             return;
         }
         #[expect(clippy::disallowed_methods, reason = "a handler may block, so it is not joined")]
@@ -148,10 +148,10 @@ fn number(level: Level) -> usize {
 /// Delivers the remaining messages, and no later ones.
 #[pyfunction]
 fn stop(py: Python<'_>) {
-    pending().is_stopped = true;
-    let thread = pending().thread.take();
+    backlog().is_stopped = true;
+    let thread = backlog().thread.take();
     drop(py.detach(|| thread.map(JoinHandle::join)));
-    let messages = pending().take();
+    let messages = backlog().take();
     deliver(py, messages);
 }
 

@@ -278,7 +278,7 @@ struct Appender<'a> {
     /// The next queue for messages without keys.
     next_queue: u32,
     /// Incomplete batches by queue.
-    pending: BTreeMap<u32, Vec<Draft>>,
+    batches: BTreeMap<u32, Vec<Draft>>,
 }
 
 impl<'a> Appender<'a> {
@@ -286,14 +286,14 @@ impl<'a> Appender<'a> {
     fn new(store: &'a Store, args: &'a AppendArgs, output: &'a mut Output) -> Self {
         let properties = args.properties.iter().map(|(name, value)| (&**name, &**value)).collect();
         let tally = Tally::start();
-        let pending = BTreeMap::new();
-        Self { args, output, tally, store, properties, next_queue: 0, pending }
+        let batches = BTreeMap::new();
+        Self { args, output, tally, store, properties, next_queue: 0, batches }
     }
 
     /// Adds a draft to the batch of its queue. Appends the batch if it is full.
     fn add(&mut self, draft: Draft) -> Outcome<()> {
         let queue = self.queue_of(&draft);
-        let batch = self.pending.entry(queue).or_default();
+        let batch = self.batches.entry(queue).or_default();
         batch.push(draft);
         if (batch.len() as u64) < u64::from(self.args.batch) {
             return Ok(());
@@ -301,13 +301,13 @@ impl<'a> Appender<'a> {
         let full = std::mem::take(batch);
         let outcome = self.append(queue, &full);
         // Reuse the buffer for the next batch.
-        self.pending.insert(queue, cleared(full));
+        self.batches.insert(queue, cleared(full));
         outcome
     }
 
     /// Appends all incomplete batches.
     fn finish(&mut self) -> Outcome<()> {
-        for (queue, drafts) in std::mem::take(&mut self.pending) {
+        for (queue, drafts) in std::mem::take(&mut self.batches) {
             if !drafts.is_empty() {
                 self.append(queue, &drafts)?;
             }

@@ -13,7 +13,7 @@
 
 enum { CLIENTS = 64, TERM };
 static struct pollfd polled[TERM + 1];
-static struct { char bytes[8192]; size_t len; } pending[CLIENTS + 1];
+static struct { char bytes[8192]; size_t len; } partial[CLIENTS + 1];
 static void store_line(spanlog_store *store, const char *line, size_t len) {
     spanlog_message message = SPANLOG_MESSAGE_INIT;
     char tag[16] = "user";
@@ -24,8 +24,8 @@ static void store_line(spanlog_store *store, const char *line, size_t len) {
 
 /* Stores the lines that a client sent. Returns 0 if the client has disconnected. */
 static int receive(spanlog_store *store, int at) {
-    char *bytes = pending[at].bytes, *end_of_line;
-    size_t *len = &pending[at].len, room = sizeof(pending[at].bytes);
+    char *bytes = partial[at].bytes, *end_of_line;
+    size_t *len = &partial[at].len, room = sizeof(partial[at].bytes);
     ssize_t got = read(polled[at].fd, bytes + *len, room - *len);
     if (got > 0) *len += (size_t)got;
     while ((end_of_line = memchr(bytes, '\n', *len)) || *len == room || (got <= 0 && *len > 0)) {

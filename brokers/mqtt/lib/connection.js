@@ -24,7 +24,7 @@ function createScanner() {
 
 class Connection {
   /** The packets that were read, and are not yet durable and delivered. */
-  pending = new Set();
+  unstored = new Set();
   #socket;
   #isStopped = false;
   /** Resolved when all streams that were passed to `pace` have ended. */
@@ -36,7 +36,7 @@ class Connection {
     socket.read = (size) => {
       // Only aedes passes null. It reads again whenever it has finished its packets.
       if (size !== null) return read(size);
-      const chunk = this.#isStopped || this.pending.size > 0 || socket.destroyed ? null : read();
+      const chunk = this.#isStopped || this.unstored.size > 0 || socket.destroyed ? null : read();
       if (chunk === null || scan(chunk) <= maxPacket) return chunk;
       socket.destroy(failure('too_large', `a packet exceeds the limit of ${maxPacket} bytes`));
       return null;

@@ -78,16 +78,16 @@ class Server {
 
   #trackPackets() {
     const { authorizePublish, publish } = this.broker;
-    const track = (client, packet) => this.#connections.get(client?.conn)?.pending.add(packet);
+    const track = (client, packet) => this.#connections.get(client?.conn)?.unstored.add(packet);
     this.broker.authorizePublish = (client, packet, done) => {
       // With QoS 1, aedes calls `publish` only after the flush.
       if (packet.qos === 1 && packet.cmd === 'publish') track(client, packet);
       authorizePublish(client, packet, done);
     };
     this.broker.publish = (packet, client, done) => {
-      const pending = track(client, packet);
+      const unstored = track(client, packet);
       publish(packet, client, (error) => {
-        pending?.delete(packet);
+        unstored?.delete(packet);
         done?.(error);
       });
     };
@@ -132,7 +132,7 @@ class Server {
     // A slow subscriber can delay a message for as long as its backlog takes.
     const deadline = performance.now() + this.#options.timeoutMs;
     do await sleep(10);
-    while (performance.now() < deadline && connections().some(({ pending }) => pending.size > 0));
+    while (performance.now() < deadline && connections().some(({ unstored }) => unstored.size > 0));
     await Promise.all(connections().map((connection) => connection.end(this.#options.timeoutMs)));
     if (this.broker) await new Promise((resolve) => this.broker.close(resolve));
     await this.#persistence.destroy();

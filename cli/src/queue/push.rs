@@ -42,7 +42,7 @@ pub fn run(args: &PushArgs, output: &mut Output) -> Outcome<()> {
     let lines = args.lines.as_ref().map(|path| Lines::open(path, max_len)).transpose()?;
     let queue = args.queue.open()?;
     let mut pusher =
-        Pusher { queue: &queue, args, output, pending: Vec::new(), pushed: 0, end: None };
+        Pusher { queue: &queue, args, output, payloads: Vec::new(), pushed: 0, end: None };
     let outcome = match (lines, &args.payload) {
         (Some(lines), _) => pusher.lines(lines, &interrupt),
         (None, Some(payload)) => pusher.add(payload.as_bytes().to_vec()),
@@ -57,26 +57,26 @@ struct Pusher<'a> {
     queue: &'a Queue,
     args: &'a PushArgs,
     output: &'a mut Output,
-    pending: Vec<Vec<u8>>,
+    payloads: Vec<Vec<u8>>,
     pushed: u64,
     end: Option<Position>,
 }
 
 impl Pusher<'_> {
     fn add(&mut self, payload: Vec<u8>) -> Outcome<()> {
-        self.pending.push(payload);
-        if self.pending.len() < self.args.batch as usize { Ok(()) } else { self.push() }
+        self.payloads.push(payload);
+        if self.payloads.len() < self.args.batch as usize { Ok(()) } else { self.push() }
     }
 
     fn push(&mut self) -> Outcome<()> {
-        if self.pending.is_empty() {
+        if self.payloads.is_empty() {
             return Ok(());
         }
-        let end = self.queue.push_many(&self.pending).map_err(|error| {
+        let end = self.queue.push_many(&self.payloads).map_err(|error| {
             Failure::from(error).during(format!("after {}", counted(self.pushed, "record")))
         })?;
-        self.pushed += self.pending.len() as u64;
-        self.pending.clear();
+        self.pushed += self.payloads.len() as u64;
+        self.payloads.clear();
         self.end = Some(end);
         if self.args.acks {
             self.report()?;

@@ -64,8 +64,8 @@ function packMain(out) {
 
 /** The package has the version of spanlog, and depends on exactly that version. */
 function packMqtt(out) {
-  const own = JSON.parse(fs.readFileSync(source('brokers/mqtt/package.json')));
-  const { files, dependencies, devDependencies, private: _, ...fields } = own;
+  const broker = JSON.parse(fs.readFileSync(source('brokers/mqtt/package.json')));
+  const { files, dependencies, devDependencies, private: _, ...fields } = broker;
   const { version } = manifest;
   for (const name of files) addFile(source(`brokers/mqtt/${name}`));
   pack(out, { ...fields, version, dependencies: { ...dependencies, spanlog: version } });

@@ -123,8 +123,8 @@ test('known fields match the type declarations', () => {
     const begin = `^export interface ${name}(?: extends (\\w+))?`;
     const found = declared.match(new RegExp(`${begin} {([^]*?)^}`, 'm'));
     if (found === null) return [];
-    const own = [...found[2].matchAll(/^ {2}(\w+)\??:/gm)].map(([, field]) => field);
-    return [...own, ...(found[1] === undefined ? [] : fieldsOf(found[1]))];
+    const direct = [...found[2].matchAll(/^ {2}(\w+)\??:/gm)].map(([, field]) => field);
+    return [...direct, ...(found[1] === undefined ? [] : fieldsOf(found[1]))];
   };
   const interfaces = Object.keys(FIELDS).filter((name) => fieldsOf(name).length > 0);
   assert.ok(interfaces.length >= 12, `${interfaces}`);

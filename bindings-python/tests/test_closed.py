@@ -149,8 +149,8 @@ store = spanlog.open(sys.argv[1], segment_size=1 << 16)
 store.append("orders", b"parent's")
 pid = os.fork()
 if pid == 0:
-    with spanlog.open(sys.argv[1] + "-child", segment_size=1 << 16) as own:
-        own.append("orders", b"child's")
+    with spanlog.open(sys.argv[1] + "-child", segment_size=1 << 16) as second:
+        second.append("orders", b"child's")
     del store
     sys.exit(0)
 assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 0
@@ -163,5 +163,5 @@ store.close()
     assert (child.returncode, err) == (0, "")
     with spanlog.open(root) as store:
         assert store.recovery().was_clean and len(store.read("orders")) == 2
-    with spanlog.open(f"{root}-child") as own:
-        assert own.recovery().was_clean and len(own.read("orders")) == 1
+    with spanlog.open(f"{root}-child") as second:
+        assert second.recovery().was_clean and len(second.read("orders")) == 1

@@ -18,7 +18,7 @@ def test_job_is_delivered_after_its_delay(tmp_path: Path) -> None:
             assert job is not None
             assert job.body == body
             jobs.ack(job)
-        assert [store.get(own.position).body for own in store.delayed()] == [b"tomorrow"]
+        assert [store.get(parked.position).body for parked in store.delayed()] == [b"tomorrow"]
         with pytest.raises(ValueError, match="NaN"):
             jobs.put(b"", delay=float("nan"))
         with pytest.raises(spanlog.InvalidError):

@@ -131,7 +131,7 @@ store = connect()
 jobs = store.cursor("workers", "jobs")
 os.kill({owner.pid}, signal.SIGSTOP)
 threads = pathlib.Path("/proc/{owner.pid}/task")
-while not all(") T " in own.read_text() for own in threads.glob("*/stat")):
+while not all(") T " in stat.read_text() for stat in threads.glob("*/stat")):
     pass
 try:
     print(flush=True)

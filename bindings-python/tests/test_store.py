@@ -145,8 +145,8 @@ def test_iterator_skips_messages_that_retention_deleted(root: Path) -> None:
 
 
 def test_reports_describe_directories_segments_and_queues(tmp_path: Path, root: Path) -> None:
-    own = spanlog.Thresholds(refuse=0.88, force=0.8)
-    directories = [tmp_path / "a", spanlog.Directory(tmp_path / "b", thresholds=own)]
+    custom = spanlog.Thresholds(refuse=0.88, force=0.8)
+    directories = [tmp_path / "a", spanlog.Directory(tmp_path / "b", thresholds=custom)]
     for path in ("a", "b", "c"):
         (tmp_path / path).mkdir()
     with spanlog.open(root, directories=directories, **SMALL, placement="hash") as store:
@@ -162,7 +162,7 @@ def test_reports_describe_directories_segments_and_queues(tmp_path: Path, root: 
         assert report.watermarks == store.watermarks()
         first, second = store.disks()
         assert (first.path, second.path) == (str(tmp_path / "a"), str(tmp_path / "b"))
-        assert (first.thresholds, second.thresholds) == (spanlog.Thresholds(), own)
+        assert (first.thresholds, second.thresholds) == (spanlog.Thresholds(), custom)
         assert first.used_ratio is not None and 0.0 <= first.used_ratio <= 1.0
         assert not math.isnan(first.used_ratio) and first.available_bytes
         (segment,) = store.segments()

@@ -1,6 +1,6 @@
 //! Appending messages.
 
-use engine::{Message, Receipt, Result, Store};
+use spanlog_core::{Message, Receipt, Result, Store};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

@@ -1,6 +1,6 @@
 //! Background work that the caller runs.
 
-use engine::{Next, Store, Task};
+use spanlog_core::{Next, Store, Task};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

@@ -1,6 +1,6 @@
 //! Batches: the messages found by one read.
 
-use engine::{Batch, MessageView, ReadStatus, Result, Slice};
+use spanlog_core::{Batch, MessageView, ReadStatus, Result, Slice};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
@@ -194,9 +194,9 @@ pub fn write_record(
     record: Slice,
     position: u64,
 ) -> Result<spanlog_status> {
-    let corrupt = |damage: engine::record::Damage| {
+    let corrupt = |damage: spanlog_core::record::Damage| {
         let text = format!("the record is corrupt: {damage}");
-        engine::Error::new(engine::ErrorKind::Corrupt, text).with_offset(position)
+        spanlog_core::Error::new(spanlog_core::ErrorKind::Corrupt, text).with_offset(position)
     };
     let view = MessageView::parse(&record).map_err(corrupt)?;
     view.verify().map_err(corrupt)?;

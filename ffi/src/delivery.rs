@@ -3,7 +3,7 @@
 use std::ffi::{CString, c_char};
 use std::os::unix::ffi::OsStrExt;
 
-use engine::{Delivery, Error, MissedRange, Result, Stored};
+use spanlog_core::{Delivery, Error, MissedRange, Result, Stored};
 
 use crate::error::c_text;
 use crate::handle::Table;

@@ -2,7 +2,7 @@
 
 use std::ffi::c_char;
 
-use engine::{DirectoryOptions, Usage};
+use spanlog_core::{DirectoryOptions, Usage};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

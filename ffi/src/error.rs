@@ -3,8 +3,8 @@
 use std::ffi::{CStr, CString, c_char};
 use std::os::unix::ffi::OsStrExt;
 
-use engine::disk::is_out_of_resources;
-use engine::{Error, Result};
+use spanlog_core::disk::is_out_of_resources;
+use spanlog_core::{Error, Result};
 
 use crate::handle::Table;
 use crate::output::Out;

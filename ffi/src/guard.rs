@@ -3,7 +3,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use engine::Result;
+use spanlog_core::Result;
 
 use crate::error::{Fault, spanlog_error};
 use crate::output::Out;

@@ -12,8 +12,8 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 
-use engine::disk::process_number;
-use engine::{Error, ErrorKind, Result};
+use spanlog_core::disk::process_number;
+use spanlog_core::{Error, ErrorKind, Result};
 
 /// Number of bits of a handle that contain the slot.
 const SLOT_BITS: u32 = 24;

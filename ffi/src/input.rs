@@ -14,13 +14,13 @@ use std::path::Path;
 use std::slice;
 use std::str::Utf8Error;
 
-use engine::bytes::{REPEAT_BYTE, all_words};
-use engine::{Error, Result};
+use spanlog_core::bytes::{REPEAT_BYTE, all_words};
+use spanlog_core::{Error, Result};
 
 /// Returns an error about an argument.
 #[cold]
 pub fn invalid(text: impl Into<String>) -> Error {
-    Error::new(engine::ErrorKind::Invalid, text)
+    Error::new(spanlog_core::ErrorKind::Invalid, text)
 }
 
 /// A `const T *` from C: NULL, or a pointer to a string that ends with NUL, to a structure or to an
@@ -290,7 +290,7 @@ pub fn check_reserved(name: &str, reserved: i32) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use engine::ErrorKind;
+    use spanlog_core::ErrorKind;
 
     #[derive(Clone, Copy, Debug, PartialEq)]
     #[repr(C)]

@@ -2,7 +2,7 @@
 
 use std::ffi::c_char;
 
-use engine::{Boundary, KeyKind, KeyQuery, Position, Result};
+use spanlog_core::{Boundary, KeyKind, KeyQuery, Position, Result};
 
 use crate::batch::{self, spanlog_batch};
 use crate::error::spanlog_error;

@@ -2,8 +2,8 @@
 
 use std::ffi::{c_char, c_void};
 
-use engine::{Message, Result};
 use smallvec::SmallVec;
+use spanlog_core::{Message, Result};
 
 use crate::input::{In, Versioned, check_reserved, invalid, versioned};
 use crate::options::host;

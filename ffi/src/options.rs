@@ -5,7 +5,7 @@ use std::ffi::c_char;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use engine::{Result, Role};
+use spanlog_core::{Result, Role};
 
 use crate::input::{In, invalid};
 

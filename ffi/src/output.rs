@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::mem;
 use std::slice;
 
-use engine::Result;
+use spanlog_core::Result;
 
 use crate::input::{In, Versioned, invalid, size_of_given};
 

@@ -2,7 +2,7 @@
 
 use std::ffi::c_char;
 
-use engine::record::property;
+use spanlog_core::record::property;
 
 use crate::error::spanlog_error;
 use crate::guard::call;

@@ -2,8 +2,8 @@
 
 use std::ffi::{c_char, c_void};
 
-use engine::{Queue, QueueOptions, Result};
 use smallvec::SmallVec;
+use spanlog_core::{Queue, QueueOptions, Result};
 
 use crate::background::next_ms;
 use crate::error::spanlog_error;

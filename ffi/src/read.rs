@@ -2,7 +2,7 @@
 
 use std::ffi::c_char;
 
-use engine::{Bounds, PropertyFilter, QueueOffset, ReadLimits, Result, TagFilter};
+use spanlog_core::{Bounds, PropertyFilter, QueueOffset, ReadLimits, Result, TagFilter};
 
 use crate::batch::{self, spanlog_batch};
 use crate::error::spanlog_error;

@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 use std::os::fd::AsRawFd;
 
-use engine::{Position, QueueBatch, QueueReader, QueueRecord, Result};
+use spanlog_core::{Position, QueueBatch, QueueReader, QueueRecord, Result};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
@@ -162,7 +162,7 @@ pub extern "C" fn spanlog_reader_pop(
         let max_records = if max_records == 0 { 256 } else { max_records };
         let max_bytes = if max_bytes == 0 { 1 << 20 } else { max_bytes };
         // Freeing the handle waits only for one slice.
-        let found = engine::wait_in_slices(timeout(timeout_ms), |slice| {
+        let found = spanlog_core::wait_in_slices(timeout(timeout_ms), |slice| {
             let mut batch = QueueBatch::default();
             let count =
                 self::reader(reader)?.pop_into(&mut batch, max_records, max_bytes, slice)?;

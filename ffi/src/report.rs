@@ -2,8 +2,8 @@
 
 use std::ffi::{CString, c_char};
 
-use engine::{Result, Watermarks};
 use serde::Serialize;
+use spanlog_core::{Result, Watermarks};
 
 use crate::cursor::{cursor, spanlog_cursor};
 use crate::error::{c_text, spanlog_error};
@@ -135,7 +135,7 @@ pub extern "C" fn spanlog_queue_report(
     })
 }
 
-fn unknown(name: &str) -> engine::Error {
+fn unknown(name: &str) -> spanlog_core::Error {
     invalid(format!("there is no report {name:?}"))
 }
 

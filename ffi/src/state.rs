@@ -2,7 +2,7 @@
 
 use std::ffi::{c_char, c_void};
 
-use engine::{Error, ErrorKind};
+use spanlog_core::{Error, ErrorKind};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

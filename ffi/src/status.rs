@@ -2,7 +2,7 @@
 
 use std::ffi::{CStr, c_char};
 
-use engine::ErrorKind;
+use spanlog_core::ErrorKind;
 
 /// Result of a call: 0 for success, a positive number for another expected result, a negative
 /// number for an error. Later releases can add codes but never change the meaning of an existing

@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use engine::{Error, ErrorKind, Options, Result, Store};
+use spanlog_core::{Error, ErrorKind, Options, Result, Store};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

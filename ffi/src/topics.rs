@@ -2,7 +2,7 @@
 
 use std::ffi::c_char;
 
-use engine::Result;
+use spanlog_core::Result;
 
 use crate::error::spanlog_error;
 use crate::guard::call;
@@ -37,7 +37,9 @@ pub extern "C" fn spanlog_escape_topic(
     topic: Out<'_, spanlog_name>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || write(topic.required("topic")?, &engine::escape_topic(name.text("name")?)?))
+    call(error, || {
+        write(topic.required("topic")?, &spanlog_core::escape_topic(name.text("name")?)?)
+    })
 }
 
 /// Returns the name that spanlog_escape_topic() converts to `topic`.
@@ -49,5 +51,7 @@ pub extern "C" fn spanlog_unescape_topic(
     name: Out<'_, spanlog_name>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || write(name.required("name")?, &engine::unescape_topic(topic.text("topic")?)?))
+    call(error, || {
+        write(name.required("name")?, &spanlog_core::unescape_topic(topic.text("topic")?)?)
+    })
 }

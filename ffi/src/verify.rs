@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use engine::{Options, PerProcess, Result, Verification};
+use spanlog_core::{Options, PerProcess, Result, Verification};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::ffi::c_char;
 
-use engine::record::{MAX_DECOMPRESSED_BYTES, property};
-use engine::{MessageView, Result};
+use spanlog_core::record::{MAX_DECOMPRESSED_BYTES, property};
+use spanlog_core::{MessageView, Result};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

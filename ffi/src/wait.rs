@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::{Position, QueueOffset, Result, Watch};
+use spanlog_core::{Position, QueueOffset, Result, Watch};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

@@ -66,13 +66,14 @@ static int child(const char *root) {
     spanlog_verification_free(shared_verification);
     spanlog_batch_free(shared_batch);
     if (!is_correct) return 3;
-    spanlog_store *own = NULL;
+    spanlog_store *second = NULL;
     spanlog_batch *batch = NULL;
-    if (spanlog_store_open(root, NULL, &own, NULL) < 0) return 4;
-    if (append(own) < 0) return 5;
-    if (spanlog_store_read(own, "orders", 0, 0, NULL, &batch, NULL) != SPANLOG_STATUS_OK) return 6;
+    if (spanlog_store_open(root, NULL, &second, NULL) < 0) return 4;
+    if (append(second) < 0) return 5;
+    spanlog_status status = spanlog_store_read(second, "orders", 0, 0, NULL, &batch, NULL);
+    if (status != SPANLOG_STATUS_OK) return 6;
     spanlog_batch_free(batch);
-    return spanlog_store_close(own, NULL) == SPANLOG_STATUS_OK ? 0 : 7;
+    return spanlog_store_close(second, NULL) == SPANLOG_STATUS_OK ? 0 : 7;
 }
 
 static void fork_once(const char *root) {

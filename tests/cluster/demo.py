@@ -52,7 +52,7 @@ def write_orders(path, numbers):
 
 def wait_for_followers(leader):
     """Waits until two nodes and the slave have the whole log."""
-    wait_until(lambda: [own["lag_bytes"] for own in leader.report()["followers"]] == [0, 0, 0])
+    wait_until(lambda: [row["lag_bytes"] for row in leader.report()["followers"]] == [0, 0, 0])
 
 
 def kill_while_appending(leader):

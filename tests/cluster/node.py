@@ -83,6 +83,6 @@ def read_log(root, end):
 def assert_equal_logs(node, broker, segments):
     """Checks that a broker has every byte of a node's log, which has at least `segments`."""
     end = node.run("inspect")[0]["watermarks"]["appended"]
-    own, other = read_log(node.root, end), read_log(broker.root, end)
-    assert len(own) >= segments and own.keys() == other.keys()
-    assert [base for base in own if own[base] != other[base]] == []
+    ours, other = read_log(node.root, end), read_log(broker.root, end)
+    assert len(ours) >= segments and ours.keys() == other.keys()
+    assert [base for base in ours if ours[base] != other[base]] == []

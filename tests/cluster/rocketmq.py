@@ -122,7 +122,7 @@ class Broker(Servers):
         port = reserve_broker_port(self._ports)
         self.address, self.ha_address = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
         self.name_server = name_server or self._add_name_server()
-        own = {
+        identity = {
             "brokerName": "broker-a",
             "namesrvAddr": self.name_server,
             "listenPort": port,
@@ -131,7 +131,7 @@ class Broker(Servers):
             "registerNameServerPeriod": 10_000,
         }
         hosts = dict.fromkeys(("brokerIP1", "brokerIP2", "bindAddress"), "127.0.0.1")
-        self.settings = own | hosts | SMALL_FILES | IDLE | PATIENT | (settings or {})
+        self.settings = identity | hosts | SMALL_FILES | IDLE | PATIENT | (settings or {})
         self.root = Path(self.settings["storePathRootDir"])
         self.conf = write_conf(home / "broker.conf", self.settings)
 

@@ -41,7 +41,7 @@ def test_follower_survives_kills_and_replaces_its_master(create_broker, create_n
 
     ends = {message["queue"]: message["offset"] + 1 for message in sent}
     acknowledgements = follower.append("abcd", "--shared")
-    assert {own["queue"]: own["offset"] for own in acknowledgements} == ends
+    assert {row["queue"]: row["offset"] for row in acknowledgements} == ends
     follower.stop()
     follower.run("verify")
 

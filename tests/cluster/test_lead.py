@@ -19,7 +19,7 @@ def assert_consumed(client, slave, group, written):
     received = set()
 
     def has_all():
-        received.update(own["body"] for own in client.consume(slave.name_server, "orders", group))
+        received.update(row["body"] for row in client.consume(slave.name_server, "orders", group))
         return len(received) >= len(written)
 
     wait_until(has_all, lambda: f"received {len(received)} of {len(written)} messages")
@@ -63,7 +63,7 @@ def test_slave_follows_one_leader_after_another(create_broker, create_node, clie
         second.run("append", "--shared", "--topic=invoices", "tea")
         assert client.consume(slave.name_server, "invoices", "after", 1)[0]["body"] == "tea"
     followers = second.report()["followers"]
-    assert {(own["is_rocketmq"], own["is_counted"]) for own in followers} == {
+    assert {(row["is_rocketmq"], row["is_counted"]) for row in followers} == {
         (True, False),
         (False, True),
     }

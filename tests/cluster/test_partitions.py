@@ -57,7 +57,7 @@ def attempt(node, *arguments, lines=""):
     if done.returncode:
         print(f"{node.root.name}: {arguments[0]}: {done.stderr}", end="")
         objects = map(json.loads, done.stderr.splitlines())
-        (error,) = (own["error"]["kind"] for own in objects if "error" in own)
+        (error,) = (row["error"]["kind"] for row in objects if "error" in row)
     return [json.loads(line) for line in done.stdout.splitlines()], error
 
 
@@ -156,7 +156,7 @@ class Group:
         for node in self.nodes:
             log = read_log(node.root, end)
             assert [base for base in expected | log if expected.get(base) != log.get(base)] == []
-            found = {own["position"]: own["body"] for own in node.run("read", "--topic=orders")}
+            found = {row["position"]: row["body"] for row in node.run("read", "--topic=orders")}
             assert [at for at, body in self.acknowledged.items() if found.get(at) != body] == []
             assert node.run("verify")[0]["is_sound"]
 

@@ -115,8 +115,8 @@ function print(results) {
   row(['---', ...COLUMNS.map(() => '--:')]);
   for (const { name, runs } of results) {
     row([name, ...COLUMNS.map((_, column) => {
-      const [value, own] = [median(runs, column), median(results[0].runs, column)];
-      return `${Math.round(value).toLocaleString('en')} (${(value / own).toFixed(2)})`;
+      const [value, ours] = [median(runs, column), median(results[0].runs, column)];
+      return `${Math.round(value).toLocaleString('en')} (${(value / ours).toFixed(2)})`;
     })]);
   }
   console.log(`

@@ -55,10 +55,10 @@ def configure_broker(home, ports, settings):
     broker, names, grpc, remoting = ports
     write_conf(home / "namesrv.conf", {"listenPort": names, "bindAddress": "127.0.0.1"})
     cluster = {"namesrvAddr": f"127.0.0.1:{names}"}
-    own = {"brokerName": "broker-a", "storePathRootDir": home / "store", "listenPort": broker}
+    identity = {"brokerName": "broker-a", "storePathRootDir": home / "store", "listenPort": broker}
     hosts = dict.fromkeys(("brokerIP1", "brokerIP2", "bindAddress"), "127.0.0.1")
     ha = {"haListenPort": broker + 1}
-    write_conf(home / "broker.conf", cluster | own | hosts | ha | settings)
+    write_conf(home / "broker.conf", cluster | identity | hosts | ha | settings)
     proxy = {
         "grpcServerPort": grpc,
         "remotingListenPort": remoting,

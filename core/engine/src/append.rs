@@ -133,7 +133,7 @@ impl Engine {
         durable: bool,
     ) -> Result<Receipt> {
         debug_assert!(check_batch(messages).is_ok(), "the caller has checked the batch");
-        self.check_topic(messages[0].topic)?;
+        self.check_no_batch_queues(messages[0].topic)?;
         DRAFT.with_borrow_mut(|draft| {
             // A caller may have caught a panic during an earlier append, which left data in the
             // draft.
@@ -145,7 +145,7 @@ impl Engine {
     }
 
     /// Fails if RocketMQ keeps the topic in a format that cannot be appended to.
-    pub fn check_topic(&self, topic: &str) -> Result<()> {
+    pub fn check_no_batch_queues(&self, topic: &str) -> Result<()> {
         if self.queues.is_batch_topic(topic) {
             return Err(Error::new(
                 ErrorKind::Invalid,

@@ -73,7 +73,7 @@ pub struct Cleaner {
     deleting: Mutex<()>,
     /// Deleted segments that were still mapped by readers. Their space is free once the readers
     /// release them.
-    held: Mutex<Vec<Arc<Segment>>>,
+    in_use: Mutex<Vec<Arc<Segment>>>,
     /// Deleted segments whose files still exist. Each round tries again to remove them.
     to_remove: Mutex<Vec<Arc<Segment>>>,
     /// The deleted segments, newest last. Limited in number.
@@ -90,7 +90,7 @@ impl Cleaner {
             holds,
             is_requested: AtomicBool::new(false),
             deleting: Mutex::default(),
-            held: Mutex::default(),
+            in_use: Mutex::default(),
             to_remove: Mutex::default(),
             deleted: Mutex::default(),
         }
@@ -110,8 +110,8 @@ impl Cleaner {
 
     /// Returns the deleted segments that readers still use.
     #[must_use]
-    pub fn held_segments(&self) -> Vec<Arc<Segment>> {
-        self.held.lock().iter().filter(|segment| segment.is_held()).cloned().collect()
+    pub fn segments_in_use(&self) -> Vec<Arc<Segment>> {
+        self.in_use.lock().iter().filter(|segment| segment.is_held()).cloned().collect()
     }
 
     /// Returns the decision that a round would make about each segment now. `manual` is true if a
@@ -121,7 +121,7 @@ impl Cleaner {
         self.plan_for(now_ms, manual, Position::ZERO, &self.holds)
     }
 
-    /// Deletes the segments that end at or before `before`, unless they are held.
+    /// Deletes the segments that end at or before `before`, unless a [`Hold`] keeps them.
     pub fn trim(&self, before: Position) -> Result<()> {
         let _deleting = self.deleting.lock();
         let now_ms = self.engine.clock.now_ms();
@@ -166,12 +166,12 @@ impl Cleaner {
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
         let infos = self.segment_infos(&snapshot, &directories, now_ms);
-        for held in self.held.lock().iter() {
+        for segment in self.in_use.lock().iter() {
             // This space becomes free once readers release it, so no further segments have to be
             // deleted for it.
-            let index = directory_index(&directories, held);
+            let index = directory_index(&directories, segment);
             if let Some(disk) = directories.get_mut(index) {
-                disk.usage = disk.usage.map(|usage| usage.freed(held.len_bytes()));
+                disk.usage = disk.usage.map(|usage| usage.freed(segment.len_bytes()));
             }
         }
         let holders = &holders(holds);
@@ -252,7 +252,7 @@ impl Cleaner {
             reason: decision.text.clone(),
         });
         if segment.is_held() {
-            self.held.lock().push(Arc::clone(segment));
+            self.in_use.lock().push(Arc::clone(segment));
         }
     }
 
@@ -262,7 +262,7 @@ impl Cleaner {
         if let Err(error) = self.remove_files() {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
-        self.held.lock().retain(|segment| !segment.unmap_if_unused());
+        self.in_use.lock().retain(|segment| !segment.unmap_if_unused());
         self.move_needed_records(now_ms, manual, Position::ZERO);
         self.plan(now_ms, manual).deleted().iter().rev().cloned().collect()
     }
@@ -376,7 +376,8 @@ pub fn skip_first_segment(engine: &Engine) -> Result<()> {
     deleted.iter().try_for_each(|segment| segment.remove_durably())
 }
 
-/// Returns everything that keeps segments from being deleted, starting with the last hold.
+/// Returns everything that keeps segments from being deleted. A plan names the first holder that
+/// applies. The last hold comes first, because records end up there.
 fn holders(holds: &[Arc<dyn Hold>]) -> Vec<Holder> {
     let lists: Vec<_> = holds.iter().map(|hold| hold.holders()).collect();
     lists.into_iter().rev().flatten().collect()

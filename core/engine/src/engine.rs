@@ -25,8 +25,8 @@ use crate::segment::Budget;
 /// The parts of one open store, shared by callers and background steps.
 ///
 /// [`recovery::open`](crate::recovery::open()) creates it. Its methods are grouped by subject, in
-/// `append.rs`, `close.rs` and the files of [`background`](crate::background). The parts themselves
-/// do not know the engine.
+/// `append.rs`, `deletions.rs`, `close.rs` and the files of [`background`](crate::background). The
+/// parts themselves do not know the engine.
 ///
 /// # Lock order
 ///
@@ -44,7 +44,7 @@ use crate::segment::Budget;
 /// 6. Saved watermarks: `Log::watermarks_file`, `Log::saved`.
 /// 7. Directories: `probing`, `preallocated`, `state`. They come after 5 because appends create
 ///    segments and flushes move them.
-/// 8. Other state: `Cleaner::deleted` before `Cleaner::held`, `Cleaner::to_remove`,
+/// 8. Other state: `Cleaner::deleted` before `Cleaner::in_use`, `Cleaner::to_remove`,
 ///    `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of waiters.
 /// 9. Consume queues: `synced_dirs`, `gap_limit`, `unpublished`, `unsynced`, then `state` of one
 ///    queue.

@@ -2,9 +2,9 @@
 //! disks.
 //!
 //! The engine appends messages, makes them durable, indexes and reads them, deletes old ones, and
-//! recovers after a crash or the failure of a disk. It knows nothing of sockets, consumers, delayed
-//! messages or replication: the crate `spanlog` builds those on the [hooks](#hooks) below.
-//! Applications use that crate, because this one has no stable interface.
+//! recovers after a crash or the failure of a disk. The crate `spanlog` builds sharing, consumers,
+//! delayed messages and replication on the [hooks](#hooks) below. Applications use that crate,
+//! because this one has no stable interface.
 //!
 //! # Example
 //!
@@ -84,9 +84,10 @@
 //!
 //! # Hooks
 //!
-//! The engine only lists the [files](layout) and the [kinds of errors](error::ErrorKind) of the
-//! features. One feature, the *record queue*, uses its segments and directories for a format of its
-//! own. The others need these hooks:
+//! The engine implements no feature. It lists their [files](layout) and their
+//! [kinds of errors](error::ErrorKind), and a few public types carry fields for them, such as the
+//! delay of a message. One feature, the *record queue*, uses segments and directories for a format
+//! of its own. The others need these hooks:
 //!
 //! - **Files.** [`recovery::open()`] calls `load` once the log is recovered, and
 //!   [`Engine::shut_down`] calls `save` once it is durable. They read and write the caller's files.

@@ -70,7 +70,7 @@ fn parked_properties<'a>(
     topic: &'a str,
     added: &[(&'a str, &'a str)],
 ) -> Result<Vec<(&'a str, &'a str)>> {
-    engine.check_topic(message.topic)?;
+    engine.check_no_batch_queues(message.topic)?;
     if is_parking_topic(message.topic) || message.sys_flag & sys_flag::TRANSACTION_MASK != 0 {
         let text = "cannot delay or prepare a message with a system topic or transaction flags";
         return Err(Error::new(ErrorKind::Invalid, text));

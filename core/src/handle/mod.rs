@@ -1,7 +1,7 @@
 //! The public handles. Each one reaches the implementation for its process, and passes its calls to
 //! the local one, or to the owner of a shared store or queue.
 //!
-//! The methods here are on hot paths, wait, or open other handles. `operations` defines the rest.
+//! `operations.rs` defines the other methods of `Store`.
 
 mod append;
 mod backend;

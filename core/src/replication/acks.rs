@@ -34,11 +34,11 @@ impl Acks {
     }
 
     /// Returns the position.
-    pub fn load(&self) -> Position {
+    pub fn position(&self) -> Position {
         *self.position.lock()
     }
 
-    /// Advances the position to `to`, unless it is further.
+    /// Advances the position to `to`, unless it is already past it.
     #[cfg(feature = "replication")]
     pub fn raise(&self, to: Position) {
         let mut position = self.position.lock();
@@ -86,7 +86,7 @@ impl Acks {
     pub fn confirm_each(&self, results: &mut [Result<Receipt>]) {
         let Some(last) = results.iter().flatten().next_back() else { return };
         let Err(error) = self.wait(last.end) else { return };
-        let acknowledged = self.load();
+        let acknowledged = self.position();
         for result in results {
             if let Ok(receipt) = result
                 && receipt.end > acknowledged

@@ -1,4 +1,4 @@
-//! Replaces `replica.rs`, which documents the methods, without the feature `replication`.
+//! Replaces `replica.rs` if the feature `replication` is off. That file documents the methods.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -268,7 +268,7 @@ impl Node {
         let waits = self.options.min_followers > 0;
         let role = if self.is_leading() {
             Replication {
-                acknowledged: waits.then(|| self.acks.load()),
+                acknowledged: waits.then(|| self.acks.position()),
                 followers: state.followers.values().map(|(_, report)| report.clone()).collect(),
                 ..Replication::default()
             }

@@ -59,7 +59,7 @@ pub enum Request<'a> {
         commits: bool,
         repeated: Option<Position>,
     },
-    /// Sent when a client closes the store.
+    /// Sent when a client closes the store, and at the end of `append_each_durable`.
     Flush,
     Read(&'a str, u32, QueueOffset, TagFilter, Option<&'a str>, ReadLimits),
     Get(Position),

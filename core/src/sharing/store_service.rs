@@ -57,8 +57,8 @@ impl Service for LocalStore {
             Request::Get(position) => encode(&self.get(position)?),
             Request::Query(topic, key, query) => encode(&self.query(topic, key, &query)?),
             Request::FindById(topic, id) => encode(&self.find_by_id(topic, id)?),
-            Request::Wait(topic, id, from, time) => {
-                encode(&self.wait(topic, id, from, time.granted())?)
+            Request::Wait(topic, queue, from, time) => {
+                encode(&self.wait(topic, queue, from, time.granted())?)
             }
             Request::WaitAppended(after, time) => {
                 encode(&self.wait_appended(after, time.granted())?)
@@ -103,7 +103,7 @@ impl Service for LocalStore {
 
 impl LocalStore {
     /// Waits until the records of an earlier owner are as safe as an append would have made them.
-    fn confirm(&self) -> Result<()> {
+    fn secure_earlier_records(&self) -> Result<()> {
         let LocalStore { engine, acks, .. } = self;
         let end = engine.log.appended();
         self.flush()?;
@@ -122,7 +122,7 @@ impl LocalStore {
         if let Some(from) = repeated
             && let Some(receipt) = find_appended(&self.engine, sent, from)?
         {
-            self.confirm()?;
+            self.secure_earlier_records()?;
             return Ok(receipt);
         }
         let messages: Vec<_> = sent.iter().map(SentMessage::message).collect();
@@ -135,7 +135,7 @@ impl LocalStore {
             && let Some(id) = unique_id(message.properties)
             && find_appended(&self.engine, std::slice::from_ref(sent), from)?.is_some()
         {
-            self.confirm()?;
+            self.secure_earlier_records()?;
             return Ok(id.to_owned());
         }
         self.prepare(&message)
@@ -151,7 +151,7 @@ impl LocalStore {
         log.walk(from..log.visible().end(), &mut |view| {
             is_committed |= view.is_commit() && view.unique_id() == Some(id);
         })?;
-        if is_committed == commits { self.confirm() } else { outcome }
+        if is_committed == commits { self.secure_earlier_records() } else { outcome }
     }
 }
 

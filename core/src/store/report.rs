@@ -40,8 +40,8 @@ impl LocalStore {
             held: segment.is_held(),
             deleted,
         };
-        let held = self.cleaner.held_segments();
-        let deleted = held.iter().map(|segment| report(segment, true));
+        let in_use = self.cleaner.segments_in_use();
+        let deleted = in_use.iter().map(|segment| report(segment, true));
         let snapshot = engine.log.snapshot();
         let kept = snapshot.segments().iter().map(|segment| report(segment, false));
         Ok(deleted.chain(kept).collect())

@@ -15,7 +15,7 @@ const IMPORTS: &str = "
 use std::ffi::c_char;
 use std::time::Duration;
 
-use engine::{Position, QueueOffset};
+use spanlog_core::{Position, QueueOffset};
 
 use crate::error::spanlog_error;
 use crate::guard::call;

@@ -176,7 +176,7 @@ impl Cleaner {
         }
         let holders = &holders(holds);
         let local_hour = engine.clock.local_hour(now_ms);
-        let options = &engine.options;
+        let options = &engine.policy();
         let jump = self.clock_jump(&infos, now_ms);
         Round { now_ms, jump, local_hour, manual, trim, options, directories, holders }
             .decide(&infos)
@@ -188,7 +188,8 @@ impl Cleaner {
         directories: &[Directory],
         now_ms: i64,
     ) -> Vec<SegmentInfo> {
-        let Engine { options, queues, indexer, .. } = &*self.engine;
+        let Engine { queues, indexer, .. } = &*self.engine;
+        let options = &self.engine.policy();
         let segments = snapshot.segments();
         let retention_ms = millis(options.retention);
         let times = queues.times().saved();
@@ -224,7 +225,8 @@ impl Cleaner {
 
     /// Returns the last jump of the clock, and remembers a new one. The next checkpoint saves it.
     fn clock_jump(&self, segments: &[SegmentInfo], now_ms: i64) -> Option<ClockJump> {
-        let Engine { options, queues, log, .. } = &*self.engine;
+        let Engine { queues, log, .. } = &*self.engine;
+        let options = &self.engine.policy();
         // After a correction of the clock, this time would make segments old at the next jump.
         queues.times().jump.take_if(|jump| jump.time_ms > now_ms);
         let known = queues.times().jump;
@@ -350,7 +352,7 @@ pub fn clean_step(cleaner: Arc<Cleaner>) -> Step {
     Box::new(move |now_ms| {
         let _deleting = cleaner.deleting.lock();
         let is_requested = cleaner.is_requested.load(Ordering::Acquire);
-        let interval = millis(cleaner.engine.options.clean_interval);
+        let interval = millis(cleaner.engine.policy().clean_interval);
         let latest_ms = now_ms.saturating_add_unsigned(interval);
         // A clock that was set back must not delay cleaning.
         let is_due = now_ms >= next_round_ms || next_round_ms > latest_ms;

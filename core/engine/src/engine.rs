@@ -53,7 +53,8 @@ use crate::segment::Budget;
 pub struct Engine {
     /// The root directory of the store.
     pub root: PathBuf,
-    /// The options in effect.
+    /// The options with which the store was opened, and the lengths of its files. Those that can
+    /// change while it is open are read from [`Engine::policy`].
     pub options: Options,
     /// The file system.
     pub disk: Arc<dyn Disk>,
@@ -105,6 +106,12 @@ pub struct Notifiers {
 }
 
 impl Engine {
+    /// Returns the options in force; see [`Directories::policy`]. Too slow for each append.
+    #[must_use]
+    pub fn policy(&self) -> Arc<Options> {
+        self.directories.policy()
+    }
+
     /// Returns true if the store is closed.
     #[must_use]
     pub fn is_closed(&self) -> bool {

@@ -113,7 +113,7 @@ impl Directories {
         let mut candidates = self.candidates(base);
         // The preallocated segment itself reduces the free space of its directory and so may change
         // the choice. It is sufficient that the directory can still take segments.
-        if self.options.placement != Placement::FreeSpace {
+        if self.policy().placement != Placement::FreeSpace {
             candidates.truncate(1);
         }
         candidates.iter().any(|directory| directory.id == segment.directory()).then_some(segment)
@@ -160,7 +160,7 @@ impl Directories {
         let exceeds = self.may_exceed_refuse.load(Ordering::Relaxed)
             && !all.iter().any(|directory| directory.takes_segments);
         all.retain(|directory| directory.takes_segments || (exceeds && directory.is_writer()));
-        let order = order(self.options.placement, base.get() / self.segment_len(), &all);
+        let order = order(self.policy().placement, base.get() / self.segment_len(), &all);
         order.into_iter().map(|at| all[at].clone()).collect()
     }
 }

@@ -43,7 +43,7 @@ impl Directories {
         }
         check_ownership(disk, &self.root, &new.path, true)?;
         let lock = disk.lock(&new.path)?;
-        let new = Directory { thresholds: self.options.thresholds_of(options), ..new };
+        let new = Directory { thresholds: self.policy().thresholds_of(options), ..new };
         self.change(|registry| registry.directories.push(new.clone()))?;
         let replaced = locks.insert(new.id, lock);
         debug_assert!(replaced.is_none(), "a new directory has an unused id");

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use crate::base::sync::Mutex;
+use crate::base::sync::{Mutex, RwLock};
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label};
 use crate::directory::root::{check_ownership, default_directory, put_label, write_registry};
@@ -45,7 +45,10 @@ pub struct Directories {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) budget: Arc<Budget>,
     pub(super) root: PathBuf,
-    pub(super) options: Options,
+    /// Whether the store was opened read-only.
+    pub(super) is_read_only: bool,
+    /// The options in force. No other lock is taken while this one is held.
+    pub(super) policy: RwLock<Arc<Options>>,
     /// The locks on the directories by id, so that a copy of the root cannot write there too. Empty
     /// in a read-only store. Held while the directories are changed.
     pub(super) locks: Mutex<BTreeMap<u64, Lock>>,
@@ -133,7 +136,8 @@ impl Directories {
             disk: Arc::clone(disk),
             budget: Arc::clone(budget),
             root: root.to_owned(),
-            options: options.clone(),
+            is_read_only: options.read_only,
+            policy: RwLock::new(Arc::new(options.clone())),
             locks: Mutex::new(locks),
             probing: Mutex::new(()),
             preallocated: Mutex::default(),
@@ -143,6 +147,13 @@ impl Directories {
             refuses_appends: AtomicBool::new(false),
             is_reserve_complete: AtomicBool::new(false),
         })
+    }
+
+    /// Returns the options in force. Those that are saved with the store can change while it is
+    /// open, so take one snapshot for each decision, and do not keep it.
+    #[must_use]
+    pub fn policy(&self) -> Arc<Options> {
+        Arc::clone(&self.policy.read())
     }
 
     /// Returns a copy of the registry, with the current state of the directories.
@@ -200,7 +211,7 @@ impl Directories {
     /// Returns the segment of an existing file. It is read-only if the store or its directory is.
     #[must_use]
     pub(crate) fn segment(&self, found: SegmentLocation) -> Arc<Segment> {
-        let may_write = !self.options.read_only && self.is_writable(found.directory);
+        let may_write = !self.is_read_only && self.is_writable(found.directory);
         let access = if may_write { Access::Write } else { Access::Read };
         Arc::new(Segment::existing(&self.disk, &self.budget, found, access))
     }

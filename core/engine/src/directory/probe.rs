@@ -13,6 +13,7 @@ impl Directories {
     /// next probe.
     pub fn probe(&self) -> u64 {
         let _probing = self.probing.lock();
+        let policy = self.policy();
         let preallocated = self.preallocated.lock().as_ref().map(|segment| segment.directory());
         let before = self.all();
         let holder = before.iter().find(|directory| Some(directory.id) == preallocated);
@@ -27,7 +28,7 @@ impl Directories {
             directory.usage = measured.filter(|_| directory.is_online());
         }
         let measured: Vec<_> = state.all().map(|directory| directory.clone()).collect();
-        let evaluation = evaluate(&measured, &self.options);
+        let evaluation = evaluate(&measured, &policy);
         assert_eq!(evaluation.pressures.len(), measured.len(), "every directory is evaluated");
         for (at, directory) in state.all().enumerate() {
             directory.takes_segments = evaluation.writable.contains(&at);
@@ -39,7 +40,7 @@ impl Directories {
             (true, None) => log::info!("appends are accepted again"),
             _ => {}
         }
-        probe_delay_ms(&measured, millis(self.options.probe_interval))
+        probe_delay_ms(&measured, millis(policy.probe_interval))
     }
 
     /// Returns the usage of a directory's disk, if it is known. `holder` is the directory of the
@@ -69,7 +70,7 @@ impl Directories {
         if !self.refuses_appends.load(Ordering::Acquire) {
             return Ok(());
         }
-        evaluate(&self.all(), &self.options).refused.map_or(Ok(()), Err)
+        evaluate(&self.all(), &self.policy()).refused.map_or(Ok(()), Err)
     }
 
     /// Fails while the option `refuse_reads` is in effect. Requires: the read is for a caller, and
@@ -78,10 +79,10 @@ impl Directories {
     /// # Errors
     /// `Full`, with the disk usage of each directory.
     pub fn check_readable(&self) -> Result<()> {
-        if !self.options.refuse_reads {
+        if !self.policy.read().refuse_reads {
             return Ok(());
         }
-        if self.options.read_only {
+        if self.is_read_only {
             // It has no background step that measures the disks.
             self.probe();
         }

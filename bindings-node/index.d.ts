@@ -1268,14 +1268,14 @@ export interface CursorOptions {
    */
   maxPending?: number;
   /**
-   * Keeps retention from deleting segments that the cursor has not acknowledged, until their last
-   * record is older than this, in milliseconds. Default: the saved value, or no hold for a new
-   * cursor.
+   * A cursor holds the messages that it has not acknowledged: neither their age nor a full disk
+   * deletes them, and a full store refuses appends instead. This ends the hold for segments whose
+   * last record is older, in milliseconds. Default: the saved value, or no limit.
    */
   holdAgeMs?: number;
   /**
-   * Like `holdAgeMs`, until the segments start farther than this from the end of the log, in bytes.
-   * If both are set, the limit that is reached first ends the hold. Default: no hold.
+   * Ends the hold for segments that start farther than this from the end of the log, in bytes. With
+   * 0, the cursor holds nothing. Default: the saved value, or no limit.
    */
   holdBytes?: number;
   /**
@@ -1842,13 +1842,13 @@ export interface CursorReport {
   /** True if the cursor is open in this process, or in one that shares the store. */
   isOpen: boolean;
   /**
-   * It keeps segments that it has not acknowledged until their last record is older than this, in
-   * milliseconds.
+   * If set, it holds unacknowledged messages only until the last record of their segment is older
+   * than this, in milliseconds.
    */
   holdAgeMs?: number;
   /**
-   * It keeps segments that it has not acknowledged until they start farther than this from the end
-   * of the log, in bytes.
+   * If set, it holds unacknowledged messages only until their segment starts farther than this from
+   * the end of the log, in bytes. With 0, it holds none.
    */
   holdBytes?: number;
   /** Total lag over all queues. */

@@ -1122,14 +1122,14 @@ typedef struct spanlog_cursor_options {
      */
     uint64_t max_pending;
     /**
-     * Keeps retention from deleting segments that the cursor has not acknowledged, until their
-     * last record is older than this, in milliseconds. Default: the saved value, or no hold for a
-     * new cursor.
+     * A cursor holds the messages that it has not acknowledged: neither their age nor a full disk
+     * deletes them, and a full store refuses appends instead. This ends the hold for segments
+     * whose last record is older, in milliseconds. Default: the saved value, or no limit.
      */
     uint64_t hold_age_ms;
     /**
-     * Like `hold_age_ms`, until the segments start farther than this from the end of the log, in
-     * bytes. If both are set, the limit that is reached first ends the hold. Default: no hold.
+     * Ends the hold for segments that start farther than this from the end of the log, in bytes.
+     * With SPANLOG_ZERO, the cursor holds nothing. Default: the saved value, or no limit.
      */
     uint64_t hold_bytes;
     /**

@@ -467,11 +467,12 @@ struct CursorOptions {
     /// Only delivers messages whose properties meet this condition. Empty for all messages. See
     /// spanlog_read_options.
     std::string where;
-    /// Keeps retention from deleting segments that the cursor has not acknowledged, until their
-    /// last record is older than this. Without a value, the saved one is used.
+    /// A cursor holds the messages that it has not acknowledged: a full store refuses appends
+    /// rather than delete them. This ends the hold for segments whose last record is older. Without
+    /// a value, the saved one is used, or there is no limit.
     std::optional<std::chrono::milliseconds> hold_age;
-    /// Like `hold_age`, until the segments start farther than this from the end of the log, in
-    /// bytes.
+    /// Ends the hold for segments that start farther than this from the end of the log, in bytes.
+    /// With 0, the cursor holds nothing.
     std::optional<std::uint64_t> hold_bytes;
 
     /// Returns the C structure. It is valid until these options change.

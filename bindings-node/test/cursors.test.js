@@ -211,8 +211,8 @@ test('cursors can be listed and deleted', async () => {
 test('messages deleted by retention are reported once', async () => {
   const options = { ...SMALL, segmentSize: 4096, retention: '0ms', background: false };
   const store = open(folder(), options);
-  const one = await store.cursor('one', 'orders');
-  const two = await store.cursor('two', 'orders');
+  const one = await store.cursor('one', 'orders', { holdBytes: 0 });
+  const two = await store.cursor('two', 'orders', { holdBytes: 0 });
   for (let number = 0; number < 100; number += 1) store.append(tea(number));
   while (store.bounds('orders').min === 0n) {
     store.cleanNow();

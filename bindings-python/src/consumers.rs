@@ -26,11 +26,11 @@ impl Store {
     ///         in milliseconds. Default: 30,000; at least 1.
     ///     max_pending: Maximum number of messages per queue that may be in process: delivered, and
     ///         neither acknowledged nor rejected. Default: 1024; range: 1 to 65,536.
-    ///     hold_age_ms: Keeps retention from deleting messages that the cursor has not
-    ///         acknowledged, up to this age in milliseconds. Default: None (the saved value, or no
-    ///         hold for a new cursor).
-    ///     hold_bytes: Keeps retention from deleting messages that the cursor has not acknowledged,
-    ///         up to this distance from the end of the log in bytes. Default: None.
+    ///     hold_age_ms: A cursor holds the messages that it has not acknowledged: a full store
+    ///         refuses appends rather than delete them. This ends the hold at an age in
+    ///         milliseconds. Default: None (the saved value, or no limit).
+    ///     hold_bytes: Ends the hold at this distance from the end of the log, in bytes. With 0,
+    ///         the cursor holds nothing. Default: None (the saved value, or no limit).
     ///     max_attempts: Maximum number of times that a message is delivered, at least 1. After
     ///         that it is moved to the topic %DLQ%NAME, where NAME is the name of the cursor.
     ///         Default: None (no limit).

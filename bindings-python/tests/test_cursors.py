@@ -256,7 +256,7 @@ def test_iteration_takes_one_message_at_a_time(store: spanlog.Store) -> None:
 def test_iteration_raises_gone_error_once_and_continues(root: Path) -> None:
     options = {**SMALL, "background": False, "retention": "0ms", "delete_hours": "never"}
     with spanlog.open(root, **options) as store:
-        cursor = store.cursor("slow", "orders")
+        cursor = store.cursor("slow", "orders", hold_bytes=0)
         for number in range(40):
             store.append("orders", b"%d" % number * 4000)
         while store.watermarks().start == 0:

@@ -224,10 +224,8 @@ fn list(reports: &[CursorReport], output: &mut Output) -> Outcome<()> {
     let mut table =
         Table::new(&["topic", "cursor", ">queues", ">lag", ">bytes", ">oldest", "state"]);
     for report in reports {
-        let state = match report.hold_age_ms.or(report.hold_bytes) {
-            Some(_) => "holds segments",
-            None => "",
-        };
+        let has_hold = report.hold_age_ms != Some(0) && report.hold_bytes != Some(0);
+        let state = if has_hold && report.lag.messages > 0 { "holds segments" } else { "" };
         let row =
             [report.topic.clone().into(), report.name.clone().into(), report.queues.len().into()];
         table.row(row.into_iter().chain(lag_cells(report.lag)).chain([state.into()]));

@@ -189,7 +189,8 @@ table::operations! {
     fn reset_cursor(topic: &str, name: &str, seek: Seek) -> ();
 
     /// Creates cursors with the given progress, durably. Replaces the progress of existing ones.
-    /// Offsets past the end of a queue are set to the end.
+    /// Offsets past the end of a queue are set to the end. Like the consumer groups of a broker,
+    /// the new cursors hold no messages: their `hold_bytes` is 0.
     ///
     /// # Errors
     /// - `Invalid`: a topic or name is invalid, or the store was opened read-only. Nothing was

@@ -56,12 +56,12 @@ pub struct spanlog_cursor_options<'a> {
     /// Maximum number of messages per queue that may be in process: delivered, and neither
     /// acknowledged nor rejected. From 1 to 65,536. Default: 1024.
     pub max_pending: u64,
-    /// Keeps retention from deleting segments that the cursor has not acknowledged, until their
-    /// last record is older than this, in milliseconds. Default: the saved value, or no hold for a
-    /// new cursor.
+    /// A cursor holds the messages that it has not acknowledged: neither their age nor a full disk
+    /// deletes them, and a full store refuses appends instead. This ends the hold for segments
+    /// whose last record is older, in milliseconds. Default: the saved value, or no limit.
     pub hold_age_ms: u64,
-    /// Like `hold_age_ms`, until the segments start farther than this from the end of the log, in
-    /// bytes. If both are set, the limit that is reached first ends the hold. Default: no hold.
+    /// Ends the hold for segments that start farther than this from the end of the log, in bytes.
+    /// With SPANLOG_ZERO, the cursor holds nothing. Default: the saved value, or no limit.
     pub hold_bytes: u64,
     /// Whether a new cursor starts at the end of its queues instead of at their start: a
     /// spanlog_switch. Queues created later are read from their start in either case. Default: off.

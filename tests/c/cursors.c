@@ -237,7 +237,10 @@ static void delivery_outlives_its_store(void) {
 
 static void deleted_messages_are_reported_once(void) {
     spanlog_store *store = open_in("missed");
-    spanlog_cursor *cursor = cursor_of(store, 0);
+    spanlog_cursor_options options = SPANLOG_CURSOR_OPTIONS_INIT;
+    options.hold_bytes = SPANLOG_ZERO;
+    spanlog_cursor *cursor = NULL;
+    CHECK_OK(spanlog_store_cursor(store, "billing", "orders", &options, &cursor, &error), error);
     char body[1000];
     memset(body, 'x', sizeof(body));
     body[sizeof(body) - 1] = '\0';

@@ -150,10 +150,10 @@ class CursorReport:
         topic: Topic of the cursor.
         name: Name of the cursor.
         is_open: True if the cursor is open in this process, or in one that shares the store.
-        hold_age_ms: It keeps segments that it has not acknowledged until their last record is older
-            than this, in milliseconds.
-        hold_bytes: It keeps segments that it has not acknowledged until they start farther than
-            this from the end of the log, in bytes.
+        hold_age_ms: If set, it holds unacknowledged messages only until the last record of their
+            segment is older than this, in milliseconds.
+        hold_bytes: If set, it holds unacknowledged messages only until their segment starts farther
+            than this from the end of the log, in bytes. With 0, it holds none.
         lag: Total lag over all queues.
         queues: Progress in each queue, ordered by queue number.
     """

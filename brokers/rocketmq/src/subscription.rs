@@ -78,6 +78,8 @@ impl Subscription {
             from_end: group.from_end,
             max_attempts: Some(group.max_attempts),
             keep_leases: true,
+            // As in RocketMQ, a group that stops consuming does not stop the producers.
+            hold_bytes: Some(0),
             ..CursorOptions::default()
         };
         let cursor = store.cursor(name, topic, options.clone())?;

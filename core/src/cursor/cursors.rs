@@ -204,10 +204,7 @@ impl Hold for Cursors {
         let start = self.engine.log.start();
         let Ok(journal) = &self.journal else { return Vec::new() };
         let mut entries: Vec<_> = self.entries.lock().values().cloned().collect();
-        entries.retain(|entry| {
-            let state = entry.state();
-            state.hold_age_ms.or(state.hold_bytes).is_some()
-        });
+        entries.retain(|entry| entry.state().holds());
         if entries.is_empty() {
             return Vec::new();
         }

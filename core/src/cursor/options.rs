@@ -30,12 +30,12 @@ pub struct CursorOptions {
     /// Maximum number of messages per queue that may be in process: delivered, and neither
     /// acknowledged nor rejected. From 1 to 65,536. Default 1024.
     pub max_pending: usize,
-    /// Keeps retention from deleting segments that the cursor has not acknowledged, until their
-    /// last record is older than this, in milliseconds. Default `None`: the saved value, or no hold
-    /// for a new cursor.
+    /// A cursor *holds* the messages that it has not acknowledged: neither their age nor a full
+    /// disk deletes them, and a full store refuses appends instead. This ends the hold for segments
+    /// whose last record is older, in milliseconds. Default `None`: the saved value, or no limit.
     pub hold_age_ms: Option<u64>,
-    /// Like `hold_age_ms`, until the segments start farther than this from the end of the log, in
-    /// bytes. If both are set, the limit that is reached first ends the hold. Default `None`.
+    /// Ends the hold for segments that start farther than this from the end of the log, in bytes.
+    /// With 0, the cursor holds nothing. Default `None`: the saved value, or no limit.
     pub hold_bytes: Option<u64>,
     /// Maximum number of times that a message is delivered, at least 1. After that it is moved to
     /// the topic `%DLQ%NAME`, where NAME is the name of the cursor, as RocketMQ does. Default

@@ -145,10 +145,10 @@ impl Member {
 
     /// Fails while reads are refused. A cursor with a hold continues, or the disks would stay full.
     fn check_readable(&self) -> Result<()> {
-        self.engine.directories.check_readable().or_else(|error| {
-            let state = self.entry.state();
-            state.hold_age_ms.or(state.hold_bytes).map(drop).ok_or(error)
-        })
+        match self.engine.directories.check_readable() {
+            Err(_) if self.entry.state().holds() => Ok(()),
+            outcome => outcome,
+        }
     }
 
     /// Delivers messages of one queue until the delivery has the size `goal`: first those that are

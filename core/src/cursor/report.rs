@@ -58,11 +58,11 @@ pub struct CursorReport {
     pub name: String,
     /// True if the cursor is open in this process, or in one that shares the store.
     pub is_open: bool,
-    /// It keeps segments that it has not acknowledged until their last record is older than this,
-    /// in milliseconds.
+    /// If set, it holds unacknowledged messages only until the last record of their segment is
+    /// older than this, in milliseconds.
     pub hold_age_ms: Option<u64>,
-    /// It keeps segments that it has not acknowledged until they start farther than this from the
-    /// end of the log, in bytes.
+    /// If set, it holds unacknowledged messages only until their segment starts farther than this
+    /// from the end of the log, in bytes. With 0, it holds none.
     pub hold_bytes: Option<u64>,
     /// Total lag over all queues.
     pub lag: Lag,

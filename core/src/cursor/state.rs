@@ -33,6 +33,12 @@ pub struct CursorState {
 }
 
 impl CursorState {
+    /// Returns true if the cursor keeps unacknowledged messages from being deleted.
+    #[must_use]
+    pub fn holds(&self) -> bool {
+        self.hold_age_ms != Some(0) && self.hold_bytes != Some(0)
+    }
+
     /// Returns this state with the settings of `given`. If these include a fixed list of queues,
     /// adds the queues that are missing here. A cursor that covered all queues reads them from
     /// their start.

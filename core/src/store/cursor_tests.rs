@@ -80,6 +80,10 @@ impl World {
     }
 }
 
+fn without_hold() -> CursorOptions {
+    CursorOptions { hold_bytes: Some(0), ..quick() }
+}
+
 fn quick() -> CursorOptions {
     CursorOptions { visibility_ms: VISIBILITY_MS, ..CursorOptions::default() }
 }
@@ -520,7 +524,7 @@ fn unflushed_change_is_durable_after_the_next_commit() {
 fn missed_range_is_reported_once() {
     let world = World::new();
     world.append(0, 100);
-    let cursor = world.cursor(quick());
+    let cursor = world.cursor(without_hold());
     assert_eq!(poll(&cursor, 3).len(), 3);
     ack(&cursor, 0, 0).unwrap();
     world.clean(2);
@@ -539,7 +543,7 @@ fn missed_range_is_reported_once() {
 fn missed_range_counts_towards_poll_limit() {
     let world = World::new();
     world.append(0, 100);
-    let cursor = world.cursor(quick());
+    let cursor = world.cursor(without_hold());
     world.clean(2);
     let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
     let delivery = cursor.poll(one, Duration::ZERO).unwrap();

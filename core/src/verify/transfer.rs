@@ -8,7 +8,6 @@ use spanlog_engine::log::{Scan, StopReason};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 
-use crate::cursor::{CursorOffsets, CursorQueue, CursorReport};
 use crate::handle::Store;
 use crate::verify::verification::Progress;
 
@@ -163,7 +162,7 @@ impl<'a> StoreCopy<'a> {
         let source = self.source.local()?;
         let target = self.target.local()?;
         match kind {
-            FileKind::Cursors => self.copy_cursors(),
+            FileKind::Cursors => target.copy_cursors_from(source),
             FileKind::State => target.copy_state_from(source),
             FileKind::Deletions => target.copy_deletions_from(source),
             // The target derives these from its records and its queue offsets.
@@ -175,17 +174,6 @@ impl<'a> StoreCopy<'a> {
             FileKind::Lock | FileKind::Abort | FileKind::Socket | FileKind::Destroying => Ok(()),
             FileKind::Saved | FileKind::Reserve | FileKind::QueueMeta => Ok(()),
         }
-    }
-
-    /// Copies all cursors. They continue at their first unacknowledged message.
-    fn copy_cursors(&self) -> Result<()> {
-        let cursor = |report: CursorReport| {
-            let offset = |queue: &CursorQueue| (queue.queue, queue.acknowledged.get());
-            let offsets = report.queues.iter().map(offset).collect();
-            CursorOffsets { topic: report.topic, name: report.name, offsets }
-        };
-        let cursors: Vec<_> = self.source.cursors()?.into_iter().map(cursor).collect();
-        self.target.set_cursors(&cursors)
     }
 }
 

@@ -93,6 +93,7 @@ impl World {
         let real_root = is_shared.then(|| tempfile::tempdir().expect("create a directory"));
         let root = real_root.as_ref().map_or(Path::new("/store"), TempDir::path).to_owned();
         let max_attempts = (rng.u32(..4) > 0).then(|| rng.u32(1..4));
+        let hold_bytes = (rng.clone().u32(..3) == 0).then_some(0);
         let world = Self {
             mem: Arc::new(MemDisk::new()),
             clock: Arc::new(Clock::manual(START_MS)),
@@ -103,7 +104,7 @@ impl World {
             has_many_disks: rng.u32(..5) > 0,
             is_sparse: rng.u32(..10) == 0,
             options: random_options(&mut rng).shared(is_shared),
-            cursor_options: CursorOptions { max_attempts, ..CursorOptions::default() },
+            cursor_options: CursorOptions { max_attempts, hold_bytes, ..CursorOptions::default() },
             processes: Vec::new(),
             faults: BTreeSet::new(),
             past_faults: BTreeSet::new(),

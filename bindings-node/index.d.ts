@@ -744,7 +744,10 @@ export class Store {
    * @throws In a shared store, any error of a call to the owner.
    */
   watermarks(): Watermarks;
-  /** Measures the disks and returns the state of all directories. */
+  /**
+   * Measures the disks and returns the state of all directories. With the option `shared`, a
+   * read-only store asks the owner, which also knows whether a disk hangs.
+   */
   disks(): DirectoryReport[];
   /**
    * Returns the segments, ordered by position. Deleted segments that are still in use come first.
@@ -758,7 +761,10 @@ export class Store {
    * @throws In a shared store, any error of a call to the owner.
    */
   queues(): QueueReport[];
-  /** Returns the complete state of the store. This measures the disks. */
+  /**
+   * Returns the complete state of the store. This measures the disks. With the option `shared`, a
+   * read-only store asks the owner.
+   */
   inspect(): Inspection;
   /**
    * Returns counters, flush times, the lag of each cursor and the usage of each disk. This measures
@@ -1853,6 +1859,8 @@ export interface CursorReport {
   holdBytes?: number;
   /** Total lag over all queues. */
   lag: Lag;
+  /** Position of the first message that it has not acknowledged, if there is one. */
+  position?: bigint;
   /** Progress in each queue, ordered by queue number. */
   queues: CursorQueue[];
 }

@@ -162,7 +162,8 @@ impl Store {
         reports::report(py, &self.handle.call_briefly(|store| store.watermarks())?)
     }
 
-    /// Measures the disks and returns the state of all directories.
+    /// Measures the disks and returns the state of all directories. With the option `shared`, a
+    /// read-only store asks the owner, which also knows whether a disk hangs.
     ///
     /// Returns:
     ///     A list of DirectoryReport.
@@ -198,7 +199,8 @@ impl Store {
         reports::report(py, &self.handle.call_briefly(|store| store.queues())?)
     }
 
-    /// Returns the complete state of the store. This measures the disks.
+    /// Returns the complete state of the store. This measures the disks. With the option `shared`,
+    /// a read-only store asks the owner.
     ///
     /// Returns:
     ///     Inspection.

@@ -89,7 +89,7 @@ pub enum Command {
     Cursors(cursors::CursorsArgs),
     /// Show watermarks, directories, segments and consume queues
     Inspect(inspect::InspectArgs),
-    /// Show disk usage per directory and what retention will delete next
+    /// Show the disks and their health; add, remove and replace disks
     Disks(disks::DisksArgs),
     /// Print metrics as OpenMetrics text
     Metrics(metrics::MetricsArgs),

@@ -1,176 +1,101 @@
-//! `spanlog disks`: shows disk usage per directory and what retention will delete next.
+//! `spanlog disks`: shows the disks of a store and judges their health, or changes them.
+
+mod change;
+mod show;
 
 use std::path::PathBuf;
 
-use clap::Args;
-use indicatif::HumanBytes;
-use serde_json::json;
-use spanlog::retention::{CleanPlan, Pressure};
-use spanlog::{DirectoryReport, Store};
+use clap::{Arg, Args, Subcommand};
 
 use crate::failure::Outcome;
 use crate::opening::StoreArgs;
-use crate::output::{Output, counted};
-use crate::table::{Cell, Table};
+use crate::output::Output;
+use crate::status::{TimeoutArgs, Watchdog};
+
+pub use show::directory_table;
 
 const AFTER_HELP: &str = "\
-Examples:
-  spanlog disks --root /data/log
-  spanlog disks --root /data/log --thresholds clean:60% --retention 24h
-  spanlog disks --root /data/log --remove /mnt/old                   # has no segments left
-  spanlog disks --root /data/log --remove /mnt/dead --allow-offline  # abandons its messages
+Tasks (all but the first work while a program runs, if it has opened the store with `shared`):
+  set up     spanlog init --root /data/log --directory /mnt/d1/log --directory /mnt/d2/log
+  check      spanlog disks --root /data/log
+  watch      spanlog serve --root /data/log --http 9470
+  add        spanlog disks add /mnt/d3/log --root /data/log
+             spanlog rebalance --root /data/log          # optional; shows a plan, then use --apply
+  drain      spanlog drain /mnt/d1/log --root /data/log  # moves its segments to the other disks
+             spanlog disks remove /mnt/d1/log --root /data/log
+  lose       spanlog disks remove /mnt/d2/log --root /data/log            # shows what is lost
+             spanlog disks remove /mnt/d2/log --root /data/log --abandon  # gives it up
+  replace    drain or lose the old disk as above, mount the new one, and add it
+  back up    spanlog copy --to /backup/log --root /data/log  # repeat it to update the backup
+  restore    spanlog restore /backup/log --root /data/log
+
+Without a subcommand, this changes nothing and works beside any program. It answers even if disks
+are lost or hang, and names the next command for each problem. Only a program that has opened the
+store with `shared` can report that one of its writes hangs or has failed.
+
+Exit codes without a subcommand; the first that applies:
+  13  a flush failed, and the store must be reopened
+   7  a directory is offline (missing, hanging or failing), or messages are missing
+   5  appends are refused
+  17  the program or a disk has not answered within --timeout
+   0  healthy. There can be warnings, for example about messages that were abandoned
+If the store cannot be read at all, the code is that of the error: see `spanlog --help`.
 
 Disk usage is used / (used + available), as in `df`. The state of a disk is the highest threshold
 that its usage exceeds:
   clean   expired segments are deleted at any hour
   force   the disk takes no new segments; if all disks exceed it, segments are deleted before they
           expire
-  refuse  if all disks exceed it, appends are refused; reads too with --refuse-reads
+  refuse  if all disks exceed it, appends are refused
+`spanlog config` changes the thresholds and the rest of the policy.
 
-In JSON the output is one object: root, directories, refused (the reason, or null), retention_ms,
-delete_hours, next (delete_count, start, decisions).
-
-Without --remove, the store is opened read-only, so another process may write it at the same time.";
+In JSON the output is one object: root, healthy, problems (kind, is_error, title, detail, remedies),
+from_owner, directories, totals, refused (the reason, or null), retention_ms, delete_hours, next
+(delete_count, start, decisions).";
 
 /// The arguments of `spanlog disks`.
 #[derive(Args, Debug)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_help = AFTER_HELP, mut_args = share_with_subcommands)]
 pub struct DisksArgs {
-    /// Remove this directory from the store first. It must have no segments. With --allow-offline
-    /// it may also be permanently lost: its messages are abandoned, their offsets are not reused
-    #[arg(long, value_name = "DIR")]
-    pub remove: Option<PathBuf>,
+    #[command(subcommand)]
+    change: Option<Change>,
+    /// The earlier form of `disks remove`.
+    #[arg(long, value_name = "DIR", hide = true)]
+    remove: Option<PathBuf>,
+    #[command(flatten)]
+    timeout: TimeoutArgs,
     #[command(flatten)]
     pub store: StoreArgs,
 }
 
+/// Lets the store be selected before or after the subcommand.
+fn share_with_subcommands(arg: Arg) -> Arg {
+    let is_shared = arg.get_id() != "remove";
+    arg.global(is_shared)
+}
+
+#[derive(Debug, Subcommand)]
+enum Change {
+    /// Add a directory, usually on a new disk
+    Add(change::AddArgs),
+    /// Remove a directory that is drained, or give up one that is lost
+    Remove(change::RemoveArgs),
+    /// Change how a directory is used
+    Role(change::RoleArgs),
+}
+
 /// Runs `spanlog disks`.
 pub fn run(args: &DisksArgs, output: &mut Output) -> Outcome<()> {
-    if let Some(directory) = &args.remove {
-        let store = args.store.target()?.open_existing(output)?;
-        store.remove_directory(directory)?;
-        store.close()?;
-    }
     let target = args.store.target()?;
-    let retention = target.options.retention;
-    let hours = target.options.delete_hours;
-    let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
-    let store = target.open_read_only(output)?;
-    let inspection = store.inspect()?;
-    let plan = store.plan_clean(false)?;
-    if output.is_json() {
-        return output.object(&json!({
-            "root": inspection.root.to_string_lossy(),
-            "directories": inspection.directories,
-            "refused": inspection.refused,
-            "retention_ms": retention_ms,
-            "delete_hours": hours.to_string(),
-            "next": plan,
-        }));
-    }
-    directory_table(&inspection.directories).write(output)?;
-    let appends =
-        inspection.refused.as_ref().map_or("accepted".into(), |why| format!("REFUSED: {why}"));
-    output.line(format_args!("\nappends    {appends}"))?;
-    let retention = duration_text(retention_ms);
-    output.line(format_args!("retention  {retention}, deleting at hours {hours}"))?;
-    next_text(&store, &plan, output)
-}
-
-/// Formats a duration as in options, in the largest unit that divides it.
-fn duration_text(duration_ms: u64) -> String {
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s"), (1, "ms")];
-    let exact = units.iter().find(|(unit, _)| duration_ms > 0 && duration_ms.is_multiple_of(*unit));
-    exact.map_or_else(|| "0ms".into(), |(unit, name)| format!("{}{name}", duration_ms / unit))
-}
-
-fn bytes_of(plan: &CleanPlan) -> u64 {
-    plan.deleted().iter().map(|decision| decision.len_bytes).sum()
-}
-
-fn next_text(store: &Store, plan: &CleanPlan, output: &mut Output) -> Outcome<()> {
-    let of = plan.decisions.len();
-    match plan.start {
-        Some(start) => output.line(format_args!(
-            "next       delete {} of {} ({}), the log then starts at {start}",
-            plan.delete_count,
-            counted(of as u64, "segment"),
-            HumanBytes(bytes_of(plan))
-        ))?,
-        None => output
-            .line(format_args!("next       delete none of {}", counted(of as u64, "segment")))?,
-    }
-    let first_kept = plan.decisions.get(plan.delete_count).filter(|_| of > 0);
-    if let Some(decision) = first_kept {
-        output.line(format_args!("oldest     {decision}"))?;
-    }
-    let offline = store.recovery().offline.iter();
-    for range in offline {
-        output.line(format_args!("offline    positions {} to {}", range.start, range.end))?;
-    }
-    Ok(())
-}
-
-/// Returns a table of directories with usage, thresholds and state.
-pub fn directory_table(rows: &[DirectoryReport]) -> Table {
-    let heads = [
-        "directory",
-        "role",
-        ">used",
-        ">available",
-        ">clean/force/refuse",
-        "state",
-        "new segments",
-        ">segments",
-        ">size",
-    ];
-    let mut table = Table::new(&heads);
-    for row in rows {
-        let thresholds = row.thresholds;
-        let percent = |ratio: f64| format!("{:.0}", ratio * 100.0);
-        let thresholds =
-            [thresholds.clean, thresholds.force, thresholds.refuse].map(percent).join("/") + " %";
-        let is_high = row.pressure >= Pressure::Force;
-        table.row([
-            row.path.display().into(),
-            row.role.into(),
-            Cell::alarm(used(row), is_high),
-            available(row).into(),
-            thresholds.into(),
-            Cell::alarm(state(row), is_high || row.offline.is_some()),
-            if row.takes_segments { "yes" } else { "no" }.into(),
-            row.segments.into(),
-            HumanBytes(row.segment_bytes).into(),
-        ]);
-    }
-    table
-}
-
-fn used(row: &DirectoryReport) -> String {
-    row.used_ratio.map_or("?".into(), |ratio| format!("{:.1} %", ratio * 100.0))
-}
-
-fn available(row: &DirectoryReport) -> String {
-    row.available_bytes.map_or("?".into(), |bytes| HumanBytes(bytes).to_string())
-}
-
-fn state(row: &DirectoryReport) -> String {
-    match (&row.offline, row.pressure) {
-        (Some(why), _) => format!("offline: {why}"),
-        (None, Pressure::None) => "ok".into(),
-        (None, pressure) => format!("above {pressure}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::duration_text;
-
-    #[test]
-    fn durations_are_formatted_in_the_largest_exact_unit() {
-        let rows = [(0, "0ms"), (259_200_000, "3d"), (360_000, "6m"), (1500, "1500ms")];
-        for (duration_ms, text) in rows {
-            assert_eq!(duration_text(duration_ms), text);
+    match (&args.change, &args.remove) {
+        (Some(Change::Add(add)), _) => change::add(add, target, output),
+        (Some(Change::Role(role)), _) => change::role(role, target, output),
+        (Some(Change::Remove(remove)), _) => change::remove(remove, target, args.timeout, output),
+        (None, Some(directory)) => {
+            let abandon = target.options.allow_offline;
+            let remove = change::RemoveArgs { directory: directory.clone(), abandon };
+            change::remove(&remove, target, args.timeout, output)
         }
+        (None, None) => show::run(&Watchdog::new(target, args.timeout).look(), output),
     }
 }

@@ -27,6 +27,8 @@ pub enum Cause {
     Other,
     /// The store is damaged, and the command has already reported how.
     Damaged,
+    /// The store has a problem of this kind, and the command has already reported it.
+    Unhealthy(ErrorKind),
     /// SIGINT or SIGTERM was received.
     Interrupted,
     /// The reader of standard output closed the pipe. This is not an error.
@@ -58,7 +60,7 @@ impl Cause {
     /// Returns the exit code.
     pub fn code(self) -> u8 {
         match self {
-            Self::Store(kind) => {
+            Self::Store(kind) | Self::Unhealthy(kind) => {
                 STORE_CODES.iter().find(|row| row.0 == kind).map_or(1, |&(_, code)| code)
             }
             Self::Usage => 2,
@@ -71,7 +73,7 @@ impl Cause {
     /// Returns the value of `kind` in JSON.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Store(kind) => kind.name(),
+            Self::Store(kind) | Self::Unhealthy(kind) => kind.name(),
             Self::Usage => "usage",
             Self::Other => "other",
             Self::Damaged => "damaged",
@@ -81,7 +83,10 @@ impl Cause {
     }
 
     fn is_quiet(self) -> bool {
-        matches!(self, Self::Damaged | Self::OutputClosed | Self::OutputClosedEarly)
+        matches!(
+            self,
+            Self::Damaged | Self::Unhealthy(_) | Self::OutputClosed | Self::OutputClosedEarly
+        )
     }
 
     /// Returns a hint on how to resolve the error, for a store or for a record queue.
@@ -96,8 +101,8 @@ impl Cause {
                  messages, `spanlog repair` repairs the store",
             ),
             (ErrorKind::Offline, false) => Some(
-                "--allow-offline reads the remaining messages; if the directory is permanently \
-                 lost, `spanlog disks --remove DIR --allow-offline` lets appends continue",
+                "`spanlog disks` shows what is missing; --allow-offline reads the remaining \
+                 messages; `spanlog disks remove DIR --abandon` gives up a lost directory",
             ),
             (ErrorKind::NotLeader, false) => Some(
                 "`spanlog replication` shows the leader; append there, with --shared while \
@@ -116,7 +121,7 @@ impl Cause {
 }
 
 /// An error with its location.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Failure {
     /// Determines the exit code.
     pub cause: Cause,
@@ -153,6 +158,11 @@ impl Failure {
     /// Creates the error for a damaged store. It is not printed: the damage is already reported.
     pub fn damaged() -> Self {
         Self::new(Cause::Damaged, "the store is damaged")
+    }
+
+    /// Creates the error for an unhealthy store. It is not printed: the problems already are.
+    pub fn unhealthy(kind: ErrorKind) -> Self {
+        Self::new(Cause::Unhealthy(kind), "the store is unhealthy")
     }
 
     /// Creates an error for a command stopped by a signal. `done` describes its progress.

@@ -108,6 +108,9 @@ fn problems(inspection: &Inspection, output: &mut Output) -> Outcome<()> {
     let mut lines: Vec<String> = offline
         .map(|range| format!("offline: positions {} to {}", range.start, range.end))
         .collect();
+    lines.extend(inspection.directories.iter().filter_map(|row| {
+        Some(format!("{} is offline: {}", row.path.display(), row.offline.as_ref()?))
+    }));
     lines.extend(inspection.queues.iter().filter_map(|row| {
         let why = row.failure.as_ref()?;
         Some(format!(

@@ -22,6 +22,7 @@ mod failure;
 mod generate;
 mod groups;
 mod hand_over;
+mod health;
 mod import;
 mod inspect;
 mod interrupt;
@@ -43,8 +44,10 @@ mod recover;
 mod repair;
 mod replication;
 mod serve;
+mod status;
 mod table;
 mod tail;
+mod totals;
 mod truncate;
 mod verify;
 

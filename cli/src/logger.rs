@@ -1,5 +1,6 @@
 //! Writes log messages to standard error: as text, or with `--json` as one object per line.
 
+use std::cell::Cell;
 use std::io::Write;
 
 use anstyle::{AnsiColor, Style};
@@ -11,6 +12,15 @@ use crate::escape::{json_text, visible};
 #[derive(Debug)]
 struct StderrLog {
     json: bool,
+}
+
+thread_local! {
+    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Hides the messages of the calling thread, unless debug messages are written.
+pub fn quiet_this_thread() {
+    IS_QUIET.set(log::max_level() < LevelFilter::Debug);
 }
 
 /// Installs the logger. Warnings are always written; each `-v` adds a level. Call once.
@@ -36,7 +46,7 @@ fn style(level: Level) -> Style {
 
 impl Log for StderrLog {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.level() <= log::max_level()
+        metadata.level() <= log::max_level() && !IS_QUIET.get()
     }
 
     fn log(&self, record: &Record<'_>) {

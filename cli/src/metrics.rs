@@ -1,6 +1,7 @@
 //! `spanlog metrics`: prints the metrics of a store.
 
 use clap::Args;
+use spanlog::Observer;
 
 use crate::failure::Outcome;
 use crate::opening::StoreArgs;
@@ -12,7 +13,8 @@ Examples:
   spanlog metrics --root /data/log --json
 
 The output is OpenMetrics text. The command works while another process has the store open. It omits
-the counters that only that process has, such as flushes and deliveries, unless both set --shared.
+the counters that only that process has, such as flushes and deliveries, unless that process shares
+the store. `spanlog serve --http` serves the metrics to Prometheus.
 
 In JSON the output is one object: see Metrics in docs/reports.md.";
 
@@ -26,7 +28,10 @@ pub struct MetricsArgs {
 
 /// Runs `spanlog metrics`.
 pub fn run(args: &MetricsArgs, output: &mut Output) -> Outcome<()> {
-    let metrics = args.store.target()?.open_read_only(output)?.metrics()?;
+    let target = args.store.target()?;
+    // The metrics are needed most when a disk is lost.
+    let options = target.options.shared(true).allow_offline(true);
+    let metrics = Observer::new(target.root, options).metrics()?;
     if output.is_json() {
         output.object(&metrics)
     } else {

@@ -113,7 +113,7 @@ pub use disk::{Clock, Disk, MemDisk, OsDisk, Slice};
 pub use finding::{Finding, FindingKind, VerificationReport};
 #[doc(hidden)]
 pub use handle::PerProcess;
-pub use handle::{Cursor, Queue, QueueReader, Store, Watch};
+pub use handle::{Cursor, Observer, Queue, QueueReader, Store, Watch};
 pub use host::*;
 pub use options::{AddressSet, Options};
 pub use queue::{

@@ -213,10 +213,12 @@ table::operations! {
     #[bindings(brief, by_hand(c))]
     fn watermarks() -> Watermarks;
 
-    /// Measures the disks and returns the state of all directories.
+    /// Measures the disks and returns the state of all directories. With the option `shared`, a
+    /// read-only store asks the owner, which also knows whether a disk hangs.
     ///
     /// # Errors
     /// - `Closed`: the store was closed.
+    #[sharing(asks_owner)]
     #[bindings(in_c_report, result = directories)]
     fn disks() -> Vec<DirectoryReport>;
 
@@ -235,10 +237,12 @@ table::operations! {
     #[bindings(brief, in_c_report, result = queues)]
     fn queues() -> Vec<QueueReport>;
 
-    /// Returns the complete state of the store. This measures the disks.
+    /// Returns the complete state of the store. This measures the disks. With the option
+    /// `shared`, a read-only store asks the owner.
     ///
     /// # Errors
     /// - `Closed`: the store was closed.
+    #[sharing(asks_owner)]
     #[bindings(in_c_report)]
     fn inspect() -> Inspection;
 
@@ -282,6 +286,7 @@ table::operations! {
     ///
     /// # Errors
     /// - `Closed`: the store was closed.
+    #[sharing(asks_owner)]
     #[bindings(in_c_report)]
     fn plan_clean(#[named] manual: bool = false) -> CleanPlan;
 

@@ -155,6 +155,7 @@ class CursorReport:
         hold_bytes: If set, it holds unacknowledged messages only until their segment starts farther
             than this from the end of the log, in bytes. With 0, it holds none.
         lag: Total lag over all queues.
+        position: Position of the first message that it has not acknowledged, if there is one.
         queues: Progress in each queue, ordered by queue number.
     """
 
@@ -164,6 +165,7 @@ class CursorReport:
     hold_age_ms: int | None
     hold_bytes: int | None
     lag: Lag
+    position: int | None
     queues: list[CursorQueue]
 
 

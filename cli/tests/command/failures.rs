@@ -182,7 +182,7 @@ fn missing_directory_is_offline() {
     let error = cli.run("inspect --json").error(7);
     assert_eq!((&error["kind"], &error["path"]), (&json!("offline"), &json!(cli.text("b"))));
     let text = cli.run("inspect");
-    assert!(text.stderr.contains("hint: --allow-offline"), "{text:?}");
+    assert!(text.stderr.contains("--allow-offline"), "{text:?}");
     let found = cli.run("inspect --allow-offline --json").object();
     assert!(!found["offline"].as_array().unwrap().is_empty(), "{found}");
     let read = cli.run("read --allow-offline --verify --summary --json");
@@ -238,7 +238,7 @@ fn full_disk_refuses_appends_but_not_reads() {
     let error = full.error(5);
     let acks = String::from_utf8(full.stdout).unwrap().lines().count();
     let read = cli.run("read --root @/small/s --verify --summary --json").object_with_warnings();
-    let disks = cli.run("disks --root @/small/s --json").object_with_warnings();
+    let disks = cli.run("inspect --root @/small/s --json").object_with_warnings();
     assert_eq!(error["kind"], "full");
     assert!(acks > 1000, "{acks}");
     assert_eq!(read["messages"], acks);

@@ -49,13 +49,13 @@ fn hints_for_corrupt_store_work() {
 fn hints_for_missing_directory_work() {
     let cli = Cli::filled(2000);
     fs::rename(cli.path("b"), cli.path("lost")).unwrap();
-    let remove = "spanlog disks --remove DIR --allow-offline";
+    let remove = "spanlog disks remove DIR --abandon";
     hint(&cli, "read --topic web", 7, &["--allow-offline reads", remove]);
     hint(&cli, "append --topic web --allow-offline more", 7, &[remove]);
 
     let summary = cli.run("read --verify --summary --allow-offline --json");
     assert!(!summary.stdout.is_empty(), "{summary:?}");
-    assert_eq!(cli.run("disks --remove @/b --allow-offline").code, 0);
+    assert_eq!(cli.run("disks remove @/b --abandon").code, 0);
     assert_eq!(cli.run("append --topic web more").code, 0);
     cli.run("verify").text();
 }

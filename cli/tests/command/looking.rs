@@ -43,7 +43,7 @@ const LOOKING: &[&str] = &[
 const OTHERS: &str = "append, trim, delete-topic, recover, serve, promote, import, copy, \
     hand-over, bench, dump, completions, man, parked cancel, parked deliver, parked commit, \
     parked rollback, parked hand-over, cursors reset, cursors copy, cursors delete, cursors import, queue push, \
-    queue bench, queue import";
+    queue bench, queue import, disks add, disks remove, disks role";
 
 /// Returns the commands that the help of `parent` lists, down to the last level.
 fn commands(parent: &str) -> Vec<String> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::Engine;
-use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::error::Result;
 use spanlog_engine::read::{ReadLimits, read_queue};
@@ -66,6 +66,8 @@ pub struct CursorReport {
     pub hold_bytes: Option<u64>,
     /// Total lag over all queues.
     pub lag: Lag,
+    /// Position of the first message that it has not acknowledged, if there is one.
+    pub position: Option<Position>,
     /// Progress in each queue, ordered by queue number.
     pub queues: Vec<CursorQueue>,
 }
@@ -98,7 +100,7 @@ impl CursorReport {
         }
         let queues = state.queues.iter();
         let queues = queues.map(|(&id, progress)| queue_progress(engine, topic, id, progress));
-        let queues: Vec<_> = queues.collect::<Result<_>>()?;
+        let (queues, positions): (Vec<_>, Vec<_>) = queues.collect::<Result<_>>()?;
         Ok(Self {
             topic: topic.to_owned(),
             name: name.to_owned(),
@@ -106,30 +108,38 @@ impl CursorReport {
             hold_age_ms: state.hold_age_ms,
             hold_bytes: state.hold_bytes,
             lag: queues.iter().fold(Lag::default(), |sum, queue| sum.add(queue.lag)),
+            position: positions.into_iter().flatten().min(),
             queues,
         })
     }
 }
 
+/// Also returns the position of the first message that is not acknowledged.
 fn queue_progress(
     engine: &Engine,
     topic: &str,
     id: u32,
     progress: &Progress,
-) -> Result<CursorQueue> {
+) -> Result<(CursorQueue, Option<Position>)> {
     let queue = engine.queues.find(topic, id);
-    let lag = queue.map_or(Ok(Lag::default()), |queue| lag(engine, queue, progress))?;
-    Ok(CursorQueue {
+    let (lag, position) =
+        queue.map(|queue| lag(engine, queue, progress)).transpose()?.unwrap_or_default();
+    let report = CursorQueue {
         queue: id,
         acknowledged: QueueOffset::new(progress.floor()),
         next: QueueOffset::new(progress.next()),
         bounds: queue.map_or_else(Bounds::default, |queue| queue.bounds()),
         lag,
-    })
+    };
+    Ok((report, position))
 }
 
 /// Counts messages by their index entries. Only the record of the oldest one is read.
-fn lag(engine: &Engine, queue: &ConsumeQueue, progress: &Progress) -> Result<Lag> {
+fn lag(
+    engine: &Engine,
+    queue: &ConsumeQueue,
+    progress: &Progress,
+) -> Result<(Lag, Option<Position>)> {
     engine.index_queue(queue, u64::MAX);
     let min = queue.bounds().min.get();
     let first = progress.floor().max(min);
@@ -141,11 +151,11 @@ fn lag(engine: &Engine, queue: &ConsumeQueue, progress: &Progress) -> Result<Lag
         if let Some(entry) = entry.filter(|entry| is_open && !entry.is_filler()) {
             lag.messages += 1;
             lag.bytes += u64::from(entry.size);
-            oldest.get_or_insert(offset);
+            oldest.get_or_insert((offset, entry.position));
         }
     })?;
-    lag.age_ms = oldest.and_then(|oldest| age_ms(engine, queue, oldest));
-    Ok(lag)
+    lag.age_ms = oldest.and_then(|(offset, _)| age_ms(engine, queue, offset));
+    Ok((lag, oldest.map(|(_, position)| position)))
 }
 
 /// Returns the age of a message in milliseconds, if it can be read.

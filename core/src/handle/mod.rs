@@ -6,6 +6,7 @@
 mod append;
 mod backend;
 mod cursor;
+mod observer;
 mod per_process;
 mod queue;
 mod read;
@@ -15,6 +16,7 @@ mod watch;
 
 pub(crate) use backend::Backend;
 pub use cursor::Cursor;
+pub use observer::Observer;
 pub use per_process::PerProcess;
 pub use queue::Queue;
 pub use reader::QueueReader;

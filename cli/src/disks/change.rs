@@ -1,0 +1,200 @@
+//! `spanlog disks add`, `remove` and `role`.
+
+use std::ffi::OsString;
+use std::path::{self, Path, PathBuf};
+
+use clap::Args;
+use serde_json::json;
+use spanlog::{DirectoryOptions, DirectoryReport, Error, ErrorKind, Role, Store};
+
+use crate::directory;
+use crate::failure::{Failure, Outcome};
+use crate::health::{command_line, quoted};
+use crate::opening::Target;
+use crate::output::{Output, counted};
+use crate::status::{Reports, TimeoutArgs, Watchdog};
+
+const ADD_HELP: &str = "\
+Examples:
+  spanlog disks add /mnt/d3/log --root /data/log
+  spanlog disks add /mnt/big/log=cold --root /data/log
+
+Mount the disk first. The directory is created if necessary, and receives new segments at once.
+`spanlog rebalance` moves existing segments to it.
+
+To replace a lost disk with one at the same path, first run `spanlog disks remove DIR --abandon`.";
+
+const REMOVE_HELP: &str = "\
+Examples:
+  spanlog drain /mnt/d1/log --root /data/log && spanlog disks remove /mnt/d1/log --root /data/log
+  spanlog disks remove /mnt/dead/log --root /data/log            # only shows what would be lost
+  spanlog disks remove /mnt/dead/log --root /data/log --abandon
+
+A directory that is online must be empty. Afterwards its disk can be unmounted.
+
+Removing a directory that is offline gives up its messages: consumers skip them, and their offsets
+are never reused. Without --abandon, the command lists them, changes nothing, and exits with 7. If
+the disk still works, mount it again instead. `spanlog restore` gets messages back from a backup.";
+
+const ROLE_HELP: &str = "\
+Examples:
+  spanlog disks role /mnt/d1/log draining --root /data/log
+  spanlog disks role /mnt/d1/log read-write --root /data/log   # cancels the draining
+
+Roles:
+  read-write  receives new segments
+  cold        receives old segments from the other directories
+  draining    its segments move to the other directories while the store is open; `spanlog drain`
+              sets this role and waits until the directory is empty
+  read-only   is never changed; its segments and all later ones are never deleted
+
+Setting a role also puts a directory back into use in which a flush had failed.";
+
+/// The arguments of `spanlog disks add`.
+#[derive(Args, Debug)]
+#[command(after_help = ADD_HELP)]
+pub struct AddArgs {
+    /// The directory. SETTING is a role, or a threshold of this directory such as force:80%
+    #[arg(value_name = "DIR[=SETTING,...]", value_parser = directory::parser())]
+    new_directory: OsString,
+}
+
+/// The arguments of `spanlog disks remove`.
+#[derive(Args, Debug)]
+#[command(after_help = REMOVE_HELP)]
+pub struct RemoveArgs {
+    /// The directory, as `spanlog disks` shows it
+    #[arg(id = "old_directory", value_name = "DIR")]
+    pub directory: PathBuf,
+    /// Remove the directory although it is offline. Its messages are lost
+    #[arg(long)]
+    pub abandon: bool,
+}
+
+/// The arguments of `spanlog disks role`.
+#[derive(Args, Debug)]
+#[command(after_help = ROLE_HELP)]
+pub struct RoleArgs {
+    /// The directory, as `spanlog disks` shows it
+    #[arg(id = "changed_directory", value_name = "DIR")]
+    directory: PathBuf,
+    /// Its new role
+    role: Role,
+}
+
+/// Runs `spanlog disks add`.
+pub fn add(args: &AddArgs, target: Target, output: &mut Output) -> Outcome<()> {
+    let options = DirectoryOptions::parse(&args.new_directory, target.options.thresholds)?;
+    let next = command_line("rebalance", &target.root);
+    let rows = change(target, output, |store| {
+        store.add_directory(&options)?;
+        store.disks()
+    })?;
+    let added = rows.last().expect("a store has a directory");
+    if let Some(other) = rows.iter().find(|row| is_on_same_disk(row, added)) {
+        let added = added.path.display();
+        let other = other.path.display();
+        log::warn!("{added} is on the same disk as {other}, so it adds no space: is it mounted?");
+    }
+    if output.is_json() {
+        return output.object(&json!({"added": added}));
+    }
+    output.line(format_args!("added {} as {}", added.path.display(), added.role))?;
+    output.line(format_args!("to move existing segments to it: {next}"))
+}
+
+fn is_on_same_disk(row: &DirectoryReport, added: &DirectoryReport) -> bool {
+    row.path != added.path && row.offline.is_none() && row.device == added.device
+}
+
+/// Runs `spanlog disks role`.
+pub fn role(args: &RoleArgs, target: Target, output: &mut Output) -> Outcome<()> {
+    let path = absolute(&args.directory)?;
+    let drain = command_line(&format!("drain {}", quoted(&path)), &target.root);
+    change(target, output, |store| store.set_role(&path, args.role))?;
+    if output.is_json() {
+        return output.object(&json!({"path": path.to_string_lossy(), "role": args.role}));
+    }
+    output.line(format_args!("{} is now {}", path.display(), args.role))?;
+    if args.role == Role::Draining {
+        output.line(format_args!("to move its segments and wait until it is empty: {drain}"))?;
+    }
+    Ok(())
+}
+
+/// Runs `spanlog disks remove`.
+pub fn remove(
+    args: &RemoveArgs,
+    target: Target,
+    timeout: TimeoutArgs,
+    output: &mut Output,
+) -> Outcome<()> {
+    let reports = Watchdog::new(target.clone(), timeout).look().reports?;
+    let row = find(&reports.inspection.directories, &absolute(&args.directory)?)?;
+    let root = target.root.clone();
+    let path = quoted(&row.path);
+    if row.offline.is_some() {
+        print_losses(&reports, output)?;
+        if !args.abandon {
+            let command = command_line(&format!("disks remove {path} --abandon"), &root);
+            let text = format!("nothing was changed; to give up these messages, run `{command}`");
+            return Err(Failure::from(Error::new(ErrorKind::Offline, text)).without_hint());
+        }
+    } else if row.segments > 0 {
+        let left = counted(row.segments as u64, "segment");
+        let command = command_line(&format!("drain {path}"), &root);
+        let text = format!("the directory still contains {left}; to move them, run `{command}`");
+        return Err(Error::new(ErrorKind::Invalid, text).into());
+    }
+    change(target, output, |store| store.remove_directory(&row.path))?;
+    if output.is_json() {
+        let path = row.path.to_string_lossy();
+        return output.object(&json!({"removed": path, "abandoned": row.offline.is_some()}));
+    }
+    output.line(format_args!("removed {}", row.path.display()))?;
+    if row.offline.is_some() {
+        let add = command_line("disks add DIR", &root);
+        let restore = command_line("restore BACKUP", &root);
+        output.line(format_args!("to add a replacement: {add}"))?;
+        output.line(format_args!("to get the messages back from a backup: {restore}"))?;
+    }
+    Ok(())
+}
+
+fn print_losses(reports: &Reports, output: &mut Output) -> Outcome<()> {
+    let missing = &reports.inspection.offline;
+    if output.is_json() {
+        return output.object(&json!({"losses": missing}));
+    }
+    for range in missing {
+        output.line(format_args!("positions {} to {}", range.start, range.end))?;
+    }
+    output.flush()
+}
+
+fn absolute(path: &Path) -> Outcome<PathBuf> {
+    path::absolute(path).map_err(|error| Failure::file("resolve the path", path, &error))
+}
+
+fn find<'a>(rows: &'a [DirectoryReport], path: &Path) -> Outcome<&'a DirectoryReport> {
+    let at = |path: &Path| rows.iter().find(|row| row.path == path);
+    // Resolving links comes second, because it hangs if the disk does.
+    let found = at(path).or_else(|| at(&path.canonicalize().ok()?));
+    let text = "the store has no such directory; `spanlog disks` lists its directories";
+    found.ok_or_else(|| Error::new(ErrorKind::Invalid, text).at(path).into())
+}
+
+/// Makes a change through the owner of the store, or opens the store for it.
+fn change<T>(
+    mut target: Target,
+    output: &Output,
+    apply: impl FnOnce(&Store) -> spanlog::Result<T>,
+) -> Outcome<T> {
+    // Disks are changed most urgently when one is lost.
+    target.options.allow_offline = true;
+    target.options.shared = true;
+    let store = target.open_existing(output)?;
+    let result = apply(&store)?;
+    store.close()?;
+    Ok(result)
+}

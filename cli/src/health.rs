@@ -1,0 +1,312 @@
+//! Judges the health of a store. The exit code of `spanlog disks`, `/healthz`, the alerts and the
+//! page all come from here, so they never disagree.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Serialize, Serializer};
+use spanlog::{DirectoryReport, ErrorKind, ReplicationState, Role};
+
+use crate::failure::{Cause, Failure};
+use crate::output::counted;
+use crate::status::{Reports, Status};
+use crate::totals::Totals;
+
+/// The kinds of problems, the most serious first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// The store cannot be opened.
+    Unreadable,
+    /// A flush failed, and the store must be reopened.
+    Poisoned,
+    /// A directory is missing, hangs or fails.
+    Offline,
+    /// Messages are missing, and the operator has not abandoned them.
+    Loss,
+    /// Appends are refused.
+    Refused,
+    /// The owner or a disk does not answer.
+    Unresponsive,
+    /// Messages were abandoned. The operator knows, so this and the rest are only warnings.
+    Abandoned,
+    /// Segments are deleted before they expire.
+    Full,
+    /// Segments should move, but cannot.
+    MoveBlocked,
+    /// The store neither leads nor follows.
+    Replication,
+    /// A consume queue cannot be written.
+    Index,
+    /// A report failed.
+    Incomplete,
+    /// A directory is being taken out of use, and the next step is the operator's.
+    Draining,
+}
+
+impl Kind {
+    /// Each kind with its name in JSON and metrics.
+    pub const NAMES: [(Self, &str); 13] = [
+        (Self::Unreadable, "unreadable"),
+        (Self::Poisoned, "poisoned"),
+        (Self::Offline, "offline"),
+        (Self::Loss, "loss"),
+        (Self::Refused, "refused"),
+        (Self::Unresponsive, "unresponsive"),
+        (Self::Abandoned, "abandoned"),
+        (Self::Full, "full"),
+        (Self::MoveBlocked, "move_blocked"),
+        (Self::Replication, "replication"),
+        (Self::Index, "index"),
+        (Self::Incomplete, "incomplete"),
+        (Self::Draining, "draining"),
+    ];
+
+    /// Returns the name in JSON and metrics.
+    pub fn name(self) -> &'static str {
+        Self::NAMES[self as usize].1
+    }
+
+    /// Returns the kind of error whose exit code reports the problem, or `None` for a warning.
+    pub fn error_kind(self) -> Option<ErrorKind> {
+        match self {
+            Self::Unreadable => Some(ErrorKind::Io),
+            Self::Poisoned => Some(ErrorKind::Poisoned),
+            Self::Offline | Self::Loss => Some(ErrorKind::Offline),
+            Self::Refused => Some(ErrorKind::Full),
+            Self::Unresponsive => Some(ErrorKind::Unresponsive),
+            _ => None,
+        }
+    }
+}
+
+impl Serialize for Kind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+/// Something that needs the operator.
+#[derive(Clone, Debug, Serialize)]
+pub struct Problem {
+    /// What is wrong.
+    pub kind: Kind,
+    /// True if it makes the store unhealthy, false for a warning.
+    pub is_error: bool,
+    /// A few words that stay the same while the problem lasts.
+    pub title: String,
+    /// The details; can be empty.
+    pub detail: String,
+    /// The ways out.
+    pub remedies: Vec<Remedy>,
+}
+
+/// A way out of a problem.
+#[derive(Clone, Debug, Serialize)]
+pub struct Remedy {
+    /// When it applies, or what it does.
+    pub text: &'static str,
+    /// The command line, if there is one.
+    pub command: Option<String>,
+}
+
+impl Problem {
+    /// Returns title and details in one line.
+    pub fn line(&self) -> String {
+        if self.detail.is_empty() {
+            return self.title.clone();
+        }
+        format!("{}: {}", self.title, self.detail)
+    }
+}
+
+/// The problems of a store.
+#[derive(Clone, Debug)]
+pub struct Health {
+    root: PathBuf,
+    /// The most serious one comes first.
+    pub problems: Vec<Problem>,
+}
+
+impl Health {
+    /// Judges a store.
+    pub fn of(status: &Status) -> Self {
+        let mut health = Self { root: status.root.clone(), problems: Vec::new() };
+        match &status.reports {
+            Ok(reports) => {
+                for directory in &reports.inspection.directories {
+                    health.check_directory(directory, reports);
+                }
+                health.check_losses(reports);
+                health.check_appends(reports);
+                health.check_features(reports);
+                if let Some(error) = &reports.failure {
+                    health.add_failure(Kind::Incomplete, "a report is incomplete", error);
+                }
+            }
+            Err(error) => health.add_failure(Kind::Unreadable, "the store cannot be read", error),
+        }
+        health.problems.sort_by_key(|problem| problem.kind);
+        health
+    }
+
+    /// Returns the kind of the most serious error, or `None` if the store is healthy.
+    pub fn error_kind(&self) -> Option<ErrorKind> {
+        self.problems.first()?.kind.error_kind()
+    }
+
+    /// Returns true if there are at most warnings.
+    pub fn is_healthy(&self) -> bool {
+        self.error_kind().is_none()
+    }
+
+    /// Returns the verdict in a few words.
+    pub fn summary(&self) -> String {
+        let errors = self.problems.iter().filter(|problem| problem.is_error).count();
+        match (errors, self.problems.len()) {
+            (0, 0) => "healthy".into(),
+            (0, warnings) => format!("healthy, {}", counted(warnings as u64, "warning")),
+            (errors, _) => format!("unhealthy, {}", counted(errors as u64, "problem")),
+        }
+    }
+
+    fn add(&mut self, kind: Kind, title: impl Into<String>, detail: impl Into<String>) {
+        self.problems.push(Problem {
+            kind,
+            is_error: kind.error_kind().is_some(),
+            title: title.into(),
+            detail: detail.into(),
+            remedies: Vec::new(),
+        });
+    }
+
+    /// Adds a remedy to the last problem. `arguments` are those of `spanlog`, or empty.
+    fn advise(&mut self, text: &'static str, arguments: &str) {
+        let command = (!arguments.is_empty()).then(|| command_line(arguments, &self.root));
+        let problem = self.problems.last_mut().expect("a remedy follows its problem");
+        problem.remedies.push(Remedy { text, command });
+    }
+
+    fn add_failure(&mut self, kind: Kind, title: &str, failure: &Failure) {
+        let detail = failure.to_string();
+        if failure.cause == Cause::Store(ErrorKind::Unresponsive) {
+            self.add(Kind::Unresponsive, "the store does not answer", detail);
+            self.advise("check that its program runs, and the kernel's log for disk errors", "");
+            return;
+        }
+        self.add(kind, title, detail);
+        if failure.cause == Cause::Store(ErrorKind::Corrupt) {
+            self.advise("list the damage", "verify");
+        }
+    }
+
+    fn check_directory(&mut self, directory: &DirectoryReport, reports: &Reports) {
+        let name = directory.path.display();
+        let path = quoted(&directory.path);
+        if let Some(why) = &directory.offline {
+            self.add(Kind::Offline, format!("{name} is offline"), why);
+            self.advise("if the disk still works, mount it again at this path", "");
+            self.advise(
+                "if it is gone for good, see what is lost",
+                &format!("disks remove {path}"),
+            );
+        } else if directory.role == Role::Draining && directory.segments == 0 {
+            self.add(Kind::Draining, format!("{name} is drained"), "");
+            self.advise("take it out of the store", &format!("disks remove {path}"));
+        } else if directory.role == Role::Draining && !reports.is_from_owner {
+            let left = counted(directory.segments as u64, "segment");
+            self.add(Kind::Draining, format!("{name} is draining"), format!("{left} left"));
+            self.advise("move them now", &format!("drain {path}"));
+        }
+    }
+
+    fn check_losses(&mut self, reports: &Reports) {
+        let missing = &reports.inspection.offline;
+        if let (Some(first), Some(last)) = (missing.first(), missing.last()) {
+            let ranges = counted(missing.len() as u64, "range");
+            let detail = format!("{ranges} between the positions {} and {}", first.start, last.end);
+            self.add(Kind::Loss, "messages are missing", detail);
+        }
+    }
+
+    fn check_appends(&mut self, reports: &Reports) {
+        let inspection = &reports.inspection;
+        if let Some(why) = &inspection.poisoned {
+            self.add(Kind::Poisoned, "the store is poisoned", why);
+            self.advise("repair the disk, and restart the program", "");
+        }
+        if let Some(why) = refusal(reports) {
+            self.add(Kind::Refused, "appends are refused", why);
+            // Otherwise the remedies of the offline directory apply.
+            if reports.metrics.as_ref().is_none_or(|metrics| metrics.is_full) {
+                self.advise_on_space();
+            }
+        } else if Totals::of(reports).headroom_bytes == Some(0) && reports.policy.forced_clean {
+            self.add(Kind::Full, "the store is full", "segments are deleted before they expire");
+            self.advise_on_space();
+        }
+    }
+
+    fn advise_on_space(&mut self) {
+        self.advise("add a disk", "disks add DIR");
+        self.advise("see what keeps the oldest segments", "clean --dry-run");
+        self.advise("keep messages for a shorter time", "config --retention DURATION");
+    }
+
+    fn check_features(&mut self, reports: &Reports) {
+        let queues = &reports.inspection.queues;
+        if let Some(why) = queues.iter().find_map(|queue| queue.failure.as_ref()) {
+            self.add(Kind::Index, "consume queues cannot be written", why);
+            self.advise("make room on the disk of the root directory, or repair it", "");
+        }
+        // The files only have the saved role.
+        let replication = reports.replication.as_ref().filter(|_| reports.is_from_owner);
+        if let Some(report) = replication
+            && !matches!(report.state, ReplicationState::Leading | ReplicationState::Following)
+        {
+            let title = format!("replication is in the state {}", report.state);
+            self.add(Kind::Replication, title, report.problem.clone().unwrap_or_default());
+            self.advise("show the details", "replication");
+        }
+    }
+}
+
+/// Returns the reason why appends are refused, if they are.
+pub fn refusal(reports: &Reports) -> Option<&str> {
+    let is_full = reports.metrics.as_ref().is_some_and(|metrics| metrics.is_full);
+    let no_space = is_full.then_some("no directory has space for a new segment");
+    reports.inspection.refused.as_deref().or(no_space)
+}
+
+/// Returns a command line for the store at `root`.
+pub fn command_line(arguments: &str, root: &Path) -> String {
+    format!("spanlog {arguments} --root {}", quoted(root))
+}
+
+/// Returns a path as one word of a shell, because operators paste the commands.
+pub fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@".contains(c);
+    if text.chars().all(is_plain) {
+        return text.into_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_in_the_order_of_the_kinds() {
+        for (at, (kind, _)) in Kind::NAMES.into_iter().enumerate() {
+            assert_eq!(kind as usize, at);
+        }
+        let are_warnings = Kind::NAMES.map(|(kind, _)| kind.error_kind().is_none());
+        assert!(are_warnings.is_sorted(), "the first problem decides about the health");
+    }
+
+    #[test]
+    fn a_pasted_path_runs_no_command() {
+        assert_eq!(quoted(Path::new("/mnt/disk-1")), "/mnt/disk-1");
+        assert_eq!(quoted(Path::new("/a b/$(x)'s")), r"'/a b/$(x)'\''s'");
+    }
+}

@@ -1,0 +1,81 @@
+//! The space of a store, summed over its disks.
+
+use std::collections::HashSet;
+
+use serde::Serialize;
+use spanlog::{DirectoryReport, Role};
+
+use crate::status::Reports;
+
+/// Sums over the directories of a store. A disk with several directories counts once.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Totals {
+    /// Number of directories.
+    pub directories: usize,
+    /// Number of those that are offline.
+    pub offline: usize,
+    /// Number of segments.
+    pub segments: usize,
+    /// Length of the segments.
+    pub segment_bytes: u64,
+    /// Used space of the disks, including the files of others.
+    pub used_bytes: u64,
+    /// Free space of the disks.
+    pub available_bytes: u64,
+    /// How much the store can grow until it is full: until it deletes segments before they expire,
+    /// or refuses appends if it may not do that. `None` if no disk could be measured.
+    pub headroom_bytes: Option<u64>,
+}
+
+impl Totals {
+    /// Adds up the directories.
+    pub fn of(reports: &Reports) -> Self {
+        let all = &reports.inspection.directories;
+        let online = || all.iter().filter(|row| row.offline.is_none());
+        let writable = online().filter(|row| !matches!(row.role, Role::Draining | Role::ReadOnly));
+        let headroom = sum_by_disk(writable, |row| headroom(row, reports.policy.forced_clean));
+        Self {
+            directories: all.len(),
+            offline: all.len() - online().count(),
+            segments: all.iter().map(|row| row.segments).sum(),
+            segment_bytes: all.iter().map(|row| row.segment_bytes).sum(),
+            used_bytes: sum_by_disk(online(), |row| row.used_bytes),
+            available_bytes: sum_by_disk(online(), |row| row.available_bytes),
+            headroom_bytes: online().any(|row| row.used_bytes.is_some()).then_some(headroom),
+        }
+    }
+
+    /// Returns the used part of all disks, from 0 to 1, if any could be measured.
+    pub fn used_ratio(&self) -> Option<f64> {
+        let size = self.used_bytes.saturating_add(self.available_bytes);
+        (size > 0).then(|| self.used_bytes as f64 / size as f64)
+    }
+}
+
+/// Says what a store does once its headroom is used up.
+pub fn when_full(reports: &Reports) -> &'static str {
+    if reports.policy.forced_clean {
+        "segments are deleted before they expire"
+    } else {
+        "appends are refused"
+    }
+}
+
+fn sum_by_disk<'a>(
+    rows: impl Iterator<Item = &'a DirectoryReport>,
+    bytes: impl Fn(&DirectoryReport) -> Option<u64>,
+) -> u64 {
+    let mut seen = HashSet::new();
+    let values = rows.filter_map(|row| bytes(row).filter(|_| seen.insert(row.device)));
+    values.fold(0, u64::saturating_add)
+}
+
+fn headroom(row: &DirectoryReport, deletes_early: bool) -> Option<u64> {
+    let used = row.used_bytes?;
+    let available = row.available_bytes?;
+    let thresholds = row.thresholds;
+    let ratio = if deletes_early { thresholds.force } else { thresholds.refuse };
+    let floor = if deletes_early { thresholds.floor_bytes } else { 0 };
+    let limit = (ratio * used.saturating_add(available) as f64) as u64;
+    Some(limit.saturating_sub(used).min(available.saturating_sub(floor)))
+}

@@ -1,0 +1,102 @@
+//! Tests of the health that `disks` reports, and of `disks add`, `remove` and `role`.
+
+use std::fs;
+
+use serde_json::Value;
+use spanlog::{Message, Options, Store, Usage};
+
+use crate::run::{Cli, CommandOutput};
+
+/// Returns the exit code and the report of `spanlog disks`.
+fn report(cli: &Cli) -> (i32, Value) {
+    let ran = cli.run("disks --json");
+    assert_eq!(ran.stderr, "");
+    (ran.code, serde_json::from_slice(&ran.stdout).unwrap())
+}
+
+fn roles(cli: &Cli) -> Vec<String> {
+    let rows = report(cli).1["directories"].take();
+    rows.as_array().unwrap().iter().map(|row| row["role"].as_str().unwrap().into()).collect()
+}
+
+/// Runs the command that `text` advises after `introduction`.
+fn follow(cli: &Cli, text: &str, introduction: &str) -> CommandOutput {
+    let (_, rest) = text.split_once(introduction).unwrap_or_else(|| panic!("{text}"));
+    let (_, rest) = rest.split_once("spanlog ").unwrap();
+    cli.run(rest.split(['\n', '`']).next().unwrap())
+}
+
+#[test]
+fn totals_count_a_disk_once() {
+    let cli = Cli::filled(2000);
+    let (code, found) = report(&cli);
+    assert_eq!((code, &found["healthy"]), (0, &Value::Bool(true)));
+    let [a, b] = [0, 1].map(|at| &found["directories"][at]);
+    let number = |value: &Value| value.as_u64().unwrap();
+    let totals = &found["totals"];
+    assert_eq!(number(&totals["segments"]), number(&a["segments"]) + number(&b["segments"]));
+    assert_eq!(totals["available_bytes"], a["available_bytes"]);
+    let text = cli.run("disks").text();
+    assert!(text.contains("2/2 online") && text.ends_with("health     healthy\n"), "{text}");
+}
+
+#[test]
+fn the_advice_leads_from_a_lost_disk_to_a_healthy_store() {
+    let cli = Cli::filled(2000);
+    fs::rename(cli.path("b"), cli.path("lost")).unwrap();
+    let (code, found) = report(&cli);
+    assert_eq!((code, found["problems"][0]["kind"].as_str()), (7, Some("offline")));
+
+    let shown = String::from_utf8(cli.run("disks").stdout).unwrap();
+    let asked = follow(&cli, &shown, "gone for good");
+    assert_eq!((asked.code, roles(&cli).len()), (7, 2), "{asked:?}");
+    assert!(!asked.stdout.is_empty(), "the losses are listed first");
+    assert_eq!(follow(&cli, &asked.stderr, "to give up").code, 0);
+    cli.run("disks add @/b").text_with_warnings();
+    assert_eq!((report(&cli).0, roles(&cli).len()), (0, 2));
+    cli.run("append --topic web more").text_with_warnings();
+}
+
+#[test]
+fn the_earlier_flag_still_removes_a_directory() {
+    let cli = Cli::filled(2000);
+    fs::rename(cli.path("b"), cli.path("lost")).unwrap();
+    assert_eq!(cli.run("disks --remove @/b").code, 7);
+    assert_eq!(cli.run("disks --remove @/b --allow-offline").code, 0);
+    assert_eq!(roles(&cli).len(), 1);
+}
+
+#[test]
+fn directories_of_a_stopped_and_of_a_running_store_are_changed() {
+    let cli = Cli::filled(2000);
+    let mut program = None;
+    for _ in 0..2 {
+        let added = cli.run("disks add @/c=read-only");
+        assert!(added.code == 0 && added.stderr.contains("on the same disk"), "{added:?}");
+        cli.run("disks --root @/store role @/c draining").text();
+        assert_eq!(roles(&cli), ["read-write", "read-write", "draining"]);
+        follow(&cli, &cli.run("disks").text(), "is drained").text();
+        assert_eq!(roles(&cli).len(), 2);
+        let used = cli.run("disks remove @/a --abandon");
+        assert!(used.code == 3 && used.stderr.contains("spanlog drain"), "{used:?}");
+        program =
+            program.or_else(|| Store::open(cli.path("store"), Options::new().shared(true)).ok());
+    }
+    assert_eq!(program.unwrap().disks().unwrap().len(), 2);
+}
+
+#[test]
+fn refused_appends_that_only_the_owner_knows_have_their_own_code() {
+    let cli = Cli::filled(10);
+    let store = Store::open(cli.path("store"), Options::new().shared(true)).unwrap();
+    for name in ["a", "b"] {
+        store.set_usage(cli.path(name), Usage::new(99 << 20, 1 << 20)).unwrap();
+    }
+    store.append(&Message::new("web", 0, b"tea")).unwrap_err();
+    let (code, found) = report(&cli);
+    assert_eq!((code, found["problems"][0]["kind"].as_str()), (5, Some("refused")));
+    assert_eq!(
+        (&found["from_owner"], &found["totals"]["headroom_bytes"]),
+        (&true.into(), &0.into())
+    );
+}

@@ -801,8 +801,8 @@ export class Store {
    * Changes the role of a directory. If a flush had failed in it, it is put back into use.
    *
    * @param path Path of one of the store's directories.
-   * @param role How the directory is used. A draining one receives no new segments, and a read-only
-   * one is never changed.
+   * @param role How the directory is used. A cold one receives old segments, a draining one is
+   * emptied in the background, and a read-only one is never changed.
    * @throws `SPANLOG_INVALID` if the store has no such directory or was opened read-only, or the
    * directory contains the end of the log and would become read-only.
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
@@ -817,11 +817,51 @@ export class Store {
    *
    * @param path Path of one of the store's directories.
    * @throws `SPANLOG_INVALID` if the store was opened read-only, has no such directory or no other
-   * one, or the directory still contains segments: set it to draining and let retention empty it.
-   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved, or only the label cannot
-   * be removed from the removed directory.
+   * one, or the directory still contains segments: drain it first.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
    */
   removeDirectory(path: string | URL): Promise<void>;
+  /**
+   * Moves all segments out of a directory, and returns when it is empty and can be removed.
+   *
+   * The directory gets the role `draining`, which is saved: the store continues if the call is
+   * interrupted, and after a restart. Appends and reads go on meanwhile, in all processes. The
+   * option `moveRate` limits the speed, and {@link Store.moves} reports the progress.
+   *
+   * @param path Path of one of the store's directories.
+   * @throws `SPANLOG_FULL` if the other directories have too little room below `force`. If that is
+   * the case at the start, nothing is changed.
+   * @throws `SPANLOG_OFFLINE`, `SPANLOG_IO` or `SPANLOG_CORRUPT` if a segment cannot be read, or no
+   * directory can take it. All other segments were moved.
+   * @throws `SPANLOG_INVALID` if the store has no such directory or was opened read-only, or the
+   * role of the directory was changed meanwhile.
+   * @throws `SPANLOG_POISONED` if a flush failed.
+   */
+  drain(path: string | URL): Promise<void>;
+  /**
+   * Returns the moves that would even out the usage of the disks, ordered by position. Moves
+   * nothing.
+   *
+   * Segments stay among the read-write directories, or among the cold ones.
+   */
+  planRebalance(): Move[];
+  /**
+   * Evens out the usage of the disks with the moves of {@link Store.planRebalance}, and returns
+   * when they are done. Call it after adding a directory.
+   *
+   * Appends and reads go on meanwhile. If the store is closed before the end, call it again.
+   *
+   * @throws `SPANLOG_OFFLINE`, `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_CORRUPT` if a segment
+   * cannot be read, or a directory cannot take it. The other moves were done.
+   * @throws `SPANLOG_INVALID` if the store was opened read-only.
+   * @throws `SPANLOG_POISONED` if a flush failed.
+   */
+  rebalance(): Promise<void>;
+  /**
+   * Returns the progress of the moves of segments. A store opened read-only reports none, unless it
+   * has the option `shared` and an owner to ask.
+   */
+  moves(): MoveReport;
   /**
    * Deletes the segments that end at or before a position, durably and whatever their age.
    *
@@ -1417,6 +1457,16 @@ export interface Options {
    */
   forcedClean?: boolean;
   /**
+   * Age at which a segment moves to a directory with the role `cold`, if there is one. Default:
+   * `24h`.
+   */
+  coldAfter?: Duration;
+  /**
+   * Maximum number of bytes per second that are copied to move segments between directories; 0
+   * selects no limit. Default: `100MiB`.
+   */
+  moveRate?: number | Size;
+  /**
    * Whether each record contains a checksum of the whole record, in addition to that of the body.
    * Default: `true`.
    */
@@ -1650,7 +1700,9 @@ export type Task =
   /** Preallocates the next segment and prefaults the pages ahead of the writer. */
   | 'prepare'
   /** Appends delayed messages that are due to their topics. */
-  | 'deliver';
+  | 'deliver'
+  /** Moves segments to other directories, a part of one per run. */
+  | 'move';
 
 /**
  * Reads and compares all files of the store at `root`: records, index entries, watermarks and
@@ -2072,6 +2124,8 @@ export interface Metrics {
   flushBuckets: number[];
   /** The watermarks. */
   watermarks: Watermarks;
+  /** The moves of segments between directories. */
+  moves: MoveReport;
   /** The cursors with their lag. */
   cursors: CursorReport[];
   /** The directories with their disk usage. */
@@ -2087,6 +2141,36 @@ export interface MissedRange {
   queue: number;
   /** The deleted offsets. Some of them may have been acknowledged out of order. */
   offsets: Range;
+}
+
+/** The move of a segment to another directory. */
+export interface Move {
+  /** Position of the first byte of the segment. */
+  base: bigint;
+  /** Length of the segment in bytes. */
+  lenBytes: number;
+  /** The directory that has the segment. */
+  from: string;
+  /** The directory that receives it. */
+  to: string;
+}
+
+/** The progress of the moves of segments between directories. */
+export interface MoveReport {
+  /** The segment that is being copied, if any. */
+  current?: Move;
+  /** Number of its bytes that are copied. */
+  copiedBytes: number;
+  /** Number of segments that are planned to move, including the current one. */
+  remainingSegments: number;
+  /** Number of their bytes that are not copied yet. */
+  remainingBytes: number;
+  /** Number of segments that were moved since the store was opened. */
+  movedSegments: number;
+  /** Their total length in bytes. */
+  movedBytes: number;
+  /** Why segments that should move cannot, if that is the case. The store keeps trying. */
+  blocked?: string;
 }
 
 /** A delayed or prepared message that is not in its topic yet. */
@@ -2335,8 +2419,8 @@ export type Role =
   /** Receives new segments. */
   | 'read-write'
   /**
-   * Receives no new segments; existing ones can be read until retention deletes them. RocketMQ
-   * calls this a read-only path. Once empty, the directory can be removed from the store.
+   * Receives no new segments, and the store moves its segments to the other directories. Once
+   * empty, the directory can be removed from the store.
    */
   | 'draining'
   /**
@@ -2344,7 +2428,12 @@ export type Role =
    * never deleted, and neither are any later ones, so use `Role.Draining` if the directory is
    * writable.
    */
-  | 'read-only';
+  | 'read-only'
+  /**
+   * For large, slow disks: receives the segments of read-write directories after `coldAfter`, or
+   * earlier if their disk is above `clean`. Receives new segments only if those cannot.
+   */
+  | 'cold';
 
 /** The decision about one segment. */
 export interface SegmentDecision {

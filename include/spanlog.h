@@ -70,6 +70,8 @@
  *   retention=72h
  *   delete_hours=4
  *   forced_clean=true
+ *   cold_after=24h
+ *   move_rate=100MiB
  *   record_checksum=true
  *   max_body=4MiB (1B to 2147483647)
  *   store_host=127.0.0.1:10911
@@ -378,8 +380,8 @@ SPANLOG_ENUM(spanlog_role) {
     /** Receives new segments. */
     SPANLOG_ROLE_READ_WRITE = 1,
     /**
-     * Receives no new segments; existing ones can be read until retention deletes them. RocketMQ
-     * calls this a read-only path. Once empty, the directory can be removed from the store.
+     * Receives no new segments, and the store moves its segments to the other directories. Once
+     * empty, the directory can be removed from the store.
      */
     SPANLOG_ROLE_DRAINING = 2,
     /**
@@ -388,6 +390,11 @@ SPANLOG_ENUM(spanlog_role) {
      * directory is writable.
      */
     SPANLOG_ROLE_READ_ONLY = 3,
+    /**
+     * For large, slow disks: receives the segments of read-write directories after `cold_after`,
+     * or earlier if their disk is above `clean`. Receives new segments only if those cannot.
+     */
+    SPANLOG_ROLE_COLD = 4,
 };
 
 /* 2. Stores: open, append, read, close ======================================================== */
@@ -1886,6 +1893,8 @@ SPANLOG_ENUM(spanlog_task) {
     SPANLOG_TASK_PREPARE = 6,
     /** Appends delayed messages that are due to their topics. */
     SPANLOG_TASK_DELIVER = 7,
+    /** Moves segments to other directories, a part of one per run. */
+    SPANLOG_TASK_MOVE = 8,
 };
 
 /**
@@ -1915,8 +1924,8 @@ SPANLOG_API spanlog_status spanlog_store_clean_now(spanlog_store *store, spanlog
  *
  * Arguments:
  * - `path`: path of one of the store's directories.
- * - `role`: how the directory is used. A draining one receives no new segments, and a read-only
- *   one is never changed. A spanlog_role.
+ * - `role`: how the directory is used. A cold one receives old segments, a draining one is emptied
+ *   in the background, and a read-only one is never changed. A spanlog_role.
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the
@@ -1938,12 +1947,70 @@ SPANLOG_API spanlog_status spanlog_store_set_role(
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: the store was opened read-only, has no such directory or no other one,
- *   or the directory still contains segments: set it to draining and let retention empty it.
- * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved, or only the label cannot
- *   be removed from the removed directory.
+ *   or the directory still contains segments: drain it first.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
  */
 SPANLOG_API spanlog_status spanlog_store_remove_directory(
     spanlog_store *store, const char *path, spanlog_error **error);
+
+/**
+ * Moves all segments out of a directory, and returns when it is empty and can be removed.
+ *
+ * The directory gets the role `draining`, which is saved: the store continues if the call is
+ * interrupted, and after a restart. Appends and reads go on meanwhile, in all processes. The
+ * option `move_rate` limits the speed, and spanlog_store_moves() reports the progress.
+ *
+ * Arguments:
+ * - `path`: path of one of the store's directories.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_FULL: the other directories have too little room below `force`. If that is the
+ *   case at the start, nothing is changed.
+ * - SPANLOG_STATUS_OFFLINE, SPANLOG_STATUS_IO, SPANLOG_STATUS_CORRUPT: a segment cannot be read,
+ *   or no directory can take it. All other segments were moved.
+ * - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the role
+ *   of the directory was changed meanwhile.
+ * - SPANLOG_STATUS_POISONED: a flush failed.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_drain(
+    spanlog_store *store, const char *path, spanlog_error **error);
+
+/**
+ * Returns the moves that would even out the usage of the disks, ordered by position. Moves
+ * nothing.
+ *
+ * Segments stay among the read-write directories, or among the cold ones.
+ *
+ * Arguments:
+ * - `report`: receives the result. Its JSON text is an array of Move.
+ */
+SPANLOG_API spanlog_status spanlog_store_plan_rebalance(
+    spanlog_store *store, spanlog_report **report, spanlog_error **error);
+
+/**
+ * Evens out the usage of the disks with the moves of spanlog_store_plan_rebalance(), and returns
+ * when they are done. Call it after adding a directory.
+ *
+ * Appends and reads go on meanwhile. If the store is closed before the end, call it again.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_OFFLINE, SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_CORRUPT: a
+ *   segment cannot be read, or a directory cannot take it. The other moves were done.
+ * - SPANLOG_STATUS_INVALID: the store was opened read-only.
+ * - SPANLOG_STATUS_POISONED: a flush failed.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_rebalance(
+    spanlog_store *store, spanlog_error **error);
+
+/**
+ * Returns the progress of the moves of segments. A store opened read-only reports none, unless it
+ * has the option `shared` and an owner to ask.
+ *
+ * Arguments:
+ * - `report`: receives the result. Its JSON text is an object of type MoveReport.
+ */
+SPANLOG_API spanlog_status spanlog_store_moves(
+    spanlog_store *store, spanlog_report **report, spanlog_error **error);
 
 /* 9. State, deleting, names of topics, log messages =========================================== */
 

@@ -976,6 +976,35 @@ public:
             return spanlog_store_remove_directory(store_.get(), detail::without_nul(path), error);
         });
     }
+    /// Moves all segments out of a directory, and returns when it is empty and can be removed. See
+    /// spanlog_store_drain().
+    void drain(const std::string &path) {
+        call([&](auto error) {
+            return spanlog_store_drain(store_.get(), detail::without_nul(path), error);
+        });
+    }
+    /// Returns the moves that would even out the usage of the disks, ordered by position. Moves
+    /// nothing. The result is JSON text. See spanlog_store_plan_rebalance().
+    std::string plan_rebalance() {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_plan_rebalance(store_.get(), report, error);
+        });
+    }
+    /// Evens out the usage of the disks with the moves of plan_rebalance(), and returns when they
+    /// are done. Call it after adding a directory. See spanlog_store_rebalance().
+    void rebalance() {
+        call([&](auto error) {
+            return spanlog_store_rebalance(store_.get(), error);
+        });
+    }
+    /// Returns the progress of the moves of segments. A store opened read-only reports none, unless
+    /// it has the option `shared` and an owner to ask. The result is JSON text. See
+    /// spanlog_store_moves().
+    std::string moves() {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_moves(store_.get(), report, error);
+        });
+    }
     /// Returns the keys of the state that start with a prefix. The result is JSON text. See
     /// spanlog_store_state_keys().
     std::string state_keys(const std::string &prefix = "") {

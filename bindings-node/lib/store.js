@@ -368,6 +368,22 @@ class Store {
     await this.#callAsync('removeDirectory', { path: toPath('path', path) });
   }
 
+  async drain(path) {
+    await this.#callAsync('drain', { path: toPath('path', path) });
+  }
+
+  planRebalance() {
+    return this.#call('planRebalance');
+  }
+
+  async rebalance() {
+    await this.#callAsync('rebalance');
+  }
+
+  moves() {
+    return this.#call('moves');
+  }
+
   async trim(before) {
     return BigInt(await this.#callAsync('trim', { before: toOffset('before', before) }));
   }

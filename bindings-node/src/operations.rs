@@ -32,6 +32,10 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("deletedSegments", deleted_segments),
     ("setRole", set_role),
     ("removeDirectory", remove_directory),
+    ("drain", drain),
+    ("planRebalance", plan_rebalance),
+    ("rebalance", rebalance),
+    ("moves", moves),
     ("trim", trim),
     ("deleteTopic", delete_topic),
     ("promote", promote),
@@ -120,6 +124,23 @@ fn set_role(store: &Store, args: &Arguments) -> Result<Value> {
 fn remove_directory(store: &Store, args: &Arguments) -> Result<Value> {
     let path = args.required("path")?.text()?;
     Ok(json!(store.remove_directory(path)?))
+}
+
+fn drain(store: &Store, args: &Arguments) -> Result<Value> {
+    let path = args.required("path")?.text()?;
+    Ok(json!(store.drain(path)?))
+}
+
+fn plan_rebalance(store: &Store, _: &Arguments) -> Result<Value> {
+    Ok(json!(store.plan_rebalance()?))
+}
+
+fn rebalance(store: &Store, _: &Arguments) -> Result<Value> {
+    Ok(json!(store.rebalance()?))
+}
+
+fn moves(store: &Store, _: &Arguments) -> Result<Value> {
+    Ok(json!(store.moves()?))
 }
 
 fn trim(store: &Store, args: &Arguments) -> Result<Value> {

@@ -274,8 +274,9 @@ impl Store {
     ///
     /// Args:
     ///     path: Path of one of the store's directories.
-    ///     role: How the directory is used. A draining one receives no new segments, and a
-    ///         read-only one is never changed. One of "read-write", "draining" and "read-only".
+    ///     role: How the directory is used. A cold one receives old segments, a draining one is
+    ///         emptied in the background, and a read-only one is never changed. One of
+    ///         "read-write", "cold", "draining" and "read-only".
     ///
     /// Raises:
     ///     InvalidError: The store has no such directory or was opened read-only, or the directory
@@ -303,10 +304,8 @@ impl Store {
     ///
     /// Raises:
     ///     InvalidError: The store was opened read-only, has no such directory or no other one, or
-    ///         the directory still contains segments: set it to draining and let retention empty
-    ///         it.
-    ///     StorageError, FullError: The change cannot be saved, or only the label cannot be removed
-    ///         from the removed directory.
+    ///         the directory still contains segments: drain it first.
+    ///     StorageError, FullError: The change cannot be saved.
     ///     ClosedError: The store was closed.
     fn remove_directory(
         &self,
@@ -314,6 +313,73 @@ impl Store {
         #[pyo3(from_py_with = arguments::path)] path: PathBuf,
     ) -> PyResult<()> {
         self.detached(py, |store| store.remove_directory(path))
+    }
+
+    /// Moves all segments out of a directory, and returns when it is empty and can be removed.
+    ///
+    /// The directory gets the role `draining`, which is saved: the store continues if the call is
+    /// interrupted, and after a restart. Appends and reads go on meanwhile, in all processes. The
+    /// option `move_rate` limits the speed, and moves reports the progress.
+    ///
+    /// Args:
+    ///     path: Path of one of the store's directories.
+    ///
+    /// Raises:
+    ///     FullError: The other directories have too little room below `force`. If that is the case
+    ///         at the start, nothing is changed.
+    ///     OfflineError, StorageError, CorruptError: A segment cannot be read, or no directory can
+    ///         take it. All other segments were moved.
+    ///     InvalidError: The store has no such directory or was opened read-only, or the role of
+    ///         the directory was changed meanwhile.
+    ///     PoisonedError: A flush failed.
+    ///     ClosedError: The store was closed.
+    fn drain(
+        &self,
+        py: Python<'_>,
+        #[pyo3(from_py_with = arguments::path)] path: PathBuf,
+    ) -> PyResult<()> {
+        self.detached(py, |store| store.drain(path))
+    }
+
+    /// Returns the moves that would even out the usage of the disks, ordered by position. Moves
+    /// nothing.
+    ///
+    /// Segments stay among the read-write directories, or among the cold ones.
+    ///
+    /// Returns:
+    ///     A list of Move.
+    ///
+    /// Raises:
+    ///     ClosedError: The store was closed.
+    fn plan_rebalance<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.plan_rebalance())?)
+    }
+
+    /// Evens out the usage of the disks with the moves of plan_rebalance, and returns when they are
+    /// done. Call it after adding a directory.
+    ///
+    /// Appends and reads go on meanwhile. If the store is closed before the end, call it again.
+    ///
+    /// Raises:
+    ///     OfflineError, StorageError, FullError, CorruptError: A segment cannot be read, or a
+    ///         directory cannot take it. The other moves were done.
+    ///     InvalidError: The store was opened read-only.
+    ///     PoisonedError: A flush failed.
+    ///     ClosedError: The store was closed.
+    fn rebalance(&self, py: Python<'_>) -> PyResult<()> {
+        self.detached(py, |store| store.rebalance())
+    }
+
+    /// Returns the progress of the moves of segments. A store opened read-only reports none, unless
+    /// it has the option `shared` and an owner to ask.
+    ///
+    /// Returns:
+    ///     MoveReport.
+    ///
+    /// Raises:
+    ///     ClosedError: The store was closed.
+    fn moves<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.handle.call_briefly(|store| store.moves())?)
     }
 
     /// Returns the keys of the state that start with a prefix.

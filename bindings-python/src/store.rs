@@ -183,8 +183,8 @@ impl Store {
     ///
     /// Args:
     ///     task: "flush", "index", "checkpoint", "probe" (measure disk usage), "clean", "deliver"
-    ///         (delayed messages) or "prepare"
-    ///         (preallocate the next segment).
+    ///         (delayed messages), "prepare" (preallocate the next segment) or "move" (segments
+    ///         between directories).
     ///
     /// Returns:
     ///     True if there is more to do.

@@ -8,7 +8,7 @@ use clap::{ArgAction, ColorChoice, CommandFactory, FromArgMatches, Parser, Subco
 use crate::failure::Failure;
 use crate::{
     append, bench, clean, copy, cursors, delete, destroy, disks, dump, export, generate, groups,
-    hand_over, import, inspect, map, metrics, parked, query, queue, read, recover, repair,
+    hand_over, import, inspect, map, metrics, moves, parked, query, queue, read, recover, repair,
     replication, serve, tail, truncate, verify,
 };
 
@@ -91,6 +91,10 @@ pub enum Command {
     Inspect(inspect::InspectArgs),
     /// Show the disks and their health; add, remove and replace disks
     Disks(disks::DisksArgs),
+    /// Move all segments out of a directory, so that its disk can be removed
+    Drain(moves::DrainArgs),
+    /// Even out the usage of the disks: print the plan, or carry it out with --apply
+    Rebalance(moves::RebalanceArgs),
     /// Print metrics as OpenMetrics text
     Metrics(metrics::MetricsArgs),
     /// Delete expired segments now, or show what would be deleted and why

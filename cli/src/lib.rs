@@ -31,6 +31,7 @@ mod logger;
 mod map;
 mod message;
 mod metrics;
+mod moves;
 mod opening;
 mod options;
 mod output;
@@ -94,6 +95,8 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Get(args) => query::get(args, output),
         Command::Inspect(args) => inspect::run(args, output),
         Command::Disks(args) => disks::run(args, output),
+        Command::Drain(args) => moves::drain(args, output),
+        Command::Rebalance(args) => moves::rebalance(args, output),
         Command::Clean(args) => clean::run(args, output),
         Command::Metrics(args) => metrics::run(args, output),
         Command::Trim(args) => delete::trim(args, output),

@@ -82,6 +82,7 @@ mod replication;
 pub mod retention;
 mod sharing;
 mod store;
+mod timer;
 mod verify;
 
 pub use spanlog_engine::append::Receipt;
@@ -95,6 +96,7 @@ pub use spanlog_engine::error::{Error, ErrorKind, Result};
 pub use spanlog_engine::key_index::KeyKind;
 pub use spanlog_engine::layout::{FileKind, IfBad, StoreFile};
 pub use spanlog_engine::log::Damaged;
+pub use spanlog_engine::mover::MoveReport;
 pub use spanlog_engine::options::{
     DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, Placement,
     Quantifier, Role, Thresholds,
@@ -122,7 +124,7 @@ pub use queue::{
 };
 pub use record::{Message, MessageView, PropertyFilter, escape_topic, unescape_topic};
 pub use replication::{FollowerReport, Replication, ReplicationState};
-pub use retention::{CleanPlan, Pressure, Reason, SegmentDecision, Usage};
+pub use retention::{CleanPlan, Move, Pressure, Reason, SegmentDecision, Usage};
 pub use sharing::interruptible;
 #[doc(hidden)]
 pub use sharing::wait_in_slices;

@@ -15,9 +15,10 @@ use std::time::Duration;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::consume_queue::Bounds;
+use spanlog_engine::mover::MoveReport;
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
-use spanlog_engine::retention::{CleanPlan, Usage};
+use spanlog_engine::retention::{CleanPlan, Move, Usage};
 
 use crate::cursor::{CursorOffsets, CursorReport, Seek};
 use crate::delay::ParkedMessage;
@@ -314,8 +315,8 @@ table::operations! {
     ///
     /// # Arguments
     /// - `path`: path of one of the store's directories.
-    /// - `role`: how the directory is used. A draining one receives no new segments, and a
-    ///   read-only one is never changed.
+    /// - `role`: how the directory is used. A cold one receives old segments, a draining one is
+    ///   emptied in the background, and a read-only one is never changed.
     ///
     /// # Errors
     /// - `Invalid`: the store has no such directory or was opened read-only, or the directory
@@ -346,12 +347,70 @@ table::operations! {
     ///
     /// # Errors
     /// - `Invalid`: the store was opened read-only, has no such directory or no other one, or the
-    ///   directory still contains segments: set it to draining and let retention empty it.
-    /// - `Io`, `Full`: the change cannot be saved, or only the label cannot be removed from the
-    ///   removed directory.
+    ///   directory still contains segments: drain it first.
+    /// - `Io`, `Full`: the change cannot be saved.
     /// - `Closed`: the store was closed.
     #[bindings(blocking)]
     fn remove_directory(path: impl AsRef<Path> as &Path) -> ();
+
+    // Moving segments
+
+    /// Moves all segments out of a directory, and returns when it is empty and can be removed.
+    ///
+    /// The directory gets the role `draining`, which is saved: the store continues if the call is
+    /// interrupted, and after a restart. Appends and reads go on meanwhile, in all processes. The
+    /// option `move_rate` limits the speed, and [`Store::moves`] reports the progress.
+    ///
+    /// # Arguments
+    /// - `path`: path of one of the store's directories.
+    ///
+    /// # Errors
+    /// - `Full`: the other directories have too little room below `force`. If that is the case at
+    ///   the start, nothing is changed.
+    /// - `Offline`, `Io`, `Corrupt`: a segment cannot be read, or no directory can take it. All
+    ///   other segments were moved.
+    /// - `Invalid`: the store has no such directory or was opened read-only, or the role of the
+    ///   directory was changed meanwhile.
+    /// - `Poisoned`: a flush failed.
+    /// - `Closed`: the store was closed.
+    #[sharing(long)]
+    #[bindings(blocking, must_use)]
+    fn drain(path: impl AsRef<Path> as &Path) -> ();
+
+    /// Returns the moves that would even out the usage of the disks, ordered by position. Moves
+    /// nothing.
+    ///
+    /// Segments stay among the read-write directories, or among the cold ones.
+    ///
+    /// # Errors
+    /// - `Closed`: the store was closed.
+    #[sharing(asks_owner)]
+    #[bindings(result = moves)]
+    fn plan_rebalance() -> Vec<Move>;
+
+    /// Evens out the usage of the disks with the moves of [`Store::plan_rebalance`], and returns
+    /// when they are done. Call it after adding a directory.
+    ///
+    /// Appends and reads go on meanwhile. If the store is closed before the end, call it again.
+    ///
+    /// # Errors
+    /// - `Offline`, `Io`, `Full`, `Corrupt`: a segment cannot be read, or a directory cannot take
+    ///   it. The other moves were done.
+    /// - `Invalid`: the store was opened read-only.
+    /// - `Poisoned`: a flush failed.
+    /// - `Closed`: the store was closed.
+    #[sharing(long)]
+    #[bindings(blocking, must_use)]
+    fn rebalance() -> ();
+
+    /// Returns the progress of the moves of segments. A store opened read-only reports none, unless
+    /// it has the option `shared` and an owner to ask.
+    ///
+    /// # Errors
+    /// - `Closed`: the store was closed.
+    #[sharing(asks_owner)]
+    #[bindings(brief)]
+    fn moves() -> MoveReport;
 
     // State and deletion
 

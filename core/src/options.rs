@@ -102,6 +102,8 @@ impl From<&Options> for EngineOptions {
             retention,
             delete_hours,
             forced_clean,
+            cold_after,
+            move_rate,
             record_checksum,
             max_body,
             store_host,

@@ -27,9 +27,11 @@ pub enum spanlog_task {
     Prepare = 6,
     /// Appends delayed messages that are due to their topics.
     Deliver = 7,
+    /// Moves segments to other directories, a part of one per run.
+    Move = 8,
 }
 
-const TASKS: [(i32, Task); 7] = [
+const TASKS: [(i32, Task); 8] = [
     (spanlog_task::Flush as i32, Task::Flush),
     (spanlog_task::Index as i32, Task::Index),
     (spanlog_task::Checkpoint as i32, Task::Checkpoint),
@@ -37,6 +39,7 @@ const TASKS: [(i32, Task); 7] = [
     (spanlog_task::Clean as i32, Task::Clean),
     (spanlog_task::Prepare as i32, Task::Prepare),
     (spanlog_task::Deliver as i32, Task::Deliver),
+    (spanlog_task::Move as i32, Task::Move),
 ];
 
 /// Converts the time of the next run for C.

@@ -182,8 +182,8 @@ pub extern "C" fn spanlog_store_clean_now(
 ///
 /// Arguments:
 /// - `path`: path of one of the store's directories.
-/// - `role`: how the directory is used. A draining one receives no new segments, and a read-only
-///   one is never changed. A spanlog_role.
+/// - `role`: how the directory is used. A cold one receives old segments, a draining one is emptied
+///   in the background, and a read-only one is never changed. A spanlog_role.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the
@@ -215,9 +215,8 @@ pub extern "C" fn spanlog_store_set_role(
 ///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the store was opened read-only, has no such directory or no other one,
-///   or the directory still contains segments: set it to draining and let retention empty it.
-/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved, or only the label cannot
-///   be removed from the removed directory.
+///   or the directory still contains segments: drain it first.
+/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_remove_directory(
     store: *mut spanlog_store,
@@ -228,6 +227,97 @@ pub extern "C" fn spanlog_store_remove_directory(
         let open = self::store(store)?;
         let path = path.path("path")?;
         open.change(|store| store.remove_directory(path))
+    })
+}
+
+/// Moves all segments out of a directory, and returns when it is empty and can be removed.
+///
+/// The directory gets the role `draining`, which is saved: the store continues if the call is
+/// interrupted, and after a restart. Appends and reads go on meanwhile, in all processes. The
+/// option `move_rate` limits the speed, and spanlog_store_moves() reports the progress.
+///
+/// Arguments:
+/// - `path`: path of one of the store's directories.
+///
+/// Errors:
+/// - SPANLOG_STATUS_FULL: the other directories have too little room below `force`. If that is the
+///   case at the start, nothing is changed.
+/// - SPANLOG_STATUS_OFFLINE, SPANLOG_STATUS_IO, SPANLOG_STATUS_CORRUPT: a segment cannot be read,
+///   or no directory can take it. All other segments were moved.
+/// - SPANLOG_STATUS_INVALID: the store has no such directory or was opened read-only, or the role
+///   of the directory was changed meanwhile.
+/// - SPANLOG_STATUS_POISONED: a flush failed.
+#[must_use]
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_drain(
+    store: *mut spanlog_store,
+    path: In<'_, c_char>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let path = path.path("path")?;
+        open.change(|store| store.drain(path))
+    })
+}
+
+/// Returns the moves that would even out the usage of the disks, ordered by position. Moves
+/// nothing.
+///
+/// Segments stay among the read-write directories, or among the cold ones.
+///
+/// Arguments:
+/// - `report`: receives the result. Its JSON text is an array of Move.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_plan_rebalance(
+    store: *mut spanlog_store,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        write(report, &open.store().plan_rebalance()?)
+    })
+}
+
+/// Evens out the usage of the disks with the moves of spanlog_store_plan_rebalance(), and returns
+/// when they are done. Call it after adding a directory.
+///
+/// Appends and reads go on meanwhile. If the store is closed before the end, call it again.
+///
+/// Errors:
+/// - SPANLOG_STATUS_OFFLINE, SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_CORRUPT: a
+///   segment cannot be read, or a directory cannot take it. The other moves were done.
+/// - SPANLOG_STATUS_INVALID: the store was opened read-only.
+/// - SPANLOG_STATUS_POISONED: a flush failed.
+#[must_use]
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_rebalance(
+    store: *mut spanlog_store,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        open.change(|store| store.rebalance())
+    })
+}
+
+/// Returns the progress of the moves of segments. A store opened read-only reports none, unless it
+/// has the option `shared` and an owner to ask.
+///
+/// Arguments:
+/// - `report`: receives the result. Its JSON text is an object of type MoveReport.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_moves(
+    store: *mut spanlog_store,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        write(report, &open.store().moves()?)
     })
 }
 

@@ -29,22 +29,26 @@ pub enum spanlog_switch {
 pub enum spanlog_role {
     /// Receives new segments.
     ReadWrite = 1,
-    /// Receives no new segments; existing ones can be read until retention deletes them. RocketMQ
-    /// calls this a read-only path. Once empty, the directory can be removed from the store.
+    /// Receives no new segments, and the store moves its segments to the other directories. Once
+    /// empty, the directory can be removed from the store.
     Draining = 2,
     /// The directory is never changed; for file systems that are mounted read-only. Its segments
     /// are never deleted, and neither are any later ones, so use SPANLOG_ROLE_DRAINING if the
     /// directory is writable.
     ReadOnly = 3,
+    /// For large, slow disks: receives the segments of read-write directories after `cold_after`,
+    /// or earlier if their disk is above `clean`. Receives new segments only if those cannot.
+    Cold = 4,
 }
 
 /// SPANLOG_ZERO: selects the number 0 in options where 0 selects another default.
 pub const ZERO: u64 = u64::MAX;
 
-pub const ROLES: [(i32, Role); 3] = [
+pub const ROLES: [(i32, Role); 4] = [
     (spanlog_role::ReadWrite as i32, Role::ReadWrite),
     (spanlog_role::Draining as i32, Role::Draining),
     (spanlog_role::ReadOnly as i32, Role::ReadOnly),
+    (spanlog_role::Cold as i32, Role::Cold),
 ];
 
 pub const SWITCHES: [(i32, bool); 2] =

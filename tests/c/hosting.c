@@ -70,6 +70,24 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
             scenario_path(step, "path", (char[8192]){0}),
             error);
     }
+    if (IS("drain")) {
+        return spanlog_store_drain(store, scenario_path(step, "path", (char[8192]){0}), error);
+    }
+    if (IS("plan_rebalance")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_plan_rebalance(store, &out, error);
+        if (status >= 0) put_json(result, "moves", out);
+        return status;
+    }
+    if (IS("rebalance")) {
+        return spanlog_store_rebalance(store, error);
+    }
+    if (IS("moves")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_moves(store, &out, error);
+        if (status >= 0) put_named_report(result, "result", out);
+        return status;
+    }
     if (IS("state_keys")) {
         spanlog_report *out = NULL;
         status = spanlog_store_state_keys(

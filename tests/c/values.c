@@ -6,7 +6,7 @@
 
 char current_step[512];
 
-const char *const ROLES[] = {"read-write", "draining", "read-only", NULL};
+const char *const ROLES[] = {"read-write", "draining", "read-only", "cold", NULL};
 
 cJSON *parse_file(const char *path) {
     static char bytes[1 << 20];

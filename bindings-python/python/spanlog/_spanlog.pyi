@@ -19,6 +19,8 @@ from .reports import (
     Inspection,
     Lag,
     Metrics,
+    Move,
+    MoveReport,
     ParkedMessage,
     QueueRecovery,
     QueueReport,
@@ -61,7 +63,7 @@ _Status = Literal[
     "found", "no_queue", "empty", "too_small", "at_end", "too_large", "removed", "no_match"
 ]
 _QueueEnd = Literal["start", "end"]
-_Task = Literal["flush", "index", "checkpoint", "probe", "clean", "prepare", "deliver"]
+_Task = Literal["flush", "index", "checkpoint", "probe", "clean", "prepare", "deliver", "move"]
 
 def open(
     root: _Path,
@@ -80,6 +82,8 @@ def open(
     retention: str | None = None,
     delete_hours: str | None = None,
     forced_clean: bool | None = None,
+    cold_after: str | None = None,
+    move_rate: int | str | None = None,
     record_checksum: bool | None = None,
     max_body: int | str | None = None,
     store_host: str | None = None,
@@ -360,6 +364,10 @@ class Store:
     def deleted_segments(self) -> list[DeletedSegment]: ...
     def set_role(self, path: _Path, role: Role) -> None: ...
     def remove_directory(self, path: _Path) -> None: ...
+    def drain(self, path: _Path) -> None: ...
+    def plan_rebalance(self) -> list[Move]: ...
+    def rebalance(self) -> None: ...
+    def moves(self) -> MoveReport: ...
     def state_keys(self, prefix: str = "") -> list[str]: ...
     def trim(self, before: int) -> int: ...
     def delete_topic(self, topic: str) -> None: ...

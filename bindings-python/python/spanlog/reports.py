@@ -375,6 +375,7 @@ class Metrics:
         flush_buckets: Number of flushes by duration: up to 0.1 ms, 1 ms, 10 ms, 100 ms, 1 s, 10 s,
             and longer. Each flush counts once.
         watermarks: The watermarks.
+        moves: The moves of segments between directories.
         cursors: The cursors with their lag.
         directories: The directories with their disk usage.
     """
@@ -395,6 +396,7 @@ class Metrics:
     flush_time_us: int
     flush_buckets: list[int]
     watermarks: Watermarks
+    moves: MoveReport
     cursors: list[CursorReport]
     directories: list[DirectoryReport]
 
@@ -411,6 +413,46 @@ class MissedRange:
 
     queue: int
     offsets: range
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """The move of a segment to another directory.
+
+    Attributes:
+        base: Position of the first byte of the segment.
+        len_bytes: Length of the segment in bytes.
+        from: The directory that has the segment.
+        to: The directory that receives it.
+    """
+
+    base: int
+    len_bytes: int
+    from: str
+    to: str
+
+
+@dataclass(frozen=True, slots=True)
+class MoveReport:
+    """The progress of the moves of segments between directories.
+
+    Attributes:
+        current: The segment that is being copied, if any.
+        copied_bytes: Number of its bytes that are copied.
+        remaining_segments: Number of segments that are planned to move, including the current one.
+        remaining_bytes: Number of their bytes that are not copied yet.
+        moved_segments: Number of segments that were moved since the store was opened.
+        moved_bytes: Their total length in bytes.
+        blocked: Why segments that should move cannot, if that is the case. The store keeps trying.
+    """
+
+    current: Move | None
+    copied_bytes: int
+    remaining_segments: int
+    remaining_bytes: int
+    moved_segments: int
+    moved_bytes: int
+    blocked: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -639,6 +681,7 @@ Role = Literal[
     "read-write",
     "draining",
     "read-only",
+    "cold",
 ]
 
 

@@ -399,7 +399,7 @@ fn directory_index(directories: &[Directory], segment: &Segment) -> usize {
 
 /// Returns the store time of a segment's last record. If that record was not read yet, uses the
 /// first record of the next segment instead, which costs only one page.
-fn last_store_ms(snapshot: &SegmentList, at: usize, indexed: Position) -> Option<i64> {
+pub(crate) fn last_store_ms(snapshot: &SegmentList, at: usize, indexed: Position) -> Option<i64> {
     let segments = snapshot.segments();
     // Until a segment is indexed to its end, it has the time of an earlier record.
     let is_current = segments[at].end() <= indexed || at + 1 == segments.len();

@@ -79,7 +79,7 @@
 //! | [`checkpoint`], `indexer`, [`condition`] | saved progress; indexing; what callers wait for |
 //! | [`Engine`] | all these parts of one open store, and their lock order |
 //! | [`background`] | flushing, indexing and checkpoints as steps |
-//! | [`append`], [`read`], [`cleaner`], [`deletions`] | operations on an open store |
+//! | [`append`], [`read`], [`cleaner`], [`mover`], [`deletions`] | operations on an open store |
 //! | [`recovery`] | opening a store |
 //!
 //! # Hooks
@@ -116,6 +116,7 @@ mod indexer;
 pub mod key_index;
 pub mod layout;
 pub mod log;
+pub mod mover;
 pub mod options;
 pub mod quantity;
 pub mod read;

@@ -7,6 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, NoLabelSe
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use spanlog_engine::base::counters::FLUSH_LIMITS_US;
+use spanlog_engine::mover::MoveReport;
 
 use crate::cursor::Lag;
 use crate::host::report::{DirectoryReport, Metrics, Watermarks};
@@ -55,6 +56,7 @@ impl Collector for Report {
                 if metrics.is_writer {
                     write_counters(out, metrics)?;
                     write_flushes(out, metrics)?;
+                    write_moves(out, &metrics.moves)?;
                 }
                 write_lags(out, metrics)?;
                 write_disks(out, metrics)
@@ -99,6 +101,12 @@ fn write_flushes(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.0
         .encode_descriptor("flush_seconds", "Duration of flushes.", None, MetricType::Histogram)?
         .encode_histogram::<NoLabelSet>(seconds, total, &buckets, None)
+}
+
+fn write_moves(out: &mut Output<'_>, moves: &MoveReport) -> fmt::Result {
+    out.counter("moved_bytes", "Bytes moved between directories.", moves.moved_bytes)?;
+    out.gauge("move_remaining_bytes", "Bytes that wait to be moved.", moves.remaining_bytes)?;
+    out.gauge("move_blocked", "1 if segments cannot be moved.", moves.blocked.is_some().into())
 }
 
 fn write_lags(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {

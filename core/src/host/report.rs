@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::report::path_text;
 use spanlog_engine::consume_queue::Bounds;
+use spanlog_engine::mover::MoveReport;
 use spanlog_engine::options::{Role, Thresholds};
 use spanlog_engine::retention::Pressure;
 
@@ -153,6 +154,8 @@ pub struct Metrics {
     pub flush_buckets: Vec<u64>,
     /// The watermarks.
     pub watermarks: Watermarks,
+    /// The moves of segments between directories.
+    pub moves: MoveReport,
     /// The cursors with their lag.
     pub cursors: Vec<CursorReport>,
     /// The directories with their disk usage.

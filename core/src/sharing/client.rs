@@ -25,8 +25,8 @@ use crate::encoding::{decode, encode};
 use crate::sharing::connections::Connections;
 use crate::sharing::server::{Server, Service, Session};
 use crate::sharing::socket::Socket;
-use crate::sharing::timer::{GRACE, TimedGuard, TimedMutex, Timer, is_nested, with_timeout};
 use crate::sharing::wire::{CALL, CLOSE, EVENT, Frame, HELLO, OPEN, ROOT, VERSION, WaitTime};
+use crate::timer::{GRACE, TimedGuard, TimedMutex, Timer, is_nested, with_timeout};
 
 /// How long a store may be locked without having an owner. A killed owner releases its locks one by
 /// one, which at first looks like a process that does not share the store.

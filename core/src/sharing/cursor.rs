@@ -17,8 +17,8 @@ use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
 use crate::sharing::client::{Client, Handle, Restore};
 use crate::sharing::server::Service;
-use crate::sharing::timer::TimedMutex;
 use crate::sharing::wire::{WaitTime, client_limits};
+use crate::timer::TimedMutex;
 
 /// A handle that a client opens in the owner of a store. Topics come before names.
 #[derive(Serialize, Deserialize)]

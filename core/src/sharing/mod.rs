@@ -24,14 +24,13 @@ mod socket;
 mod space;
 mod store;
 mod store_service;
-mod timer;
 mod watch;
 mod wire;
 
+pub use crate::timer::{interruptible, is_interruptible, wait_in_slices, with_long_call};
 pub use client::{Client, Handle, ask_owner};
 pub use cursor::{CursorRequest, OpenRequest, RemoteCursor};
 pub use queue::{QueueRequest, RemoteQueue, push_briefly, repeat_push};
 pub use reader::{ReaderRequest, RemoteReader};
 pub use store::{RemoteStore, Request};
-pub use timer::{interruptible, is_interruptible, wait_in_slices, with_long_call};
 pub use watch::WatchRequest;

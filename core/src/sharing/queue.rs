@@ -19,8 +19,8 @@ use crate::sharing::client::{Client, Handle};
 use crate::sharing::reader::{ReaderRequest, RemoteReader};
 use crate::sharing::server::Service;
 use crate::sharing::space::{serve_space, space_fd};
-use crate::sharing::timer::{TimedMutex, is_interrupted};
-use crate::sharing::wire::{WAIT_SLICE, WaitTime};
+use crate::sharing::wire::WaitTime;
+use crate::timer::{TimedMutex, WAIT_SLICE, is_interrupted};
 
 /// Limit on a request to a queue without a capacity, in bytes.
 const MAX_REQUEST_BYTES: u64 = 4 << 30;

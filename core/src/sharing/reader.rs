@@ -17,8 +17,8 @@ use crate::encoding::{decode, encode};
 use crate::queue::{LeasingReader, QueueBatch, QueueRecord, ReaderStat, not_popped};
 use crate::sharing::client::Handle;
 use crate::sharing::server::Service;
-use crate::sharing::timer::TimedMutex;
 use crate::sharing::wire::{MAX_RESULT_BYTES, WaitTime};
+use crate::timer::TimedMutex;
 
 /// What a client asks of a reader. See [`QueueReader`](crate::QueueReader).
 #[derive(Serialize, Deserialize)]

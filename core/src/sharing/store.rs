@@ -28,9 +28,9 @@ use crate::sharing::client::{Client, Handle};
 use crate::sharing::cursor::OpenRequest;
 use crate::sharing::server::Service;
 use crate::sharing::space::space_fd;
-use crate::sharing::timer::with_long_call;
 use crate::sharing::wire::WaitTime;
 use crate::store::LocalStore;
+use crate::timer::with_long_call;
 
 /// How long a client uses the last end of the log that it learned. A repeated append makes the
 /// owner read the log from there.

@@ -18,6 +18,7 @@ use spanlog_engine::read::ReadLimits;
 
 use crate::encoding::{decode, encode};
 use crate::sharing::socket::{KeepWaiting, Socket};
+use crate::timer::WAIT_SLICE;
 
 /// The first request of a connection: the client's [`VERSION`], and "store" or "queue".
 pub const HELLO: u8 = 0;
@@ -44,10 +45,6 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Limit on the records that the owner copies for one read, apart from the first.
 pub const MAX_RESULT_BYTES: u64 = 64 << 20;
-
-/// The longest time that one request waits for an event. Within this time the owner notices that a
-/// waiting client has ended, and either of them can close.
-pub const WAIT_SLICE: Duration = Duration::from_millis(100);
 
 const HEADER_BYTES: usize = 17;
 

@@ -12,13 +12,17 @@ use crate::store::LocalStore;
 
 impl LocalStore {
     pub(crate) fn add_directory(&self, options: &DirectoryOptions) -> Result<()> {
-        self.writable_directories()?.add(options)
+        self.writable_directories()?.add(options)?;
+        self.mover.replan();
+        Ok(())
     }
 
     pub(crate) fn set_role(&self, path: &Path, role: Role) -> Result<()> {
         self.writable_directories()?.set_role(path, role, |directory| {
             self.engine.log.snapshot().last().is_some_and(|last| last.directory() == directory.id)
-        })
+        })?;
+        self.mover.replan();
+        Ok(())
     }
 
     pub(crate) fn set_usage(&self, path: &Path, usage: Option<Usage>) -> Result<()> {
@@ -31,14 +35,18 @@ impl LocalStore {
             self.engine.log.wait_for_appends();
             let snapshot = self.engine.log.snapshot();
             if snapshot.segments().iter().any(|segment| segment.directory() == directory.id) {
-                let text = "the directory still contains segments";
+                let text = "the directory still contains segments: drain it first";
                 return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
             }
             if !directory.is_missing() {
                 return Ok(None);
             }
             self.lost_ranges().map(Some)
-        })
+        })?;
+        // Segments may have waited for their old files in this directory to be deleted.
+        self.mover.finish_moves_now();
+        self.mover.replan();
+        Ok(())
     }
 
     /// Abandons all missing segments. The next open continues without them.

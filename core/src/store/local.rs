@@ -14,6 +14,7 @@ use spanlog_engine::directory::ROCKETMQ_SEGMENT_BYTES;
 use spanlog_engine::disk::{Clock, Disk, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::with_remedy;
+use spanlog_engine::mover::{Mover, move_step};
 use spanlog_engine::options::Durability;
 use spanlog_engine::read::ReadOnlyView;
 use spanlog_engine::recovery::{Opened, Recovery, Rewind};
@@ -33,6 +34,7 @@ pub struct LocalStore {
     pub options: Options,
     pub cursors: Arc<Cursors>,
     pub(super) cleaner: Arc<Cleaner>,
+    pub(super) mover: Arc<Mover>,
     pub parking: Arc<Parking>,
     pub acks: Arc<Acks>,
     /// The state of the host. Its lock is also held while a topic is deleted.
@@ -121,6 +123,7 @@ impl LocalStore {
         let set_fenced = move |is_fenced| fenced.set_fenced(is_fenced);
         Self {
             cleaner: Arc::new(Cleaner::new(&engine, holds)),
+            mover: Arc::new(Mover::new(&engine)),
             replica: Replica::new(&engine, options, &acks, set_fenced),
             state: Mutex::default(),
             workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
@@ -178,6 +181,7 @@ impl LocalStore {
             Task::Clean => clean_step(Arc::clone(&self.cleaner)),
             Task::Prepare => prepare_step(engine),
             Task::Deliver => self.parking.step(),
+            Task::Move => move_step(Arc::clone(&self.mover)),
         }
     }
 
@@ -192,6 +196,7 @@ impl LocalStore {
             Task::Clean => &notifiers.clean,
             Task::Prepare => &notifiers.prepare,
             Task::Deliver => self.parking.notifier(),
+            Task::Move => &self.mover.notifier,
         }
     }
 
@@ -209,6 +214,7 @@ impl LocalStore {
         if let Some(view) = &self.view {
             view.stop();
         }
+        self.mover.close();
         self.cleaner.wait_for_deletion();
         self.close_state();
         let handed_over = self.parking.lock().close();

@@ -7,7 +7,7 @@
 //! Locks are taken in this order, outermost first. In a shared store, those of `sharing` come
 //! before all of them.
 //!
-//! 1. `LocalStore::lock`, `workers`, `steps`, then `Directories::locks`. `close` joins the
+//! 1. `LocalStore::lock`, `workers`, `steps`, `Mover::work`, then `Directories::locks`. `close` joins the
 //!    background threads while it holds the first two, so no step may take them. A change of the
 //!    directories holds the last one while it waits for appends and flushes.
 //! 2. In a read-only store, the scan of its view. In others, `LocalStore::state` or
@@ -25,6 +25,7 @@ mod destroy;
 mod directories;
 mod local;
 mod maintenance;
+mod moves;
 mod parked;
 mod read;
 #[cfg(test)]

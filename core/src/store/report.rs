@@ -105,6 +105,7 @@ impl LocalStore {
             flush_time_us: get(&counters.flush_time_us),
             flush_buckets,
             watermarks: self.watermarks()?,
+            moves: self.mover.report(),
             cursors,
             directories,
         })

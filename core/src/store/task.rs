@@ -21,7 +21,9 @@ pub enum Task {
     Prepare,
     /// Appends delayed messages that are due to their topics.
     Deliver,
+    /// Moves segments to other directories, a part of one per run.
+    Move,
 }
 
 choices!(Task, "task": Flush = "flush", Index = "index", Checkpoint = "checkpoint",
-    Probe = "probe", Clean = "clean", Prepare = "prepare", Deliver = "deliver");
+    Probe = "probe", Clean = "clean", Prepare = "prepare", Deliver = "deliver", Move = "move");

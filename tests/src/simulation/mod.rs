@@ -24,6 +24,7 @@ mod jobs;
 mod liveness;
 mod maintenance;
 mod model;
+mod moves;
 mod operations;
 mod postponed;
 mod run;

@@ -8,7 +8,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, STATE_KEYS, State, TOPICS};
 use super::view::LIMITS;
 use super::world::{HOUR_MS, World};
-use super::{Fault, Postponed, jobs, listed, maintenance};
+use super::{Fault, Postponed, jobs, listed, maintenance, moves};
 
 listed! {
     /// An operation.
@@ -45,6 +45,8 @@ listed! {
         DeleteTopic,
         /// Adds or removes a directory, or changes its role.
         Directories,
+        /// Moves segments between directories.
+        Move,
         /// Creates or updates a backup.
         Backup,
         /// Replaces the store by a copy of its backup.
@@ -79,6 +81,7 @@ impl Operation {
             Self::Clean => wait_and_clean(world),
             Self::DeleteTopic => delete_topic(world),
             Self::Directories => maintenance::change_directories(world),
+            Self::Move => moves::move_segments(world),
             Self::Backup => maintenance::back_up(world),
             Self::Restore => maintenance::restore(world),
             Self::Verify => maintenance::verify_while_open(world),

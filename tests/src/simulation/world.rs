@@ -397,6 +397,8 @@ fn random_options(rng: &mut Rng) -> Options {
         .max_maps(if rng.u32(..8) == 0 { rng.usize(6..10) } else { 1024 })
         .prefault(rng.u64(..10_000))
         .checkpoint_bytes(if rng.clone().u32(..4) == 0 { 256 << 10 } else { 0 })
+        .move_rate(0)
+        .cold_after(Duration::from_secs(if rng.clone().bool() { 0 } else { 60 }))
         .background(false)
 }
 

@@ -12,6 +12,7 @@ mod golden;
 mod looking;
 mod lookup;
 mod missing_segments;
+mod moves;
 mod new_queues;
 mod offsets;
 mod parked;

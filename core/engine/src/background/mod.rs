@@ -9,6 +9,7 @@
 //! | [`prepare_step`] | creates pages and the next segment ahead of the appender |
 //! | [`probe_step`] | measures the disks, and wakes callers that wait for space |
 //! | [`clean_step`](crate::cleaner::clean_step) | advances `start` |
+//! | [`move_step`](crate::mover::move_step) | moves segments between directories |
 //!
 //! [`Workers`] runs each step on a thread of its own.
 

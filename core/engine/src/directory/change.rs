@@ -124,7 +124,13 @@ impl Directories {
             return Err(error);
         }
         locks.remove(&directory.id);
-        if directory.is_missing() { Ok(()) } else { self.disk.set_label(&directory.path, None) }
+        // The disk may be removed because it refuses writes.
+        if !directory.is_missing()
+            && let Err(error) = self.disk.set_label(&directory.path, None)
+        {
+            log::warn!("the removed directory keeps its label: {error}");
+        }
+        Ok(())
     }
 
     /// Abandons the missing ranges of the log. The next open continues without them.
@@ -170,7 +176,11 @@ impl Directories {
         self.probe();
     }
 
-    fn find_path(&self, path: &Path) -> Result<Directory> {
+    /// Returns the directory at `path`.
+    ///
+    /// # Errors
+    /// `Invalid` if the store has no such directory.
+    pub fn find_path(&self, path: &Path) -> Result<Directory> {
         let canonical = self.disk.stat(path)?.map(|stat| stat.canonical);
         let path = canonical.unwrap_or_else(|| path.to_owned());
         let found =

@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 
 use crate::base::sync::{Mutex, RwLock};
 use crate::directory::inventory::remove_unnamed_files;
+use crate::directory::moving::{CurrentDirectories, list_while_moving};
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label};
 use crate::directory::root::{check_ownership, default_directory, put_label, write_registry};
 use crate::directory::space::SpaceSignal;
@@ -196,9 +197,16 @@ impl Directories {
     pub fn inventory(&self, saved: Option<&SavedWatermarks>) -> Result<Inventory> {
         let Registry { directories, segment_len, lost, .. } = self.registry();
         let segment_len = self.state.lock().is_registered.then_some(segment_len);
-        let mut found = Inventory::collect(self.disk.as_ref(), &directories, segment_len, saved)?;
-        found.gaps.retain(|gap| !is_lost(&lost, &(gap.start.get()..gap.end.get())));
-        Ok(found)
+        let list = || {
+            let disk = self.disk.as_ref();
+            let mut found = Inventory::collect(disk, &directories, segment_len, saved)?;
+            found.gaps.retain(|gap| !is_lost(&lost, &(gap.start.get()..gap.end.get())));
+            Ok(found)
+        };
+        match saved.filter(|_| self.is_read_only) {
+            Some(saved) => list_while_moving(saved.start, list),
+            None => list(),
+        }
     }
 
     /// Returns the segments of the log.
@@ -213,7 +221,12 @@ impl Directories {
     pub(crate) fn segment(&self, found: SegmentLocation) -> Arc<Segment> {
         let may_write = !self.is_read_only && self.is_writable(found.directory);
         let access = if may_write { Access::Write } else { Access::Read };
-        Arc::new(Segment::existing(&self.disk, &self.budget, found, access))
+        let mut segment = Segment::existing(&self.disk, &self.budget, found, access);
+        if self.is_read_only {
+            let disk = Arc::clone(&self.disk);
+            segment.set_finder(Box::new(CurrentDirectories { disk, root: self.root.clone() }));
+        }
+        Arc::new(segment)
     }
 
     /// Takes the file lengths of a store without a registry from its existing files. `queues` is

@@ -14,7 +14,7 @@ use crate::disk::{Access, Disk, EntryKind, UNNAMED_PREFIX};
 use crate::error::{Error, ErrorKind, Result};
 use crate::record::{Content, classify};
 use crate::retention::Directory;
-use crate::segment::name::parse_segment_name;
+use crate::segment::name::{is_moving, parse_segment_file, parse_segment_name};
 use crate::segment::{SegmentLocation, resident_from};
 
 /// The segment files of a store.
@@ -68,6 +68,7 @@ impl Inventory {
             inventory.remove_deleted(saved.start);
             inventory.remove_replaced(saved);
         }
+        inventory.remove_moved(segment_len);
         inventory.remove_empty_files(segment_len);
         inventory.check_lengths(segment_len);
         if let Some(first) = inventory.segments.first() {
@@ -107,7 +108,7 @@ impl Inventory {
     fn list(&mut self, disk: &dyn Disk, directory: u64, dir: &Path) -> Result<()> {
         for entry in disk.list(dir)? {
             let path = dir.join(&entry.name);
-            match parse_segment_name(&entry.name) {
+            match parse_segment_file(&entry.name) {
                 Some(base) if entry.kind == EntryKind::File => {
                     let len = entry.len;
                     self.segments.push(SegmentLocation { base, len, path, directory });
@@ -145,6 +146,20 @@ impl Inventory {
         let is_replaced =
             |found: &mut SegmentLocation| rank(found) < best_ranks[&(found.base, found.len)];
         self.failed_segments = self.segments.extract_if(.., is_replaced).collect();
+    }
+
+    /// Removes the old files of segments that were moved from the list. A file gets the name of a
+    /// moving segment only when it is a complete and durable copy.
+    fn remove_moved(&mut self, segment_len: Option<u64>) {
+        let has_wrong_len = |found: &mut SegmentLocation| {
+            is_moving(&found.path) && segment_len.is_some_and(|len| len != found.len)
+        };
+        let others = self.segments.extract_if(.., has_wrong_len);
+        self.ignored.extend(others.map(|found| found.path));
+        let moving = self.segments.iter().filter(|found| is_moving(&found.path));
+        let copies: BTreeMap<_, _> = moving.map(|found| (found.base, found.path.clone())).collect();
+        self.segments
+            .retain(|found| copies.get(&found.base).is_none_or(|copy| *copy == found.path));
     }
 
     /// Removes empty files from the list. A crash leaves them between the creation and the

@@ -6,6 +6,7 @@ mod aside;
 mod change;
 mod directories;
 mod inventory;
+mod moving;
 mod probe;
 mod registry;
 mod reserve;
@@ -29,5 +30,6 @@ pub use space::SpaceSignal;
 pub use watermarks::SavedWatermarks;
 
 pub(crate) use aside::files_aside;
+pub(crate) use moving::segment_paths;
 pub(crate) use registry::{STORE_VERSION, is_lost};
 pub(crate) use root::refuse_dledger_root;

@@ -13,7 +13,7 @@ use crate::layout::REGISTRY;
 use crate::options::Role;
 use crate::record::{DLEDGER_PREFIX_BYTES, is_dledger_entry};
 use crate::retention::Directory;
-use crate::segment::name::parse_segment_name;
+use crate::segment::name::parse_segment_file;
 
 /// Returns the default segment directory, which RocketMQ uses, too.
 #[must_use]
@@ -77,7 +77,7 @@ pub(crate) fn put_label(
 /// Returns true if the directory contains segment files.
 pub(crate) fn holds_segments(disk: &dyn Disk, dir: &Path) -> Result<bool> {
     let is_segment =
-        |entry: &Entry| entry.kind == EntryKind::File && parse_segment_name(&entry.name).is_some();
+        |entry: &Entry| entry.kind == EntryKind::File && parse_segment_file(&entry.name).is_some();
     Ok(disk.list(dir)?.iter().any(is_segment))
 }
 

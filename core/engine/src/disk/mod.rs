@@ -291,6 +291,10 @@ pub trait File: Send + Sync + Debug {
     /// Fills `bytes` from offset `at`.
     fn read_at(&self, at: u64, bytes: &mut [u8]) -> Result<()>;
 
+    /// Asks the operating system to drop the durable pages of `range` from its cache, so that the
+    /// next read gets them from the device.
+    fn drop_cache(&self, _range: Range<u64>) {}
+
     /// Zeroes `from..to`. A reserved file stays reserved; others may lose the blocks.
     fn zero(&self, from: u64, to: u64) -> Result<()>;
 

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible};
 use crate::error::Result;
-use crate::segment::name::parse_segment_name;
+use crate::segment::name::{parse_segment_file, parse_segment_name};
 
 /// The content of a file. Code that decodes files matches all kinds, so that none is forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -215,7 +215,8 @@ impl StoreFile {
     pub fn has_name(&self, name: &str) -> bool {
         let is_base = |name| parse_segment_name(name).is_some();
         match self.kind {
-            FileKind::Segment | FileKind::ConsumeQueue => is_base(name),
+            FileKind::Segment => parse_segment_file(name).is_some(),
+            FileKind::ConsumeQueue => is_base(name),
             FileKind::Saved => name.split(['-', '.']).next().is_some_and(is_base),
             // The time of its creation.
             FileKind::KeyIndex => {

@@ -240,6 +240,20 @@ impl Log {
         Ok(tail.end)
     }
 
+    /// Ends the last segment if it is in the directory `id`, so that it can be moved.
+    ///
+    /// # Errors
+    /// See [`Log::append`].
+    pub(crate) fn end_segment_in(&self, id: u64) -> Result<()> {
+        let mut tail = self.lock_tail()?;
+        self.check_unfenced()?;
+        if tail.open.is_none() {
+            self.open_tail(&mut tail)?;
+        }
+        let is_there = tail.open.as_ref().is_some_and(|(segment, _)| segment.directory() == id);
+        if is_there { self.roll_to_next(&mut tail) } else { Ok(()) }
+    }
+
     fn roll_to_next(&self, tail: &mut Tail) -> Result<()> {
         let (last, _) = tail.open.as_ref().expect("the caller opened the tail");
         // If only the name of the later file were durable, a crash would leave a gap.

@@ -14,6 +14,7 @@ mod poison;
 mod raw;
 mod read;
 mod recover;
+mod relocate;
 mod salvage;
 mod save;
 mod tail;
@@ -30,6 +31,7 @@ pub use recover::{Damaged, Scan, StopReason};
 pub use salvage::{rewrite, written_after};
 pub use tail::erase;
 
+pub(crate) use relocate::SegmentCopy;
 pub(crate) use salvage::{salvage, truncate_log};
 pub(crate) use tail::WritePath;
 pub(crate) use walk::Chunk;

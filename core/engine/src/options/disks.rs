@@ -21,16 +21,22 @@ pub enum Role {
     /// Receives new segments.
     #[default]
     ReadWrite,
-    /// Receives no new segments; existing ones can be read until retention deletes them. RocketMQ
-    /// calls this a read-only path. Once empty, the directory can be removed from the store.
+    /// Receives no new segments, and the store moves its segments to the other directories. Once
+    /// empty, the directory can be removed from the store.
     Draining,
     /// The directory is never changed; for file systems that are mounted read-only. Its segments
     /// are never deleted, and neither are any later ones, so use [`Role::Draining`] if the
     /// directory is writable.
     ReadOnly,
+    /// For large, slow disks: receives the segments of read-write directories after `cold_after`,
+    /// or earlier if their disk is above `clean`. Receives new segments only if those cannot.
+    Cold,
 }
 
-choices!(Role, "role": ReadWrite = "read-write", Draining = "draining", ReadOnly = "read-only");
+choices!(
+    Role, "role":
+    ReadWrite = "read-write", Draining = "draining", ReadOnly = "read-only", Cold = "cold",
+);
 
 /// Whether a condition must hold for any disk or for all disks. Disks of unknown usage are not
 /// counted.

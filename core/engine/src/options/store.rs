@@ -67,6 +67,11 @@ macro_rules! store_options {
     /// Whether segments may be deleted before they expire when disks are above `force`; if not,
     /// appends are refused once the disks are full.
     forced_clean: bool = "true";
+    /// Age at which a segment moves to a directory with the role `cold`, if there is one.
+    cold_after: Duration = "24h";
+    /// Maximum number of bytes per second that are copied to move segments between directories; 0
+    /// selects no limit.
+    move_rate: u64 = "100MiB";
     /// Whether each record contains a checksum of the whole record, in addition to that of the
     /// body.
     record_checksum: bool = "true";

@@ -15,6 +15,7 @@ use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
 use crate::layout::{WATERMARKS, private_dir};
 use crate::log::{Scan, StopReason};
+use crate::options::Options;
 use crate::record::MessageView;
 use crate::segment::{Segment, SegmentLocation};
 
@@ -208,8 +209,16 @@ impl ReadOnlyView {
         // Read the registry again: the writer may have added a directory.
         let registry = read_registry(disk, &engine.root)?;
         let budget = &engine.budget;
-        let options = &engine.options;
-        let directories = Directories::find(&engine.disk, budget, &engine.root, options, registry)?;
+        let find = |options: &Options| {
+            Directories::find(&engine.disk, budget, &engine.root, options, registry.clone())
+        };
+        // The directories that the caller gave may no longer be those of the store.
+        let directories = find(&engine.options).or_else(|error| match error.kind() {
+            ErrorKind::Invalid if registry.is_some() => {
+                find(&Options { directories: Vec::new(), ..engine.options.clone() })
+            }
+            _ => Err(error),
+        })?;
         let watermarks = self.saved_watermarks()?;
         let mut inventory = directories.inventory(watermarks.as_ref())?;
         inventory.check_files()?;

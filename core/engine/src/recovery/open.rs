@@ -107,6 +107,11 @@ impl Survey {
     fn checked(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
         let mut survey = Self::new(disk, root, options)?;
         survey.inventory.check_files()?;
+        if !options.read_only && survey.directories.finish_moves(&survey.inventory) {
+            // It has the old names, and the locks of the directories.
+            drop(survey);
+            survey = Self::new(disk, root, options)?;
+        }
         let is_complete = !options.allow_offline && survey.lost.is_empty();
         if is_complete && let Some(saved) = &survey.watermarks {
             survey.inventory.check_not_emptied(saved.start..saved.flushed)?;

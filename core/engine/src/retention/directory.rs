@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::usage::{Pressure, Usage};
+use super::usage::{Pressure, Usage, pressure};
 use crate::options::{Role, Thresholds};
 
 /// A directory for segment files, or the root directory of the store.
@@ -86,7 +86,18 @@ impl Directory {
 
     /// Returns true if the directory is online and can receive new segments.
     pub(crate) fn is_writer(&self) -> bool {
-        self.is_online() && !self.is_root && self.role == Role::ReadWrite
+        self.is_online() && !self.is_root && matches!(self.role, Role::ReadWrite | Role::Cold)
+    }
+
+    /// Returns the pressure on its disk after `bytes` more were written.
+    pub(crate) fn pressure_after(&self, bytes: u64) -> Pressure {
+        pressure(self.pressure, self.usage.map(|usage| usage.taken(bytes)), &self.thresholds)
+    }
+
+    /// Returns true if its disk stays below `force` with `bytes` more.
+    pub(crate) fn has_room(&self, bytes: u64) -> bool {
+        self.usage.is_none_or(|usage| usage.available_bytes() >= bytes)
+            && self.pressure_after(bytes) < Pressure::Force
     }
 
     /// Returns true if the directory is online and retention deletes its segments.

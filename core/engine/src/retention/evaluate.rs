@@ -5,7 +5,7 @@
 use super::directory::Directory;
 use super::usage::{Pressure, Usage, pressure};
 use crate::error::{Error, ErrorKind};
-use crate::options::Options;
+use crate::options::{Options, Role};
 
 /// The result of [`evaluate`].
 #[derive(Debug)]
@@ -59,7 +59,8 @@ fn above(level: Pressure) -> impl Fn(&&Directory) -> bool {
 /// Evaluates the state of all directories.
 ///
 /// * A directory can receive new segments if its role allows it, it is online, and its disk is
-///   below `force`. If there is none, directories below `refuse` are used.
+///   below `force`. If there is none, directories below `refuse` are used. Cold directories are
+///   used only if no other one qualifies.
 /// * Appends are refused if all writable disks (or any, depending on `refuse_on`) are above
 ///   `refuse`, if the root's disk is above `refuse`, or if no directory is writable.
 /// * Writable disks of unknown usage are ignored as long as the usage of another one is known. If
@@ -75,7 +76,9 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     let writers: Vec<_> = rows.iter().filter(is_candidate).collect();
     let limit =
         if writers.iter().all(above(Pressure::Force)) { Pressure::Refuse } else { Pressure::Force };
-    let writable = |row: &Directory| is_candidate(&row) && row.pressure < limit;
+    let has_room = |row: &Directory| is_candidate(&row) && row.pressure < limit;
+    let needs_cold = !rows.iter().any(|row| has_room(row) && row.role != Role::Cold);
+    let writable = |row: &Directory| has_room(row) && (row.role != Role::Cold || needs_cold);
     let is_full = options.refuse_on.holds(&writers, above(Pressure::Refuse));
     let is_root_full = rows.iter().any(|row| row.is_root && row.pressure >= Pressure::Refuse);
     let force = has_known_writer && options.force_on.holds(&writers, above(Pressure::Force));

@@ -6,6 +6,7 @@
 //! * [`evaluate`]: evaluates all disks: which directories are writable, and whether appends are
 //!   refused.
 //! * [`Round`]: selects the segments to delete, with a reason for every segment.
+//! * `MovePlanner`: selects the segments to move to other directories.
 //! * [`probe_delay_ms`]: returns when to measure the disks again.
 //!
 //! The policy is *level-triggered*: every probe computes the complete state from current usage. The
@@ -17,6 +18,7 @@ mod dates;
 mod decide;
 mod directory;
 mod evaluate;
+mod moves;
 mod placement;
 mod plan;
 mod usage;
@@ -26,6 +28,8 @@ pub(crate) use dates::{dates, is_jump};
 pub use decide::{Holder, Round};
 pub use directory::Directory;
 pub use evaluate::{Evaluation, evaluate, probe_delay_ms};
+pub use moves::Move;
+pub(crate) use moves::MovePlanner;
 pub(crate) use placement::order;
 pub use plan::{CleanPlan, Reason, SegmentDecision, SegmentInfo};
 pub use usage::{Pressure, Usage, pressure};

@@ -56,6 +56,16 @@ impl Usage {
         }
     }
 
+    /// Returns the usage after `bytes` were written.
+    #[must_use]
+    pub(crate) fn taken(self, bytes: u64) -> Self {
+        let bytes = bytes.min(self.available_bytes);
+        Self {
+            used_bytes: self.used_bytes.saturating_add(bytes),
+            available_bytes: self.available_bytes - bytes,
+        }
+    }
+
     /// Returns used + available. The sum of the two 64-bit values can exceed 64 bits.
     fn total(self) -> u128 {
         u128::from(self.used_bytes) + u128::from(self.available_bytes)

@@ -15,3 +15,4 @@ pub use segment::{Budget, Segment, SegmentLocation};
 
 pub(crate) use growth::increment_end;
 pub(crate) use resident::resident_from;
+pub(crate) use segment::FindMoved;

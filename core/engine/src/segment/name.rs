@@ -1,5 +1,7 @@
 //! Segment file names: the first byte's position as 20 decimal digits (`FORMAT.md`, section 2).
 
+use std::path::Path;
+
 use crate::base::offsets::Position;
 
 /// Length of a name: the number of digits of the largest 64-bit integer.
@@ -7,6 +9,21 @@ const NAME_DIGITS: usize = 20;
 
 /// Largest position in a name: RocketMQ parses names as signed 64-bit integers.
 const MAX_POSITION: u64 = i64::MAX.unsigned_abs();
+
+/// The extension of a segment file that was moved, while its old file may still exist.
+pub(crate) const MOVING: &str = "moving";
+
+/// Returns true if `path` has the extension of a segment that is being moved.
+pub(crate) fn is_moving(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == MOVING)
+}
+
+/// Like [`parse_segment_name`], but also accepts the name of a segment that is being moved.
+#[must_use]
+pub fn parse_segment_file(name: &str) -> Option<Position> {
+    let plain = name.strip_suffix(MOVING).and_then(|name| name.strip_suffix('.'));
+    parse_segment_name(plain.unwrap_or(name))
+}
 
 /// Returns the name of the segment file whose first byte has the position `base`.
 ///

@@ -1,5 +1,6 @@
 //! A segment, which is one file of a log, and the budget that limits how many are mapped.
 
+use std::fmt::Debug;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
@@ -9,6 +10,7 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::disk::{Access, Disk, File, Map, ReleaseOnFork, release_on_fork};
 use crate::error::{Error, ErrorKind, Result};
+use crate::segment::name::is_moving;
 
 /// One file of a log. It is opened and mapped on first use and unmapped when the budget requires
 /// it. A caller that holds the mapping can access the bytes even after the file was removed.
@@ -42,6 +44,14 @@ pub struct Segment {
     last_store_ms: AtomicI64,
     /// The segment in another directory that replaced this one.
     moved_to: OnceLock<Arc<Self>>,
+    /// Set if another process may move the file.
+    finder: Option<Box<dyn FindMoved>>,
+}
+
+/// Finds the files of segments that another process has moved.
+pub(crate) trait FindMoved: Debug + Send + Sync {
+    /// Opens the current file of the segment at `base` for reading, if there is one.
+    fn open(&self, base: Position) -> Result<Option<Arc<dyn File>>>;
 }
 
 /// Location of a segment: the range of the log that it covers, and its file.
@@ -85,6 +95,7 @@ impl Segment {
             is_deleted: AtomicBool::new(false),
             last_store_ms: AtomicI64::new(i64::MIN),
             moved_to: OnceLock::new(),
+            finder: None,
         }
     }
 
@@ -101,6 +112,12 @@ impl Segment {
         segment
     }
 
+    /// Lets `finder` supply the file if it is no longer at its path.
+    pub(crate) fn set_finder(&mut self, finder: Box<dyn FindMoved>) {
+        assert_eq!(self.access, Access::Read, "only the process that writes moves segments");
+        self.finder = Some(finder);
+    }
+
     /// Gives a new file its name. The name is not durable yet.
     pub(crate) fn link(&self) -> Result<()> {
         self.file()?.link(&self.path)
@@ -114,7 +131,8 @@ impl Segment {
         assert_eq!((self.base, self.len), (copy.base, copy.len), "the copy covers another range");
         assert!(self.moved_to.set(Arc::clone(copy)).is_ok(), "the segment was already replaced");
         self.close_file();
-        self.unmap_if_unused();
+        // The old disk gets its space back, and can be unmounted, once the last reader is done.
+        self.release_map();
     }
 
     /// Returns a segment that takes over this one's mapping and its file, which was renamed to
@@ -291,11 +309,12 @@ impl Segment {
 
     fn open_file(&self, access: Access) -> Result<Arc<dyn File>> {
         let opened = self.disk.open(&self.path, access);
+        let opened = opened.or_else(|error| self.open_moved(access)?.ok_or(error));
         // The segment may have been replaced in the meantime, and its own file removed.
         if opened.is_err()
             && let Some(copy) = self.moved_to.get()
         {
-            return copy.file();
+            return copy.open_file(access);
         }
         let file = opened.map_err(|error| match self.disk.stat(&self.path) {
             Ok(None) if self.is_deleted.load(Ordering::Acquire) => {
@@ -315,6 +334,18 @@ impl Segment {
             .at(&self.path)
             .with_offset(file.len_bytes())
             .with_limit(self.len))
+    }
+
+    /// Opens the file under a name that it has received since this segment was created, if any.
+    fn open_moved(&self, access: Access) -> Result<Option<Arc<dyn File>>> {
+        if let Some(finder) = &self.finder {
+            let is_missing = matches!(self.disk.stat(&self.path), Ok(None));
+            return if is_missing { finder.open(self.base) } else { Ok(None) };
+        }
+        if !is_moving(&self.path) {
+            return Ok(None);
+        }
+        Ok(self.disk.open(&self.path.with_extension(""), access).ok())
     }
 
     /// Closes the file. The mapping is kept.

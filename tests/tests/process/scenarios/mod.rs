@@ -93,6 +93,7 @@ scenarios! {
     locked,
     lookups,
     metrics,
+    moves,
     no_index,
     queue_full,
     queue_mode,

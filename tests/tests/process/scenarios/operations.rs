@@ -34,6 +34,10 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("deleted_segments", deleted_segments),
     ("set_role", set_role),
     ("remove_directory", remove_directory),
+    ("drain", drain),
+    ("plan_rebalance", plan_rebalance),
+    ("rebalance", rebalance),
+    ("moves", moves),
     ("state_keys", state_keys),
     ("trim", trim),
     ("delete_topic", delete_topic),
@@ -129,6 +133,23 @@ fn set_role(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
 fn remove_directory(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
     let path = folder.join(text(step, "path"));
     store.remove_directory(path).map(|response| json!(response))
+}
+
+fn drain(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
+    let path = folder.join(text(step, "path"));
+    store.drain(path).map(|response| json!(response))
+}
+
+fn plan_rebalance(store: &Store, _: &Value, _: &Path) -> Result<Value> {
+    store.plan_rebalance().map(|response| json!({ "moves": response }))
+}
+
+fn rebalance(store: &Store, _: &Value, _: &Path) -> Result<Value> {
+    store.rebalance().map(|response| json!(response))
+}
+
+fn moves(store: &Store, _: &Value, _: &Path) -> Result<Value> {
+    store.moves().map(|response| json!(response))
 }
 
 fn state_keys(store: &Store, step: &Value, _: &Path) -> Result<Value> {

@@ -35,6 +35,8 @@ pub fn allocate_blocks(_: &File, _from: u64, _to: u64) -> io::Result<()> {
 
 pub use {allocate_blocks as zero_blocks, allocate_blocks as free_blocks};
 
+pub fn drop_cache(_: &File, _from: u64, _to: u64) {}
+
 /// APFS is a copy-on-write file system.
 pub fn overwrites_in_place(_: &File, _len: u64) -> bool {
     false

@@ -266,6 +266,10 @@ impl File for OsFile {
             .map_err(|error| self.io_error("read file", error).with_offset(at))
     }
 
+    fn drop_cache(&self, range: Range<u64>) {
+        system::drop_cache(&self.file, range.start, range.end);
+    }
+
     fn zero(&self, from: u64, to: u64) -> Result<()> {
         self.check(from, Some(to))?;
         if from == to {

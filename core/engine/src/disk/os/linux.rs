@@ -3,6 +3,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::num::NonZeroU64;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -11,7 +12,9 @@ use std::sync::atomic::AtomicU32;
 use libc::c_int;
 use memmap2::{Advice, MmapMut, MmapRaw};
 use rustix::event::{EventfdFlags, eventfd};
-use rustix::fs::{AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fallocate, linkat, seek};
+use rustix::fs::{
+    AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, linkat, seek,
+};
 use rustix::io::{Errno, retry_on_intr};
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::ClockId;
@@ -51,6 +54,12 @@ pub fn free_blocks(file: &File, from: u64, to: u64) -> io::Result<()> {
 /// Calls `fallocate` for `from..to`, which must not be empty.
 fn change_blocks(file: &File, mode: FallocateFlags, from: u64, to: u64) -> io::Result<()> {
     Ok(retry_on_intr(|| fallocate(file, mode, from, to - from))?)
+}
+
+/// Drops the clean pages of `from..to` from the page cache, unless they are mapped.
+pub fn drop_cache(file: &File, from: u64, to: u64) {
+    // It is only advice.
+    let _ = fadvise(file, from, NonZeroU64::new(to - from), rustix::fs::Advice::DontNeed);
 }
 
 /// Returns true if overwriting a block of `file` never needs a free block. `len` is the length of

@@ -12,7 +12,9 @@ use spanlog_engine::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::sharing::wire::WAIT_SLICE;
+/// The longest time that one request waits for an event. Within this time the owner notices that a
+/// waiting client has ended, and either of them can close.
+pub const WAIT_SLICE: Duration = Duration::from_millis(100);
 
 /// How long a call waits before it first checks for an interruption. An owner that works normally
 /// answers sooner, even if the request waits for [`WAIT_SLICE`].

@@ -1,0 +1,197 @@
+//! `spanlog drain` and `spanlog rebalance`: move segments between directories.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::HumanBytes;
+use serde_json::json;
+use spanlog::{Move, Store};
+
+use crate::failure::{Failure, Outcome};
+use crate::interrupt::Interrupt;
+use crate::opening::StoreArgs;
+use crate::output::{Output, counted};
+use crate::progress::{self, Unit};
+use crate::table::Table;
+
+/// How often the progress is updated.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(50);
+
+const DRAIN_HELP: &str = "\
+Examples:
+  spanlog drain --root /data/log /mnt/d3
+  spanlog disks remove --root /data/log /mnt/d3      # afterwards; then unmount the disk
+  spanlog config --root /data/log --move-rate 1GiB   # copy faster, also during a drain
+
+A program that has the store open continues to append and read. Each segment is copied, flushed and
+compared before its old file is deleted, so the command can be stopped or killed at any time. The
+directory keeps the role `draining`, and the store continues to empty it whenever it is open. To use
+the directory again, run `spanlog disks role DIR read-write`.
+
+The command changes nothing if the other disks have too little room: add one first.
+
+In JSON the output is one object: directory, moved_segments, moved_bytes.";
+
+const REBALANCE_HELP: &str = "\
+Examples:
+  spanlog disks add --root /data/log /mnt/d13
+  spanlog rebalance --root /data/log           # shows the plan
+  spanlog rebalance --root /data/log --apply
+
+Segments move from fuller disks to emptier ones, among the read-write directories and among the cold
+ones. A program that has the store open continues to append and read, and finishes the moves if the
+command is stopped. The option move_rate of `spanlog config` limits the speed.
+
+In JSON the output is one object: applied, moves (each with base, len_bytes, from, to),
+moved_segments, moved_bytes.";
+
+/// The arguments of `spanlog drain`.
+#[derive(Args, Debug)]
+#[command(after_help = DRAIN_HELP)]
+pub struct DrainArgs {
+    /// The directory to empty
+    #[arg(value_name = "DIR")]
+    pub path: PathBuf,
+    #[command(flatten)]
+    pub store: StoreArgs,
+}
+
+/// The arguments of `spanlog rebalance`.
+#[derive(Args, Debug)]
+#[command(after_help = REBALANCE_HELP)]
+pub struct RebalanceArgs {
+    /// Carry out the plan instead of only printing it
+    #[arg(long)]
+    pub apply: bool,
+    #[command(flatten)]
+    pub store: StoreArgs,
+}
+
+/// What the store has moved during a command.
+#[derive(Clone, Copy, Debug, Default)]
+struct Moved {
+    segments: u64,
+    bytes: u64,
+}
+
+impl Moved {
+    fn text(self) -> String {
+        format!("moved {} ({})", counted(self.segments, "segment"), HumanBytes(self.bytes))
+    }
+}
+
+/// Runs `spanlog drain`.
+pub fn drain(args: &DrainArgs, output: &mut Output) -> Outcome<()> {
+    // The owner of a shared store may have another working directory.
+    let path = std::path::absolute(&args.path)
+        .map_err(|error| Failure::other("find the directory", &error))?;
+    let store = args.store.target()?.open_existing(output)?;
+    let moved = run_and_close(&store, "draining", output, |store| store.drain(&path))?;
+    if output.is_json() {
+        return output.object(&json!({
+            "directory": path.to_string_lossy(),
+            "moved_segments": moved.segments,
+            "moved_bytes": moved.bytes,
+        }));
+    }
+    let root = store.root().display();
+    let path = path.display();
+    output.line(format_args!("{}; the store no longer needs {path}", moved.text()))?;
+    output.line(format_args!("to remove it: spanlog disks remove --root {root} {path}"))
+}
+
+/// Runs `spanlog rebalance`.
+pub fn rebalance(args: &RebalanceArgs, output: &mut Output) -> Outcome<()> {
+    let target = args.store.target()?;
+    let store =
+        if args.apply { target.open_existing(output)? } else { target.open_read_only(output)? };
+    let moves = store.plan_rebalance()?;
+    if !output.is_json() {
+        print_plan(&moves, output)?;
+        output.flush()?;
+    }
+    let mut moved = Moved::default();
+    if args.apply {
+        moved = run_and_close(&store, "rebalancing", output, Store::rebalance)?;
+    }
+    if output.is_json() {
+        return output.object(&json!({
+            "applied": args.apply,
+            "moves": moves,
+            "moved_segments": moved.segments,
+            "moved_bytes": moved.bytes,
+        }));
+    }
+    if moves.is_empty() {
+        return Ok(());
+    }
+    let result = if args.apply { moved.text() } else { "to move them, add --apply".to_owned() };
+    output.line(format_args!("{result}"))
+}
+
+/// Prints the segments that each directory gives and receives.
+fn print_plan(moves: &[Move], output: &mut Output) -> Outcome<()> {
+    let Some(first) = moves.first() else {
+        return output.line(format_args!("the disks are balanced: no segment has to move"));
+    };
+    let mut changes = BTreeMap::<&Path, i64>::new();
+    for planned in moves {
+        *changes.entry(&planned.from).or_default() -= 1;
+        *changes.entry(&planned.to).or_default() += 1;
+    }
+    let mut table = Table::new(&["directory", ">segments", ">size"]);
+    for (path, change) in changes {
+        let sign = if change < 0 { "-" } else { "+" };
+        let bytes = HumanBytes(change.unsigned_abs() * first.len_bytes);
+        table.row([
+            path.display().to_string().into(),
+            format!("{change:+}").into(),
+            format!("{sign}{bytes}").into(),
+        ]);
+    }
+    table.write(output)?;
+    let count = moves.len() as u64;
+    let bytes = HumanBytes(count * first.len_bytes);
+    output.line(format_args!("\n{} to move ({bytes})", counted(count, "segment")))
+}
+
+/// Calls `work` and shows its progress. Closes the store afterwards, or at a signal.
+fn run_and_close(
+    store: &Store,
+    text: &str,
+    output: &Output,
+    work: impl FnOnce(&Store) -> spanlog::Result<()> + Send,
+) -> Outcome<Moved> {
+    let interrupt = Interrupt::listen()?;
+    let before = store.moves()?;
+    let bar = progress::bar(output.shows_progress(), Unit::Bytes, Some(0), text);
+    let outcome = thread::scope(|scope| {
+        let worker = scope.spawn(|| work(store));
+        while !worker.is_finished() && !interrupt.is_set() {
+            // An error ends the work too, which reports it.
+            if let Ok(now) = store.moves() {
+                // The counters start again if another process takes the store over.
+                let done = now.moved_bytes.saturating_sub(before.moved_bytes) + now.copied_bytes;
+                bar.set_length(done + now.remaining_bytes);
+                bar.set_position(done);
+            }
+            thread::sleep(UPDATE_INTERVAL);
+        }
+        if !worker.is_finished() {
+            store.close()?;
+            return Err(Failure::interrupted(format!("stopped {text}; run it again to finish")));
+        }
+        Ok(worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
+    });
+    bar.finish_and_clear();
+    outcome?;
+    let after = store.moves()?;
+    store.close()?;
+    Ok(Moved {
+        segments: after.moved_segments.saturating_sub(before.moved_segments),
+        bytes: after.moved_bytes.saturating_sub(before.moved_bytes),
+    })
+}

@@ -1,0 +1,188 @@
+//! Selects the segments to move to other directories, and their targets.
+//!
+//! No move lets a disk exceed `force`, so moving never causes a deletion.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::directory::Directory;
+use super::placement::spread;
+use super::usage::{Pressure, Usage};
+use crate::base::offsets::Position;
+use crate::base::report::path_text;
+use crate::options::Role;
+
+/// The move of a segment to another directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// Position of the first byte of the segment.
+    pub base: Position,
+    /// Length of the segment in bytes.
+    pub len_bytes: u64,
+    /// The directory that has the segment.
+    #[serde(serialize_with = "path_text")]
+    pub from: PathBuf,
+    /// The directory that receives it.
+    #[serde(serialize_with = "path_text")]
+    pub to: PathBuf,
+}
+
+/// Plans moves. It tracks the space that the planned ones take and free.
+#[derive(Debug)]
+pub(crate) struct MovePlanner {
+    directories: Vec<Directory>,
+    /// The bases of the segments in each directory before the moves.
+    bases: Vec<Vec<Position>>,
+    /// The number of segments in each directory after the moves.
+    counts: Vec<usize>,
+    segment_len: u64,
+    moves: Vec<Move>,
+}
+
+impl MovePlanner {
+    /// Creates a planner. `segments` are the base and the directory id of each segment that may
+    /// move, oldest first.
+    pub(crate) fn new(
+        directories: Vec<Directory>,
+        segments: impl Iterator<Item = (Position, u64)>,
+        segment_len: u64,
+    ) -> Self {
+        let mut bases = vec![Vec::new(); directories.len()];
+        for (base, id) in segments {
+            if let Some(at) = directories.iter().position(|directory| directory.id == id) {
+                bases[at].push(base);
+            }
+        }
+        let counts = bases.iter().map(Vec::len).collect();
+        Self { directories, bases, counts, segment_len, moves: Vec::new() }
+    }
+
+    /// Returns the moves that the roles of the directories demand, as far as there is room:
+    ///
+    /// * Segments leave draining directories.
+    /// * Segments leave read-write directories for cold ones if they end at or before `cold_end`,
+    ///   and otherwise, oldest first, while their disk is above `clean`.
+    pub(crate) fn by_roles(mut self, cold_end: Position) -> Vec<Move> {
+        let last_cold = self.segments_in(Role::Cold).last().map(|&(base, _)| base);
+        for (base, from) in self.segments_in(Role::Draining) {
+            let is_cold = base + self.segment_len <= cold_end || Some(base) < last_cold;
+            let mut roles = [Role::ReadWrite, Role::Cold];
+            if is_cold {
+                roles.reverse();
+            }
+            if let Some(to) = roles.into_iter().find_map(|role| self.emptiest(role)) {
+                self.add(base, from, to);
+            }
+        }
+        for (base, from) in self.segments_in(Role::ReadWrite) {
+            let Some(to) = self.emptiest(Role::Cold) else { break };
+            let source = &self.directories[from];
+            let makes_room = source.pressure_after(0) >= Pressure::Clean
+                && !source.shares_disk(&self.directories[to]);
+            if source.is_online() && (makes_room || base + self.segment_len <= cold_end) {
+                self.add(base, from, to);
+            }
+        }
+        self.moves
+    }
+
+    /// Returns the moves that even out the usage of the disks, among the read-write directories
+    /// and among the cold ones. Directories on one disk get the same number of segments.
+    pub(crate) fn rebalance(mut self) -> Vec<Move> {
+        // Segments of all ages move. If only the oldest did, the balance would end as they expire.
+        for bases in &mut self.bases {
+            bases.sort_by_key(|base| spread(base.get() / self.segment_len));
+        }
+        // No segment moves twice, so the loops end.
+        for role in [Role::ReadWrite, Role::Cold] {
+            while let Some((from, to)) = self.most_uneven(role) {
+                let base = self.bases[from].pop().expect("the source has a segment");
+                self.add(base, from, to);
+            }
+        }
+        self.moves.sort_by_key(|planned| planned.base);
+        self.moves
+    }
+
+    /// Returns the fullest directory with this role from which a move improves the balance, and the
+    /// target of that move.
+    fn most_uneven(&self, role: Role) -> Option<(usize, usize)> {
+        let directories = self.by_load(role);
+        let mut sources = directories.iter().rev().filter(|&&from| !self.bases[from].is_empty());
+        sources.find_map(|&from| {
+            let to = directories.iter().find(|&&to| self.improves_balance(from, to))?;
+            Some((from, *to))
+        })
+    }
+
+    fn improves_balance(&self, from: usize, to: usize) -> bool {
+        let source = &self.directories[from];
+        let target = &self.directories[to];
+        if !target.has_room(self.segment_len) {
+            return false;
+        }
+        if source.shares_disk(target) {
+            return self.counts[from] > self.counts[to] + 1;
+        }
+        let usages = source.usage.zip(target.usage);
+        usages.is_some_and(|(source, target)| {
+            target.taken(self.segment_len).used_ratio()
+                <= source.freed(self.segment_len).used_ratio()
+        })
+    }
+
+    /// Returns the directory with this role that has the lowest usage and room for a segment.
+    fn emptiest(&self, role: Role) -> Option<usize> {
+        self.by_load(role).into_iter().find(|&at| self.directories[at].has_room(self.segment_len))
+    }
+
+    /// Returns the directories with this role that can be written, ordered by the usage of their
+    /// disks and then by their number of segments.
+    fn by_load(&self, role: Role) -> Vec<usize> {
+        let is_match = |&at: &usize| {
+            let directory = &self.directories[at];
+            directory.is_writer() && directory.role == role
+        };
+        let ratio = |at: usize| self.directories[at].usage.map_or(1.0, Usage::used_ratio);
+        let count = |at: usize| self.counts[at];
+        let mut found: Vec<_> = (0..self.directories.len()).filter(is_match).collect();
+        found.sort_by(|&a, &b| ratio(a).total_cmp(&ratio(b)).then(count(a).cmp(&count(b))));
+        found
+    }
+
+    /// Returns the segments in the directories with this role, oldest first, each with the index
+    /// of its directory.
+    fn segments_in(&self, role: Role) -> Vec<(Position, usize)> {
+        let mut found = Vec::new();
+        for (at, bases) in self.bases.iter().enumerate() {
+            if self.directories[at].role == role {
+                found.extend(bases.iter().map(|&base| (base, at)));
+            }
+        }
+        found.sort_unstable();
+        found
+    }
+
+    fn add(&mut self, base: Position, from: usize, to: usize) {
+        assert_ne!(from, to, "a segment moves to another directory");
+        let source = self.directories[from].clone();
+        let target = self.directories[to].clone();
+        for directory in &mut self.directories {
+            if target.shares_disk(directory) {
+                directory.usage = directory.usage.map(|usage| usage.taken(self.segment_len));
+            }
+            if source.shares_disk(directory) {
+                directory.usage = directory.usage.map(|usage| usage.freed(self.segment_len));
+            }
+        }
+        self.counts[from] -= 1;
+        self.counts[to] += 1;
+        let len_bytes = self.segment_len;
+        self.moves.push(Move { base, len_bytes, from: source.path, to: target.path });
+    }
+}
+
+#[cfg(test)]
+#[path = "moves_tests.rs"]
+mod tests;

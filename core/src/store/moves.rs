@@ -1,0 +1,59 @@
+//! Draining and rebalancing, which wait for the mover.
+
+use std::path::Path;
+
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::mover::MoveReport;
+use spanlog_engine::options::Role;
+use spanlog_engine::retention::Move;
+
+use crate::store::LocalStore;
+use crate::timer::is_interrupted;
+
+impl LocalStore {
+    pub(crate) fn drain(&self, path: &Path) -> Result<()> {
+        self.engine.check_writable()?;
+        self.engine.directories.probe();
+        let directory = self.engine.directories.find_path(path)?;
+        if directory.is_missing() {
+            let text = "cannot drain an offline directory: bring its disk back, or remove it";
+            return Err(Error::new(ErrorKind::Offline, text).at(&directory.path));
+        }
+        if directory.role != Role::Draining {
+            self.mover.check_drainable(&directory)?;
+        }
+        self.set_role(path, Role::Draining)?;
+        self.wait_for_moves(|| self.mover.is_drained(directory.id, &directory.path))
+    }
+
+    pub(crate) fn plan_rebalance(&self) -> Result<Vec<Move>> {
+        self.engine.check_open()?;
+        self.engine.directories.probe();
+        Ok(self.mover.plan_rebalance())
+    }
+
+    pub(crate) fn rebalance(&self) -> Result<()> {
+        self.engine.check_writable()?;
+        self.engine.directories.probe();
+        self.mover.start_rebalancing();
+        self.wait_for_moves(|| self.mover.is_rebalanced())
+    }
+
+    pub(crate) fn moves(&self) -> Result<MoveReport> {
+        self.engine.check_open()?;
+        Ok(self.mover.report())
+    }
+
+    fn wait_for_moves(&self, is_done: impl Fn() -> Result<bool>) -> Result<()> {
+        while !is_done()? {
+            if is_interrupted() {
+                let text = "the call was interrupted; the store continues to move segments";
+                return Err(Error::new(ErrorKind::Unresponsive, text));
+            }
+            self.engine.check_open()?;
+            self.engine.log.poison().check()?;
+            self.mover.wait();
+        }
+        Ok(())
+    }
+}

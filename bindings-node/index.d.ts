@@ -161,6 +161,16 @@ export class Queue {
    */
   waitSpace(options?: WaitOptions): Promise<boolean>;
 
+  /** Returns the options in force: the saved ones as they are now, and those of this opening. */
+  options(): Required<Omit<QueueOptions, 'directories'>>;
+  /**
+   * Changes saved options, durably and for all processes. The others stay as they are.
+   *
+   * @throws `SPANLOG_INVALID` if a value is invalid, an option is not one that is saved, or the
+   * capacity is less than the segments in use.
+   * @throws `SPANLOG_FULL` or `SPANLOG_IO` if the change cannot be saved.
+   */
+  configure(options: QueueOptions): Promise<OptionChange[]>;
   /** Returns statistics of the queue and its readers. */
   stat(): QueueStat;
   /**
@@ -316,7 +326,10 @@ export type Size =
 /** A duration with a unit, such as `72h`. */
 export type Duration = `${number}${'ms' | 's' | 'm' | 'h' | 'd'}`;
 
-/** Options for {@link openQueue}. Values out of range and unknown names are errors. */
+/**
+ * Options for {@link openQueue}. Values out of range and unknown names are errors. Most options are
+ * saved with the queue: one that is not given stays as it is, or has its default in a new queue.
+ */
 export interface QueueOptions {
   /**
    * Directories for segment files. Default: those that the queue already uses, or `segments` in the
@@ -647,6 +660,17 @@ export class Store {
    */
   run(task: Task): 'again' | 'soon' | 'idle' | number;
 
+  /** Returns the options in force: the saved ones as they are now, and those of this opening. */
+  options(): Required<Omit<Options, 'directories'>>;
+  /**
+   * Changes saved options, durably and for all processes. The others stay as they are, and so do
+   * thresholds that are not named. The options change together or not at all. Then the given
+   * directories get their roles and thresholds, or are added. This works on a full disk.
+   *
+   * @throws `SPANLOG_INVALID` if a value is invalid, or an option is not one that is saved.
+   * @throws `SPANLOG_FULL` or `SPANLOG_IO` if the change cannot be saved.
+   */
+  configure(options: Options): Promise<OptionChange[]>;
   /**
    * Adds a directory to the open store, and creates it if necessary. It is available for the next
    * new segment.
@@ -1289,8 +1313,9 @@ export class Cursor implements AsyncIterable<Message> {
 }
 
 /**
- * Options for {@link Store.cursor}. The store saves `holdAgeMs`, `holdBytes`, and whether the cursor
- * consumes all queues, until it is opened with other options.
+ * Options for {@link Store.cursor}. The holds, `visibilityMs`, `maxPending`, `maxAttempts`,
+ * `byPriority` and `ordered` are saved with the cursor. Their defaults apply to a new cursor; an
+ * existing one keeps the saved value. 2 ** 32 - 1 removes the limit `maxAttempts`.
  */
 export interface CursorOptions {
   /**
@@ -1385,7 +1410,10 @@ export class Delivery implements Iterable<Message> {
   toJSON(): Message[];
 }
 
-/** Options for {@link open}. Values out of range and unknown names are errors. */
+/**
+ * Options for {@link open}. Values out of range and unknown names are errors. Most options are
+ * saved with the store: one that is not given stays as it is, or has its default in a new store.
+ */
 export interface Options {
   /**
    * Directories for segment files; for an existing store, give either none or all that it has.
@@ -1444,7 +1472,7 @@ export interface Options {
   /**
    * Time for which a segment is kept after its last record was stored. Default: `72h`.
    */
-  retention?: Duration;
+  retention?: Duration | 'unlimited';
   /**
    * Hours of the day, in local time, during which expired segments are deleted even if no disk is
    * above `clean`: from 0 to 23 and separated by semicolons, as in `4;16`, or `never`. Default:

@@ -439,25 +439,26 @@ private:
     std::size_t count_ = 0;
 };
 
-/// Options for opening a cursor.
+/// Options for opening a cursor. Those that are optional are saved with the cursor. Without a
+/// value they stay as they are; spanlog_cursor_options has their defaults.
 struct CursorOptions {
     /// Queues to consume, by number. Empty for all queues of the topic.
     std::vector<std::uint32_t> queues;
     /// Whether a new cursor starts at the end of its queues instead of at their start.
     bool from_end = false;
     /// Time after which a message that was not acknowledged is delivered again.
-    std::chrono::milliseconds visibility = std::chrono::seconds(30);
+    std::optional<std::chrono::milliseconds> visibility;
     /// Maximum number of messages per queue that may be delivered, and neither acknowledged nor
     /// rejected.
-    std::uint64_t max_pending = 1024;
+    std::optional<std::uint64_t> max_pending;
     /// Maximum number of times that a message is delivered. After that it is moved to the topic
     /// "%DLQ%NAME", where NAME is the name of the cursor. 0 for no limit.
-    std::uint32_t max_attempts = 0;
+    std::optional<std::uint32_t> max_attempts;
     /// Whether queues with higher numbers are served first, instead of all in fair shares.
-    bool by_priority = false;
+    std::optional<bool> by_priority;
     /// Whether each queue is processed in order (FIFO). A queue delivers no new messages while any
     /// is unacknowledged. When all of those are due, they are redelivered in order, one at a time.
-    bool ordered = false;
+    std::optional<bool> ordered;
     /// Whether a delivered or extended message stays invisible until its time ends, even if this
     /// handle is closed or the process crashes. Such messages do not count towards `max_pending`.
     bool keep_leases = false;
@@ -482,11 +483,11 @@ struct CursorOptions {
         raw.queues = queues.data();
         raw.queue_count = queues.size();
         raw.from_end = from_end ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
-        raw.visibility_ms = number(static_cast<std::uint64_t>(visibility.count()));
-        raw.max_pending = number(max_pending);
-        raw.max_attempts = max_attempts;
-        raw.by_priority = by_priority ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
-        raw.ordered = ordered ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
+        if (visibility) raw.visibility_ms = number(static_cast<std::uint64_t>(visibility->count()));
+        if (max_pending) raw.max_pending = number(*max_pending);
+        if (max_attempts) raw.max_attempts = *max_attempts == 0 ? UINT32_MAX : *max_attempts;
+        if (by_priority) raw.by_priority = *by_priority ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
+        if (ordered) raw.ordered = *ordered ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
         raw.keep_leases = keep_leases ? SPANLOG_SWITCH_ON : SPANLOG_SWITCH_OFF;
         raw.tags = tags.c_str();
         raw.where = where.empty() ? nullptr : where.c_str();
@@ -833,6 +834,14 @@ public:
         std::int64_t next_ms = 0;
         call([&](auto error) { return spanlog_store_run(store_.get(), task, &next_ms, error); });
         return next_ms;
+    }
+    /// Changes saved options, such as {"retention=30d"}. Returns the changes as JSON text;
+    /// report("options") returns what is in force. See spanlog_store_configure().
+    std::string configure(const Options &options) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_configure(store_.get(), detail::pointers(options).data(), report,
+                                           error);
+        });
     }
     /// Adds a directory, which can be followed by settings as in the option `directory`. It is
     /// available for the next new segment.
@@ -1316,7 +1325,15 @@ public:
             return spanlog_queue_flush(queue_.get(), error);
         }).value();
     }
-    /// Returns a report as JSON text: "stat", "recovery" or "verification". See
+    /// Changes saved options, such as {"capacity=1GiB"}. Returns the changes as JSON text. See
+    /// spanlog_queue_configure().
+    std::string configure(const Options &options) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_queue_configure(queue_.get(), detail::pointers(options).data(), report,
+                                           error);
+        });
+    }
+    /// Returns a report as JSON text: "stat", "options", "recovery" or "verification". See
     /// spanlog_queue_report().
     std::string report(const std::string &name) const {
         return detail::report([&](auto report, auto error) {

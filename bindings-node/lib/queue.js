@@ -235,8 +235,16 @@ class Queue {
     return parseReport(native(() => this.#native.call(method, json)));
   }
 
-  async #callAsync(method) {
-    return parseReport(await nativeAsync(() => this.#native.callAsync(method)));
+  async #callAsync(method, json = '{}') {
+    return parseReport(await nativeAsync(() => this.#native.callAsync(method, json)));
+  }
+
+  options() {
+    return JSON.parse(native(() => this.#native.call('options', '{}')));
+  }
+
+  async configure(options) {
+    return this.#callAsync('configure', queueOptions('configure', options));
   }
 
   removeReader(name) {

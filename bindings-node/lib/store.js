@@ -280,6 +280,15 @@ class Store {
     return this.#call('run', { task });
   }
 
+  options() {
+    return JSON.parse(native(() => this.#native.call('options', '{}')));
+  }
+
+  async configure(options) {
+    const json = storeOptions('configure', options);
+    return parseReport(await nativeAsync(() => this.#native.callAsync('configure', json)));
+  }
+
   async addDirectory(directory) {
     checkFields('addDirectory', directory, FIELDS.Directory);
     return this.#callAsync('addDirectory', { directory: toDirectory(directory) });

@@ -1,14 +1,15 @@
 //! Arguments and options, which JavaScript passes as JSON. Positions and offsets are strings,
 //! because JavaScript's numbers have only 53 bits.
 
+use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
 use spanlog::{
-    Boundary, CursorOptions, DirectoryOptions, Error, KeyKind, KeyQuery, Options, Position,
-    PropertyFilter, QueueOffset, QueueOptions, ReadLimits, Result, Seek, TagFilter, Thresholds,
-    Usage,
+    Boundary, CursorOptions, DirectoryOptions, Error, KeyKind, KeyQuery, OptionValue, Options,
+    Position, PropertyFilter, QueueOffset, QueueOptions, ReadLimits, Result, Seek, TagFilter,
+    Thresholds, Usage,
 };
 
 use crate::batch::MAX_BATCH_BYTES;
@@ -88,13 +89,13 @@ impl Arguments {
         options.hold_age_ms = self.get("holdAgeMs").map(integer).transpose()?;
         options.hold_bytes = self.get("holdBytes").map(integer).transpose()?;
         options.from_end = self.get("fromEnd").map_or(Ok(false), Field::boolean)?;
-        self.get("visibilityMs").map_or(Ok(()), |time| time.set(&mut options.visibility_ms))?;
+        options.visibility_ms = self.get("visibilityMs").map(Field::integer).transpose()?;
         if let Some(max) = self.get("maxPending") {
-            options.max_pending = max.count()?;
+            options.max_pending = Some(max.count()?);
         }
         options.max_attempts = self.get("maxAttempts").map(Field::integer32).transpose()?;
-        options.by_priority = self.get("byPriority").map_or(Ok(false), Field::boolean)?;
-        options.ordered = self.get("ordered").map_or(Ok(false), Field::boolean)?;
+        options.by_priority = self.get("byPriority").map(Field::boolean).transpose()?;
+        options.ordered = self.get("ordered").map(Field::boolean).transpose()?;
         options.keep_leases = self.get("keepLeases").map_or(Ok(false), Field::boolean)?;
         if let Some(tags) = self.get("tags") {
             options.tags = TagFilter::parse(tags.text()?)?;
@@ -250,7 +251,8 @@ fn set_options(arguments: &Arguments, mut set: impl FnMut(&str, &str) -> Result<
             Value::Null => continue,
             Value::String(text) => text.clone(),
             Value::Object(_) if name == "thresholds" => {
-                thresholds(Field { name, value }, Thresholds::default())?.to_string()
+                let text = given_thresholds(Field { name, value })?;
+                if text.is_empty() { continue } else { text }
             }
             Value::Array(values) if name == "peers" => {
                 let addresses = values.iter().map(|value| Field { name, value }.text());
@@ -286,9 +288,32 @@ pub fn directory(field: Field<'_>, defaults: Thresholds) -> Result<DirectoryOpti
     let fields = field.object()?;
     let mut directory = DirectoryOptions::new(fields.text("path")?);
     directory.role = fields.get("role").map(Field::parsed).transpose()?;
-    directory.thresholds =
-        fields.get("thresholds").map(|field| thresholds(field, defaults)).transpose()?;
+    let given = fields.get("thresholds").map(given_thresholds).transpose()?;
+    if let Some(text) = given.filter(|text| !text.is_empty()) {
+        directory.set_thresholds(&text, defaults)?;
+    }
     Ok(directory)
+}
+
+/// Returns only the thresholds that an object names, as text: the others stay as they are saved.
+fn given_thresholds(field: Field<'_>) -> Result<String> {
+    let all = thresholds(field, Thresholds::default())?.to_string();
+    let object = field.object()?;
+    let is_given = |part: &&str| {
+        let name = part.split(':').next().unwrap_or_default();
+        object.0.keys().any(|key| key.starts_with(name))
+    };
+    Ok(all.split(',').filter(is_given).collect::<Vec<_>>().join(","))
+}
+
+/// Converts the values of options to an object with names in camel case.
+pub fn options_to_json(values: BTreeMap<&str, OptionValue>) -> Value {
+    let capitalized = |word: &str| word[..1].to_uppercase() + &word[1..];
+    let camel = |name: &str| {
+        let mut words = name.split('_');
+        words.next().unwrap_or_default().to_owned() + &words.map(capitalized).collect::<String>()
+    };
+    values.into_iter().map(|(name, value)| (camel(name), serde_json::json!(value))).collect()
 }
 
 fn thresholds(field: Field<'_>, mut thresholds: Thresholds) -> Result<Thresholds> {

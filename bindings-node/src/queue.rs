@@ -136,6 +136,7 @@ impl NativeQueue {
         let call = |queue: &Queue| {
             Ok(match &*method {
                 "stat" => json!(queue.stat()?),
+                "options" => arguments::options_to_json(queue.options().values()),
                 "metricsText" => json!(queue.stat()?.metrics_text()),
                 "hasSpace" => json!(queue.wait_space(Duration::ZERO)?),
                 "recovery" => json!(queue.recovery()),
@@ -153,10 +154,14 @@ impl NativeQueue {
 
     /// Like `call`, for methods that may wait for a disk.
     #[napi(catch_unwind)]
-    pub fn call_async(&self, method: String) -> AsyncTask<Work> {
+    pub fn call_async(&self, method: String, args: String) -> AsyncTask<Work> {
         let shared = self.handle.shared();
         Work::json(move || match (&*method, &shared?.opened) {
             ("flush", queue) => queue.flush().map(|()| Value::Null),
+            ("configure", queue) => {
+                let changes = arguments::queue_options(&Arguments::parse(&args)?)?;
+                Ok(json!(queue.configure(&changes)?))
+            }
             ("verify", queue) => Ok(json!(queue.verify()?)),
             _ => Err(unknown(&method)),
         })

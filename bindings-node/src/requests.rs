@@ -7,7 +7,7 @@ use spanlog::{
     Error, Next, PropertyFilter, QueueOffset, ReadLimits, Result, Store, TagFilter, Thresholds,
 };
 
-use crate::arguments::{Arguments, directory};
+use crate::arguments::{Arguments, directory, options, options_to_json};
 use crate::batch::Messages;
 use crate::errors::invalid;
 use crate::operations::OPERATIONS;
@@ -66,6 +66,8 @@ pub fn call(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
         "run" => store.run(args.text("task")?.parse()?).map(next)?,
         "commit" => json!(store.commit(args.text("id")?)?),
         "rollback" => json!(store.rollback(args.text("id")?)?),
+        "options" => options_to_json(store.options().values()),
+        "configure" => json!(store.configure(&options(args)?)?),
         "addDirectory" => {
             let directory = directory(args.required("directory")?, Thresholds::default())?;
             json!(store.add_directory(&directory)?)

@@ -45,6 +45,8 @@ const STORE = {
   verify: [],
   refresh: [],
   run: ['index'],
+  options: [],
+  configure: [{}],
   addDirectory: ['/nowhere/at/all'],
   setUsage: ['/nowhere/at/all'],
 };
@@ -81,6 +83,8 @@ const QUEUE = {
   removeReader: ['default'],
   metricsText: [],
   waitSpace: [],
+  options: [],
+  configure: [{}],
   stat: [],
   flush: [],
   verify: [],

@@ -23,9 +23,8 @@ impl Store {
         durable: bool,
     ) -> PyResult<Receipt> {
         let store = self.inner()?;
-        let is_group_durable = store.options().durability == spanlog::Durability::Group;
         // If this fails, the append fails in the same way.
-        let may_wait = is_group_durable || store.is_throttled().unwrap_or(true);
+        let may_wait = store.may_wait_for_flush() || store.is_throttled().unwrap_or(true);
         let receipt = if durable {
             call(py, || store.append_durable(message))
         } else if may_wait || message.body.len() > LARGE_BODY_BYTES {

@@ -15,6 +15,9 @@ impl Store {
     ///
     /// It can be opened several times. Each message is delivered to one of its handles.
     ///
+    /// The holds, visibility_ms, max_pending, max_attempts, by_priority and ordered are saved with
+    /// the cursor. Their defaults apply to a new cursor; an existing one keeps the saved value.
+    ///
     /// Args:
     ///     name: Name of the cursor, like that of a consumer group.
     ///     topic: The topic.
@@ -33,7 +36,7 @@ impl Store {
     ///         the cursor holds nothing. Default: None (the saved value, or no limit).
     ///     max_attempts: Maximum number of times that a message is delivered, at least 1. After
     ///         that it is moved to the topic %DLQ%NAME, where NAME is the name of the cursor.
-    ///         Default: None (no limit).
+    ///         Default: None (no limit); 2**32 - 1 removes a saved limit.
     ///     by_priority: Whether queues with higher numbers are served first. Default: False (all
     ///         queues are served in fair shares).
     ///     ordered: Whether each queue is processed in order (FIFO). A queue delivers no new
@@ -59,7 +62,7 @@ impl Store {
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
         name, topic, *, queues=None, from_end=false, visibility_ms=None, max_pending=None,
-        hold_age_ms=None, hold_bytes=None, max_attempts=None, by_priority=false, ordered=false,
+        hold_age_ms=None, hold_bytes=None, max_attempts=None, by_priority=None, ordered=None,
         keep_leases=false, tags=None, r#where=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
@@ -75,16 +78,18 @@ impl Store {
         #[pyo3(from_py_with = arguments::hold_age_ms)] hold_age_ms: Option<u64>,
         #[pyo3(from_py_with = arguments::hold_bytes)] hold_bytes: Option<u64>,
         #[pyo3(from_py_with = arguments::max_attempts)] max_attempts: Option<u32>,
-        #[pyo3(from_py_with = arguments::by_priority)] by_priority: bool,
-        #[pyo3(from_py_with = arguments::ordered)] ordered: bool,
+        #[pyo3(from_py_with = arguments::by_priority)] by_priority: Option<bool>,
+        #[pyo3(from_py_with = arguments::ordered)] ordered: Option<bool>,
         #[pyo3(from_py_with = arguments::keep_leases)] keep_leases: bool,
         #[pyo3(from_py_with = arguments::tags)] tags: Option<&str>,
         #[pyo3(from_py_with = arguments::condition)] r#where: Option<&str>,
     ) -> PyResult<Cursor> {
         let Filter { tags, condition } = Filter::new(tags, r#where)?;
-        let mut options = CursorOptions {
+        let options = CursorOptions {
             queues,
             from_end,
+            visibility_ms,
+            max_pending,
             hold_age_ms,
             hold_bytes,
             max_attempts,
@@ -93,10 +98,7 @@ impl Store {
             keep_leases,
             tags,
             condition,
-            ..CursorOptions::default()
         };
-        options.visibility_ms = visibility_ms.unwrap_or(options.visibility_ms);
-        options.max_pending = max_pending.unwrap_or(options.max_pending);
         let store = slf.get().inner()?;
         let cursor = call(py, || store.cursor(name, topic, options))?;
         Ok(Cursor::new(slf, cursor))

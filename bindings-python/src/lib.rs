@@ -26,6 +26,7 @@ mod opening;
 mod operations;
 mod options;
 mod parked;
+mod policy;
 mod queue;
 mod queue_reader;
 mod reading;

@@ -14,7 +14,8 @@ use crate::store::Store;
 /// Opens the store at `root`, or creates it. A store that was not closed cleanly is recovered
 /// first.
 ///
-/// Options that are None have their default value.
+/// Most options are saved with the store. One that is None stays as it is saved, or has its default
+/// in a new store. One that is given is changed as by Store.configure.
 ///
 /// Args:
 ///     root: Root directory of the store, a path.

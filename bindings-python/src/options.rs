@@ -1,5 +1,6 @@
 //! Conversion of keyword arguments into options of the core.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -8,7 +9,7 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyBool, PyDict, PyInt, PyString};
-use spanlog::{DirectoryOptions, OptionInfo, Role, Thresholds};
+use spanlog::{DirectoryOptions, OptionInfo, OptionValue, Role, Thresholds};
 
 use crate::arguments::{argument_error, items};
 use crate::errors::into_exception;
@@ -48,9 +49,9 @@ pub fn directory(name: impl Display, object: &Bound<'_, PyAny>) -> PyResult<Dire
         .map_err(|error| argument_error(name, "a path or a spanlog.Directory", object, error))?;
     let role = directory.role.map(|role| parse_choice::<Role>(&role)).transpose()?;
     Ok(DirectoryOptions {
-        path: directory.path,
         role,
         thresholds: directory.thresholds.map(Into::into),
+        ..DirectoryOptions::new(directory.path)
     })
 }
 
@@ -59,7 +60,7 @@ pub fn parse_choice<T: FromStr<Err = spanlog::Error>>(text: &str) -> PyResult<T>
     text.parse().map_err(into_exception)
 }
 
-/// Sets options to the values of keyword arguments. None stands for the default. `list` contains
+/// Sets options to the values of keyword arguments. None is not given. `list` contains
 /// the options that `function` has.
 pub fn set_options(
     function: &str,
@@ -78,6 +79,22 @@ pub fn set_options(
         }
     }
     Ok(())
+}
+
+/// Converts the values of options to the keywords that would set them.
+pub fn to_dict<'py>(
+    py: Python<'py>,
+    values: BTreeMap<&str, OptionValue>,
+) -> PyResult<Bound<'py, PyDict>> {
+    let keywords = PyDict::new(py);
+    for (name, value) in values {
+        match value {
+            OptionValue::Flag(flag) => keywords.set_item(name, flag)?,
+            OptionValue::Number(number) => keywords.set_item(name, number)?,
+            OptionValue::Text(text) => keywords.set_item(name, text)?,
+        }
+    }
+    Ok(keywords)
 }
 
 /// Returns the value of an option as text.

@@ -11,7 +11,7 @@ use crate::arguments::{self, items};
 use crate::calls::call;
 use crate::handle::Handle;
 use crate::new_message::Body;
-use crate::options::{parse_directories, set_options};
+use crate::options::{parse_directories, set_options, to_dict};
 use crate::queue_reader::QueueReader;
 use crate::reports;
 
@@ -22,7 +22,8 @@ use crate::reports;
 /// kept.
 ///
 /// Queue(root) opens the queue at `root`, or creates it. A queue that was not closed cleanly is
-/// recovered first. Options that are None have their default value.
+/// recovered first. Most options are saved with the queue. One that is None stays as it is saved,
+/// or has its default in a new queue.
 ///
 /// Args:
 ///     root: Root directory of the queue, a path.
@@ -99,8 +100,8 @@ impl Queue {
         let mut given = QueueOptions::new();
         set_options("Queue", QueueOptions::LIST, options, |name, value| given.set(name, value))?;
         given.directories = parse_directories(directories)?;
-        let is_shared = given.shared;
         let queue = call(py, || spanlog::Queue::open(root, given))?;
+        let is_shared = queue.options().shared;
         crate::logging::wait_for_delivery(py);
         Ok(Self(Arc::new(Handle::new("queue", queue, is_shared))))
     }
@@ -215,6 +216,47 @@ impl Queue {
     ///     ClosedError: The queue was closed.
     fn stat<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         reports::report(py, &self.0.call_briefly(|queue| queue.stat())?)
+    }
+
+    /// Returns the options in force.
+    ///
+    /// Returns:
+    ///     A dict with the value of each keyword of Queue, except for `directories`.
+    ///
+    /// Raises:
+    ///     ClosedError: The queue was closed.
+    fn options<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+        let queue = self.0.get()?;
+        to_dict(py, call(py, || Ok(queue.options().values()))?)
+    }
+
+    /// Changes saved options, durably and for all processes. The others stay as they are.
+    ///
+    /// Args:
+    ///     directories: Directories of the queue with a new role or new thresholds, a list of
+    ///         Directory objects. Default: None.
+    ///     **options: Keywords of Queue, such as capacity="1GiB".
+    ///
+    /// Returns:
+    ///     A list of OptionChange.
+    ///
+    /// Raises:
+    ///     InvalidError: A value is invalid, an option is not one that is saved, the capacity is
+    ///         less than the segments in use, or the queue was opened read-only.
+    ///     StorageError, FullError: The change cannot be saved.
+    ///     ClosedError: The queue was closed.
+    #[pyo3(signature = (*, directories=None, **options))]
+    fn configure<'py>(
+        &self,
+        py: Python<'py>,
+        directories: Option<&Bound<'_, PyAny>>,
+        options: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let queue = self.0.get()?;
+        let mut given = QueueOptions::new();
+        set_options("configure", QueueOptions::LIST, options, |name, text| given.set(name, text))?;
+        given.directories = parse_directories(directories)?;
+        reports::report(py, &call(py, || queue.configure(&given))?)
     }
 
     /// Returns what opening the queue found and recovered.

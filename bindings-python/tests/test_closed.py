@@ -29,6 +29,8 @@ CALLS: dict[str, Callable[[Any], Any]] = {
     "append": lambda store: store.append("orders", b""),
     "append_many": lambda store: store.append_many("orders", [b""]),
     "bounds": lambda store: store.bounds("orders"),
+    "configure": lambda store: store.configure(),
+    "options": lambda store: store.options(),
     "commit": lambda store: store.commit("id"),
     "prepare": lambda store: store.prepare("orders", b""),
     "rollback": lambda store: store.rollback("id"),

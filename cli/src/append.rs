@@ -19,6 +19,7 @@ use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::lines::{Event, Lines};
 use crate::opening::StoreArgs;
+use crate::options::Creating;
 use crate::output::{Output, counted};
 use crate::progress::{self, Unit};
 
@@ -26,9 +27,10 @@ const AFTER_HELP: &str = "\
 Examples:
   spanlog append --root /data/log --topic orders --tags new --keys order-17 'two teapots'
   spanlog append --root /data/log --topic photos --body-file cat.jpg --durable
-  spanlog append --root /data/log --directory /mnt/a --directory /mnt/b --topic web \\
-      --lines access.log --queues 8 --tag-column 9 --key-column 7
+  spanlog append --root /data/log --topic web --lines access.log --queues 8 --key-column 7
   tail -F app.log | spanlog append --root /data/log --topic app --lines --acks --json
+
+A store that does not exist is created with the default options; `spanlog init` sets others.
 
 After a single message, the command prints its queue offset and position. After --lines, it prints
 a summary. With --acks or --json, it prints one line for each message as soon as the message is in
@@ -97,7 +99,7 @@ pub struct AppendArgs {
     #[arg(long, conflicts_with = "acks")]
     pub no_acks: bool,
     #[command(flatten)]
-    pub store: StoreArgs,
+    pub store: StoreArgs<Creating>,
 }
 
 fn property(text: &str) -> Result<(String, String), String> {
@@ -118,7 +120,7 @@ pub fn run(args: &AppendArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
     let target = args.store.target()?;
     // Open the input before the store: a missing file must not create a store.
-    let source = args.source(target.options.max_body)?;
+    let source = args.source(target.saved.as_ref().unwrap_or(&target.options).max_body)?;
     let store = target.open(output)?;
     let mut appender = Appender::new(&store, args, output);
     let outcome = match source {

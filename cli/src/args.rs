@@ -3,19 +3,23 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand};
+use spanlog::{Options, QueueOptions};
 
 use crate::failure::Failure;
 use crate::{
-    append, bench, clean, copy, cursors, delete, destroy, disks, dump, export, generate, groups,
-    hand_over, import, inspect, map, metrics, moves, parked, query, queue, read, recover, repair,
-    replication, serve, tail, truncate, verify,
+    append, bench, clean, config, copy, cursors, delete, destroy, disks, dump, export, generate,
+    groups, hand_over, import, inspect, map, metrics, moves, parked, query, queue, read, recover,
+    repair, replication, serve, tail, truncate, verify,
 };
 
 const AFTER_HELP: &str = "\
 Examples:
+  spanlog init --root /data/log --directory /mnt/a --directory /mnt/b --retention 30d
   spanlog append --root /data/log --topic orders 'two teapots'
-  spanlog append --root /data/log --directory /mnt/a --directory /mnt/b --topic web --lines a.log
+  spanlog append --root /data/log --topic web --lines a.log
+  spanlog config --root /data/log --retention 7d
   spanlog read --root /data/log --topic web --queue 0 --count 10
   spanlog inspect --conf /etc/rocketmq/broker.conf
   spanlog disks --root /data/log --json
@@ -72,6 +76,10 @@ pub struct Cli {
 /// The subcommands and their arguments.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Create a store with its directories and options
+    Init(config::InitArgs),
+    /// Show or change the options that are saved with the store, also while it is in use
+    Config(config::ConfigArgs),
     /// Append one message, or each line of a file or standard input
     Append(append::AppendArgs),
     /// Print messages in the order in which they were appended
@@ -153,7 +161,22 @@ pub fn parse() -> Result<Cli, ExitCode> {
     let color = if has("--no-color") { ColorChoice::Never } else { ColorChoice::Auto };
     let matches = Cli::command().color(color).try_get_matches_from(&args);
     let parsed = matches.and_then(|matches| Cli::from_arg_matches(&matches));
-    parsed.map_err(|error| print_error(&error, has("--json")))
+    parsed.map_err(|error| print_error(&with_tip(error, has("queue")), has("--json")))
+}
+
+/// Adds to the error about an unknown flag which command has it, if it is a saved option.
+fn with_tip(mut error: clap::Error, is_queue: bool) -> clap::Error {
+    let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else { return error };
+    let name = flag.trim_start_matches('-').replace('-', "_");
+    let list = if is_queue { QueueOptions::LIST } else { Options::LIST };
+    let is_saved = list.iter().any(|option| option.name == name && option.scope.is_saved());
+    if is_saved && error.kind() == ErrorKind::UnknownArgument {
+        let command = if is_queue { "spanlog queue" } else { "spanlog" };
+        let tip =
+            format!("this option is saved: set it with `{command} init` or `{command} config`");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
 }
 
 fn print_error(error: &clap::Error, json: bool) -> ExitCode {

@@ -14,6 +14,7 @@ use spanlog::{Message, QueueOffset, ReadLimits, ReadStatus, Result, Store, quant
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::opening::StoreArgs;
+use crate::options::AllFlags;
 use crate::output::Output;
 use crate::progress::{self, Unit};
 
@@ -63,7 +64,7 @@ pub struct BenchArgs {
     #[arg(long)]
     pub durable: bool,
     #[command(flatten)]
-    pub store: StoreArgs,
+    pub store: StoreArgs<AllFlags>,
 }
 
 /// Runs `spanlog bench`.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
 use spanlog::retention::{CleanPlan, SegmentDecision};
-use spanlog::{Position, Store, Task};
+use spanlog::{Position, Store};
 
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
@@ -24,11 +25,14 @@ Examples:
   spanlog clean --root /data/log --retention 0ms     # delete all but the last segment
 
 Expired segments are deleted at any hour, oldest first. Other segments are deleted only if all disks
-are above the threshold `force`. The last segment is never deleted. Without --dry-run, the command
-fails if another process has the store open: that process deletes segments itself.
+are above the threshold `force`. The last segment is never deleted. The command works while a
+program shares the store. --retention applies only to this command; `spanlog config` changes it.
 
 In JSON the output is one object: dry_run, deleted, bytes, start, decisions (each with base,
 len_bytes, last_store_ms, held, deletes, reason, text, path).";
+
+/// The number of segments that are deleted between two looks at signals.
+const STEP_SEGMENTS: usize = 32;
 
 /// The arguments of `spanlog clean`.
 #[derive(Args, Debug)]
@@ -37,6 +41,9 @@ pub struct CleanArgs {
     /// Show for each segment whether it would be deleted and why, without deleting anything
     #[arg(long)]
     pub dry_run: bool,
+    /// Treat segments as expired at this age, instead of the store's retention; not saved
+    #[arg(long, value_name = "DURATION", value_parser = spanlog::quantity::parse_duration_ms)]
+    pub retention: Option<u64>,
     #[command(flatten)]
     pub store: StoreArgs,
 }
@@ -52,7 +59,9 @@ struct Round {
 /// Runs `spanlog clean`.
 pub fn run(args: &CleanArgs, output: &mut Output) -> Outcome<()> {
     let target = args.store.target()?;
-    let round = if args.dry_run { dry_run(target, output)? } else { clean(target, output)? };
+    let retention = args.retention.map(Duration::from_millis);
+    let run = if args.dry_run { dry_run } else { clean };
+    let round = run(target, retention, output)?;
     if output.is_json() {
         return output.object(&round.to_json(args.dry_run));
     }
@@ -63,19 +72,17 @@ fn files(store: &Store) -> Outcome<BTreeMap<Position, PathBuf>> {
     Ok(store.segments()?.into_iter().map(|segment| (segment.base, segment.path)).collect())
 }
 
-fn dry_run(target: Target, output: &Output) -> Outcome<Round> {
+fn dry_run(target: Target, retention: Option<Duration>, output: &Output) -> Outcome<Round> {
     let store = target.open_read_only(output)?;
-    let plan = store.plan_clean(true)?;
+    let plan = store.clean(retention, 0)?;
     let start = plan.start.unwrap_or(store.watermarks()?.start);
     Ok(Round { deleted: plan.delete_count, start, files: files(&store)?, plan })
 }
 
-fn clean(mut target: Target, output: &Output) -> Outcome<Round> {
+fn clean(target: Target, retention: Option<Duration>, output: &Output) -> Outcome<Round> {
     let interrupt = Interrupt::listen()?;
-    // Without background threads, the store deletes segments only in the calls below.
-    target.options.background = false;
-    let store = target.open_existing(output)?;
-    let outcome = clean_round(&store, &interrupt, output);
+    let store = target.open_for_change(output)?;
+    let outcome = clean_round(&store, retention, &interrupt, output);
     let closed = store.close().map_err(Failure::from);
     let round = outcome?;
     closed?;
@@ -88,22 +95,25 @@ fn clean(mut target: Target, output: &Output) -> Outcome<Round> {
     Ok(round)
 }
 
-fn clean_round(store: &Store, interrupt: &Interrupt, output: &Output) -> Outcome<Round> {
+fn clean_round(
+    store: &Store,
+    retention: Option<Duration>,
+    interrupt: &Interrupt,
+    output: &Output,
+) -> Outcome<Round> {
     let files = files(store)?;
-    let plan = store.plan_clean(true)?;
+    let plan = store.clean(retention, 0)?;
     let shown = output.shows_progress();
     let bar =
         progress::bar(shown, Unit::Count, Some(plan.delete_count as u64), "deleting segments");
-    store.clean_now()?;
     let mut deleted = 0;
     while !interrupt.is_set() {
-        let before = store.watermarks()?.start;
-        store.run(Task::Clean)?;
-        if store.watermarks()?.start == before {
+        let count = store.clean(retention, STEP_SEGMENTS)?.delete_count;
+        deleted += count.min(STEP_SEGMENTS);
+        bar.set_position(deleted as u64);
+        if count <= STEP_SEGMENTS {
             break;
         }
-        deleted += 1;
-        bar.inc(1);
     }
     bar.finish_and_clear();
     Ok(Round { plan, files, deleted, start: store.watermarks()?.start })

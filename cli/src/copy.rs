@@ -2,7 +2,6 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanBytes;
@@ -26,7 +25,8 @@ Examples:
 The copy has the same messages, queue offsets, store times and unique IDs as the source. Records
 that are in no consume queue are copied too. Positions differ, and so do RocketMQ message IDs, which
 contain the position. Empty consume queues keep their next offset. Cursors continue at their first
-unacknowledged message. The copy retains messages that expire in the source.
+unacknowledged message. A new copy has an unlimited retention, so it keeps messages that expire in
+the source; `spanlog config` changes that.
 
 The source is opened read-only, so another process may write it at the same time. To copy a damaged
 store, use `--on-damage skip`.
@@ -55,7 +55,7 @@ pub struct CopyArgs {
 /// Runs `spanlog copy`. Fails with [`Failure::damaged`] if the verification of the copy fails.
 pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let source = args.store.target()?.open_read_only(output)?;
-    let target = Store::open(&args.to, args.options(source.options())?.deliver(false))?;
+    let target = Store::open(&args.to, args.options(&source.options())?.deliver(false))?;
     let segment_size = target.options().segment_size;
     let is_new = target.watermarks()?.appended == Position::ZERO;
     let records = copy(&source, &target, output)?;
@@ -85,24 +85,17 @@ pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
 }
 
 impl CopyArgs {
-    /// Returns the options of the copy. Body size and retention are unlimited, so that all messages
-    /// of the source fit.
+    /// Returns the options of the copy. It gets the others from the source, except that it deletes
+    /// nothing.
     fn options(&self, source: &Options) -> Outcome<Options> {
-        let mut given = Options::new().queue_file_size(source.queue_file_size);
-        self.store.options.apply(&mut given)?;
-        let largest = i32::MAX.unsigned_abs().into();
-        let defaults = Options::new();
+        let defaults = Options::new().exclusive();
         let directories = directory::options(&self.to_directory, defaults.thresholds)?;
-        // A copy never deletes segments, whatever their age and the disk usage.
         Ok(Options { directories, ..defaults }
             .segment_size(self.to_segment_size.unwrap_or(source.segment_size))
-            .queue_file_size(given.queue_file_size)
+            .queue_file_size(source.queue_file_size)
             .index_slots(source.index_slots)
             .index_entries(source.index_entries)
-            .delay_levels(source.delay_levels.clone())
-            .retention(Duration::MAX)
-            .forced_clean(false)
-            .max_body(largest))
+            .delay_levels(source.delay_levels.clone()))
     }
 }
 

@@ -1,5 +1,6 @@
 //! `spanlog cursors`: lists, resets, copies, imports and exports named consumers.
 
+mod config;
 pub mod rocketmq;
 
 use std::fs::File;
@@ -22,18 +23,19 @@ Examples:
   spanlog cursors list   --root /data/log
   spanlog cursors lag    --root /data/log --topic orders --name billing
   spanlog cursors reset  --root /data/log --topic orders --name billing --to end
+  spanlog cursors config --root /data/log --topic orders --name billing --max-attempts 5
   spanlog cursors copy   --root /data/log --topic orders --name billing --as audit
   spanlog cursors import --root /data/log consumerOffset.json
   spanlog cursors export --root /data/log > consumerOffset.json
 
 A cursor is a named consumer of a topic with its saved progress. `list`, `lag` and `export` open
 the store read-only, so another process may write it at the same time. The other subcommands fail
-if another process has the store open, unless both set --shared. `spanlog groups` shows the
-consumer groups of a RocketMQ broker.
+if another process has the store open and does not share it. `spanlog groups` shows the consumer
+groups of a RocketMQ broker.
 
 In JSON, `list` and `lag` print one object for each cursor: topic, name, is_open, hold_age_ms and
-hold_bytes (null if not set), lag (messages, bytes, age_ms), queues (each with queue, acknowledged,
-next, bounds, lag).";
+hold_bytes (null if not set), the other options, lag (messages, bytes, age_ms), queues (each with
+queue, acknowledged, next, bounds, lag).";
 
 /// The arguments of `spanlog cursors`.
 #[derive(Args, Debug)]
@@ -50,6 +52,8 @@ pub enum CursorsCommand {
     List(CursorFilter),
     /// Show progress and lag of each cursor per queue
     Lag(CursorFilter),
+    /// Show or change the options that are saved with a cursor, also while it is in use
+    Config(config::ConfigArgs),
     /// Move a cursor to another offset
     Reset(Reset),
     /// Create a cursor with the progress of an existing one
@@ -135,6 +139,7 @@ pub fn run(args: &CursorsArgs, output: &mut Output) -> Outcome<()> {
     match &args.command {
         CursorsCommand::List(filter) => show(filter, output, &list),
         CursorsCommand::Lag(filter) => show(filter, output, &lag),
+        CursorsCommand::Config(args) => config::run(args, output),
         CursorsCommand::Reset(reset) => {
             let seek = reset.seek()?;
             let CursorName { topic, name, store } = &reset.cursor;
@@ -160,7 +165,7 @@ fn modify(
     output: &Output,
     change: &dyn Fn(&Store) -> spanlog::Result<()>,
 ) -> Outcome<()> {
-    let store = store.target()?.open_existing(output)?;
+    let store = store.target()?.open_for_change(output)?;
     let outcome = change(&store);
     let closed = store.close();
     Ok(outcome.and(closed)?)

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use spanlog::{Position, Store};
+use spanlog::Position;
 
 use crate::failure::Outcome;
 use crate::opening::StoreArgs;
@@ -48,16 +48,9 @@ pub struct DeleteTopicArgs {
     pub store: StoreArgs,
 }
 
-/// Opens the store. Unless it is shared, it has no threads, so retention deletes nothing meanwhile.
-fn open(args: &StoreArgs, output: &Output) -> Outcome<Store> {
-    let mut target = args.target()?;
-    target.options.background = target.options.shared;
-    target.open_existing(output)
-}
-
 /// Runs `spanlog trim`.
 pub fn trim(args: &TrimArgs, output: &mut Output) -> Outcome<()> {
-    let store = open(&args.store, output)?;
+    let store = args.store.target()?.open_for_change(output)?;
     let start = store.trim(Position::new(args.before))?;
     store.close()?;
     if output.is_json() {
@@ -69,7 +62,7 @@ pub fn trim(args: &TrimArgs, output: &mut Output) -> Outcome<()> {
 
 /// Runs `spanlog delete-topic`.
 pub fn topic(args: &DeleteTopicArgs, output: &mut Output) -> Outcome<()> {
-    let store = open(&args.store, output)?;
+    let store = args.store.target()?.open_for_change(output)?;
     store.delete_topic(&args.topic)?;
     store.close()?;
     if output.is_json() {

@@ -104,13 +104,20 @@ impl Cause {
                 "`spanlog disks` shows what is missing; --allow-offline reads the remaining \
                  messages; `spanlog disks remove DIR --abandon` gives up a lost directory",
             ),
-            (ErrorKind::NotLeader, false) => Some(
-                "`spanlog replication` shows the leader; append there, with --shared while \
-                 `spanlog serve` runs",
-            ),
+            (ErrorKind::NotLeader, false) => {
+                Some("`spanlog replication` shows the leader; append there")
+            }
             (ErrorKind::Unreplicated, false) => Some(
                 "the message is in this log, but may be lost in a failover; `spanlog replication` \
                  shows the followers",
+            ),
+            (ErrorKind::Locked, false) => Some(
+                "most commands work beside a program that shares the store: stop the program once \
+                 and run `spanlog config --shared`, or give it the option shared",
+            ),
+            (ErrorKind::Locked, true) => Some(
+                "commands work beside a program that shares the queue: stop the program once and \
+                 run `spanlog queue config --shared`, or give it the option shared",
             ),
             (ErrorKind::Corrupt, true) => {
                 Some("`spanlog queue pop --skip-damaged` continues past corrupt records")

@@ -54,6 +54,9 @@ pub fn run(args: &HandOverArgs, output: &mut Output) -> Outcome<()> {
         target.options.index_slots = target.options.index_slots.or(options.index_slots);
         target.options.index_entries = target.options.index_entries.or(options.index_entries);
     }
+    // A broker looks keys up in the index, unless its configuration says otherwise.
+    let has_index = target.options.key_index;
+    target.options = target.options.key_index(has_index);
     let store = target.open_existing(output)?;
     let settings = check(&store, conf)?;
     let (topics, offsets) = write_files(&store)?;
@@ -115,7 +118,7 @@ fn write_files(store: &Store) -> Outcome<(usize, usize)> {
 
 /// Verifies the closed store. A broker would delete everything after a corrupt record.
 fn verify(store: &Store, output: &Output) -> Outcome<()> {
-    let mut verification = Verification::new(store.root(), store.options())?;
+    let mut verification = Verification::new(store.root(), &store.options())?;
     run_steps(&mut verification, output)?;
     let report = verification.report();
     let (kind, reason) = match report.findings.iter().find(|finding| finding.is_damage) {

@@ -15,13 +15,14 @@ use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::lines::{Event, Lines};
 use crate::opening::StoreArgs;
+use crate::options::Creating;
 use crate::output::{Output, counted};
 use crate::progress::{self, Unit};
 
 const AFTER_HELP: &str = "\
 Examples:
   spanlog import --root /data/other all.jsonl
-  spanlog export --root /data/log | spanlog import --root /data/other --segment-size 64MiB -
+  spanlog export --root /data/log | spanlog import --root /data/other -
   spanlog import --root /data/log /data/log/.spanlog/saved/00000000000000004096-0.records
 
 Each line is one message in the format of `spanlog export`. The fields topic and queue are required.
@@ -41,7 +42,7 @@ pub struct ImportArgs {
     /// File to import, or - for standard input
     pub file: PathBuf,
     #[command(flatten)]
-    pub store: StoreArgs,
+    pub store: StoreArgs<Creating>,
 }
 
 /// Runs `spanlog import`. Stops at the first invalid line; messages imported before it stay in the

@@ -9,6 +9,7 @@ mod bench;
 mod broker;
 mod clean;
 mod conf;
+mod config;
 mod copy;
 mod cursors;
 mod delete;
@@ -61,6 +62,7 @@ pub use cursors::rocketmq::parse as parse_consumer_offsets;
 pub use failure::{Failure, Outcome};
 pub use logger::start as start_logger;
 pub use opening::StoreArgs;
+pub use options::AllFlags;
 use output::Output;
 use signal_hook::consts::SIGXFSZ;
 use signal_hook::flag;
@@ -86,6 +88,8 @@ pub fn main() -> ExitCode {
 
 fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
     match &cli.command {
+        Command::Init(args) => config::init(args, output),
+        Command::Config(args) => config::run(args, output),
         Command::Tail(args) => tail::run(args, output),
         Command::Cursors(args) => cursors::run(args, output),
         Command::Append(args) => append::run(args, output),

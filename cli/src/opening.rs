@@ -2,21 +2,22 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanBytes;
-use spanlog::{Options, Store};
+use spanlog::{ErrorKind, Options, Store};
 
 use crate::conf::Conf;
 use crate::directory;
-use crate::failure::{Failure, Outcome};
-use crate::options::OptionArgs;
+use crate::failure::{Cause, Failure, Outcome};
+use crate::options::{Flags, OptionArgs, Usual};
 use crate::output::Output;
 
 /// The options that select a store.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Store")]
-pub struct StoreArgs {
+pub struct StoreArgs<F: Flags = Usual> {
     /// Root directory of the store. Holds the consume queues and metadata, and the commit log
     /// unless --directory is given
     #[arg(long, value_name = "DIR", conflicts_with = "conf")]
@@ -24,8 +25,8 @@ pub struct StoreArgs {
     /// Directory for commit log segments, or several separated by ':' or ','; the option can be
     /// repeated. A directory with these characters in its name must exist. SETTING is a role
     /// (read-write, draining, read-only) or a threshold of this directory (clean:75%, force:85%,
-    /// refuse:90%, floor:10GiB). The store remembers directories and roles, so the option is only
-    /// needed to create a store and to change them. Thresholds apply to this command only
+    /// refuse:90%, floor:10GiB; `inherit` removes them). The store remembers all of this, so the
+    /// option is only needed to create a store, to change it, or to find the log of a broker
     #[arg(long = "directory", value_name = "DIR[=SETTING,...]", requires = "root",
         value_parser = directory::parser())]
     pub paths: Vec<OsString>,
@@ -35,7 +36,7 @@ pub struct StoreArgs {
     pub conf: Option<PathBuf>,
     /// The options for opening the store.
     #[command(flatten)]
-    pub options: OptionArgs<Options>,
+    pub options: OptionArgs<Options, F>,
 }
 
 /// The root and options of a store that is not open yet.
@@ -47,11 +48,13 @@ pub struct Target {
     pub options: Options,
     /// The configuration file, if it selected the store.
     pub conf: Option<Conf>,
+    /// The saved options, if the store has any that can be read.
+    pub saved: Option<Options>,
     /// Whether the command line sets the segment size.
     has_segment_size: bool,
 }
 
-impl StoreArgs {
+impl<F: Flags> StoreArgs<F> {
     /// Returns true if --root or --conf is given.
     pub fn is_named(&self) -> bool {
         self.root.is_some() || self.conf.is_some()
@@ -78,21 +81,59 @@ impl StoreArgs {
 
     fn target_from_conf(&self, path: &Path) -> Outcome<Target> {
         let conf = Conf::read(path)?;
-        let target = self.configured(conf.root.clone(), conf.options.clone())?;
+        let mut target = self.configured(conf.root.clone(), conf.options.clone())?;
+        if target.saved.is_none() {
+            // What the file does not say, the broker does by default.
+            let Options { retention, forced_clean, .. } = target.options;
+            target.options = target.options.retention(retention).forced_clean(forced_clean);
+        }
         Ok(Target { conf: Some(conf), ..target })
     }
 
     /// Applies the options of the command line.
     fn configured(&self, root: PathBuf, mut options: Options) -> Outcome<Target> {
         self.options.apply(&mut options)?;
+        // Opening reports the error, if it matters.
+        let saved = Options::saved(&root).ok().flatten();
+        let has_segment_size = self.options.has("segment_size");
+        let mut target = Target { root, options, conf: None, saved, has_segment_size };
         // A command that maintains a store must not append to its topics, but the owner of a shared
         // store delivers for all processes.
-        options.deliver = options.shared;
-        Ok(Target { root, options, conf: None, has_segment_size: self.options.has("segment_size") })
+        target.options.deliver = target.is_shared();
+        Ok(target)
     }
 }
 
 impl Target {
+    /// Returns true if other processes can use the store together with this one.
+    pub fn is_shared(&self) -> bool {
+        self.options.shared || self.saved.as_ref().is_some_and(|saved| saved.shared)
+    }
+
+    /// Returns the saved options as they are now. Without any, returns those that an opening would
+    /// save: the broker's, or those that delete nothing.
+    pub fn policy(&self) -> Options {
+        match Options::saved(&self.root) {
+            Ok(Some(saved)) => saved,
+            _ if self.conf.is_some() => self.options.clone(),
+            _ => Options::new().retention(Duration::MAX).forced_clean(false),
+        }
+    }
+
+    /// Opens an existing store for one change. It has no background threads, so it deletes and
+    /// delivers nothing by itself. If a program shares the store, joins that program instead.
+    pub fn open_for_change(self, output: &Output) -> Outcome<Store> {
+        let options = self.options.clone().exclusive().background(false);
+        match (Self { options, ..self.clone() }).open_existing(output) {
+            Err(failure)
+                if failure.cause == Cause::Store(ErrorKind::Locked) && self.is_shared() =>
+            {
+                self.open_existing(output)
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Opens the store. Creates it if it does not exist.
     pub fn open(self, output: &Output) -> Outcome<Store> {
         if self.options.shared && !self.options.background && !self.options.read_only {

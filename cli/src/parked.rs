@@ -20,7 +20,7 @@ Examples:
   spanlog parked transactions --root /data/log --min-age 1m
 
 A program delivers delayed messages while it has the store open. Commands other than
-`spanlog parked deliver` do not, unless they have --shared.";
+`spanlog parked deliver` do not, unless the store is shared.";
 
 /// The arguments of `spanlog parked`.
 #[derive(Args, Debug)]
@@ -124,9 +124,8 @@ fn change<T>(
 ) -> Outcome<T> {
     let mut target = args.target()?;
     // Without background threads, only `work` can deliver. Closing updates the files of a broker.
-    target.options.background = target.options.shared;
     target.options.deliver = true;
-    let store = target.open_existing(output)?;
+    let store = target.open_for_change(output)?;
     let result = work(&store)?;
     store.close()?;
     Ok(result)

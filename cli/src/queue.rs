@@ -1,6 +1,7 @@
 //! `spanlog queue`: commands for record queues.
 
 mod bench;
+mod config;
 mod import;
 mod opening;
 mod pop;
@@ -15,9 +16,10 @@ use crate::output::Output;
 
 const AFTER_HELP: &str = "\
 Examples:
+  spanlog queue init --root /data/q --capacity 2GiB
   spanlog queue push --root /data/q --lines events.log
   spanlog queue pop --root /data/q --count 100 --wait 5s
-  spanlog queue push --root /data/q --on-full block=10s --durability group 'one event'
+  spanlog queue config --root /data/q --on-full block=10s --durability group
   spanlog queue stat --root /data/q --json
   spanlog queue import /var/lib/satellite/pipe --root /data/q
 
@@ -36,6 +38,10 @@ pub struct QueueCommand {
 /// The subcommands of `spanlog queue`.
 #[derive(Debug, Subcommand)]
 pub enum Action {
+    /// Create a queue with its directories and options
+    Init(config::InitArgs),
+    /// Show or change the options that are saved with the queue, also while it is in use
+    Config(config::ConfigArgs),
     /// Push one record, or each line of a file or standard input
     Push(push::PushArgs),
     /// Print records and remove them from the queue
@@ -55,6 +61,8 @@ pub enum Action {
 /// Runs `spanlog queue`.
 pub fn run(command: &QueueCommand, output: &mut Output) -> Outcome<()> {
     match &command.action {
+        Action::Init(args) => config::init(args, output),
+        Action::Config(args) => config::run(args, output),
         Action::Push(args) => push::run(args, output),
         Action::Pop(args) => pop::run(args, output),
         Action::Peek(args) => pop::peek(args, output),

@@ -25,6 +25,9 @@ ignored.";
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct RecoverArgs {
+    /// Only report what recovery would do; change nothing
+    #[arg(long)]
+    pub read_only: bool,
     #[command(flatten)]
     pub store: StoreArgs,
 }
@@ -36,6 +39,7 @@ pub struct RecoverArgs {
 pub fn run(args: &RecoverArgs, output: &mut Output) -> Outcome<()> {
     let mut target = args.store.target()?;
     target.options.background = false;
+    target.options.read_only |= args.read_only;
     let changes = !target.options.read_only;
     let store = target.open_existing(output)?;
     let recovery = store.recovery().clone();

@@ -6,6 +6,7 @@ use spanlog::{FollowerReport, Replication, ReplicationState};
 
 use crate::failure::{Failure, Outcome};
 use crate::opening::StoreArgs;
+use crate::options::Serving;
 use crate::output::{Output, counted};
 use crate::table::Table;
 
@@ -54,7 +55,7 @@ pub struct PromoteArgs {
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]
-    pub store: StoreArgs,
+    pub store: StoreArgs<Serving>,
 }
 
 /// Runs `spanlog replication`.

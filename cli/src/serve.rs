@@ -12,6 +12,7 @@ use spanlog::{ErrorKind, Replication, ReplicationState, Store};
 use crate::failure::{Cause, Outcome};
 use crate::interrupt::Interrupt;
 use crate::opening::{StoreArgs, Target};
+use crate::options::Serving;
 use crate::output::Output;
 use crate::replication::{summary, to_json};
 
@@ -20,17 +21,17 @@ Examples:
   spanlog serve --root /data/a --peer-listen 7001 --peers 7001,7002 --min-followers 1
   spanlog serve --root /data/b --peer-listen 7002 --peers 7001,7002 --min-followers 1
   spanlog promote --root /data/a
-  spanlog append --root /data/a --shared --topic orders 'two teapots'
+  spanlog append --root /data/a --topic orders 'two teapots'
   spanlog serve --root /data/copy --master broker:10912
   spanlog serve --root /data/log --peer-listen 10912 --name-server localhost:9876 --broker-name a
 
 The command opens the store with --shared, delivers delayed messages, and reopens the store when
 replication requires it. SIGINT and SIGTERM close the store; the exit code is then 0.
 
-Only the options of the owner apply. If another process has opened the store first, or takes it over
-while this one reopens it or has ended, the store is replicated only if that process has the same
-options. This command takes over when that process ends. With --read-only it never does, and only
-reports and registers the owner.
+The options of replication are not saved, and only those of the owner apply. If another process has
+opened the store first, or takes it over while this one reopens it or has ended, the store is
+replicated only if that process has the same options. This command takes over when that process
+ends. With --read-only it never does, and only reports and registers the owner.
 
 The command prints a line when the store is open, and whenever its state or its followers change.
 In JSON each line is the object of `spanlog replication`.";
@@ -48,7 +49,7 @@ pub struct ServeArgs {
     #[command(flatten)]
     cluster: cluster::ClusterArgs,
     #[command(flatten)]
-    pub store: StoreArgs,
+    pub store: StoreArgs<Serving>,
 }
 
 /// A running command.

@@ -72,7 +72,7 @@ impl Reports {
         };
         Ok(Self {
             inspection,
-            policy: target.options.clone(),
+            policy: target.policy(),
             metrics: observer.metrics().map_err(&mut note).ok(),
             plan: observer.plan_clean().map_err(&mut note).ok(),
             replication: observer.replication().map_err(&mut note).ok(),
@@ -84,7 +84,7 @@ impl Reports {
     /// Returns the policy in force, as names and texts.
     pub fn policy_rows(&self) -> Vec<(&'static str, String)> {
         let policy = &self.policy;
-        let retention = humantime::format_duration(policy.retention);
+        let retention = policy.get("retention").unwrap_or_default();
         vec![("retention", format!("{retention}, deleting at hours {}", policy.delete_hours))]
     }
 

@@ -92,14 +92,15 @@ pub use spanlog_engine::base::bytes;
 pub use spanlog_engine::base::offsets::{Position, QueueOffset};
 pub use spanlog_engine::cleaner::DeletedSegment;
 pub use spanlog_engine::consume_queue::{Bounds, TagFilter};
+pub use spanlog_engine::directory::OptionChange;
 pub use spanlog_engine::error::{Error, ErrorKind, Result};
 pub use spanlog_engine::key_index::KeyKind;
 pub use spanlog_engine::layout::{FileKind, IfBad, StoreFile};
 pub use spanlog_engine::log::Damaged;
 pub use spanlog_engine::mover::MoveReport;
 pub use spanlog_engine::options::{
-    DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, Placement,
-    Quantifier, Role, Thresholds,
+    DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, OptionScope,
+    OptionValue, Placement, Quantifier, Role, Thresholds,
 };
 #[doc(inline)]
 pub use spanlog_engine::quantity;

@@ -15,15 +15,17 @@ use std::time::Duration;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::consume_queue::Bounds;
+use spanlog_engine::directory::OptionChange;
 use spanlog_engine::mover::MoveReport;
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
 use spanlog_engine::retention::{CleanPlan, Move, Usage};
 
-use crate::cursor::{CursorOffsets, CursorReport, Seek};
+use crate::cursor::{CursorOffsets, CursorOptions, CursorReport, Seek};
 use crate::delay::ParkedMessage;
 use crate::handle::Store;
 use crate::host::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
+use crate::options::Options;
 use crate::replication::Replication;
 
 table::operations! {
@@ -169,6 +171,16 @@ table::operations! {
     #[bindings(blocking)]
     fn delete_cursor(topic: &str, name: &str) -> ();
 
+    /// Changes those saved options of a cursor that `options` give, durably. Open handles follow,
+    /// unless they were opened with a value of their own.
+    ///
+    /// # Errors
+    /// `Invalid` if the cursor does not exist, a value is invalid, or the store was opened
+    /// read-only; `Corrupt` if the file with the progress of all cursors is corrupt; `Io` or `Full`
+    /// if the change cannot be saved; `Closed` if the store was closed.
+    #[bindings(rust_only)]
+    fn configure_cursor(topic: &str, name: &str, options: &CursorOptions) -> ();
+
     /// Creates the cursor `to`, durably, with the progress of the cursor `from` of the same topic.
     ///
     /// # Errors
@@ -291,6 +303,20 @@ table::operations! {
     #[bindings(in_c_report)]
     fn plan_clean(#[named] manual: bool = false) -> CleanPlan;
 
+    /// Runs a round of cleaning like [`Store::clean_now`], and waits for it. Returns its plan.
+    ///
+    /// # Arguments
+    /// - `retention`: the age at which segments expire in this round, instead of the option
+    ///   `retention`. It is not saved.
+    /// - `max_segments`: maximum number of the planned segments to delete. With 0, the store may be
+    ///   read-only.
+    ///
+    /// # Errors
+    /// - Any error of [`Store::trim`].
+    #[sharing(long)]
+    #[bindings(rust_only)]
+    fn clean(retention: Option<Duration>, max_segments: usize) -> CleanPlan;
+
     /// Returns the segments that retention has deleted since the store was opened, oldest first.
     /// Only the last 1000 are kept.
     ///
@@ -298,6 +324,38 @@ table::operations! {
     /// - In a shared store, any error of a call to the owner.
     #[bindings(brief, in_c_report, result = segments)]
     fn deleted_segments() -> Vec<DeletedSegment>;
+
+    // Options
+
+    /// Changes saved options, durably and for all processes. Those that are not given stay as they
+    /// are.
+    ///
+    /// The options change together or not at all. Then the given directories get their roles and
+    /// thresholds, and those that are new are added. Once this returns, no segment is deleted by
+    /// the old options. It works on a full disk.
+    ///
+    /// # Arguments
+    /// - `changes`: the options to change.
+    ///
+    /// # Errors
+    /// - `Invalid`: a value is invalid, an option is not one that is saved, or the store was opened
+    ///   read-only.
+    /// - `Io`, `Full`: the change cannot be saved. [`Store::options`] shows what is in force.
+    /// - Any error of [`Store::add_directory`] or [`Store::set_role`].
+    ///
+    /// # Examples
+    /// ```
+    /// # use spanlog::{Options, Store};
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// let store = Store::open(dir.path(), Options::new())?;
+    /// store.configure(&Options::parse(["retention=30d", "thresholds=force:80%"])?)?;
+    /// store.close()?;
+    /// let store = Store::open(dir.path(), Options::new())?;
+    /// assert_eq!(store.options().get("retention").unwrap(), "30d");
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
+    #[bindings(by_hand(c, python, node))]
+    fn configure(changes: &Options) -> Vec<OptionChange>;
 
     // Directories
 

@@ -7,19 +7,29 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use spanlog_engine::directory::Policy;
+use spanlog_engine::disk::{Disk, OsDisk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::with_remedy;
 use spanlog_engine::options::value::parsed;
 use spanlog_engine::options::{
-    DeleteHours, DirectoryOptions, Durability, OnDamage, OptionKind, Options as EngineOptions,
-    Placement, Quantifier, Thresholds,
+    DeleteHours, Durability, OnDamage, OptionKind, Options as EngineOptions, Placement, Quantifier,
+    Table, Thresholds,
 };
 use spanlog_engine::{store_options, values};
+
+#[cfg(any(doc, test))]
+use spanlog_engine::options::DirectoryOptions;
 
 pub use addresses::AddressSet;
 
 store_options! {
     /// The options for opening a [`Store`](crate::Store). Opening fails if a value is out of range;
     /// values are never clamped.
+    ///
+    /// Most options are [saved](crate::OptionScope) with the store. One that is not *given* has its
+    /// saved value, and one that is given changes it. An option is given if its setter or
+    /// [`Options::set`] was called, or if its field does not have the default value.
     ///
     /// ```
     /// use spanlog::{Options, Placement};
@@ -34,53 +44,53 @@ store_options! {
     /// ```
     Options;
 
-    /// Whether several processes may have the store open for writing; all of them must set it. One
-    /// of them serves the others, with its options, and another one takes over when it ends.
-    shared: bool = "false";
     /// Time after which a call fails with the error `unresponsive` if the owner of a shared store
     /// has not answered.
-    owner_timeout: Duration = "20s" from "100ms" to "1d";
+    owner_timeout: Duration = "20s" from "100ms" to "1d" in Opening;
     /// Whether delayed messages are delivered when they are due; otherwise they stay parked, and
     /// retention keeps the log from the first parked message on.
-    deliver: bool = "true";
+    deliver: bool = "true" in Opening;
     /// The `peer_listen` addresses of all nodes of a replication group, separated by commas. The
     /// store follows the leader among them, until it is promoted itself.
-    peers: Vec<String> = "none";
+    peers: Vec<String> = "none" in Opening;
     /// Address of the HA port of a RocketMQ master, which the store follows until a node of its
     /// group is promoted.
-    master: Option<String> = "none";
+    master: Option<String> = "none" in Opening;
     /// Number of followers that must have a message before its append returns; more than 0 implies
     /// group durability.
-    min_followers: u32 = "0" from "0" to "64";
+    min_followers: u32 = "0" from "0" to "64" in Opening;
     /// Time after which an append that waits for followers fails with the error `unreplicated`.
-    replication_timeout: Duration = "10s" from "0ms" to "1d";
+    replication_timeout: Duration = "10s" from "0ms" to "1d" in Opening;
     /// Address on which the store serves its log to followers: an IP address and a port, or only a
     /// port on 127.0.0.1. Port 0 selects a free port.
-    peer_listen: Option<SocketAddr> = "none";
+    peer_listen: Option<SocketAddr> = "none" in Opening;
     /// Time after which connecting to another node, the TLS handshake, a read or a write fails.
-    peer_timeout: Duration = "5s" from "10ms" to "1d";
+    peer_timeout: Duration = "5s" from "10ms" to "1d" in Opening;
     /// IP addresses and networks from which `peer_listen` accepts connections, separated by commas.
-    peer_allow: AddressSet = "127.0.0.0/8,::1";
+    peer_allow: AddressSet = "127.0.0.0/8,::1" in Opening;
     /// PEM file with the certificate chain of this node, valid for the host name or IP address by
     /// which others reach it. With `peer_key` and `peer_ca`, it enables mutual TLS between nodes.
-    peer_cert: Option<PathBuf> = "none";
+    peer_cert: Option<PathBuf> = "none" in Opening;
     /// PEM file with the private key of `peer_cert`.
-    peer_key: Option<PathBuf> = "none";
+    peer_key: Option<PathBuf> = "none" in Opening;
     /// PEM file with the certificate authorities that sign the certificates of all nodes.
-    peer_ca: Option<PathBuf> = "none";
+    peer_ca: Option<PathBuf> = "none" in Opening;
     /// Those addresses of `peer_allow` from which a node with TLS also accepts plain connections,
     /// for RocketMQ slaves.
-    peer_allow_plain: AddressSet = "none";
+    peer_allow_plain: AddressSet = "none" in Opening;
 }
 
 values! {
     for Options;
     Option<SocketAddr>: OptionKind::Text("a port, an IP address and a port, or none"),
-        address_or_none;
-    Option<String>: OptionKind::Text("HOST:PORT, or none"), host_or_none;
-    Vec<String>: OptionKind::Text("HOST:PORT separated by ',', or none"), hosts_or_none;
-    Option<PathBuf>: OptionKind::Text("a path, or none"), path_or_none;
-    AddressSet: OptionKind::Text(addresses::FORM), parsed;
+        address_or_none, |address: &Self| or_none(address.as_ref());
+    Option<String>: OptionKind::Text("HOST:PORT, or none"), host_or_none,
+        |host: &Self| or_none(host.as_ref());
+    Vec<String>: OptionKind::Text("HOST:PORT separated by ',', or none"), hosts_or_none,
+        |hosts: &Self| or_none((!hosts.is_empty()).then(|| hosts.join(",")));
+    Option<PathBuf>: OptionKind::Text("a path, or none"), path_or_none,
+        |path: &Self| or_none(path.as_deref().map(Path::display));
+    AddressSet: OptionKind::Text(addresses::FORM), parsed, Self::to_string;
 }
 
 impl From<&Options> for EngineOptions {
@@ -90,6 +100,7 @@ impl From<&Options> for EngineOptions {
         }
         copy!(
             directories,
+            given,
             placement,
             segment_size,
             key_index,
@@ -114,6 +125,7 @@ impl From<&Options> for EngineOptions {
             create,
             background,
             delay_levels,
+            shared,
             queue_file_size,
             index_slots,
             index_entries,
@@ -146,10 +158,21 @@ impl Options {
         Ok(())
     }
 
-    /// Returns the thresholds of a directory: its own, or the store's.
+    /// Returns the options that are saved with the store at `root`, without opening it. Returns
+    /// `None` if there is no store, or if it has none yet.
+    ///
+    /// # Errors
+    /// `Corrupt`, `Version` or `Io` if their file cannot be used.
+    pub fn saved(root: impl AsRef<Path>) -> Result<Option<Self>> {
+        saved_options(&OsDisk::new(), root.as_ref()).map_err(with_remedy)
+    }
+
+    /// Returns options that do not share the store, whatever is saved, and do not change that.
     #[must_use]
-    pub fn thresholds_of(&self, directory: &DirectoryOptions) -> Thresholds {
-        directory.thresholds.unwrap_or(self.thresholds)
+    pub fn exclusive(mut self) -> Self {
+        self.shared = false;
+        self.given.mark("shared", false);
+        self
     }
 
     /// Returns the options of the engine.
@@ -189,10 +212,44 @@ impl Options {
     }
 }
 
+/// Returns the options that are saved at `root`, if there are any.
+pub(crate) fn saved_options<T: Table>(disk: &dyn Disk, root: &Path) -> Result<Option<T>> {
+    Policy::read::<T>(disk, root)?.map(|policy| policy.complete(&T::default())).transpose()
+}
+
+/// Sets the option `shared` to its saved value unless it is given. Opening reports any error.
+pub(crate) fn share_as_saved<T: Table>(
+    disk: &dyn Disk,
+    root: &Path,
+    options: &mut T,
+) -> Result<()> {
+    let is_shared = |options: &T| options.text("shared").as_deref() == Some("true");
+    if options.marks().of("shared").is_none()
+        && !is_shared(options)
+        && saved_options(disk, root).is_ok_and(|saved| saved.as_ref().is_some_and(is_shared))
+    {
+        options.put("shared", "true")?;
+        options.marks_mut().mark("shared", false);
+    }
+    Ok(())
+}
+
+/// Returns `options` with the values that are saved at `root` now, given or not. A process that
+/// cannot read them keeps `options`.
+pub(crate) fn with_saved<T: Table>(disk: &dyn Disk, root: &Path, options: &T) -> T {
+    let saved = Policy::read::<T>(disk, root).ok().flatten();
+    let changed = saved.and_then(|policy| options.with_settings(&policy.settings).ok());
+    changed.unwrap_or_else(|| options.clone())
+}
+
 /// Checks that a shared store or queue may start threads.
 pub(crate) fn check_shared(shared: bool, background: bool) -> Result<()> {
     let text = "option background is false: it must be true if the option shared is set";
     if shared && !background { Err(Error::new(ErrorKind::Invalid, text)) } else { Ok(()) }
+}
+
+fn or_none(value: Option<impl ToString>) -> String {
+    value.map_or("none".into(), |value| value.to_string())
 }
 
 fn address_or_none(text: &str) -> Option<Option<SocketAddr>> {

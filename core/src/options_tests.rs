@@ -147,8 +147,8 @@ fn error_in_directory_thresholds_contains_the_path() {
         .directory("/a")
         .directory(DirectoryOptions::new("/b").thresholds(strict).role(Role::Draining));
     options.validate().unwrap();
-    assert_eq!(options.thresholds_of(&options.directories[0]), Thresholds::default());
-    assert_eq!(options.thresholds_of(&options.directories[1]), strict);
+    assert_eq!(options.directories[0].thresholds, None);
+    assert_eq!(options.directories[1].thresholds, Some(strict));
     let message =
         validation_error(&options.directory(DirectoryOptions::new("/c").thresholds(wrong)));
     assert!(message.contains("force is 0.86") && message.contains("/c"), "{message}");

@@ -38,8 +38,9 @@ pub fn cursor(handle: *const spanlog_cursor) -> Result<Held<'static, Box<Cursor>
 
 /// Options for spanlog_store_cursor(). 0 or NULL selects the default.
 ///
-/// The store saves the hold, and whether the cursor consumes all queues, until it is opened with
-/// other options.
+/// The holds, `visibility_ms`, `max_pending`, `max_attempts`, `by_priority` and `ordered` are saved
+/// with the cursor. Their defaults apply to a new cursor; an existing one keeps the saved value.
+/// UINT32_MAX removes the limit `max_attempts`.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_cursor_options<'a> {
@@ -98,13 +99,13 @@ fn options(given: In<'_, spanlog_cursor_options<'_>>) -> Result<CursorOptions> {
     let queues = unsafe { given.queues.array(given.queue_count, "queues") }?;
     options.queues = (!queues.is_empty()).then(|| queues.to_vec());
     options.from_end = choice(given.from_end, "from_end", &SWITCHES)?.unwrap_or(false);
-    options.visibility_ms = number(given.visibility_ms, options.visibility_ms);
-    options.max_pending = count(given.max_pending, options.max_pending);
     let limit = |given| (given != 0).then(|| number(given, 0));
+    options.visibility_ms = limit(given.visibility_ms);
+    options.max_pending = (given.max_pending != 0).then(|| count(given.max_pending, 0));
     options.hold_age_ms = limit(given.hold_age_ms);
     options.hold_bytes = limit(given.hold_bytes);
-    options.by_priority = choice(given.by_priority, "by_priority", &SWITCHES)?.unwrap_or(false);
-    options.ordered = choice(given.ordered, "ordered", &SWITCHES)?.unwrap_or(false);
+    options.by_priority = choice(given.by_priority, "by_priority", &SWITCHES)?;
+    options.ordered = choice(given.ordered, "ordered", &SWITCHES)?;
     options.keep_leases = choice(given.keep_leases, "keep_leases", &SWITCHES)?.unwrap_or(false);
     options.max_attempts = (given.max_attempts != 0).then_some(given.max_attempts);
     (options.tags, options.condition) = filters(given.tags, given.r#where)?;

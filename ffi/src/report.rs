@@ -3,7 +3,7 @@
 use std::ffi::{CString, c_char};
 
 use serde::Serialize;
-use spanlog_core::{Result, Watermarks};
+use spanlog_core::{Options, QueueOptions, Result, Watermarks};
 
 use crate::cursor::{cursor, spanlog_cursor};
 use crate::error::{c_text, spanlog_error};
@@ -73,6 +73,7 @@ fn write_text(out: Out<'_, *mut spanlog_report>, text: impl AsRef<[u8]>) -> Resu
 ///   measures the disks.
 /// - "metrics": counters, flush times, lag and disk usage. It has the errors of "cursors".
 /// - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
+/// - "options": the values of the options in force, by name.
 /// - "recovery": what opening the store found and repaired.
 /// - "clean_plan": what a round of cleaning would do with each segment now, and why.
 /// - "deleted_segments": the last 1000 segments that cleaning deleted.
@@ -96,6 +97,7 @@ pub extern "C" fn spanlog_store_report(
             "inspection" => write(out, &store.inspect()?),
             "metrics" => write(out, &store.metrics()?),
             "metrics_text" => write_text(out, store.metrics()?.metrics_text()),
+            "options" => write(out, &store.options().values()),
             "recovery" => write(out, store.recovery()),
             "clean_plan" => write(out, &store.plan_clean(false)?),
             "deleted_segments" => write(out, &store.deleted_segments()?),
@@ -109,6 +111,7 @@ pub extern "C" fn spanlog_store_report(
 /// Returns a report on a record queue. `name` selects it:
 /// - "stat": statistics of the queue and its readers.
 /// - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
+/// - "options": the values of the options in force, by name.
 /// - "recovery": what opening the queue found and recovered.
 /// - "verification": reads and checks all records kept. This changes nothing, but can take long.
 ///   Corrupt records are not an error.
@@ -128,10 +131,51 @@ pub extern "C" fn spanlog_queue_report(
         match name.text("name")? {
             "stat" => write(out, &queue.stat()?),
             "metrics_text" => write_text(out, queue.stat()?.metrics_text()),
+            "options" => write(out, &queue.options().values()),
             "recovery" => write(out, queue.recovery()),
             "verification" => write(out, &queue.verify()?),
             name => Err(unknown(name)),
         }
+    })
+}
+
+/// Changes saved options of a store, durably and for all processes. `options` are strings such as
+/// "retention=30d": see OPTIONS. The others stay as they are. The options change together or not at
+/// all. Then the given directories get their roles and thresholds, or are added. This works on a
+/// full disk. The report is an array of OptionChange.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: a value is invalid, an option is not one that is saved, or the store
+///   was opened read-only.
+/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_configure(
+    store: *mut spanlog_store,
+    options: In<'_, In<'_, c_char>>,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let out = report.required("report")?;
+        let changes = Options::parse(options.strings())?;
+        write(out, &open.change(|store| store.configure(&changes))?)
+    })
+}
+
+/// Like spanlog_store_configure(), for a record queue. Its capacity cannot be less than the segments
+/// in use, and it cannot get a new directory.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_queue_configure(
+    queue: *mut spanlog_queue,
+    options: In<'_, In<'_, c_char>>,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let queue = self::queue(queue)?;
+        let out = report.required("report")?;
+        write(out, &queue.configure(&QueueOptions::parse(options.strings())?)?)
     })
 }
 

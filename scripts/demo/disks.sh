@@ -19,8 +19,8 @@ store=(--root root)
 
 say "One log in three directories: $kind"
 echo "   importing $lines lines of $input; tags from column 3, keys from column 4"
-show append "${store[@]}" --directory small --directory medium --directory large --segment-size 256KiB \
-    --topic packages --queues 4 --tag-column 3 --key-column 4 --lines lines --no-acks
+"$spanlog" init "${store[@]}" --directory small --directory medium --directory large --segment-size 256KiB >/dev/null
+show append "${store[@]}" --topic packages --queues 4 --tag-column 3 --key-column 4 --lines lines --no-acks
 
 say 'Read every line back'
 "$spanlog" read "${store[@]}" --topic packages --bodies | sort >"$work/read"
@@ -114,14 +114,17 @@ segments_on() { find "$1" -name '[0-9]*' | wc -l; }
 
 say 'Threshold clean, 75 %: above it, expired segments are deleted at once'
 expiry=(--retention 1s --delete-hours never)
+show config "${store[@]}" "${expiry[@]}"
 sleep 1
-reports '"reason":"kept_no_pressure"' "${expiry[@]}" || fail 'an expired segment is not kept'
+reports '"reason":"kept_no_pressure"' || fail 'an expired segment is not kept'
 well "with ${expiry[*]}, expired segments are kept while the disks have space"
+"$spanlog" config "${store[@]}" --retention 72h >/dev/null
 until reports '"pressure":"clean"'; do fill || fail "$(cat errors)"; done
-show disks "${store[@]}" "${expiry[@]}"
+"$spanlog" config "${store[@]}" --retention 1s --clean-interval 100ms >/dev/null
+show disks "${store[@]}"
 : >cleaning
 # A writer deletes segments in the background. This one waits for input that never comes.
-"$spanlog" append "${store[@]}" --topic packages --lines "${expiry[@]}" --clean-interval 100ms -v <>feed 2>cleaning &
+"$spanlog" append "${store[@]}" --topic packages --lines -v <>feed 2>cleaning &
 running=$!
 deadline=$((SECONDS + 300))
 while reports '"pressure":"clean"' || ! grep -q 'deleted: expired' cleaning; do
@@ -129,6 +132,7 @@ while reports '"pressure":"clean"' || ! grep -q 'deleted: expired' cleaning; do
     sleep 0.1
 done
 end_running
+show config "${store[@]}" --retention 72h --clean-interval 10s
 grep -m 2 'deleted: expired' cleaning | indent
 well 'a running writer deleted the oldest segments, and all disks are below 75 % again'
 
@@ -142,13 +146,14 @@ show disks "${store[@]}"
 well "the large disk got $(($(segments_on large) - on_large)) more segments, and the small disk none"
 
 say 'Threshold refuse, 90 %: if all disks are above it, appends fail and reads continue'
-echo '   appending with --forced-clean=false, which forbids deleting segments before they expire'
-while fill --forced-clean=false --json; do :; done
+show config "${store[@]}" --forced-clean=false
+while fill --json; do :; done
 grep -q '"kind":"full"' errors || fail "$(cat errors)"
-"$spanlog" disks "${store[@]}" --forced-clean=false 2>/dev/null | indent | sed 's/: small:.*//'
+"$spanlog" disks "${store[@]}" 2>/dev/null | indent | sed 's/: small:.*//'
 well 'the append failed with the error kind "full"'
 [ "$("$spanlog" read "${store[@]}" --topic packages --count 100 --bodies 2>/dev/null | wc -l)" -ge 100 ] || fail 'reads fail'
 well 'reads continue'
+show config "${store[@]}" --forced-clean
 echo "   \$ spanlog clean ${store[*]}"
 "$spanlog" clean "${store[@]}" 2>/dev/null | grep -v ' kept: ' | indent
 "$spanlog" append "${store[@]}" --topic packages 'one more line' --no-acks >/dev/null 2>errors || fail "$(cat errors)"

@@ -287,6 +287,8 @@ static void reports_describe_the_store(const std::string &folder) {
     CHECK(contains(store.report("clean_plan"), "\"reason\":\"kept_last\""));
     CHECK(store.report("deleted_segments") == "[]");
     store.add_directory(other);
+    CHECK(store.configure({"retention=30d"}).find("\"new\":\"30d\"") != std::string::npos);
+    CHECK(store.report("options").find("\"retention\":\"30d\"") != std::string::npos);
     store.set_usage(other, 10, 90);
     CHECK(contains(store.report("inspection"), "\"used_bytes\":10,"));
     store.remove_directory(other);

@@ -26,6 +26,8 @@ OPTIONS = (
     "--peers=" + ",".join(f"10.0.0.{number}:7000" for number in MEMBERS),
     "--peer-allow=10.0.0.0/29",
     "--min-followers=1",
+)
+SAVED_OPTIONS = (
     "--segment-size=64KiB",
     "--queue-file-size=20kB",
     "--forced-clean=false",
@@ -42,6 +44,11 @@ class Host(Node):
         super().__init__(directory / f"node-{number}")
         self.number, self.ip = number, f"10.0.0.{number}"
         self.launcher, self.tls = network.hosts[number].launcher, certify(directory, self.ip)
+
+    def serve(self, *options):
+        if not (self.root / ".spanlog" / "policy").exists():
+            self.run("init", *SAVED_OPTIONS)
+        return super().serve(*options)
 
     def start(self):
         return self.serve(*OPTIONS, *self.tls, f"--peer-listen={self.ip}:7000")

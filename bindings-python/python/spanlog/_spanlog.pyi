@@ -3,7 +3,7 @@
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from types import TracebackType
-from typing import Literal, Self, final, overload
+from typing import Any, Literal, Self, final, overload
 
 from typing_extensions import Buffer
 
@@ -317,6 +317,13 @@ class Store:
     def set_state(self, key: str, value: Buffer | None) -> None: ...
     def state(self, key: str) -> bytes | None: ...
     def recovery(self) -> Recovery: ...
+    def options(self) -> dict[str, Any]: ...
+    def configure(
+        self,
+        *,
+        directories: Iterable[_Path | Directory] | None = None,
+        **options: Thresholds | str | int | None,
+    ) -> list[OptionChange]: ...
     def add_directory(self, path: _Path | Directory) -> None: ...
     def set_usage(
         self, path: _Path, *, used_bytes: int | None = None, available_bytes: int | None = None
@@ -334,8 +341,8 @@ class Store:
         hold_age_ms: int | None = None,
         hold_bytes: int | None = None,
         max_attempts: int | None = None,
-        by_priority: bool = False,
-        ordered: bool = False,
+        by_priority: bool | None = None,
+        ordered: bool | None = None,
         keep_leases: bool = False,
         tags: str | None = None,
         where: str | None = None,
@@ -512,6 +519,13 @@ class Queue:
     def reader(self, name: str = "default") -> QueueReader: ...
     def remove_reader(self, name: str) -> None: ...
     def flush(self) -> None: ...
+    def options(self) -> dict[str, Any]: ...
+    def configure(
+        self,
+        *,
+        directories: Iterable[_Path | Directory] | None = None,
+        **options: Thresholds | str | int | None,
+    ) -> list[OptionChange]: ...
     def stat(self) -> QueueStat: ...
     def metrics_text(self) -> str: ...
     def wait_space(self, *, timeout: float | None = None) -> bool: ...

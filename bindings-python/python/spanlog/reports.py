@@ -47,7 +47,7 @@ class Directory:
         path: Path of the directory.
         role: How the directory is used: "read-write", "draining" or "read-only". Default: its
             registered role, or "read-write" for a new directory.
-        thresholds: Disk usage thresholds of this directory. Default: the store's thresholds.
+        thresholds: Disk usage thresholds of this directory. Default: as saved, or the store's.
     """
 
     path: str | os.PathLike[str]

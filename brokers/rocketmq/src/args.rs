@@ -50,7 +50,7 @@ pub struct Args {
     #[arg(short, long, action = ArgAction::Count)]
     pub verbose: u8,
     #[command(flatten)]
-    pub store: StoreArgs,
+    pub store: StoreArgs<spanlog_cli::AllFlags>,
 }
 
 fn parse_topic(text: &str) -> Parsed<(String, Topic)> {

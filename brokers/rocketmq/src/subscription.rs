@@ -74,7 +74,9 @@ impl Subscription {
     /// Opens the cursor of a group. May wait for the disk.
     pub fn open(store: &Store, name: &str, topic: &str, group: &Group) -> Reply<Self> {
         let options = CursorOptions {
-            ordered: group.fifo,
+            ordered: Some(group.fifo),
+            // Given, because the takeover of a broker saves another value.
+            max_pending: Some(1024),
             from_end: group.from_end,
             max_attempts: Some(group.max_attempts),
             keep_leases: true,
@@ -109,7 +111,7 @@ impl Subscription {
             return Ok(Arc::clone(handle));
         }
         let (tags, condition) = parse_filter(&terms.0)?;
-        let visibility_ms = u64::try_from(terms.1.as_millis()).unwrap_or(u64::MAX).max(1);
+        let visibility_ms = Some(u64::try_from(terms.1.as_millis()).unwrap_or(u64::MAX).max(1));
         let options = CursorOptions { tags, condition, visibility_ms, ..self.options.clone() };
         let handle = Arc::new(store.cursor(self.cursor.name(), self.cursor.topic(), options)?);
         if handles.len() == MAX_HANDLES {

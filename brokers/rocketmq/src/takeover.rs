@@ -123,10 +123,14 @@ fn redeliver(
     let end = offsets[&queue];
     let first = wanted.range((queue, bounds.min)..(queue, bounds.max)).next();
     let Some(&(_, offset)) = first.filter(|first| first.1.get() < end) else { return Ok(()) };
-    let queues = Some(vec![queue]);
-    let visibility_ms = u32::MAX.into();
-    let max_pending = 1 << 16;
-    let options = CursorOptions { queues, visibility_ms, max_pending, ..CursorOptions::default() };
+    let options = CursorOptions {
+        queues: Some(vec![queue]),
+        visibility_ms: Some(u32::MAX.into()),
+        max_pending: Some(1 << 16),
+        max_attempts: Some(u32::MAX),
+        ordered: Some(false),
+        ..CursorOptions::default()
+    };
     let cursor = store.cursor(name, topic, options)?;
     cursor.seek(Seek::Offset { queue, offset })?;
     let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };

@@ -32,7 +32,7 @@ pub fn required(store: &Store, directories: &[DirectoryReport]) -> Outcome<Vec<S
     if !closed.is_empty() {
         settings.push(("readOnlyCommitLogStorePaths", closed.join(",")));
     }
-    settings.extend(file_settings(store.options()));
+    settings.extend(file_settings(&store.options()));
     Ok(settings)
 }
 
@@ -66,7 +66,7 @@ pub fn to_text(settings: &[Setting]) -> String {
 
 /// Returns the reasons why a broker with `conf` would not load the store or not find its keys.
 pub fn mismatches(store: &Store, directories: &[DirectoryReport], conf: &Conf) -> Vec<String> {
-    let pairs = file_settings(&conf.options).into_iter().zip(file_settings(store.options()));
+    let pairs = file_settings(&conf.options).into_iter().zip(file_settings(&store.options()));
     let mut reasons: Vec<_> = pairs
         .filter(|(found, expected)| found != expected)
         .map(|((key, found), (_, expected))| format!("{key} is {found}, expected {expected}"))

@@ -192,8 +192,7 @@ fn change<T>(
 ) -> Outcome<T> {
     // Disks are changed most urgently when one is lost.
     target.options.allow_offline = true;
-    target.options.shared = true;
-    let store = target.open_existing(output)?;
+    let store = target.open_for_change(output)?;
     let result = apply(&store)?;
     store.close()?;
     Ok(result)

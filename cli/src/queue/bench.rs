@@ -10,6 +10,7 @@ use spanlog::{Queue, QueueBatch, quantity};
 
 use super::opening::QueueOptionArgs;
 use crate::failure::{Failure, Outcome};
+use crate::options::AllFlags;
 use crate::output::Output;
 
 /// Default number of payload bytes per record size.
@@ -28,7 +29,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     pub records: Option<u64>,
     #[command(flatten)]
-    pub options: QueueOptionArgs,
+    pub options: QueueOptionArgs<AllFlags>,
 }
 
 /// Runs `spanlog queue bench` on a temporary queue.

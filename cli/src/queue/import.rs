@@ -12,6 +12,7 @@ use super::opening::{QueueArgs, close_after};
 use super::satellite::SatelliteQueue;
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
+use crate::options::Creating;
 use crate::output::{Output, counted};
 
 /// Number of records per push.
@@ -24,7 +25,7 @@ pub struct ImportArgs {
     /// running
     pub directory: PathBuf,
     #[command(flatten)]
-    pub queue: QueueArgs,
+    pub queue: QueueArgs<Creating>,
 }
 
 /// Runs `spanlog queue import`. Records pushed before a failure stay in the queue.

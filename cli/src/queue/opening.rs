@@ -8,36 +8,36 @@ use spanlog::{Queue, QueueOptions};
 
 use crate::directory;
 use crate::failure::{Failure, Outcome};
-use crate::options::OptionArgs;
+use crate::options::{Flags, OptionArgs, Usual};
 
 /// The options that select a record queue.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Queue")]
-pub struct QueueArgs {
+pub struct QueueArgs<F: Flags = Usual> {
     /// Root directory of the queue. Holds the metadata, and the segments unless --directory
     /// is given
     #[arg(long, value_name = "DIR")]
     pub root: PathBuf,
     #[command(flatten)]
-    pub options: QueueOptionArgs,
+    pub options: QueueOptionArgs<F>,
 }
 
 /// The options for opening a record queue.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Queue options")]
-pub struct QueueOptionArgs {
+pub struct QueueOptionArgs<F: Flags> {
     /// Directory for segment files; repeat the option for each directory. SETTING is a role
     /// (read-write, draining, read-only) or a threshold (force:85%, refuse:90%, floor:10GiB). The
-    /// queue remembers directories and roles
+    /// queue remembers all of this
     #[arg(long = "directory", value_name = "DIR[=SETTING,...]",
         value_parser = directory::parser())]
     pub paths: Vec<OsString>,
     #[command(flatten)]
-    pub given: OptionArgs<QueueOptions>,
+    pub given: OptionArgs<QueueOptions, F>,
 }
 
-impl QueueOptionArgs {
-    /// Returns the options, with defaults for those that are not given.
+impl<F: Flags> QueueOptionArgs<F> {
+    /// Returns the options that are given.
     pub fn options(&self) -> Outcome<QueueOptions> {
         let mut options = QueueOptions::new();
         self.given.apply(&mut options)?;
@@ -46,7 +46,7 @@ impl QueueOptionArgs {
     }
 }
 
-impl QueueArgs {
+impl<F: Flags> QueueArgs<F> {
     /// Opens the queue. Creates it if it does not exist.
     pub fn open(&self) -> Outcome<Queue> {
         Ok(Queue::open(&self.root, self.options.options()?)?)
@@ -57,16 +57,17 @@ impl QueueArgs {
         Ok(Queue::open(&self.root, self.options.options()?.read_only(true))?)
     }
 
-    /// Opens an existing queue. Unless a capacity is given, it is unlimited, because opening fails
-    /// if the queue is larger than its capacity. Background threads are disabled: they would
+    /// Opens an existing queue. Unless it is shared, background threads are disabled: they would
     /// preallocate segments that are not needed.
     pub fn open_existing(&self) -> Outcome<Queue> {
         let mut options = self.options.options()?.create(false);
-        options.background = options.shared;
-        if !self.options.given.has("capacity") {
-            options.capacity = 0;
-        }
+        options.background = options.shared || self.saved().shared;
         Ok(Queue::open(&self.root, options)?)
+    }
+
+    /// Returns the saved options, or the defaults. Opening reports if they cannot be read.
+    pub fn saved(&self) -> QueueOptions {
+        QueueOptions::saved(&self.root).ok().flatten().unwrap_or_default()
     }
 }
 

@@ -12,6 +12,7 @@ use super::opening::{QueueArgs, close_after};
 use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::lines::{Event, Lines};
+use crate::options::Creating;
 use crate::output::{Output, counted};
 
 /// The arguments of `spanlog queue push`.
@@ -31,13 +32,13 @@ pub struct PushArgs {
     #[arg(long)]
     pub acks: bool,
     #[command(flatten)]
-    pub queue: QueueArgs,
+    pub queue: QueueArgs<Creating>,
 }
 
 /// Runs `spanlog queue push`.
 pub fn run(args: &PushArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
-    let max_len = args.queue.options.options()?.max_record;
+    let max_len = args.queue.saved().max_record;
     // Open the input before the queue: a missing file must not create a queue.
     let lines = args.lines.as_ref().map(|path| Lines::open(path, max_len)).transpose()?;
     let queue = args.queue.open()?;

@@ -225,7 +225,7 @@ fn serve_topics(store: &Store, listener: &mut Option<TcpListener>) -> io::Result
         Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
         accepted => accepted?,
     };
-    if !allows_plain(store.options(), from.ip()) {
+    if !allows_plain(&store.options(), from.ip()) {
         log::debug!("refused a connection from {from}: the address is not allowed");
         return Ok(());
     }

@@ -121,7 +121,8 @@ fn configuration_that_does_not_match_the_store_is_refused() {
 #[test]
 fn key_index_is_built_in_the_size_that_the_broker_expects() {
     let cli = Cli::new();
-    cli.run("append --key-index=false --topic t --keys k body").text();
+    cli.run("init --key-index=false --segment-size 1MiB").text();
+    cli.run("append --topic t --keys k body").text();
     let sizes = "mappedFileSizeCommitLog=1048576\nmaxHashSlotNum=10\nmaxIndexNum=100";
     fs::write(cli.path("broker.conf"), format!("storePathRootDir={}\n{sizes}", cli.text("store")))
         .unwrap();

@@ -68,7 +68,7 @@ fn dump_supports_all_file_types() {
 #[test]
 fn dump_supports_record_queues() {
     let cli = Cli::new();
-    cli.run_with("queue push --lines - --capacity 16MiB", b"tea\ncoffee\n").text();
+    cli.run_with("queue push --lines -", b"tea\ncoffee\n").text();
     cli.run("queue pop --count 1 --reader waiter").text();
     let records = elements(&cli, "store/segments/00000000000000000000");
     let payloads: Vec<_> = records.iter().flat_map(|record| values(record, "payload")).collect();

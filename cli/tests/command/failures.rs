@@ -21,10 +21,11 @@ fn usage_errors_create_no_store() {
         "append --topic t --body-file a x",
         "append --topic t --property novalue x",
         "append --topic t --segment-size 50M x",
-        "append --topic t --retention 72 x",
-        "append --topic t --thresholds clean:75 x",
-        "append --topic t --delete-hours 24 x",
-        "append --topic t --placement best x",
+        "append --topic t --retention 72h x",
+        "init --retention 72",
+        "init --thresholds clean:75",
+        "init --delete-hours 24",
+        "init --placement best",
         "append --topic t --directory @/a=drainig x",
         "append --topic t --root @/r --conf @/c x",
         "read --queue 1",
@@ -61,16 +62,17 @@ fn invalid_and_too_large_errors_have_details() {
         let line = format!("append --topic {topic} x --segment-size 64KiB --json");
         assert_eq!(cli.run(&line).error(3)["kind"], "invalid");
     }
-    cli.run("append --topic t x --thresholds clean:0.96 --json").error(3);
-    let large =
-        cli.run_with("append --topic t --max-body 10B --body-file - --json", b"12345678901");
+    cli.run("config --thresholds clean:0.01 --json").error(3);
+    cli.run("config --max-body 10B").text();
+    let large = cli.run_with("append --topic t --body-file - --json", b"12345678901");
     let error = large.error(4);
     assert_eq!((&error["kind"], &error["limit"]), (&json!("too_large"), &json!(10)));
     assert!(error["message"].as_str().unwrap().contains("11 bytes, the limit is 10"), "{error}");
     fs::write(cli.path("big"), [0; 100]).unwrap();
-    let error = cli.run("append --topic t --max-body 10B --body-file @/big --json").error(4);
+    let error = cli.run("append --topic t --body-file @/big --json").error(4);
     assert_eq!(error["offset"], 100);
-    let lines = cli.run_with("append --topic t --max-body 4B --lines --json", b"1234\n12345\n1\n");
+    cli.run("config --max-body 4B").text();
+    let lines = cli.run_with("append --topic t --lines --json", b"1234\n12345\n1\n");
     assert!(lines.error(4)["message"].as_str().unwrap().contains("line 2 of standard input"));
     assert_eq!(cli.run("read --topic t --json").objects().len(), 1);
     assert_eq!(cli.run("read --topic nope --json").error(3)["kind"], "invalid");
@@ -232,8 +234,10 @@ fn full_disk_refuses_appends_but_not_reads() {
         return;
     };
     let input = "0123456789".repeat(10) + "\n";
-    let line = "append --root @/small/s --directory @/small/d --segment-size 64KiB --topic t --lines \
-        --queue-file-size 2000B --forced-clean=false --json";
+    let init = "init --root @/small/s --directory @/small/d --segment-size 64KiB \
+        --queue-file-size 2000B --forced-clean=false --shared=false";
+    cli.run(init).text();
+    let line = "append --root @/small/s --topic t --lines --json";
     let full = cli.run_with(line, input.repeat(10_000).as_bytes());
     let error = full.error(5);
     let acks = String::from_utf8(full.stdout).unwrap().lines().count();
@@ -257,7 +261,7 @@ fn conf_option_reads_broker_configuration() {
     fs::write(cli.path("broker.conf"), &conf).unwrap();
     let input = "x\n".repeat(3000);
     cli.run_with("append --conf @/broker.conf --topic t --lines", input.as_bytes()).text();
-    let found = cli.run("inspect --conf @/broker.conf --json --thresholds clean:50%").object();
+    let found = cli.run("inspect --conf @/broker.conf --json").object();
     let rows = found["directories"].as_array().unwrap();
     let name =
         |path: &serde_json::Value| path.as_str().unwrap().rsplit('/').next().map(str::to_owned);
@@ -265,7 +269,7 @@ fn conf_option_reads_broker_configuration() {
     assert_eq!(names, ["d0", "d1", "d2", "old"]);
     assert_eq!((&rows[3]["role"], &rows[3]["segments"]), (&json!("draining"), &json!(0)));
     assert!(rows[..3].iter().all(|row| row["segments"].as_u64() > Some(0)), "{rows:?}");
-    assert_eq!(rows[0]["thresholds"]["clean"], 0.5, "command-line options take precedence");
+    assert_eq!(rows[0]["thresholds"]["clean"], 0.7);
     assert_eq!(found["segment_size"], 65_536);
     let odd = "diskSpaceWarningLevelRatio=0.9\nbrokerRole=SYNC_MASTER\ntimerWheelEnable=true\n";
     fs::write(cli.path("broker.conf"), conf + odd).unwrap();

@@ -10,6 +10,7 @@ use spanlog::{CursorOptions, Message, Options, Queue, QueueOptions, Store};
 use crate::run::{Cli, entries_below, run_with};
 
 const LOOKING: &[&str] = &[
+    "config",
     "read",
     "read --topic unknown --queue 7",
     "query --topic web key",
@@ -32,6 +33,7 @@ const LOOKING: &[&str] = &[
     "export",
     "groups",
     "destroy",
+    "queue config",
     "queue peek",
     "queue peek --reader unknown",
     "queue pop --no-commit",
@@ -40,10 +42,11 @@ const LOOKING: &[&str] = &[
 ];
 
 /// The other commands: they change a store, or do not open one.
-const OTHERS: &str = "append, trim, delete-topic, recover, serve, promote, import, copy, \
+const OTHERS: &str = "init, append, trim, delete-topic, recover, serve, promote, import, copy, \
     hand-over, bench, dump, completions, man, parked cancel, parked deliver, parked commit, \
-    parked rollback, parked hand-over, cursors reset, cursors copy, cursors delete, cursors import, queue push, \
-    queue bench, queue import, disks add, disks remove, disks role";
+    parked rollback, parked hand-over, cursors config, cursors reset, cursors copy, cursors delete, \
+    cursors import, queue init, queue push, queue bench, queue import, disks add, disks remove, \
+    disks role";
 
 /// Returns the commands that the help of `parent` lists, down to the last level.
 fn commands(parent: &str) -> Vec<String> {
@@ -81,7 +84,9 @@ fn look(cli: &Cli, state: &str) -> BTreeSet<&'static str> {
     let before = contents(&cli.path(""));
     for &line in LOOKING {
         let root = if line.starts_with("queue") { "queue" } else { "store" };
-        for shared in ["", "--shared"] {
+        // For `config`, the flag is a change.
+        let flag = if line.ends_with("config") { "" } else { "--shared" };
+        for shared in ["", flag] {
             let ran = cli.run(&format!("{line} --root @/{root} {shared}"));
             assert!(ran.code != 2 || line == "destroy", "{line}: {ran:?}");
             failed.extend((ran.code != 0).then_some(line));

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, clippy::print_stdout)]
 
 mod brokers;
+mod config;
 mod disks;
 mod dump;
 mod failures;

@@ -55,7 +55,7 @@ fn commands_work_as_clients_of_a_shared_store() {
     assert_eq!(receipt["topic"], "rmq_sys_wheel_timer");
     assert_eq!(cli.run("parked cancel --shared --json --topic t k").object()["canceled"], 1);
     assert_eq!(cli.run("metrics --shared --json").object()["is_writer"], true);
-    cli.run("clean --shared --json").error(2);
+    cli.run("recover --shared --json").error(2);
 }
 
 #[test]

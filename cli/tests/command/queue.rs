@@ -6,6 +6,8 @@ use serde_json::json;
 
 use crate::run::{Cli, run_with};
 
+const INIT_SMALL: &str = "queue init --segment-size 4KiB --capacity 16KiB";
+
 /// Returns `count` numbered lines and one that is not valid UTF-8.
 fn lines(count: usize) -> Vec<u8> {
     let mut text: Vec<u8> =
@@ -19,7 +21,7 @@ fn pushed_lines_can_be_popped() {
     let cli = Cli::new();
     let text = lines(5000);
     fs::write(cli.path("in"), &text).unwrap();
-    let pushed = cli.run("queue push --lines @/in --batch 100 --capacity 16MiB --json").object();
+    let pushed = cli.run("queue push --lines @/in --batch 100 --json").object();
     assert_eq!(pushed["pushed"], 5001);
     let stat = cli.run("queue stat --json").object();
     assert_eq!((&stat["records"], &stat["readers"]), (&json!(5001), &json!([])));
@@ -51,13 +53,15 @@ fn full_and_missing_queues_have_exit_codes() {
         !fs::exists(cli.path("store")).unwrap_or(true)
             || fs::read_dir(cli.path("store")).unwrap().count() == 0
     );
-    let small = "queue push --lines --segment-size 4KiB --capacity 16KiB --json";
+    cli.run(INIT_SMALL).text();
+    let small = "queue push --lines --json";
     let error = cli.run_with(small, &lines(2000)).error(5);
     assert!(error["message"].as_str().unwrap().contains("the queue is full"), "{error}");
-    let dropping = cli.run_with(&format!("{small} --on-full drop-oldest"), &lines(2000)).object();
+    cli.run("queue config --on-full drop-oldest").text();
+    let dropping = cli.run_with(small, &lines(2000)).object();
     assert_eq!(dropping["pushed"], 2001);
     assert!(cli.run("queue stat --json").object()["dropped"].as_u64().unwrap() > 1000);
-    assert_eq!(cli.run("queue push --on-full sometimes x").code, 2);
+    assert_eq!(cli.run("queue config --on-full sometimes").code, 2);
 }
 
 #[test]
@@ -109,7 +113,8 @@ fn segment_files(cli: &Cli) -> usize {
 #[test]
 fn inspecting_a_queue_respects_its_capacity() {
     let cli = Cli::new();
-    cli.run_with("queue push --lines --segment-size 4KiB --capacity 16KiB", &lines(100)).text();
+    cli.run(INIT_SMALL).text();
+    cli.run_with("queue push --lines", &lines(100)).text();
     assert!(segment_files(&cli) <= 4);
     for action in ["stat", "peek", "verify", "pop --count 1", "pop --no-commit"] {
         let ran = cli.run(&format!("queue {action}"));
@@ -122,10 +127,10 @@ fn inspecting_a_queue_respects_its_capacity() {
 fn corrupt_records_and_small_capacity_have_exit_codes() {
     let cli = Cli::new();
     cli.run_with("queue push --lines --segment-size 4KiB", &lines(2000)).text();
-    let error = cli.run("queue push --capacity 16KiB --json x").error(3);
+    let error = cli.run("queue config --capacity 16KiB --json").error(3);
     let text = error["message"].as_str().unwrap();
     assert!(text.contains("capacity of 16384 bytes is less than the 73728"), "{text}");
-    let error = cli.run("queue push --capacity 12KiB --json x").error(3);
+    let error = cli.run("queue config --capacity 12KiB --json").error(3);
     assert!(error["message"].as_str().unwrap().contains("capacity"), "{error}");
 
     let file = cli.path("store/segments/00000000000000000000");
@@ -149,7 +154,8 @@ fn corrupt_records_and_small_capacity_have_exit_codes() {
 #[test]
 fn reader_is_warned_of_dropped_records() {
     let cli = Cli::new();
-    let push = "queue push --lines --segment-size 4KiB --capacity 16KiB --on-full drop-oldest";
+    cli.run(&format!("{INIT_SMALL} --on-full drop-oldest")).text();
+    let push = "queue push --lines";
     cli.run_with(push, b"first\n").text();
     assert_eq!(cli.run("queue pop --count 1").text(), "first\n");
     cli.run_with(push, &lines(2000)).text();
@@ -173,8 +179,8 @@ fn import_into_full_queue_reports_progress() {
     fs::write(dir.join("0_segment.dat"), &segment).unwrap();
     let words = [1, 0, end, 0, end, 0, 0, 0, 0, 10];
     fs::write(dir.join("meta.dat"), words.map(word).concat()).unwrap();
-    let small = "queue import @/satellite --segment-size 4KiB --capacity 16KiB --json";
-    let error = cli.run(small).error(5);
+    cli.run(INIT_SMALL).text();
+    let error = cli.run("queue import @/satellite --json").error(5);
     assert!(error["message"].as_str().unwrap().starts_with("after 256 records"), "{error}");
     assert_eq!(cli.run("queue stat --json").object()["records"], 256);
 }

@@ -92,7 +92,8 @@ fn inspect_shows_store_state() {
 #[test]
 fn disks_shows_usage_and_next_deletions() {
     let cli = Cli::filled(2000);
-    let found = cli.run("disks --json --retention 1h --thresholds clean:0.6").object();
+    cli.run("config --retention 1h --thresholds clean:0.6 --delete-hours 4;16").text();
+    let found = cli.run("disks --json").object();
     assert_eq!(found["retention_ms"], 3_600_000);
     assert_eq!(found["refused"], json!(null));
     let thresholds = &found["directories"][0]["thresholds"];
@@ -100,8 +101,8 @@ fn disks_shows_usage_and_next_deletions() {
     let next = &found["next"];
     assert_eq!((&next["delete_count"], &next["start"]), (&json!(0), &json!(null)));
     assert_eq!(next["decisions"][0]["reason"], "kept_young");
-    let text = cli.run("disks --retention 1h --delete-hours 4;16").text();
-    for part in ["75/85/90 %", "retention  1h, deleting at hours 04;16", "expires in"] {
+    let text = cli.run("disks").text();
+    for part in ["60/85/90 %", "retention  1h, deleting at hours 04;16", "expires in"] {
         assert!(text.contains(part), "{part}: {text}");
     }
 }

@@ -8,6 +8,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +19,6 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::indexer::RecordInfo;
 use crate::key_index::{hash_message, hash_topic};
-use crate::options::Durability;
 use crate::record::{
     DELAY_TOPIC, Encoding, Message, Stamp, record_bytes, stamp_checksum, stamp_fields, sys_flag,
     write_record,
@@ -96,10 +96,8 @@ impl Engine {
     #[inline]
     pub fn complete(&self, written: Range<Position>, durable: bool) -> Result<()> {
         debug_assert!(written.end <= self.log.appended(), "only written records are completed");
-        let flush_bytes = match self.options.durability {
-            Durability::Async { bytes, .. } if !durable => Some(bytes),
-            _ => None,
-        };
+        let bytes = self.flush_bytes.load(Ordering::Acquire);
+        let flush_bytes = (bytes > 0 && !durable).then_some(bytes);
         match flush_bytes {
             None => self.log.flush_to(written.end)?,
             Some(bytes) if crosses(&written, bytes) => self.notifiers.flush.notify_always(),
@@ -117,7 +115,7 @@ impl Engine {
 
     /// Completes calls of [`Engine::write_accepted`]: flushes if appends must, and wakes readers.
     pub fn publish_appended(&self) -> Result<()> {
-        if self.options.durability == Durability::Group {
+        if self.is_group_durable() {
             self.log.flush_to(self.log.appended())?;
         }
         self.notify_appended();
@@ -187,7 +185,7 @@ impl Engine {
         let bytes = &mut bytes[..*len];
         let position = self.log.append(
             bytes,
-            durable,
+            durable || self.is_group_durable(),
             &|end| self.flush_and_index_to(end),
             |bytes, position| {
                 let store_ms = self.clock.now_ms();

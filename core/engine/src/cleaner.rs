@@ -8,6 +8,7 @@ use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +19,7 @@ use crate::base::sync::Mutex;
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
-use crate::options::millis;
+use crate::options::{Options, millis};
 use crate::record::MessageView;
 use crate::retention::{
     CleanPlan, ClockJump, Directory, Holder, Reason, Round, SegmentDecision, SegmentInfo, dates,
@@ -118,7 +119,32 @@ impl Cleaner {
     /// caller requested the round.
     #[must_use]
     pub fn plan(&self, now_ms: i64, manual: bool) -> CleanPlan {
-        self.plan_for(now_ms, manual, Position::ZERO, &self.holds)
+        self.plan_for(&self.engine.policy(), now_ms, manual, Position::ZERO, &self.holds)
+    }
+
+    /// Plans a requested round, and deletes up to `max_segments` of its segments. `retention`
+    /// replaces the option of that name for this round.
+    pub fn clean(&self, retention: Option<Duration>, max_segments: usize) -> Result<CleanPlan> {
+        let _deleting = self.deleting.lock();
+        let engine = &self.engine;
+        // Checked under the lock: `close` waits for it.
+        engine.check_open()?;
+        engine.directories.probe();
+        let now_ms = engine.clock.now_ms();
+        let policy = engine.policy();
+        let retention = retention.unwrap_or(policy.retention);
+        let options = Options::clone(&policy).retention(retention).forced_clean(policy.may_force());
+        if max_segments == 0 {
+            return Ok(self.plan_for(&options, now_ms, true, Position::ZERO, &self.holds));
+        }
+        self.remove_files()?;
+        self.move_needed_records(&options, now_ms, true, Position::ZERO);
+        let plan = self.plan_for(&options, now_ms, true, Position::ZERO, &self.holds);
+        for decision in plan.deleted().iter().take(max_segments) {
+            self.delete_first(decision, now_ms)?;
+        }
+        engine.probe();
+        Ok(plan)
     }
 
     /// Deletes the segments that end at or before `before`, unless a [`Hold`] keeps them.
@@ -129,8 +155,9 @@ impl Cleaner {
         self.engine.check_open()?;
         // An earlier call may have failed to save the start.
         self.remove_files()?;
-        self.move_needed_records(now_ms, false, before);
-        let plan = self.plan_for(now_ms, false, before, &self.holds);
+        let options = &self.engine.policy();
+        self.move_needed_records(options, now_ms, false, before);
+        let plan = self.plan_for(options, now_ms, false, before, &self.holds);
         let is_trimmed = |decision: &&SegmentDecision| decision.reason == Reason::Trimmed;
         for decision in plan.deleted().iter().take_while(is_trimmed) {
             self.delete_first(decision, now_ms)?;
@@ -145,11 +172,11 @@ impl Cleaner {
     }
 
     /// Lets each hold move its records out of the segments that only it keeps.
-    fn move_needed_records(&self, now_ms: i64, manual: bool, trim: Position) {
+    fn move_needed_records(&self, options: &Options, now_ms: i64, manual: bool, trim: Position) {
         for hold in self.holds.iter().filter(|hold| hold.can_move()) {
             let mut others = self.holds.clone();
             others.retain(|other| !Arc::ptr_eq(other, hold));
-            if let Some(end) = self.plan_for(now_ms, manual, trim, &others).start {
+            if let Some(end) = self.plan_for(options, now_ms, manual, trim, &others).start {
                 hold.move_before(end);
             }
         }
@@ -157,6 +184,7 @@ impl Cleaner {
 
     fn plan_for(
         &self,
+        options: &Options,
         now_ms: i64,
         manual: bool,
         trim: Position,
@@ -165,7 +193,7 @@ impl Cleaner {
         let engine = &self.engine;
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
-        let infos = self.segment_infos(&snapshot, &directories, now_ms);
+        let infos = self.segment_infos(options, &snapshot, &directories, now_ms);
         for segment in self.in_use.lock().iter() {
             // This space becomes free once readers release it, so no further segments have to be
             // deleted for it.
@@ -176,20 +204,19 @@ impl Cleaner {
         }
         let holders = &holders(holds);
         let local_hour = engine.clock.local_hour(now_ms);
-        let options = &engine.policy();
-        let jump = self.clock_jump(&infos, now_ms);
+        let jump = self.clock_jump(options, &infos, now_ms);
         Round { now_ms, jump, local_hour, manual, trim, options, directories, holders }
             .decide(&infos)
     }
 
     fn segment_infos(
         &self,
+        options: &Options,
         snapshot: &SegmentList,
         directories: &[Directory],
         now_ms: i64,
     ) -> Vec<SegmentInfo> {
         let Engine { queues, indexer, .. } = &*self.engine;
-        let options = &self.engine.policy();
         let segments = snapshot.segments();
         let retention_ms = millis(options.retention);
         let times = queues.times().saved();
@@ -224,9 +251,13 @@ impl Cleaner {
     }
 
     /// Returns the last jump of the clock, and remembers a new one. The next checkpoint saves it.
-    fn clock_jump(&self, segments: &[SegmentInfo], now_ms: i64) -> Option<ClockJump> {
+    fn clock_jump(
+        &self,
+        options: &Options,
+        segments: &[SegmentInfo],
+        now_ms: i64,
+    ) -> Option<ClockJump> {
         let Engine { queues, log, .. } = &*self.engine;
-        let options = &self.engine.policy();
         // After a correction of the clock, this time would make segments old at the next jump.
         queues.times().jump.take_if(|jump| jump.time_ms > now_ms);
         let known = queues.times().jump;
@@ -265,7 +296,7 @@ impl Cleaner {
             log::warn!("cannot remove the files of deleted segments: {error}");
         }
         self.in_use.lock().retain(|segment| !segment.unmap_if_unused());
-        self.move_needed_records(now_ms, manual, Position::ZERO);
+        self.move_needed_records(&self.engine.policy(), now_ms, manual, Position::ZERO);
         self.plan(now_ms, manual).deleted().iter().rev().cloned().collect()
     }
 
@@ -349,8 +380,16 @@ pub fn clean_step(cleaner: Arc<Cleaner>) -> Step {
     // Segments to delete in the current round, in reverse order.
     let mut remaining = Vec::new();
     let mut next_round_ms = i64::MIN;
+    let mut policy = cleaner.engine.policy();
     Box::new(move |now_ms| {
         let _deleting = cleaner.deleting.lock();
+        let current = cleaner.engine.policy();
+        if !Arc::ptr_eq(&policy, &current) {
+            // The options have changed: what the old ones would delete may have to be kept.
+            policy = current;
+            remaining.clear();
+            next_round_ms = i64::MIN;
+        }
         let is_requested = cleaner.is_requested.load(Ordering::Acquire);
         let interval = millis(cleaner.engine.policy().clean_interval);
         let latest_ms = now_ms.saturating_add_unsigned(interval);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
@@ -33,8 +33,9 @@ use crate::segment::Budget;
 /// Locks are taken in this order, outermost first. `Watermark::wait_or_run` lets one thread at a
 /// time do the work, so its *turn* counts as a lock.
 ///
-/// 1. `Directories::locks`, which a change of the directories holds while it waits for appends and
-///    flushes. `Cleaner::deleting`. In a read-only store, `ReadOnlyView::scan`.
+/// 1. `Engine::configuring`, then `Directories::locks`, which a change of the directories holds
+///    while it waits for appends and flushes. `Cleaner::deleting`.
+///    In a read-only store, `ReadOnlyView::scan`.
 /// 2. The caller's locks that a [`Hold`](crate::cleaner::Hold) takes, or that are held during an
 ///    append or a read.
 /// 3. Checkpoints: `Checkpoints::floors`.
@@ -42,8 +43,8 @@ use crate::segment::Budget;
 /// 5. Flushing: turn of `flushed`, `Log::flushing`, `Log::tail` (the append lock). Never flush
 ///    while you hold `tail`.
 /// 6. Saved watermarks: `Log::watermarks_file`, `Log::saved`.
-/// 7. Directories: `probing`, `preallocated`, `state`. They come after 5 because appends create
-///    segments and flushes move them.
+/// 7. Directories: `policy_file`, `probing`, `preallocated`, `state`. They come after 5 because
+///    appends create segments and flushes move them.
 /// 8. Other state: `Cleaner::deleted` before `Cleaner::in_use`, `Cleaner::to_remove`,
 ///    `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of waiters.
 /// 9. Consume queues: `synced_dirs`, `gap_limit`, `unpublished`, `unsynced`, then `state` of one
@@ -64,6 +65,10 @@ pub struct Engine {
     pub budget: Arc<Budget>,
     /// How appended messages are encoded.
     pub encoding: Encoding,
+    /// The number of appended bytes that start a flush, or 0 with group durability.
+    pub(crate) flush_bytes: AtomicU64,
+    /// Held while the options are changed.
+    pub(crate) configuring: Mutex<()>,
     /// Creates the unique ids of appended messages.
     pub ids: UniqueIds,
     /// The commit log.
@@ -110,6 +115,13 @@ impl Engine {
     #[must_use]
     pub fn policy(&self) -> Arc<Options> {
         self.directories.policy()
+    }
+
+    /// Returns true if every append waits for its flush.
+    #[inline]
+    #[must_use]
+    pub fn is_group_durable(&self) -> bool {
+        self.flush_bytes.load(Ordering::Acquire) == 0
     }
 
     /// Returns true if the store is closed.

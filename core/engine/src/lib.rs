@@ -106,6 +106,7 @@ pub mod choices;
 pub mod cleaner;
 mod close;
 pub mod condition;
+mod configure;
 pub mod consume_queue;
 pub mod deletions;
 pub mod directory;

@@ -86,6 +86,35 @@ pub fn parse_ratio(text: &str) -> Result<f64> {
         .ok_or_else(|| invalid("ratio", text, "a number from 0 to 1, or a percentage such as 75%"))
 }
 
+/// Formats a duration in milliseconds exactly, with the largest possible unit.
+///
+/// ```
+/// assert_eq!(spanlog::quantity::format_duration_ms(90_000), "90s");
+/// ```
+#[must_use]
+pub fn format_duration_ms(ms: u64) -> String {
+    with_unit(ms, &DURATIONS, "ms")
+}
+
+/// Formats a size in bytes exactly, with the largest possible unit. A size above 2^63 - 1 is
+/// reduced to that.
+///
+/// ```
+/// assert_eq!(spanlog::quantity::format_size_bytes(3 << 20), "3MiB");
+/// ```
+#[must_use]
+pub fn format_size_bytes(bytes: u64) -> String {
+    with_unit(bytes, &SIZES, "B")
+}
+
+fn with_unit(value: u64, units: &[(&str, u64)], smallest: &str) -> String {
+    let value = value.min(i64::MAX.unsigned_abs());
+    match units.iter().find(|&&(_, unit)| value > 0 && value.is_multiple_of(unit)) {
+        Some((name, unit)) => format!("{}{name}", value / unit),
+        None => format!("0{smallest}"),
+    }
+}
+
 /// Returns the error for a text that does not match `expected`.
 fn invalid(what: &str, text: &str, expected: &str) -> Error {
     Error::new(ErrorKind::Invalid, format!("{what} is {text:?}: it must be {expected}"))

@@ -16,6 +16,7 @@ use spanlog_engine::retention::Holder;
 use crate::cursor::counters::CursorCounters;
 use crate::cursor::entry::{Entry, Key};
 use crate::cursor::name::check_name;
+use crate::cursor::options::CursorOptions;
 use crate::cursor::saved::{SavedCursors, journal_path};
 use crate::cursor::state::CursorState;
 use crate::journal::Journal;
@@ -91,7 +92,7 @@ impl Cursors {
         let entry = self.find_or_new(&entries, topic, name)?;
         let is_new = !entries.contains_key(&entry.key());
         let mut state = entry.state();
-        let new = if is_new { initial } else { state.clone().with_settings(initial) };
+        let new = if is_new { initial } else { state.clone().with_queues(initial) };
         if is_new || new != *state {
             entry.replace(&mut state, new)?;
         }
@@ -138,6 +139,45 @@ impl Cursors {
     /// disk. The call may be repeated.
     pub fn flush(&self) -> Result<()> {
         self.journal()?.flush()
+    }
+
+    /// Changes the saved options of a cursor that are given, durably. It may be open.
+    ///
+    /// # Errors
+    /// `Invalid` if the cursor does not exist or a value is invalid, or any error of the disk.
+    pub fn configure(&self, topic: &str, name: &str, options: &CursorOptions) -> Result<()> {
+        options.validate(name)?;
+        // Held so that the cursor is not deleted meanwhile.
+        let entries = self.entries.lock();
+        self.journal()?;
+        let Some(entry) = entries.get(&(topic.into(), name.into())).cloned() else {
+            let text = format!("topic {topic} has no cursor {name}");
+            return Err(Error::new(ErrorKind::Invalid, text));
+        };
+        let mut state = entry.state();
+        let is_limit = |limit: &u64| *limit < u64::MAX;
+        let mut new = CursorState {
+            hold_age_ms: options.hold_age_ms.or(state.hold_age_ms).filter(is_limit),
+            hold_bytes: options.hold_bytes.or(state.hold_bytes).filter(is_limit),
+            settings: options.settings().or(state.settings),
+            ..CursorState::default()
+        };
+        let old_options = state.describe_options();
+        let new_options = new.describe_options();
+        if old_options == new_options {
+            return Ok(());
+        }
+        new.fixed_queues = state.fixed_queues;
+        new.queues.clone_from(&state.queues);
+        new.updated_ms = state.updated_ms;
+        new.is_ordered = state.is_ordered;
+        entry.replace(&mut state, new)?;
+        drop(state);
+        drop(entries);
+        log::info!("cursor {name} of topic {topic} changed from {old_options} to {new_options}");
+        // Handles may have room for more messages now.
+        self.engine.wake_topic(&entry.queues);
+        entry.flush()
     }
 
     /// Creates the cursor `to` durably, with the progress of the cursor `from`.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::base::sync::{Mutex, MutexGuard};
+use spanlog_engine::base::sync::{Mutex, MutexGuard, RwLock};
 use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::consume_queue::{ConsumeQueue, Queues};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -13,6 +13,7 @@ use spanlog_engine::read::Watcher;
 use spanlog_engine::retention::Holder;
 
 use crate::cursor::report::CursorReport;
+use crate::cursor::settings::Settings;
 use crate::cursor::state::{CursorState, encode_progress, encode_settings};
 use crate::journal::{Change, Journal};
 
@@ -33,6 +34,8 @@ pub struct Entry {
     pub moving: Mutex<()>,
     journal: Arc<Journal>,
     state: Mutex<CursorState>,
+    /// A copy of the settings in `state`, for code that does not have it. Locked last.
+    settings: RwLock<Settings>,
     /// Number of open handles. Increased only under the lock of `Cursors::entries`.
     members: AtomicU32,
 }
@@ -45,6 +48,7 @@ impl Entry {
             queues: Arc::new(TopicQueues::new(topic)),
             moving: Mutex::default(),
             journal,
+            settings: RwLock::new(state.settings),
             state: Mutex::new(state),
             members: AtomicU32::new(0),
         }
@@ -109,6 +113,11 @@ impl Entry {
         Ok(())
     }
 
+    /// Returns the saved options, apart from the holds.
+    pub fn settings(&self) -> Settings {
+        *self.settings.read()
+    }
+
     /// Replaces the cursor's state, which `state` locks, with `new`.
     pub fn replace(&self, state: &mut CursorState, mut new: CursorState) -> Result<()> {
         let old = state.queues.keys().filter(|queue| !new.queues.contains_key(queue));
@@ -119,6 +128,7 @@ impl Entry {
         changes.extend(self.changes(&new));
         self.journal.write(changes)?;
         new.queues.values_mut().for_each(|progress| progress.is_changed = false);
+        *self.settings.write() = new.settings;
         *state = new;
         Ok(())
     }

@@ -13,11 +13,11 @@ use spanlog_engine::record::check_topic;
 
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::Entry;
-use crate::cursor::name::dead_letter_topic;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::Progress;
 use crate::cursor::report::CursorReport;
 use crate::cursor::seek::{Seek, targets};
+use crate::cursor::settings::Settings;
 use crate::cursor::state::CursorState;
 
 /// One of the open handles of a cursor. [`Cursor`](crate::Cursor) documents the methods.
@@ -32,7 +32,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// Opens the cursor `name` of a topic. Creates it if it does not exist.
+    /// Opens the cursor `name` of a topic. Creates it with `options` if it does not exist.
+    /// Those of an existing one are changed by [`Member::save_options`].
     pub(crate) fn open(
         cursors: &Arc<Cursors>,
         name: &str,
@@ -41,19 +42,23 @@ impl Member {
     ) -> Result<Self> {
         let engine = &cursors.engine;
         engine.check_writable()?;
-        options.validate()?;
+        options.validate(name)?;
         check_topic(topic)?;
-        if options.max_attempts.is_some() {
-            check_topic(&dead_letter_topic(name)).map_err(|error| {
-                let text = format!("the name of a cursor with max_attempts: {}", error.message());
-                Error::new(ErrorKind::Invalid, text)
-            })?;
-        }
         engine.index_appended();
         let initial = initial_state(engine, topic, &options);
         let (entry, id) = cursors.join(topic, name, initial)?;
-        entry.state().is_ordered |= options.ordered;
+        entry.state().is_ordered |= options.settings().ordered();
         Ok(Self { engine: Arc::clone(engine), cursors: Arc::clone(cursors), entry, options, id })
+    }
+
+    /// Saves the options that were given for this handle.
+    pub(crate) fn save_options(&self) -> Result<()> {
+        self.cursors.configure(self.topic(), self.name(), &self.options)
+    }
+
+    /// Returns the options of this handle, and the saved ones in place of those it lacks.
+    pub(crate) fn settings(&self) -> Settings {
+        self.options.settings().or(self.entry.settings())
     }
 
     pub fn name(&self) -> &str {
@@ -84,7 +89,7 @@ impl Member {
         self.change(queue, offset, &|progress| {
             let attempts =
                 progress.pending().get(&offset.get()).map_or(0, |pending| pending.attempts);
-            let is_last = self.options.max_attempts.is_some_and(|most| attempts >= most);
+            let is_last = self.settings().max_attempts().is_some_and(|most| attempts >= most);
             progress.postpone(offset.get(), None, if is_last { 0 } else { due_ms })
         })
     }
@@ -130,7 +135,8 @@ impl Member {
             progress.next_due_ms().is_some_and(|now| due_ms.is_none_or(|due| now < due));
         let has_room = progress.load() < load && mem::take(&mut progress.lacks_room);
         // `None` is less than any time: the queue can deliver new messages.
-        let is_unblocked = progress.all_due_ms() < all_due_ms && state.is_ordered;
+        let is_unblocked =
+            progress.all_due_ms() < all_due_ms && (state.is_ordered || state.settings.ordered());
         let outcome = self.entry.save(&mut state);
         drop(state);
         if is_sooner || has_room || is_unblocked {
@@ -212,6 +218,7 @@ fn initial_state(engine: &Engine, topic: &str, options: &CursorOptions) -> Curso
     CursorState {
         hold_age_ms: options.hold_age_ms,
         hold_bytes: options.hold_bytes,
+        settings: options.settings(),
         fixed_queues: options.queues.is_some(),
         queues: listed.chain(existing).map(|(id, offset)| (id, Progress::new(offset))).collect(),
         ..CursorState::default()

@@ -26,6 +26,7 @@ mod reclaim;
 mod report;
 mod saved;
 mod seek;
+mod settings;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -39,4 +40,5 @@ pub use progress::{MAX_PENDING, Progress};
 pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
 pub use saved::{SavedCursors, decode_value, journal_path, read_cursors, replace_corrupt_journal};
 pub use seek::Seek;
+pub use settings::Settings;
 pub use state::CursorState;

@@ -2,19 +2,29 @@
 
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::record::check_topic;
 
+use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::MAX_PENDING;
+use crate::cursor::settings::Settings;
 use crate::filter::PropertyFilter;
 
 /// Options for [`Store::cursor`](crate::Store::cursor).
 ///
-/// The store saves `hold_age_ms`, `hold_bytes`, and whether the cursor consumes all queues, until
-/// it is opened with other options.
+/// The holds, `visibility_ms`, `max_pending`, `max_attempts`, `by_priority` and `ordered` are saved
+/// with the cursor. A value changes the saved one. With `None`, the handle follows the saved one,
+/// also while it is open. The largest number removes a limit. The other options belong to one
+/// handle.
 ///
 /// ```
-/// use spanlog::CursorOptions;
-/// let options = CursorOptions { visibility_ms: 5000, ..CursorOptions::default() };
-/// assert_eq!(options.max_pending, 1024);
+/// use spanlog::{CursorOptions, Options, Store};
+/// # let dir = tempfile::tempdir().unwrap();
+/// let store = Store::open(dir.path(), Options::new())?;
+/// let options = CursorOptions { visibility_ms: Some(5000), ..CursorOptions::default() };
+/// drop(store.cursor("workers", "jobs", options)?);
+/// let later = store.cursor("workers", "jobs", CursorOptions::default())?;
+/// assert_eq!(later.report()?.visibility_ms, 5000);
+/// # Ok::<(), spanlog::Error>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
 pub struct CursorOptions {
@@ -25,11 +35,11 @@ pub struct CursorOptions {
     /// created later are read from their start in either case. Default false.
     pub from_end: bool,
     /// Time after which a message that was not acknowledged is delivered again, in milliseconds. At
-    /// least 1. Default 30,000.
-    pub visibility_ms: u64,
+    /// least 1. Default `None`: the saved value, or 30,000.
+    pub visibility_ms: Option<u64>,
     /// Maximum number of messages per queue that may be in process: delivered, and neither
-    /// acknowledged nor rejected. From 1 to 65,536. Default 1024.
-    pub max_pending: usize,
+    /// acknowledged nor rejected. From 1 to 65,536. Default `None`: the saved value, or 1024.
+    pub max_pending: Option<usize>,
     /// A cursor *holds* the messages that it has not acknowledged: neither their age nor a full
     /// disk deletes them, and a full store refuses appends instead. This ends the hold for segments
     /// whose last record is older, in milliseconds. Default `None`: the saved value, or no limit.
@@ -38,17 +48,17 @@ pub struct CursorOptions {
     /// With 0, the cursor holds nothing. Default `None`: the saved value, or no limit.
     pub hold_bytes: Option<u64>,
     /// Maximum number of times that a message is delivered, at least 1. After that it is moved to
-    /// the topic `%DLQ%NAME`, where NAME is the name of the cursor, as RocketMQ does. Default
-    /// `None`: no limit.
+    /// the topic `%DLQ%NAME`, where NAME is the name of the cursor, as RocketMQ does. `u32::MAX`
+    /// removes the limit. Default `None`: the saved value, or no limit.
     pub max_attempts: Option<u32>,
     /// Whether queues with higher numbers are served first, like the priority topics of RocketMQ
-    /// 5.5. Default false: all queues are served in fair shares.
-    pub by_priority: bool,
+    /// 5.5. Default `None`: the saved value, or fair shares for all queues.
+    pub by_priority: Option<bool>,
     /// Whether each queue is processed in order (FIFO). A poll may deliver several consecutive
     /// messages of a queue, which then delivers no new ones until all are acknowledged. When all
-    /// its unacknowledged messages are due, they are redelivered in order, one at a time. All
-    /// handles that poll a queue should have the same value. Default false.
-    pub ordered: bool,
+    /// its unacknowledged messages are due, they are redelivered in order, one at a time. Default
+    /// `None`: the saved value, or false.
+    pub ordered: Option<bool>,
     /// Whether a message that this handle delivers or extends stays invisible until its time ends,
     /// even if the handle is closed or the process crashes. For brokers, whose consumers outlive
     /// the handle. Like rejected messages, these do not count towards `max_pending`, which then
@@ -66,13 +76,13 @@ impl Default for CursorOptions {
         Self {
             queues: None,
             from_end: false,
-            visibility_ms: 30_000,
-            max_pending: 1024,
+            visibility_ms: None,
+            max_pending: None,
             hold_age_ms: None,
             hold_bytes: None,
             max_attempts: None,
-            by_priority: false,
-            ordered: false,
+            by_priority: None,
+            ordered: None,
             keep_leases: false,
             tags: TagFilter::all(),
             condition: None,
@@ -81,11 +91,24 @@ impl Default for CursorOptions {
 }
 
 impl CursorOptions {
-    pub(super) fn validate(&self) -> Result<()> {
+    /// Returns the saved options that are given, apart from the holds.
+    pub(super) fn settings(&self) -> Settings {
+        let Self { visibility_ms, max_pending, max_attempts, by_priority, ordered, .. } = *self;
+        Settings { visibility_ms, max_pending, max_attempts, by_priority, ordered }
+    }
+
+    /// Checks the options of the cursor `name`.
+    pub(super) fn validate(&self, name: &str) -> Result<()> {
+        if self.settings().max_attempts().is_some() {
+            check_topic(&dead_letter_topic(name)).map_err(|error| {
+                let text = format!("the name of a cursor with max_attempts: {}", error.message());
+                Error::new(ErrorKind::Invalid, text)
+            })?;
+        }
         let most = MAX_PENDING as u64;
         let rows = [
-            ("visibility_ms", self.visibility_ms, i64::MAX.unsigned_abs()),
-            ("max_pending", self.max_pending as u64, most),
+            ("visibility_ms", self.visibility_ms.unwrap_or(1), i64::MAX.unsigned_abs()),
+            ("max_pending", self.max_pending.unwrap_or(1) as u64, most),
             ("max_attempts", self.max_attempts.unwrap_or(1).into(), u32::MAX.into()),
         ];
         if let Some((name, value, most)) =

@@ -73,7 +73,7 @@ impl Member {
         });
         self.sort_queues(&mut queues, state.served);
         for (at, queue) in queues.iter().enumerate() {
-            let shares = if self.options.by_priority { 1 } else { queues.len() - at };
+            let shares = if self.settings().by_priority() { 1 } else { queues.len() - at };
             let Some(goal) = delivery.next_goal(shares) else { break };
             let progress = state.queues.entry(queue.id()).or_default();
             let before = delivery.len();
@@ -97,7 +97,7 @@ impl Member {
     /// Sorts the queues by the order in which they are served. `served` was served last.
     fn sort_queues(&self, queues: &mut [Arc<ConsumeQueue>], served: Option<u32>) {
         debug_assert!(queues.is_sorted_by_key(|queue| queue.id()), "queues are listed by number");
-        if self.options.by_priority {
+        if self.settings().by_priority() {
             queues.reverse();
         } else if let Some(served) = served {
             // Start after it, so that the queues take turns at being first.
@@ -107,18 +107,18 @@ impl Member {
 
     /// Returns when a message delivered at `now_ms` is due again.
     pub(super) fn due_ms(&self, now_ms: i64) -> i64 {
-        now_ms.saturating_add_unsigned(self.options.visibility_ms)
+        now_ms.saturating_add_unsigned(self.settings().visibility_ms())
     }
 
     /// Returns how many more messages may be delivered before one is acknowledged.
     pub(super) fn free_slots(&self, progress: &Progress) -> usize {
-        let is_blocked = self.options.ordered && !progress.pending().is_empty();
-        if is_blocked { 0 } else { progress.free_slots(self.options.max_pending) }
+        let is_blocked = self.settings().ordered() && !progress.pending().is_empty();
+        if is_blocked { 0 } else { progress.free_slots(self.settings().max_pending()) }
     }
 
     /// Returns the time of the next redelivery in a queue.
     pub(super) fn redelivery_ms(&self, progress: &Progress) -> Option<i64> {
-        if self.options.ordered { progress.all_due_ms() } else { progress.next_due_ms() }
+        if self.settings().ordered() { progress.all_due_ms() } else { progress.next_due_ms() }
     }
 
     fn is_due(&self, progress: &Progress, now_ms: i64) -> bool {
@@ -127,7 +127,7 @@ impl Member {
 
     /// Returns up to `count` messages to redeliver, with the number of their deliveries.
     fn due(&self, progress: &Progress, now_ms: i64, count: usize) -> Vec<(u64, u32)> {
-        if !self.options.ordered {
+        if !self.settings().ordered() {
             return progress.due(now_ms, count).collect();
         }
         // Only the first, so that the others keep their attempts if it fails again.
@@ -139,7 +139,7 @@ impl Member {
     fn has_messages(&self, queue: &ConsumeQueue, progress: &mut Progress, now_ms: i64) -> bool {
         let has_new = progress.next() < queue.bounds().max.get();
         let has_room = self.free_slots(progress) > 0;
-        progress.lacks_room |= has_new && !has_room && !self.options.ordered;
+        progress.lacks_room |= has_new && !has_room && !self.settings().ordered();
         has_new && has_room || self.is_due(progress, now_ms)
     }
 
@@ -162,7 +162,7 @@ impl Member {
         now_ms: i64,
     ) -> Result<()> {
         let count = goal.max_messages.saturating_sub(delivery.len());
-        let max_attempts = self.options.max_attempts.unwrap_or(u32::MAX);
+        let max_attempts = self.settings().max_attempts().unwrap_or(u32::MAX);
         let due = self.due(progress, now_ms, count).into_iter();
         let (dead, mut due): (Vec<_>, Vec<_>) =
             due.partition(|&(_, attempts)| attempts >= max_attempts);

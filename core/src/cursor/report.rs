@@ -64,6 +64,16 @@ pub struct CursorReport {
     /// If set, it holds unacknowledged messages only until their segment starts farther than this
     /// from the end of the log, in bytes. With 0, it holds none.
     pub hold_bytes: Option<u64>,
+    /// Time after which a message that was not acknowledged is delivered again, in milliseconds.
+    pub visibility_ms: u64,
+    /// Maximum number of messages per queue that may be in process.
+    pub max_pending: usize,
+    /// Maximum number of times that a message is delivered, if there is a limit.
+    pub max_attempts: Option<u32>,
+    /// True if queues with higher numbers are served first.
+    pub by_priority: bool,
+    /// True if each queue is processed in order.
+    pub ordered: bool,
     /// Total lag over all queues.
     pub lag: Lag,
     /// Position of the first message that it has not acknowledged, if there is one.
@@ -107,6 +117,11 @@ impl CursorReport {
             is_open,
             hold_age_ms: state.hold_age_ms,
             hold_bytes: state.hold_bytes,
+            visibility_ms: state.settings.visibility_ms(),
+            max_pending: state.settings.max_pending(),
+            max_attempts: state.settings.max_attempts(),
+            by_priority: state.settings.by_priority(),
+            ordered: state.settings.ordered(),
             lag: queues.iter().fold(Lag::default(), |sum, queue| sum.add(queue.lag)),
             position: positions.into_iter().flatten().min(),
             queues,

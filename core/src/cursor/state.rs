@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use spanlog_engine::base::bytes::{array, put};
 
 use crate::cursor::progress::{MAX_PENDING, Pending, Progress, UNCLAIMED};
+use crate::cursor::settings::Settings;
 
 const SETTINGS_BYTES: usize = 17;
 
@@ -20,6 +21,8 @@ pub struct CursorState {
     pub hold_age_ms: Option<u64>,
     /// See [`CursorOptions::hold_bytes`](crate::CursorOptions::hold_bytes).
     pub hold_bytes: Option<u64>,
+    /// The other saved options.
+    pub settings: Settings,
     /// True if the cursor has a fixed list of queues. False if it also covers queues created later.
     pub fixed_queues: bool,
     /// Progress by queue id.
@@ -39,14 +42,12 @@ impl CursorState {
         self.hold_age_ms != Some(0) && self.hold_bytes != Some(0)
     }
 
-    /// Returns this state with the settings of `given`. If these include a fixed list of queues,
-    /// adds the queues that are missing here. A cursor that covered all queues reads them from
-    /// their start.
+    /// Returns this state with the selection of queues of `given`. If that is a fixed list, adds
+    /// the queues that are missing here. A cursor that covered all queues reads them from their
+    /// start.
     #[must_use]
-    pub fn with_settings(mut self, given: Self) -> Self {
+    pub fn with_queues(mut self, given: Self) -> Self {
         let covered_all = !self.fixed_queues;
-        self.hold_age_ms = given.hold_age_ms.or(self.hold_age_ms);
-        self.hold_bytes = given.hold_bytes.or(self.hold_bytes);
         self.fixed_queues = given.fixed_queues;
         if given.fixed_queues {
             for (queue, progress) in given.queues {
@@ -55,6 +56,23 @@ impl CursorState {
             }
         }
         self
+    }
+
+    /// Describes the saved options.
+    pub fn describe_options(&self) -> String {
+        let limit = |limit: Option<u64>| limit.map_or("none".to_owned(), |limit| limit.to_string());
+        let settings = self.settings;
+        format!(
+            "hold_age_ms {}, hold_bytes {}, visibility_ms {}, max_pending {}, max_attempts {}, \
+             by_priority {}, ordered {}",
+            limit(self.hold_age_ms),
+            limit(self.hold_bytes),
+            settings.visibility_ms(),
+            settings.max_pending(),
+            limit(settings.max_attempts().map(u64::from)),
+            settings.by_priority(),
+            settings.ordered(),
+        )
     }
 
     /// Records the current time, before it is used. If the clock was set back, messages would be
@@ -81,6 +99,7 @@ pub fn encode_settings(state: &CursorState) -> Vec<u8> {
         | if state.fixed_queues { FIXED_QUEUES } else { 0 };
     put(&mut out, 1, &age.unwrap_or(0).to_be_bytes());
     put(&mut out, 9, &bytes.unwrap_or(0).to_be_bytes());
+    out.extend(state.settings.encode());
     out
 }
 
@@ -94,6 +113,7 @@ pub fn decode_settings(from: &[u8]) -> Option<CursorState> {
     Some(CursorState {
         hold_age_ms: (flags & HAS_AGE != 0).then_some(age),
         hold_bytes: (flags & HAS_BYTES != 0).then_some(bytes),
+        settings: Settings::decode(&from[SETTINGS_BYTES..])?,
         fixed_queues: flags & FIXED_QUEUES != 0,
         ..CursorState::default()
     })

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use spanlog_engine::base::waiting::Waiters;
 use spanlog_engine::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue};
-use spanlog_engine::directory::SavedWatermarks;
+use spanlog_engine::directory::{Policy, SavedWatermarks};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -80,16 +80,24 @@ pub fn describe_file(
         FileKind::Cursors => vec![journal(whole("cursors"), disk, path, cursors)?],
         FileKind::State => vec![journal(whole("state"), disk, path, state)?],
         FileKind::Replication => vec![membership(whole("replication"), disk, path)?],
+        FileKind::Policy => {
+            let checked =
+                |element, bytes: &[u8]| Policy::is_intact(bytes).then(|| lines(element, bytes));
+            vec![decode(whole("policy"), path, &read()?, checked)]
+        }
         FileKind::Lock | FileKind::Abort | FileKind::Registry | FileKind::Label => {
-            let mut element = whole("text");
-            for line in String::from_utf8_lossy(&read()?).lines() {
-                element.add("line", line);
-            }
-            vec![element]
+            vec![lines(whole("text"), &read()?)]
         }
         FileKind::Reserve | FileKind::Socket | FileKind::Destroying => vec![whole("unwritten")],
     };
     Ok(Box::new(elements.into_iter().map(Ok)))
+}
+
+fn lines(mut element: Element, bytes: &[u8]) -> Element {
+    for line in String::from_utf8_lossy(bytes).lines() {
+        element.add("line", line);
+    }
+    element
 }
 
 /// Adds the fields in the bytes to an element. Returns `None` if the bytes are corrupt.
@@ -252,13 +260,8 @@ fn cursors(element: &mut Element, path: &Path, values: &Values) {
 /// Adds what one value of the journal contains: the progress in a queue, or else the settings.
 fn add_cursor(element: &mut Element, key: &str, cursor: &CursorState) {
     let Some(progress) = cursor.queues.values().next() else {
-        let limit = |limit: Option<u64>| limit.map_or("none".to_owned(), |limit| limit.to_string());
-        let text = format!(
-            "{key}: hold_age_ms {}, hold_bytes {}, fixed_queues {}",
-            limit(cursor.hold_age_ms),
-            limit(cursor.hold_bytes),
-            cursor.fixed_queues
-        );
+        let options = cursor.describe_options();
+        let text = format!("{key}: {options}, fixed_queues {}", cursor.fixed_queues);
         return element.add("settings", text);
     };
     let text = format!(

@@ -175,7 +175,7 @@ impl Store {
     /// `Invalid` if the store is shared. Otherwise as [`Store::append_durable`] and
     /// [`Store::read`].
     pub fn hand_over(&self) -> Result<()> {
-        if self.options().shared {
+        if self.is_shared() {
             let text = "cannot hand over a shared store: other processes could continue to deliver";
             return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
         }
@@ -211,7 +211,7 @@ impl Store {
     ///
     /// The whole records before the failure were appended. Continue at the end of the log.
     pub fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
-        if self.options().shared {
+        if self.is_shared() {
             let text = "cannot append raw bytes to a shared store";
             return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use spanlog_engine::background::Next;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::{Clock, Disk, OsDisk};
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::with_remedy;
@@ -15,17 +16,21 @@ use crate::finding::VerificationReport;
 use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::per_process::PerProcess;
 use crate::handle::reader::QueueReader;
+use crate::options::{check_shared, share_as_saved, with_saved};
 use crate::queue::{
-    LocalQueue, OnFull, QueueBatch, QueueOptions, QueueRecord, QueueRecovery, QueueStat, find_root,
+    LocalQueue, QueueBatch, QueueOptions, QueueRecord, QueueRecovery, QueueStat, find_root,
     has_threads,
 };
 use crate::sharing::{
-    QueueRequest, RemoteQueue, ask_owner, is_interruptible, push_briefly, repeat_push,
+    QueueRequest, RemoteQueue, SentOptions, ask_owner, is_interruptible, push_briefly, repeat_push,
     with_long_call,
 };
 
 #[cfg(doc)]
-use spanlog_engine::error::{Error, ErrorKind};
+use {
+    crate::queue::OnFull,
+    spanlog_engine::error::{Error, ErrorKind},
+};
 
 /// Name of the reader that the methods of [`Queue`] use.
 const DEFAULT_READER: &str = "default";
@@ -38,7 +43,7 @@ const DEFAULT_READER: &str = "default";
 /// returns others.
 ///
 /// Threads can share a `Queue`; pushes run one at a time. Only one process can have it open, unless
-/// all set [`QueueOptions::shared`]. Dropping the handle closes the queue, but only
+/// it is [shared](QueueOptions::shared). Dropping the handle closes the queue, but only
 /// [`Queue::close`] returns errors. Sharing and `fork` work as for a [`Store`](crate::Store).
 ///
 /// ```
@@ -60,7 +65,10 @@ const DEFAULT_READER: &str = "default";
 #[derive(Debug)]
 pub struct Queue {
     inner: Arc<PerProcess<QueueBackend>>,
+    disk: Arc<dyn Disk>,
     root: PathBuf,
+    /// The options with which the queue was opened.
+    options: QueueOptions,
     recovery: QueueRecovery,
     /// Set if the handle is read-only and shared. It then asks the owner for statistics.
     owner_timeout: Option<Duration>,
@@ -95,15 +103,22 @@ impl Queue {
         disk: Arc<dyn Disk>,
         clock: Arc<Clock>,
         root: impl AsRef<Path>,
-        options: QueueOptions,
+        mut options: QueueOptions,
     ) -> Result<Self> {
         let root = root.as_ref();
+        if options.background || options.read_only {
+            share_as_saved(disk.as_ref(), root, &mut options)?;
+        }
+        check_shared(options.shared && !options.read_only, options.background)?;
         if options.shared && !options.read_only {
             return Self::open_shared(disk, clock, root, options).map_err(with_remedy);
         }
         let owner_timeout = options.shared.then_some(options.owner_timeout);
-        let local = LocalQueue::open(disk, clock, root, options).map_err(with_remedy)?;
+        let local = LocalQueue::open(Arc::clone(&disk), clock, root, options.clone());
+        let local = local.map_err(with_remedy)?;
         Ok(Self {
+            options: QueueOptions { segment_size: local.queue.options.segment_size, ..options },
+            disk,
             root: local.queue.root.clone(),
             recovery: local.recovery.clone(),
             inner: Arc::new(PerProcess::new(Local(local))),
@@ -115,17 +130,52 @@ impl Queue {
         disk: Arc<dyn Disk>,
         clock: Arc<Clock>,
         root: &Path,
-        mut options: QueueOptions,
+        options: QueueOptions,
     ) -> Result<Self> {
-        let root = find_root(disk.as_ref(), root, &mut options)?;
+        let root = find_root(disk.as_ref(), root, &options)?;
         let remote = RemoteQueue::open(&disk, &clock, &root, &options, false)?;
         let recovery = remote.call(QueueRequest::Recovery)?;
+        let stat: QueueStat = remote.call(QueueRequest::Stat)?;
+        let options = QueueOptions { segment_size: stat.segment_size, ..options };
         let reopen = {
+            let disk = Arc::clone(&disk);
             let root = root.clone();
+            let options = options.clone();
             move || RemoteQueue::open(&disk, &clock, &root, &options, true).map(Remote)
         };
         let inner = Arc::new(PerProcess::shared(Remote(remote), reopen));
-        Ok(Self { inner, root, recovery, owner_timeout: None })
+        Ok(Self { inner, disk, root, options, recovery, owner_timeout: None })
+    }
+
+    /// Returns the options in force: the saved ones as they are now, and those of this opening.
+    #[must_use]
+    pub fn options(&self) -> QueueOptions {
+        match self.inner.existing() {
+            Some(Local(local)) if !self.options.read_only => local.queue.live.options(),
+            _ => {
+                let saved = with_saved(self.disk.as_ref(), &self.root, &self.options);
+                QueueOptions { shared: self.options.shared, ..saved }
+            }
+        }
+    }
+
+    /// Changes saved options, durably and for all processes, and returns the changes. Those that
+    /// are not given stay as they are. Given directories get their roles and thresholds.
+    ///
+    /// # Errors
+    /// * [`ErrorKind::Invalid`]: a value is invalid, an option is not one that is saved, the
+    ///   capacity is less than the segments in use, a directory is new or would become read-only,
+    ///   or the queue was opened read-only.
+    /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the change cannot be saved. [`Queue::options`]
+    ///   shows what is in force.
+    /// * [`ErrorKind::Closed`]: the queue was closed.
+    pub fn configure(&self, changes: &QueueOptions) -> Result<Vec<OptionChange>> {
+        match self.backend()? {
+            Local(local) => local.queue.configure(changes),
+            Remote(remote) => {
+                remote.call(QueueRequest::Configure(Box::new(SentOptions::new(changes, |_| true)?)))
+            }
+        }
     }
 
     /// Returns the implementation for this process. That of a shared queue is local once this
@@ -144,7 +194,7 @@ impl Queue {
             Local(local) => &local.queue,
             Remote(remote) => return remote.push(payloads),
         };
-        if matches!(queue.options.on_full, OnFull::Block(_)) && is_interruptible() {
+        if queue.live.blocks() && is_interruptible() {
             return repeat_push(|waited| push_briefly(queue, payloads, waited));
         }
         queue.push(payloads, Duration::MAX)

@@ -15,7 +15,7 @@ use crate::handle::backend::Backend::{Local, Remote};
 use crate::handle::cursor::Cursor;
 use crate::handle::store::Store;
 use crate::handle::watch::{Watch, WatchBackend};
-use crate::sharing::{OpenRequest, RemoteCursor, Request};
+use crate::sharing::{CursorRequest, OpenRequest, RemoteCursor, Request};
 
 impl Store {
     /// Reads messages of a queue, starting at offset `from`.
@@ -259,6 +259,11 @@ impl Store {
                 RemoteCursor::open(&remote.client, &name, &topic, options.clone()).map(Remote)
             }
         })?;
+        // Only now: after a fork or a takeover, the saved options may have been changed.
+        match opened.first() {
+            Local(member) => member.save_options()?,
+            Remote(remote) => remote.call(CursorRequest::SaveOptions)?,
+        }
         Ok(Cursor(Arc::new(opened)))
     }
 }

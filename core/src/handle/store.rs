@@ -11,7 +11,7 @@ use spanlog_engine::recovery::{Recovery, Rewind};
 
 use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::per_process::PerProcess;
-use crate::options::{Options, check_shared};
+use crate::options::{Options, check_shared, share_as_saved, with_saved};
 use crate::sharing::RemoteStore;
 use crate::store::{LocalStore, Task, destroy};
 
@@ -87,11 +87,14 @@ impl Store {
     /// `<root>/commitlog`. A store that was not closed cleanly is recovered first: see
     /// [`Store::recovery`].
     ///
+    /// Saved options that are not given stay as they are. Those that are given are changed as by
+    /// [`Store::configure`], except in a read-only store, where they apply only to this handle.
+    ///
     /// # Errors
     /// - `Invalid`: an option is out of range, a directory cannot be used, or no store exists and
     ///   the options do not allow creating one.
-    /// - `Locked`: another process or another handle has the store open for writing, and not both
-    ///   have the option `shared`.
+    /// - `Locked`: another process or another handle has the store open for writing, and does not
+    ///   share it.
     /// - `Offline`: a directory or a part of the log is missing, and `allow_offline` is not set.
     /// - `Foreign`: a directory belongs to another store.
     /// - `Version`: the store was written by a later release of spanlog.
@@ -113,8 +116,11 @@ impl Store {
         disk: Arc<dyn Disk>,
         clock: Arc<Clock>,
         root: impl AsRef<Path>,
-        options: Options,
+        mut options: Options,
     ) -> Result<Self> {
+        if options.background || options.read_only {
+            share_as_saved(disk.as_ref(), root.as_ref(), &mut options)?;
+        }
         // Any process can become the owner, so none can be left to run the tasks. A simulation
         // knows the owner, because it controls all processes and their time.
         let runs_tasks = options.background || clock.is_manual();
@@ -133,6 +139,11 @@ impl Store {
     #[inline]
     pub(crate) fn backend(&self) -> Result<Backend<&LocalStore, &RemoteStore>> {
         self.0.get().map(StoreBackend::current)
+    }
+
+    /// Returns true if the store was opened as a shared one.
+    pub(crate) fn is_shared(&self) -> bool {
+        !matches!(self.0.first(), Local(store) if !store.options.shared)
     }
 
     /// Returns the local implementation, for the few operations that clients cannot request.
@@ -171,14 +182,27 @@ impl Store {
         self.0.first().root()
     }
 
-    /// Returns the options in effect. File lengths are those of the existing files, which may
-    /// differ from the ones requested. A client of a shared store gets the owner's durability.
+    /// Returns the options in force: the saved ones as they are now, and those of this opening.
+    /// File lengths are those of the existing files, which may differ from the ones requested.
     #[must_use]
-    pub fn options(&self) -> &Options {
-        match self.0.first().current() {
-            Local(store) => &store.options,
-            Remote(remote) => &remote.options,
+    pub fn options(&self) -> Options {
+        match self.0.existing().map(StoreBackend::current) {
+            Some(Local(store)) => store.options_in_force(),
+            Some(Remote(remote)) => remote.options_in_force(),
+            // A forked child must not take the locks of its parent.
+            None => match self.0.first() {
+                Local(store) => with_saved(store.engine.disk.as_ref(), self.root(), &store.options),
+                Remote(remote) => remote.options_in_force(),
+            },
         }
+    }
+
+    /// Returns true if an append may wait for its flush, or for the owner of a shared store. Unlike
+    /// [`Store::options`], this is fast enough for each append.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_wait_for_flush(&self) -> bool {
+        !matches!(self.backend(), Ok(Local(store)) if !store.engine.is_group_durable())
     }
 
     /// Closes the store after making everything durable, so that neither spanlog nor RocketMQ needs

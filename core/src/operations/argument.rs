@@ -10,8 +10,10 @@ use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
 use spanlog_engine::retention::Usage;
 
-use crate::cursor::{CursorOffsets, Seek};
+use crate::cursor::{CursorOffsets, CursorOptions, Seek};
 use crate::encoding::Bytes;
+use crate::options::Options;
+use crate::sharing::{SentCursorOptions, SentOptions};
 
 /// An argument of an operation.
 pub trait Argument<'a>: Copy {
@@ -93,6 +95,30 @@ impl<'a> Argument<'a> for &'a Path {
 
     fn from_sent(sent: &'a PathBuf) -> Self {
         sent
+    }
+}
+
+impl<'a> Argument<'a> for &'a CursorOptions {
+    type Sent = SentCursorOptions;
+
+    fn to_sent(self) -> Result<Self::Sent> {
+        Ok(SentCursorOptions(self.clone()))
+    }
+
+    fn from_sent(sent: &'a Self::Sent) -> Self {
+        &sent.0
+    }
+}
+
+impl<'a> Argument<'a> for &'a Options {
+    type Sent = SentOptions<Options>;
+
+    fn to_sent(self) -> Result<Self::Sent> {
+        SentOptions::new(self, |_| true)
+    }
+
+    fn from_sent(sent: &'a Self::Sent) -> Self {
+        &sent.0
     }
 }
 

@@ -1,5 +1,6 @@
 //! The IP addresses from which a store accepts connections.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
@@ -33,6 +34,13 @@ impl AddressSet {
     pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.networks.iter().any(|network| network.contains(&address))
+    }
+}
+
+impl fmt::Display for AddressSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let networks: Vec<_> = self.networks.iter().map(IpNet::to_string).collect();
+        f.write_str(&if networks.is_empty() { "none".into() } else { networks.join(",") })
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use spanlog_engine::background::{Next, keep_pace};
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::disk::{GAUGE_PERIOD_MS, Throttle, is_out_of_resources};
+use spanlog_engine::disk::{GAUGE_PERIOD_MS, is_out_of_resources};
 use spanlog_engine::error::Result;
 
 use crate::queue::frame::RecordBoundary;
@@ -35,7 +35,10 @@ impl RecordQueue {
     /// lock is held.
     #[inline]
     pub fn throttle(&self, written: Range<Position>) {
-        let Some(throttle) = &self.throttle else { return };
+        if !self.live.has_interval() {
+            return;
+        }
+        let throttle = &self.throttle;
         let written = written.start.get()..written.end.get();
         let pace = throttle.pace(written, || self.first_unflushed().get());
         keep_pace(throttle, pace, &self.flush_notifier, || self.persist());
@@ -78,13 +81,9 @@ impl RecordQueue {
         let free = self.ring.base_of(self.free_below.load(Ordering::Acquire));
         // Records that all readers have durably committed are never read again and need no flush.
         let from = self.flushed.load().max(free);
-        if let Some(throttle) = &self.throttle {
-            throttle.begin_flush(boundary.position.since(from));
-        }
+        self.throttle.begin_flush(boundary.position.since(from));
         let outcome = self.flush_locked(from, boundary);
-        if let Some(throttle) = &self.throttle {
-            throttle.end_flush(self.appended.load().since(self.first_unflushed()));
-        }
+        self.throttle.end_flush(self.appended.load().since(self.first_unflushed()));
         if let Err(error) = &outcome
             && !is_out_of_resources(error)
         {
@@ -193,9 +192,9 @@ impl RecordQueue {
             // True if the clock was set back, which must not delay the flush.
             || due_ms.saturating_sub_unsigned(interval_ms) > now_ms;
         let end = self.end_boundary().number;
-        let is_throttled = self.throttle.as_ref().is_some_and(Throttle::is_active);
+        let is_throttled = self.live.has_interval() && self.throttle.is_active();
         if is_due || is_throttled || end.saturating_sub(self.flushed_boundary().number) >= records {
-            match self.options.durability {
+            match self.live.durability() {
                 QueueDurability::None => self.sync_meta_if_needed()?,
                 _ => self.persist()?,
             }
@@ -218,7 +217,7 @@ impl RecordQueue {
     /// Returns the flush interval in milliseconds and the number of records that triggers a flush
     /// earlier.
     fn flush_interval(&self) -> (u64, u64) {
-        match self.options.durability {
+        match self.live.durability() {
             QueueDurability::Interval { interval_ms, records } => (interval_ms, records),
             _ => (META_INTERVAL_MS, u64::MAX),
         }

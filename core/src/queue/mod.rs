@@ -16,10 +16,12 @@
 //! while it holds `tail`.
 
 mod batch;
+mod configure;
 mod eviction;
 mod flush;
 pub(crate) mod frame;
 mod lease;
+mod live;
 mod local;
 mod local_reader;
 mod meta;

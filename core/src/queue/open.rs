@@ -11,17 +11,21 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::base::waiting::Waiters;
 use spanlog_engine::base::watermark::{Published, Watermark};
 use spanlog_engine::directory::{
-    Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, QUEUE_VERSION, Registry, read_registry,
-    refuse_segment_directory,
+    Directories, Inventory, NO_QUEUE_FILES, PRIVATE_DIR, Policy, QUEUE_VERSION, Registry,
+    read_registry, refuse_segment_directory,
 };
-use spanlog_engine::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge};
+use spanlog_engine::disk::{
+    Clock, Disk, Lock, ReadOnlyDisk, Throttle, WriteGauge, is_out_of_resources,
+};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{LOCK, QUEUE_META, discard};
 use spanlog_engine::log::{Poison, rewrite};
+use spanlog_engine::options::{OptionScope, Table};
 use spanlog_engine::read::retry_reading;
 use spanlog_engine::segment::Budget;
 
 use crate::queue::frame::{RecordBoundary, frame_seed};
+use crate::queue::live::LiveOptions;
 use crate::queue::meta::Meta;
 use crate::queue::options::{QueueDurability, QueueOptions};
 use crate::queue::read_buffer::ReadBuffer;
@@ -59,9 +63,9 @@ pub fn open(
     disk: Arc<dyn Disk>,
     clock: Arc<Clock>,
     root: &Path,
-    mut options: QueueOptions,
+    options: QueueOptions,
 ) -> Result<Opened> {
-    let root = find_root(disk.as_ref(), root, &mut options)?;
+    let root = find_root(disk.as_ref(), root, &options)?;
     // Lock first: a second process must not change anything.
     let lock = disk.lock(&root.join(LOCK))?;
     load(RecordQueue::new(&disk, clock, root, options)?, Some(lock))
@@ -75,8 +79,8 @@ pub fn open_read_only(
     options: QueueOptions,
 ) -> Result<Opened> {
     let disk: Arc<dyn Disk> = ReadOnlyDisk::new(disk);
-    let mut options = options.create(false).shared(false).background(false).capacity(0);
-    let root = find_root(disk.as_ref(), root, &mut options)?;
+    let options = options.create(false).shared(false).background(false).capacity(0);
+    let root = find_root(disk.as_ref(), root, &options)?;
     let new = || RecordQueue::new(&disk, Arc::clone(clock), root.clone(), options.clone());
     retry_reading(|| load(new()?, None))
 }
@@ -101,6 +105,7 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
     }
     queue.recover(&mut recovery)?;
     if !queue.options.read_only {
+        queue.directories.save_policy()?;
         // Record that the queue is open before anything is pushed.
         queue.sync_meta(false)?;
     }
@@ -108,9 +113,9 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
 }
 
 /// Checks the options and returns the canonical path of the root. Creates it if necessary.
-pub fn find_root(disk: &dyn Disk, root: &Path, options: &mut QueueOptions) -> Result<PathBuf> {
+pub fn find_root(disk: &dyn Disk, root: &Path, options: &QueueOptions) -> Result<PathBuf> {
     // Invalid options must not create anything.
-    find_registry(disk, root, options)?;
+    read_saved(disk, root, &mut options.clone())?;
     refuse_segment_directory(disk, root)?;
     // Check before locking, which would create a lock file where there is no queue.
     if !options.create && disk.stat(&root.join(PRIVATE_DIR))?.is_none() {
@@ -123,19 +128,30 @@ pub fn find_root(disk: &dyn Disk, root: &Path, options: &mut QueueOptions) -> Re
     Ok(stat.canonical)
 }
 
-/// Reads the registry and validates `options`, in which it sets the segment length of an existing
-/// queue.
-fn find_registry(
+/// Reads the registry and the saved options. Completes `options` with these and with the segment
+/// length of an existing queue, and validates them.
+fn read_saved(
     disk: &dyn Disk,
     root: &Path,
     options: &mut QueueOptions,
-) -> Result<Option<Registry>> {
+) -> Result<(Option<Registry>, Option<Policy>)> {
     let registry = read_registry(disk, root)?;
+    let mut policy = None;
     if let Some(known) = registry.as_ref().filter(|known| known.queue_file_len == NO_QUEUE_FILES) {
         options.segment_size = known.segment_len;
+        policy = match Policy::read::<QueueOptions>(disk, root) {
+            Err(error) if options.read_only && !is_out_of_resources(&error) => {
+                log::warn!("continuing without the saved options: {error}");
+                None
+            }
+            policy => policy?,
+        };
+    }
+    if let Some(policy) = &policy {
+        *options = policy.complete(options)?;
     }
     options.validate()?;
-    Ok(registry)
+    Ok((registry, policy))
 }
 
 /// Finds the directories of the queue.
@@ -144,8 +160,8 @@ fn find_directories(
     budget: &Arc<Budget>,
     root: &Path,
     options: &mut QueueOptions,
+    registry: Option<Registry>,
 ) -> Result<Directories> {
-    let registry = find_registry(disk.as_ref(), root, options)?;
     if registry.is_none() && !options.create {
         return Err(Error::new(ErrorKind::Invalid, "the queue does not exist").at(root));
     }
@@ -169,26 +185,36 @@ impl RecordQueue {
         mut options: QueueOptions,
     ) -> Result<Self> {
         let budget = Budget::new(options.max_maps);
-        let directories = find_directories(disk, &budget, &root, &mut options)?;
+        let given = options.given_settings(OptionScope::is_saved);
+        let has_capacity = given.iter().any(|(name, _)| name == "capacity");
+        let is_shared = options.shared;
+        let (registry, policy) = read_saved(disk.as_ref(), &root, &mut options)?;
+        let directories = find_directories(disk, &budget, &root, &mut options, registry)?;
         let registry = directories.registry();
         let identity = (registry.version >= QUEUE_VERSION).then_some(registry.store);
         let path = root.join(PRIVATE_DIR).join(QUEUE_META);
         let readable = Waiters::default();
         let open = if options.read_only { Meta::read } else { Meta::open };
         let meta = open(disk.as_ref(), &path, identity, &readable)?;
-        if options.read_only {
+        // Without saved options, the meta page still knows the capacity.
+        let keeps_capacity = policy.is_none() && !has_capacity && meta.capacity_segments > 0;
+        if options.read_only || keeps_capacity {
             options.capacity = meta.capacity_segments.saturating_mul(options.segment_size);
         }
+        if keeps_capacity && !options.read_only {
+            options.validate()?;
+        }
+        directories.begin_policy(policy, &options, options.engine_options())?;
+        options.shared = is_shared;
         let paths = registry.directories.into_iter().map(|entry| (entry.id, entry.path)).collect();
 
-        let throttle = match options.durability {
-            QueueDurability::Interval { interval_ms, .. } => {
-                Some(Throttle::new(&clock, interval_ms, options.background))
-            }
-            _ => None,
+        let interval_ms = match options.durability {
+            QueueDurability::Interval { interval_ms, .. } => interval_ms,
+            _ => 0,
         };
         Ok(Self {
-            throttle,
+            throttle: Throttle::new(&clock, interval_ms, options.background),
+            live: LiveOptions::new(&options),
             ring: Ring::new(Arc::clone(disk), Arc::clone(&budget), options.segment_size, paths),
             root,
             options,
@@ -253,7 +279,7 @@ impl RecordQueue {
         assert!(end >= durable, "recovery keeps every durable record");
         recovery.found_records = end.number - durable.number;
         if !self.options.read_only {
-            self.check_capacity(start, end)?;
+            self.check_capacity(start, end, self.capacity())?;
             self.clean_tail(start, durable, end)?;
             self.remove_excess_files(start, end)?;
         }
@@ -328,24 +354,6 @@ impl RecordQueue {
                     .with_range(ring.base_of(number).get()..ring.base_of(number + 1).get()))
             }
         }
-    }
-
-    /// Fails if the capacity is less than the number of segments in use.
-    fn check_capacity(&self, start: RecordBoundary, end: RecordBoundary) -> Result<()> {
-        let last = end.position.get().saturating_sub(1).max(start.position.get());
-        let last = self.ring.number_of(Position::new(last));
-        let used = last - self.ring.number_of(start.position) + 1;
-        if used <= self.capacity() {
-            return Ok(());
-        }
-        let used = used * self.options.segment_size;
-        let capacity = self.capacity() * self.options.segment_size;
-        let text = format!(
-            "the capacity of {capacity} bytes is less than the {used} bytes in use; use a larger \
-             one until readers have committed more"
-        );
-        let error = Error::new(ErrorKind::Invalid, text).at(&self.root);
-        Err(error.with_offset(used).with_limit(capacity))
     }
 
     /// Removes everything after the end. These positions are reused, so leftover bytes must never

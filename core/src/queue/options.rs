@@ -1,18 +1,21 @@
 //! Options of a record queue.
 
+use std::path::Path;
 use std::time::Duration;
 
 use spanlog_engine::directory::NO_QUEUE_FILES;
+use spanlog_engine::disk::OsDisk;
 use spanlog_engine::error::Result;
-use spanlog_engine::options::value::duration;
+use spanlog_engine::layout::with_remedy;
+use spanlog_engine::options::value::{duration, duration_text};
 use spanlog_engine::options::{
     DirectoryOptions, OptionKind, Options as EngineOptions, Placement, Thresholds, check_range,
     multiple,
 };
-use spanlog_engine::quantity::parse_duration_ms;
+use spanlog_engine::quantity::{format_duration_ms, parse_duration_ms};
 use spanlog_engine::{option_table, values};
 
-use crate::options::check_shared;
+use crate::options::saved_options;
 use crate::queue::frame::{MAX_FRAME_PAYLOAD_BYTES, frame_bytes};
 
 /// Segment lengths are multiples of this page size.
@@ -73,6 +76,18 @@ impl Default for QueueDurability {
 }
 
 impl QueueDurability {
+    fn to_text(value: &Self) -> String {
+        match *value {
+            Self::None => "none".into(),
+            Self::Group => "group".into(),
+            Self::Each => "each".into(),
+            _ if *value == Self::default() => "interval".into(),
+            Self::Interval { interval_ms, records } => {
+                format!("interval={},{records}", format_duration_ms(interval_ms))
+            }
+        }
+    }
+
     /// Parses a name. `interval=` can be followed by both limits.
     fn from_text(text: &str) -> Option<Self> {
         match text.split_once('=') {
@@ -94,11 +109,20 @@ impl QueueDurability {
 }
 
 impl OnFull {
+    fn to_text(value: &Self) -> String {
+        match value {
+            Self::Refuse => "refuse".into(),
+            Self::DropOldest => "drop-oldest".into(),
+            Self::Block(timeout) => format!("block={}", duration_text(timeout)),
+        }
+    }
+
     /// Parses a name. `block=` is followed by a duration.
     fn from_text(text: &str) -> Option<Self> {
         match text {
             "refuse" => Some(Self::Refuse),
             "drop-oldest" => Some(Self::DropOldest),
+            "block=unlimited" => Some(Self::Block(Duration::MAX)),
             _ => text.strip_prefix("block=").and_then(duration).map(Self::Block),
         }
     }
@@ -106,15 +130,16 @@ impl OnFull {
 
 values! {
     for QueueOptions;
-    OnFull: OptionKind::Choice(&["refuse", "drop-oldest", "block=DURATION"]), Self::from_text;
+    OnFull: OptionKind::Choice(&["refuse", "drop-oldest", "block=DURATION"]), Self::from_text,
+        Self::to_text;
     QueueDurability: OptionKind::Choice(
         &["none", "interval", "interval=DURATION,NUMBER", "group", "each"]
-    ), Self::from_text;
+    ), Self::from_text, Self::to_text;
 }
 
 option_table! {
     /// Options for opening a [`Queue`](crate::Queue). Opening fails if a value is out of range;
-    /// values are never clamped.
+    /// values are never clamped. Most are saved, like [those of a store](crate::Options).
     ///
     /// ```
     /// use spanlog::{OnFull, QueueOptions};
@@ -131,16 +156,16 @@ option_table! {
     placement: Placement = "rocketmq";
     /// Length of the segment files of a new queue, a multiple of 4096 bytes; an existing queue
     /// keeps its length.
-    segment_size: u64 = "2MiB" from "4KiB" to "1GiB";
-    /// Maximum total length of the segment files, which can be changed whenever the queue is
-    /// opened. 0 selects no limit; otherwise there must be space for at least 4 segments.
+    segment_size: u64 = "2MiB" from "4KiB" to "1GiB" in Creation;
+    /// Maximum total length of the segment files. 0 selects no limit; otherwise there must be space
+    /// for at least 4 segments.
     capacity: u64 = "500MiB";
     /// Maximum length of a record, which can span several segments, but must fit into the capacity
     /// less one segment.
     max_record: u64 = "4MiB" from "1B" to "2147483647";
     /// Maximum number of segments mapped into memory at a time. Only a push of a longer record
     /// exceeds it, because all segments of the record are mapped together.
-    max_maps: usize = "16" from "4" to "60000";
+    max_maps: usize = "16" from "4" to "60000" in Opening;
     /// What a push does if the queue is full: `refuse` (fail), `drop-oldest` (delete the oldest
     /// segment with all its records) or wait for readers, as in `block=10s`.
     on_full: OnFull = "refuse";
@@ -153,20 +178,20 @@ option_table! {
     /// can; once all are above `refuse`, pushes that need a new file fail. `floor` is free space to
     /// keep on each disk.
     thresholds: Thresholds = "clean:75%,force:85%,refuse:90%,floor:0B";
-    /// Whether several processes may have the queue open for writing; all of them must set it. One
-    /// of them serves the others, with its options, and another one takes over when it ends.
-    shared: bool = "false";
+    /// Whether several processes may have the queue open for writing. One of them serves the
+    /// others, and another one takes over when it ends.
+    shared: bool = "false" in Reopen;
     /// Time after which a call fails with the error `unresponsive` if the owner of a shared queue
     /// has not answered.
-    owner_timeout: Duration = "20s" from "100ms" to "1d";
+    owner_timeout: Duration = "20s" from "100ms" to "1d" in Opening;
     /// Whether to only look at the records that the queue has when it is opened. This takes no lock
     /// and changes no file: new readers are not saved, and pushes and commits fail.
-    read_only: bool = "false";
+    read_only: bool = "false" in Opening;
     /// Whether to create the queue if it does not exist.
-    create: bool = "true";
+    create: bool = "true" in Opening;
     /// Whether background threads preallocate segments and flush; otherwise the caller runs these
     /// tasks by calling `run`.
-    background: bool = "true";
+    background: bool = "true" in Opening;
 }
 
 impl QueueOptions {
@@ -194,7 +219,6 @@ impl QueueOptions {
         self.thresholds.validate()?;
         self.directories.iter().try_for_each(DirectoryOptions::validate)?;
         self.check_ranges()?;
-        check_shared(self.shared, self.background)?;
         if !self.segment_size.is_multiple_of(PAGE_BYTES) {
             return Err(multiple("segment_size", self.segment_size, PAGE_BYTES));
         }
@@ -208,6 +232,15 @@ impl QueueOptions {
             check_range("durability.records", records, 1..=u64::MAX)?;
         }
         Ok(())
+    }
+
+    /// Returns the options that are saved with the queue at `root`, without opening it. Returns
+    /// `None` if there is no queue, or if it has none yet.
+    ///
+    /// # Errors
+    /// `Corrupt`, `Version` or `Io` if their file cannot be used.
+    pub fn saved(root: impl AsRef<Path>) -> Result<Option<Self>> {
+        saved_options(&OsDisk::new(), root.as_ref()).map_err(with_remedy)
     }
 
     /// Returns the options of an engine that set up the directories and the disk policy.

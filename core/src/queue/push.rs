@@ -12,7 +12,7 @@ use spanlog_engine::disk::{Deadline, HEAD_BYTES, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::queue::frame::{FRAME_HEAD_BYTES, FrameHead, RecordBoundary, frame_bytes, frame_start};
-use crate::queue::options::{OnFull, QueueDurability};
+use crate::queue::options::OnFull;
 use crate::queue::record_queue::RecordQueue;
 use crate::queue::tail::QueueTail;
 
@@ -54,7 +54,8 @@ impl RecordQueue {
             let appended = self.appended.load();
             self.readable.notify(|reader| reader.check(appended));
         }
-        if self.options.durability == QueueDurability::Group {
+        // Also if the durability has become `each` since the records were written.
+        if self.live.is_group() || self.live.is_each() {
             self.wait_flushed(pushed.position)?;
         }
         if pushed.number >= self.flush_at.load(Ordering::Relaxed) {
@@ -77,7 +78,7 @@ impl RecordQueue {
     }
 
     fn check_lengths(&self, payloads: &[&[u8]]) -> Result<()> {
-        let limit = self.options.record_limit();
+        let limit = self.live.record_limit();
         match payloads.iter().find(|payload| payload.len() as u64 > limit) {
             None => Ok(()),
             Some(long) => Err(Error::new(ErrorKind::TooLarge, "the record is too long")
@@ -95,9 +96,8 @@ impl RecordQueue {
         let end = self.end_after(start, payloads);
         debug_assert!(end > start, "a push has at least one record");
         self.check_space(start, end)?;
-        let durability = self.options.durability;
         self.open_segments_to(&mut tail, end)?;
-        if matches!(durability, QueueDurability::Each | QueueDurability::Group) {
+        if self.live.is_each() || self.live.is_group() {
             self.prepare_flush(&tail)?;
         }
         tail.erase_failed_push()?;
@@ -106,18 +106,18 @@ impl RecordQueue {
             tail.failed_end = end;
             return Err(error);
         }
-        if self.options.on_full == OnFull::DropOldest {
+        if self.live.drops_oldest() {
             self.save_first_records(&mut tail, payloads);
         }
         tail.number += payloads.len() as u64;
         tail.end = end;
         let boundary = tail.boundary();
-        if durability == QueueDurability::Each {
+        if self.live.is_each() {
             // Readers must see only durable records.
             self.flush_before(boundary)?;
         }
         self.appended.publish(boundary.position);
-        tail.retire(durability == QueueDurability::Group);
+        tail.retire(self.live.is_group());
         Ok((start, boundary))
     }
 
@@ -187,7 +187,7 @@ impl RecordQueue {
     /// Saves the first record of each segment, so that dropping the oldest records does not have to
     /// search for it. `payloads` were written at the end of `tail`.
     fn save_first_records(&self, tail: &mut QueueTail, payloads: &[&[u8]]) {
-        debug_assert_eq!(self.options.on_full, OnFull::DropOldest, "no other policy needs them");
+        debug_assert!(self.live.drops_oldest(), "no other policy needs them");
         let number_of = |first: &RecordBoundary| self.ring.number_of(first.position);
         let mut last = tail.first_records.back().map(number_of);
         let mut at = tail.boundary();
@@ -276,7 +276,7 @@ impl RecordQueue {
         max_wait: Duration,
         mut error: Error,
     ) -> Result<Pushed> {
-        let deadline = match self.options.on_full {
+        let deadline = match self.live.on_full() {
             OnFull::Refuse => return Err(error),
             OnFull::Block(timeout) => Some(Deadline::after(timeout.min(max_wait))),
             OnFull::DropOldest => None,
@@ -288,7 +288,7 @@ impl RecordQueue {
                 // Dropping records does not help if the process lacks a resource.
                 None if is_out_of_resources(&error) => return Err(error),
                 None if is_failed_write(&error) => return Err(error),
-                None if self.drop_oldest()? => {}
+                None if self.live.drops_oldest() && self.drop_oldest()? => {}
                 None => return Err(error),
             }
             match self.try_push(payloads, first_checksum) {

@@ -18,6 +18,7 @@ use spanlog_engine::segment::{Budget, Segment};
 
 use crate::queue::eviction::{EvictionContext, Rank};
 use crate::queue::frame::RecordBoundary;
+use crate::queue::live::LiveOptions;
 use crate::queue::meta::{Meta, closed};
 use crate::queue::options::QueueOptions;
 use crate::queue::reader::Reader;
@@ -28,7 +29,9 @@ use crate::queue::tail::{OpenSegment, QueueTail};
 #[derive(Debug)]
 pub struct RecordQueue {
     pub root: PathBuf,
+    /// The options when the queue was opened. Those that can change are read from `live`.
     pub options: QueueOptions,
+    pub live: LiveOptions,
     pub disk: Arc<dyn Disk>,
     pub clock: Arc<Clock>,
     /// The segment files.
@@ -47,8 +50,8 @@ pub struct RecordQueue {
     pub flushed: Watermark,
     /// Decides whether pushes use the mappings.
     pub gauge: WriteGauge,
-    /// Slows down pushes. `None` if they wait for their flushes anyway, or are not flushed.
-    pub throttle: Option<Throttle>,
+    /// Slows down pushes, unless they wait for their flushes anyway or are not flushed.
+    pub throttle: Throttle,
     /// A push of the record with this number wakes the thread that flushes.
     pub flush_at: AtomicU64,
     /// Time of the next regular flush, in milliseconds since 1970.
@@ -78,7 +81,7 @@ pub struct RecordQueue {
 impl RecordQueue {
     /// Returns the maximum number of segment files.
     pub fn capacity(&self) -> u64 {
-        self.options.segments()
+        self.live.segments()
     }
 
     /// Fails with `Closed` if the queue was closed.

@@ -23,6 +23,8 @@ pub struct QueueTail {
     /// The first record that starts in each segment, without records from before the queue was
     /// opened. Only for queues that drop the oldest records.
     pub first_records: VecDeque<RecordBoundary>,
+    /// The list lacks the records before this position.
+    first_records_from: Position,
     /// A failed push may have written data up to this position.
     pub failed_end: Position,
     /// The current push may use the mappings.
@@ -125,7 +127,13 @@ impl QueueTail {
     pub fn first_record_from(&self, position: Position) -> Option<RecordBoundary> {
         let at = self.first_records.partition_point(|first| first.position < position);
         let first = self.first_records.get(at).copied().unwrap_or_else(|| self.boundary());
-        (position >= self.opened_at).then_some(first)
+        (position >= self.opened_at.max(self.first_records_from)).then_some(first)
+    }
+
+    /// Starts the list of first records again, because the pushes so far were not entered.
+    pub fn forget_first_records(&mut self) {
+        self.first_records.clear();
+        self.first_records_from = self.end;
     }
 
     /// Releases all segments.

@@ -144,6 +144,11 @@ impl Client {
         root.downcast_ref()
     }
 
+    /// Returns true if this client has opened the files with its options, and not taken them over.
+    pub fn is_first_owner(&self) -> bool {
+        self.owner.get().is_some() && !self.was_connected.load(Ordering::Relaxed)
+    }
+
     fn timer(&self) -> Timer<'_> {
         Timer::start(&self.root, self.timeout, &self.is_closed)
     }

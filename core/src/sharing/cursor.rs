@@ -31,18 +31,22 @@ pub enum OpenRequest<'a> {
     Space,
 }
 
+/// The options of a cursor without its condition, as the argument of an operation.
+#[derive(Serialize, Deserialize)]
+pub struct SentCursorOptions(#[serde(with = "SentOptions")] pub CursorOptions);
+
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "CursorOptions")]
 struct SentOptions {
     queues: Option<Vec<u32>>,
     from_end: bool,
-    visibility_ms: u64,
-    max_pending: usize,
+    visibility_ms: Option<u64>,
+    max_pending: Option<usize>,
     hold_age_ms: Option<u64>,
     hold_bytes: Option<u64>,
     max_attempts: Option<u32>,
-    by_priority: bool,
-    ordered: bool,
+    by_priority: Option<bool>,
+    ordered: Option<bool>,
     keep_leases: bool,
     tags: TagFilter,
     #[serde(skip)]
@@ -53,7 +57,7 @@ struct SentOptions {
 #[derive(Serialize, Deserialize)]
 pub enum CursorRequest {
     /// Never waits, so that a client that was killed while it waited is not given a message. Also
-    /// returns the number of events so far.
+    /// returns the number of events so far, and the visibility time in milliseconds.
     Poll(ReadLimits),
     /// Waits for more events than the given number, or until a message is due.
     Wait(u64, WaitTime),
@@ -67,6 +71,7 @@ pub enum CursorRequest {
     Commit,
     Report,
     NextDue,
+    SaveOptions,
     DeadLetter(u32, QueueOffset),
 }
 
@@ -79,8 +84,8 @@ pub struct RemoteCursor {
     pub name: String,
     pub topic: String,
     pub handle: Arc<Handle>,
-    /// `None` if the cursor keeps leases: the journal has them, so there is nothing to reclaim.
-    visibility: Option<Duration>,
+    /// If true, the journal has the leases, so there is nothing to reclaim.
+    keeps_leases: bool,
     /// Locked during the calls that change it, so that no reclaim misses their results.
     held: Arc<Held>,
 }
@@ -94,8 +99,7 @@ impl RemoteCursor {
         options: CursorOptions,
     ) -> Result<Self> {
         let condition = options.condition.as_ref().map(|condition| condition.as_str().to_owned());
-        let visibility = Duration::from_millis(options.visibility_ms);
-        let visibility = (!options.keep_leases).then_some(visibility);
+        let keeps_leases = options.keep_leases;
         let held = Arc::default();
         let request = OpenRequest::Cursor(topic, name, options, condition);
         let restore: Restore = {
@@ -103,7 +107,7 @@ impl RemoteCursor {
             Box::new(move |handle| reclaim(handle, &held))
         };
         let handle = Handle::open(client, &request, Some(restore))?;
-        Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, visibility, held })
+        Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, keeps_leases, held })
     }
 
     pub fn call<T: DeserializeOwned>(&self, request: CursorRequest) -> Result<T> {
@@ -126,10 +130,13 @@ impl RemoteCursor {
 
     fn poll_once(&self, limits: ReadLimits) -> Result<(Delivery, u64)> {
         let mut held = self.handle.client.lock(&self.held)?;
-        let (delivery, seen): (Delivery, u64) = self.call(CursorRequest::Poll(limits))?;
-        let Some(visibility) = self.visibility else { return Ok((delivery, seen)) };
+        let (delivery, seen, visibility_ms): (Delivery, u64, u64) =
+            self.call(CursorRequest::Poll(limits))?;
+        if self.keeps_leases {
+            return Ok((delivery, seen));
+        }
         let before = held.len();
-        let deadline = Deadline::after(visibility);
+        let deadline = Deadline::after(Duration::from_millis(visibility_ms));
         for message in delivery.iter() {
             held.insert((message.queue(), message.queue_offset()), (message.attempt(), deadline));
         }
@@ -178,7 +185,8 @@ impl Service for Member {
         match decode(request)? {
             CursorRequest::Poll(limits) => {
                 let seen = self.events();
-                encode(&(self.poll(client_limits(limits), Duration::ZERO)?, seen))
+                let delivery = self.poll(client_limits(limits), Duration::ZERO)?;
+                encode(&(delivery, seen, self.settings().visibility_ms()))
             }
             CursorRequest::Wait(seen, time) => {
                 let time = time.granted().min(self.time_until(self.next_due_ms()));
@@ -193,13 +201,14 @@ impl Service for Member {
             CursorRequest::Seek(seek) => encode(&self.seek(seek)?),
             CursorRequest::Commit => encode(&self.commit()?),
             CursorRequest::Report => encode(&self.report()?),
+            CursorRequest::SaveOptions => encode(&self.save_options()?),
             CursorRequest::NextDue => encode(&self.next_due_ms()),
         }
     }
 
     fn withdraw(&self, request: &[u8], result: &[u8]) -> Result<()> {
         let CursorRequest::Poll(_) = decode(request)? else { return Ok(()) };
-        let (delivery, _): (Delivery, u64) = decode(result)?;
+        let (delivery, ..): (Delivery, u64, u64) = decode(result)?;
         self.withdraw_delivery(&delivery)
     }
 

@@ -14,6 +14,7 @@
 //! The locks of a remote cursor or reader, `Server::ownership`, a session, then the locks of the
 //! local store or queue.
 
+mod changes;
 mod client;
 mod connections;
 mod cursor;
@@ -28,8 +29,9 @@ mod watch;
 mod wire;
 
 pub use crate::timer::{interruptible, is_interruptible, wait_in_slices, with_long_call};
+pub use changes::SentOptions;
 pub use client::{Client, Handle, ask_owner};
-pub use cursor::{CursorRequest, OpenRequest, RemoteCursor};
+pub use cursor::{CursorRequest, OpenRequest, RemoteCursor, SentCursorOptions};
 pub use queue::{QueueRequest, RemoteQueue, push_briefly, repeat_push};
 pub use reader::{ReaderRequest, RemoteReader};
 pub use store::{RemoteStore, Request};

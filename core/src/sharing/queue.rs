@@ -9,12 +9,14 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::directory::current_directories;
+use spanlog_engine::directory::{OptionChange, current_directories, log_opening};
 use spanlog_engine::disk::{Clock, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::{OptionScope, Table};
 
 use crate::encoding::{Bytes, decode, encode};
 use crate::queue::{LeasingReader, LocalQueue, OnFull, QueueOptions, ReaderStat, RecordQueue};
+use crate::sharing::changes::SentOptions;
 use crate::sharing::client::{Client, Handle};
 use crate::sharing::reader::{ReaderRequest, RemoteReader};
 use crate::sharing::server::Service;
@@ -22,7 +24,7 @@ use crate::sharing::space::{serve_space, space_fd};
 use crate::sharing::wire::WaitTime;
 use crate::timer::{TimedMutex, WAIT_SLICE, is_interrupted};
 
-/// Limit on a request to a queue without a capacity, in bytes.
+/// Limit on a request to a queue of any capacity, in bytes.
 const MAX_REQUEST_BYTES: u64 = 4 << 30;
 
 /// What a client asks of the queue. Most are methods of [`Queue`](crate::Queue).
@@ -39,6 +41,7 @@ pub enum QueueRequest<'a> {
     Stat,
     Verify,
     PeekOldest,
+    Configure(Box<SentOptions<QueueOptions>>),
 }
 
 /// A handle of a shared queue.
@@ -85,17 +88,25 @@ impl RemoteQueue {
         let timeout = options.owner_timeout;
         let disk = Arc::clone(disk);
         let clock = Arc::clone(clock);
+        let changes = SentOptions::new(options, OptionScope::is_saved)?;
         let options = options.clone();
         let opener = move |root: &Path, is_takeover: bool| -> Result<Arc<dyn Service>> {
             let mut options = options.clone();
             if is_takeover || is_inherited {
+                // The options that this process gave may have been changed since.
+                options = options.without_changes();
                 options.directories =
                     current_directories(disk.as_ref(), root, &options.directories)?;
             }
             Ok(Arc::new(LocalQueue::open(Arc::clone(&disk), Arc::clone(&clock), root, options)?))
         };
         let client = Client::open(root.to_owned(), "queue", timeout, Box::new(opener))?;
-        Ok(Self { client, space: OnceLock::new(), readers: TimedMutex::default() })
+        let queue = Self { client, space: OnceLock::new(), readers: TimedMutex::default() };
+        if !is_inherited && !changes.is_empty() && !queue.client.is_first_owner() {
+            let request = QueueRequest::Configure(Box::new(changes));
+            log_opening(&queue.call::<Vec<OptionChange>>(request)?);
+        }
+        Ok(queue)
     }
 
     pub fn close(&self) -> Result<()> {
@@ -146,14 +157,15 @@ impl Service for LocalQueue {
             QueueRequest::Recovery => encode(&self.recovery),
             QueueRequest::Stat => encode(&self.stat()),
             QueueRequest::PeekOldest => encode(&self.peek_oldest()?),
+            QueueRequest::Configure(changes) => encode(&self.queue.configure(&changes.0)?),
             QueueRequest::Verify => encode(&self.verify()?),
         }
     }
 
     fn max_request_bytes(&self) -> u64 {
-        let capacity = self.queue.options.capacity;
+        let capacity = self.queue.capacity().saturating_mul(self.queue.options.segment_size);
         // A commit names each record, which can take more bytes than a short record has.
-        if capacity == 0 { MAX_REQUEST_BYTES } else { capacity.saturating_mul(4) }
+        capacity.saturating_mul(4).min(MAX_REQUEST_BYTES)
     }
 
     fn open_handle(&self, request: &[u8]) -> Result<Arc<dyn Service>> {
@@ -179,7 +191,7 @@ pub fn push_briefly(
     payloads: &[&[u8]],
     waited: Duration,
 ) -> Result<Option<Position>> {
-    let left = match queue.options.on_full {
+    let left = match queue.live.on_full() {
         OnFull::Block(timeout) => timeout.saturating_sub(waited),
         _ => Duration::ZERO,
     };

@@ -12,18 +12,19 @@ use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::consume_queue::TagFilter;
-use spanlog_engine::directory::current_directories;
-use spanlog_engine::disk::{Clock, Deadline, Disk};
+use spanlog_engine::directory::{OptionChange, current_directories, log_opening};
+use spanlog_engine::disk::{Clock, Deadline, Disk, OsDisk};
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::socket_path;
-use spanlog_engine::options::Durability;
+use spanlog_engine::options::{OptionScope, Table};
 use spanlog_engine::read::{KeyQuery, ReadLimits};
 use spanlog_engine::record::{Message, MessageView, UniqueIds, property};
 use spanlog_engine::recovery::{Recovery, find_root, unique_ids};
 
 use crate::delay::record::{destination, is_parking_topic};
 use crate::encoding::{Bytes, encode};
-use crate::options::Options;
+use crate::options::{Options, with_saved};
+use crate::sharing::changes::SentOptions;
 use crate::sharing::client::{Client, Handle};
 use crate::sharing::cursor::OpenRequest;
 use crate::sharing::server::Service;
@@ -78,7 +79,6 @@ pub struct Description {
     pub recovery: Recovery,
     pub segment_size: u64,
     pub queue_file_size: u64,
-    pub durability: Durability,
     /// How long the owner may wait for followers before it answers an append.
     pub replication_time: Duration,
 }
@@ -161,7 +161,7 @@ pub struct RemoteStore {
     pub client: Arc<Client>,
     /// Signals space. Opened on first use.
     space: OnceLock<Arc<Handle>>,
-    pub options: Options,
+    options: Options,
     pub recovery: Recovery,
     /// How long the owner may wait for followers before it answers an append.
     replication_time: Duration,
@@ -211,9 +211,27 @@ impl RemoteStore {
         store.recovery = owner.recovery;
         store.options.segment_size = owner.segment_size;
         store.options.queue_file_size = owner.queue_file_size;
-        store.options.durability = owner.durability;
         store.replication_time = owner.replication_time;
+        if !is_inherited {
+            store.send_given_options()?;
+        }
         Ok(store)
+    }
+
+    /// Has the owner change the saved options that were given, as opening the files would.
+    fn send_given_options(&self) -> Result<()> {
+        let changes = SentOptions::new(&self.options, OptionScope::is_saved)?;
+        if !changes.is_empty() && !self.client.is_first_owner() {
+            let arguments = encode(&(changes,))?;
+            let request = Request::Operation("configure", Bytes(&arguments));
+            log_opening(&self.client.call::<Vec<OptionChange>>(&request)?);
+        }
+        Ok(())
+    }
+
+    /// Returns the options of this client, with the saved ones as they are now.
+    pub fn options_in_force(&self) -> Options {
+        Options { shared: true, ..with_saved(&OsDisk, &self.client.root, &self.options) }
     }
 
     pub fn call<T: DeserializeOwned>(&self, request: Request<'_>) -> Result<T> {
@@ -313,6 +331,8 @@ fn open_as_owner(
     is_takeover: bool,
 ) -> Result<LocalStore> {
     if is_takeover {
+        // The options that this process gave may have been changed since.
+        options = options.without_changes();
         options.directories = current_directories(disk.as_ref(), root, &options.directories)?;
     }
     let may_have_clients = is_takeover || disk.stat(&socket_path(root))?.is_some();

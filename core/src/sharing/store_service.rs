@@ -31,7 +31,6 @@ impl Service for LocalStore {
                     recovery: self.recovery.clone(),
                     segment_size: options.segment_size,
                     queue_file_size: options.queue_file_size,
-                    durability: options.durability,
                     replication_time: time,
                 })
             }

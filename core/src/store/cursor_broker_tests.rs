@@ -8,7 +8,7 @@ const LEASE: Duration = Duration::from_millis(VISIBILITY_MS);
 const FIRST: QueueOffset = QueueOffset::ZERO;
 
 fn ordered() -> CursorOptions {
-    CursorOptions { ordered: true, ..quick() }
+    CursorOptions { ordered: Some(true), ..quick() }
 }
 
 fn leasing() -> CursorOptions {
@@ -34,7 +34,10 @@ fn ordered_queue_is_blocked_until_all_its_messages_are_acknowledged() {
     assert_eq!(poll(&cursor, 2), [(0, 0, 1), (0, 1, 1)]);
     world.append(1, 1);
     ack(&cursor, 0, 0).unwrap();
-    assert_eq!(poll(&world.cursor(CursorOptions { ordered: true, ..leasing() }), 9), [(1, 0, 1)]);
+    assert_eq!(
+        poll(&world.cursor(CursorOptions { ordered: Some(true), ..leasing() }), 9),
+        [(1, 0, 1)]
+    );
     cursor.nack(0, QueueOffset::new(1), LEASE).unwrap();
     assert_eq!(poll(&cursor, 9), []);
     ack(&cursor, 0, 1).unwrap();
@@ -95,7 +98,7 @@ fn any_handle_that_unblocks_an_ordered_queue_wakes_the_watch() {
 
 #[test]
 fn kept_leases_survive_their_handle_and_a_crash() {
-    let (world, cursor) = filled(2, CursorOptions { max_pending: 1, ..leasing() });
+    let (world, cursor) = filled(2, CursorOptions { max_pending: Some(1), ..leasing() });
     assert_eq!([poll(&cursor, 9), poll(&cursor, 9)], [[(0, 0, 1)], [(0, 1, 1)]]);
     drop(cursor);
     let old = world.cursor(leasing());

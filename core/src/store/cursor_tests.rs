@@ -85,7 +85,7 @@ fn without_hold() -> CursorOptions {
 }
 
 fn quick() -> CursorOptions {
-    CursorOptions { visibility_ms: VISIBILITY_MS, ..CursorOptions::default() }
+    CursorOptions { visibility_ms: Some(VISIBILITY_MS), ..CursorOptions::default() }
 }
 
 /// Returns queue, offset and attempt of each message that one poll delivers.
@@ -214,7 +214,11 @@ fn poll_delivers_nothing_while_window_is_full() {
     // No message is due again during this test.
     let max_pending = 4;
     let visibility_ms = 24 * 60 * 60 * 1000;
-    let narrow = CursorOptions { max_pending, visibility_ms, ..CursorOptions::default() };
+    let narrow = CursorOptions {
+        max_pending: Some(max_pending),
+        visibility_ms: Some(visibility_ms),
+        ..CursorOptions::default()
+    };
     let cursor = store.cursor("billing", "orders", narrow).unwrap();
     assert_eq!(poll(&cursor, 9).len(), 4);
     assert_eq!(poll(&cursor, 9), []);
@@ -232,7 +236,7 @@ fn poll_waits_for_any_queue_until_timeout() {
     let disk = Arc::new(MemDisk::new());
     let clock = Arc::new(Clock::system());
     let store = Store::open_on(disk, clock, "/store", options().background(true)).unwrap();
-    let brief = CursorOptions { visibility_ms: 1, ..CursorOptions::default() };
+    let brief = CursorOptions { visibility_ms: Some(1), ..CursorOptions::default() };
     let cursor = store.cursor("billing", "orders", brief).unwrap();
     let poll = |millis| cursor.poll(ReadLimits::default(), Duration::from_millis(millis)).unwrap();
     assert!(poll(5).is_empty());
@@ -348,7 +352,7 @@ fn last_rejection_needs_no_delay() {
 fn rejected_messages_do_not_stop_new_ones() {
     let world = World::new();
     world.append(0, 6);
-    let cursor = world.cursor(CursorOptions { max_pending: 2, ..quick() });
+    let cursor = world.cursor(CursorOptions { max_pending: Some(2), ..quick() });
     for offset in 0..4 {
         assert_eq!(poll(&cursor, 1), [(0, offset, 1)]);
         cursor.nack(0, QueueOffset::new(offset), Duration::from_secs(3600)).unwrap();
@@ -385,7 +389,7 @@ fn handles_of_a_cursor_share_its_messages() {
 fn queues_with_higher_numbers_are_served_first_by_priority() {
     let world = World::new();
     (0..3).for_each(|queue| world.append(queue, 2));
-    let cursor = world.cursor(CursorOptions { by_priority: true, ..quick() });
+    let cursor = world.cursor(CursorOptions { by_priority: Some(true), ..quick() });
     assert_eq!(poll(&cursor, 3), [(2, 0, 1), (2, 1, 1), (1, 0, 1)]);
     cursor.nack(1, QueueOffset::ZERO, Duration::ZERO).unwrap();
     world.append(2, 1);
@@ -396,7 +400,7 @@ fn queues_with_higher_numbers_are_served_first_by_priority() {
 fn returned_message_wakes_the_other_handles() {
     let world = World::new();
     world.append(0, 1);
-    let options = CursorOptions { visibility_ms: 1 << 40, ..CursorOptions::default() };
+    let options = CursorOptions { visibility_ms: Some(1 << 40), ..CursorOptions::default() };
     let one = world.cursor(options.clone());
     let two = world.cursor(options);
     assert_eq!(poll(&one, 1), [(0, 0, 1)]);
@@ -419,7 +423,7 @@ fn cursor_delivers_only_matching_messages() {
         world.store.append(&Message::new("orders", 0, b"x").tags(tags)).unwrap();
     }
     let tags = crate::TagFilter::parse("new").unwrap();
-    let options = CursorOptions { tags, max_pending: 2, ..quick() };
+    let options = CursorOptions { tags, max_pending: Some(2), ..quick() };
     let cursor = world.cursor(options);
     // Skipped messages between them do not count as pending.
     assert_eq!(poll(&cursor, 1), [(0, 7, 1)]);
@@ -620,9 +624,9 @@ fn open_cursor_cannot_be_replaced() {
         assert_eq!(error.kind(), ErrorKind::Invalid, "{name} {topic}");
     }
     for options in [
-        CursorOptions { visibility_ms: 0, ..quick() },
-        CursorOptions { max_pending: 0, ..quick() },
-        CursorOptions { max_pending: 65_537, ..quick() },
+        CursorOptions { visibility_ms: Some(0), ..quick() },
+        CursorOptions { max_pending: Some(0), ..quick() },
+        CursorOptions { max_pending: Some(65_537), ..quick() },
         CursorOptions { max_attempts: Some(0), ..quick() },
     ] {
         let error = world.store.cursor("other", "orders", options).unwrap_err();
@@ -973,7 +977,7 @@ fn poll_during(world: &World, waiting: &Cursor, change: impl FnOnce()) -> Vec<(u
 fn shortened_time_wakes_the_other_handles() {
     let world = World::new();
     world.append(0, 1);
-    let options = CursorOptions { visibility_ms: 1 << 40, ..CursorOptions::default() };
+    let options = CursorOptions { visibility_ms: Some(1 << 40), ..CursorOptions::default() };
     let one = world.cursor(options.clone());
     let two = world.cursor(options);
     assert_eq!(poll(&one, 1), [(0, 0, 1)]);
@@ -987,8 +991,8 @@ fn shortened_time_wakes_the_other_handles() {
 fn acknowledgement_wakes_handles_with_a_smaller_window() {
     let world = World::new();
     world.append(0, 3);
-    let wide = CursorOptions { visibility_ms: 1 << 40, ..CursorOptions::default() };
-    let narrow = CursorOptions { max_pending: 1, ..wide.clone() };
+    let wide = CursorOptions { visibility_ms: Some(1 << 40), ..CursorOptions::default() };
+    let narrow = CursorOptions { max_pending: Some(1), ..wide.clone() };
     let wide = world.cursor(wide);
     let narrow = world.cursor(narrow);
     assert_eq!(poll(&wide, 2).len(), 2);

@@ -7,7 +7,7 @@ use spanlog_engine::record::check_topic;
 
 use crate::cursor::{
     CursorOffsets, CursorOptions, CursorQueue, CursorReport, CursorState, Member, Progress, Seek,
-    check_name, journal_path, read_cursors,
+    Settings, check_name, journal_path, read_cursors,
 };
 use crate::store::LocalStore;
 
@@ -28,6 +28,16 @@ impl LocalStore {
             return cursors.into_iter().map(report).collect();
         }
         self.cursors.all()?.iter().map(|entry| entry.report(engine)).collect()
+    }
+
+    pub(crate) fn configure_cursor(
+        &self,
+        topic: &str,
+        name: &str,
+        options: &CursorOptions,
+    ) -> Result<()> {
+        self.engine.check_writable()?;
+        self.cursors.configure(topic, name, options)
     }
 
     pub(crate) fn copy_cursor(&self, topic: &str, from: &str, to: &str) -> Result<()> {
@@ -63,6 +73,13 @@ impl LocalStore {
         self.put_cursors(&all, |at, known| CursorState {
             hold_age_ms: reports[at].hold_age_ms,
             hold_bytes: reports[at].hold_bytes,
+            settings: Settings {
+                visibility_ms: Some(reports[at].visibility_ms),
+                max_pending: Some(reports[at].max_pending),
+                max_attempts: reports[at].max_attempts,
+                by_priority: Some(reports[at].by_priority),
+                ordered: Some(reports[at].ordered),
+            },
             ..known.unwrap_or_default()
         })
     }

@@ -30,7 +30,7 @@ use crate::store::task::Task;
 /// The parts of an open store.
 pub struct LocalStore {
     pub engine: Arc<Engine>,
-    /// The options in effect.
+    /// The options with which the store was opened. The engine has those that are saved.
     pub options: Options,
     pub cursors: Arc<Cursors>,
     pub(super) cleaner: Arc<Cleaner>,
@@ -263,7 +263,7 @@ fn with_implied(options: &Options) -> Result<Options> {
     }
     let mut options = options.clone();
     if options.min_followers > 0 {
-        options.durability = Durability::Group;
+        options = options.durability(Durability::Group);
     }
     if options.master.is_some() && options.segment_size == 0 {
         options.segment_size = ROCKETMQ_SEGMENT_BYTES;

@@ -1,5 +1,7 @@
 //! Background work that a caller requests: flushing, indexing and cleaning.
 
+use std::time::Duration;
+
 use spanlog_engine::error::Result;
 use spanlog_engine::retention::CleanPlan;
 
@@ -25,6 +27,17 @@ impl LocalStore {
         self.engine.check_writable()?;
         self.cleaner.request();
         Ok(())
+    }
+
+    pub(crate) fn clean(
+        &self,
+        retention: Option<Duration>,
+        max_segments: usize,
+    ) -> Result<CleanPlan> {
+        if max_segments > 0 {
+            self.engine.check_writable()?;
+        }
+        self.cleaner.clean(retention, max_segments)
     }
 
     pub(crate) fn plan_clean(&self, manual: bool) -> Result<CleanPlan> {

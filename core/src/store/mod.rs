@@ -17,6 +17,7 @@
 //! 5. The other locks of the engine.
 
 mod append;
+mod configure;
 #[cfg(test)]
 mod cursor_tests;
 mod cursors;

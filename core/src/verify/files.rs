@@ -6,11 +6,12 @@ use spanlog_engine::base::bytes::read_i64;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::checkpoint::{Floors, OffsetTable};
 use spanlog_engine::deletions::decode_deletions;
-use spanlog_engine::directory::{SavedWatermarks, read_registry};
+use spanlog_engine::directory::{Policy, SavedWatermarks, read_registry};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
+use spanlog_engine::options::Options as EngineOptions;
 use spanlog_engine::recovery::Survey;
 
 use crate::cursor::{CursorState, journal_path, read_cursors};
@@ -56,6 +57,7 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Floors => return floors(path, survey),
         FileKind::Parked => return parked(path, survey),
         FileKind::Registry => drop(read_registry(disk, &survey.root)?),
+        FileKind::Policy => drop(Policy::read::<EngineOptions>(disk, &survey.root)?),
         FileKind::Replication => drop(read_membership(disk, path)?),
         FileKind::Deletions => {
             if let Some(bytes) = disk.read(path)? {

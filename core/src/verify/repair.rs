@@ -317,9 +317,8 @@ impl RepairPlan {
         let options = Options {
             adopt: self.survey.options.adopt || rewrites,
             on_damage: OnDamage::Refuse,
-            shared: false,
             deliver: false,
-            ..self.options.clone().read_only(false).create(false).background(false)
+            ..self.options.clone().exclusive().read_only(false).create(false).background(false)
         };
         let clock = Arc::new(Clock::system());
         let open = |options| {

@@ -5,11 +5,16 @@ use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{FileKind, StoreFile};
 use spanlog_engine::log::{Scan, StopReason};
-use spanlog_engine::options::OnDamage;
+use spanlog_engine::options::{OnDamage, OptionScope, Setting, Table};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 
 use crate::handle::Store;
+use crate::options::Options;
 use crate::verify::verification::Progress;
+
+/// The saved options that a copy gets from its source.
+const COPIED_OPTIONS: [&str; 6] =
+    ["durability", "delete_hours", "forced_clean", "key_index", "max_body", "delay_levels"];
 
 /// Bytes of the log that one step copies.
 const STEP_BYTES: u64 = 4 << 20;
@@ -19,7 +24,8 @@ const STEP_BYTES: u64 = 4 << 20;
 /// are those of the new log. Only one thread at a time may run the copy, and no other code may
 /// append to the target until it is complete. The target also gets the source's
 /// [state](Store::set_state) in place of its own, and deleted topics stay deleted. Cursors
-/// continue at their first unacknowledged message.
+/// continue at their first unacknowledged message. A new target gets an unlimited retention unless
+/// it was opened with another one, so that opening a backup never deletes from it.
 ///
 /// If the target is an earlier copy of the source, only the new records are copied, so a repeated
 /// copy serves as an incremental backup. The source may be written by another process at the same
@@ -49,6 +55,8 @@ pub struct StoreCopy<'a> {
     /// The next offsets of the source. Later messages are left to the next copy.
     queue_ends: NextOffsets,
     records: u64,
+    /// True if the target was empty.
+    is_new: bool,
     is_done: bool,
 }
 
@@ -65,6 +73,10 @@ impl<'a> StoreCopy<'a> {
             return Err(Error::new(ErrorKind::Invalid, text).at(target.root()));
         }
         target.local()?.parking.lock().stop_delivering();
+        let is_new = target.watermarks()?.appended == Position::ZERO;
+        if is_new {
+            set_unless_given(target, vec![("retention".into(), "unlimited".into())])?;
+        }
         source.wait_indexed()?;
         target.wait_indexed()?;
         let Engine { log, queues, .. } = &*source.local()?.engine;
@@ -77,7 +89,17 @@ impl<'a> StoreCopy<'a> {
         let start = copied_end(source, target)?;
         let scan = Scan::new(snapshot, start).limited_to(limit);
         let end = source.watermarks()?.appended;
-        Ok(Self { source, target, scan, start, end, queue_ends, records: 0, is_done: false })
+        Ok(Self {
+            source,
+            target,
+            scan,
+            start,
+            end,
+            queue_ends,
+            records: 0,
+            is_new,
+            is_done: false,
+        })
     }
 
     /// Copies the next part of the log and returns the progress in bytes of the source's log.
@@ -165,6 +187,7 @@ impl<'a> StoreCopy<'a> {
             FileKind::Cursors => target.copy_cursors_from(source),
             FileKind::State => target.copy_state_from(source),
             FileKind::Deletions => target.copy_deletions_from(source),
+            FileKind::Policy => self.copy_options(),
             // The target derives these from its records and its queue offsets.
             FileKind::Segment | FileKind::ConsumeQueue | FileKind::OffsetTable => Ok(()),
             FileKind::KeyIndex | FileKind::Catalogue | FileKind::Parked => Ok(()),
@@ -174,6 +197,13 @@ impl<'a> StoreCopy<'a> {
             FileKind::Lock | FileKind::Abort | FileKind::Socket | FileKind::Destroying => Ok(()),
             FileKind::Saved | FileKind::Reserve | FileKind::QueueMeta => Ok(()),
         }
+    }
+
+    /// Gives a new target the options of the source that do not depend on its disks.
+    fn copy_options(&self) -> Result<()> {
+        let mut settings = self.source.options().settings(OptionScope::is_saved);
+        settings.retain(|(name, _)| self.is_new && COPIED_OPTIONS.contains(&name.as_str()));
+        set_unless_given(self.target, settings)
     }
 }
 
@@ -204,4 +234,11 @@ fn copied_end(source: &Store, target: &Store) -> Result<Position> {
         end = end.max(stored.position() + stored.bytes().len() as u64);
     }
     Ok(end)
+}
+
+/// Changes the options of a store, except for those that were given when it was opened.
+fn set_unless_given(store: &Store, mut settings: Vec<Setting>) -> Result<()> {
+    let given = store.local()?.options.given_settings(OptionScope::is_saved);
+    settings.retain(|(name, _)| given.iter().all(|(other, _)| other != name));
+    store.configure(&Options::from_settings(&settings)?).map(drop)
 }

@@ -12,6 +12,7 @@ use spanlog_engine::disk::{Disk, OsDisk, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{StoreFile, with_remedy};
 use spanlog_engine::log::{Scan, StopReason, written_after};
+use spanlog_engine::options::Table;
 use spanlog_engine::recovery::Survey;
 use spanlog_engine::segment::Segment;
 
@@ -105,16 +106,15 @@ impl Verification {
     /// # Errors
     /// See [`Verification::new`].
     pub fn of(store: &Store) -> Result<Self> {
+        // A repair must not save them again.
+        let options = store.options().without_changes();
         let Ok(local) = store.local() else {
             // A client of a shared store reads the files like any other process.
             store.wait_indexed()?;
-            return Self::new(
-                store.root(),
-                &Options { directories: Vec::new(), ..store.options().clone() },
-            );
+            return Self::new(store.root(), &Options { directories: Vec::new(), ..options });
         };
         let limit = || Some(local.engine.log.visible());
-        Self::begin(Arc::clone(&local.engine.disk), store.root(), store.options(), limit)
+        Self::begin(Arc::clone(&local.engine.disk), store.root(), &options, limit)
     }
 
     fn begin(

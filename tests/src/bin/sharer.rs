@@ -25,7 +25,7 @@ fn main() -> Result<()> {
         )?);
     }
     let store = Store::open(&args[2], Options::new().segment_size(1 << 20).shared(true))?;
-    let options = CursorOptions { visibility_ms: 3_600_000, ..CursorOptions::default() };
+    let options = CursorOptions { visibility_ms: Some(3_600_000), ..CursorOptions::default() };
     let cursor = store.cursor("workers", "jobs", options)?;
     if args[1] == "hold" {
         cursor.poll(ONE, Duration::MAX)?;

@@ -289,7 +289,9 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
         world.note("  the file is removed");
         world.mem.lose(path);
         world.backup = None;
-        if path.ends_with("state") {
+        if path.ends_with("policy") {
+            world.lose_options();
+        } else if path.ends_with("state") {
             world.model.state.values_mut().for_each(|values| *values = vec![None]);
         } else if path.ends_with("deleted") {
             let deleted =

@@ -112,6 +112,7 @@ impl World {
         let reader = self.open_on(&disk, self.options.clone().read_only(true).max_maps(1024));
         let reader = Survival.require("open the store read-only", reader)?;
         let view = Survival.require("read the files", View::of(&reader, &self.model))?;
+        self.check_options(&reader)?;
         self.model.check(&view)?;
         self.model.learn(&view, self.skew_ms);
         self.check_dead_letters(&view)?;
@@ -131,9 +132,9 @@ impl World {
     pub fn update_deadlines(&mut self) {
         let now_ms = self.clock.now_ms();
         let true_ms = now_ms - self.skew_ms;
-        let retention_ms = self.options.retention.as_millis() as i64;
+        let retention_ms = i64::try_from(self.options.retention.as_millis()).unwrap_or(i64::MAX);
         let lacks_space = self.has(Fault::FullDisk) || self.has(Fault::FilledByOthers);
-        let is_forced = lacks_space && self.options.forced_clean;
+        let is_forced = lacks_space && self.options.forced_clean && retention_ms < i64::MAX;
         for message in &mut self.model.messages {
             message.was_due |= matches!(message.kind, Kind::Delayed(due_ms) if due_ms <= now_ms);
             let age_ms = true_ms - message.stored_ms + self.drift_ms;

@@ -11,6 +11,7 @@ use spanlog::{
 use super::Guarantee::{self, Answers, Damage, Liveness, Looking};
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Kind, State};
+use super::policy::giving;
 use super::view::View;
 use super::world::{MAX_DIRS, World, describe, dir_path};
 use super::{Fault, Postponed, operations};
@@ -58,7 +59,8 @@ pub fn change_clients(world: &mut World) -> Checked {
     let count = world.processes.len();
     if count == 1 || (count == 2 && world.rng.bool()) {
         world.note("  a client connects");
-        return Ok(world.spawn(world.options.clone())?);
+        // What it gives now must not come back when it takes over.
+        return Ok(world.spawn(giving(&world.options, true))?);
     }
     if count == 3 {
         return world.close_process(2).map(drop);
@@ -118,7 +120,7 @@ fn check_answers_without_owner(world: &World) -> Checked {
 
 impl Backup {
     fn open(&self, world: &World, read_only: bool) -> Result<Store, Error> {
-        let options = world.options.clone().shared(false).deliver(false).max_maps(1024);
+        let options = giving(&world.options, true).shared(false).deliver(false).max_maps(1024);
         let clock = Arc::clone(&world.clock);
         Store::open_on(self.disk.clone(), clock, BACKUP_ROOT, options.read_only(read_only))
     }

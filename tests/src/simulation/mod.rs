@@ -26,6 +26,7 @@ mod maintenance;
 mod model;
 mod moves;
 mod operations;
+mod policy;
 mod postponed;
 mod run;
 mod view;

@@ -8,7 +8,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, STATE_KEYS, State, TOPICS};
 use super::view::LIMITS;
 use super::world::{HOUR_MS, World};
-use super::{Fault, Postponed, jobs, listed, maintenance, moves};
+use super::{Fault, Postponed, jobs, listed, maintenance, moves, policy};
 
 listed! {
     /// An operation.
@@ -43,6 +43,8 @@ listed! {
         Clean,
         /// Deletes a topic.
         DeleteTopic,
+        /// Changes a saved option.
+        Configure,
         /// Adds or removes a directory, or changes its role.
         Directories,
         /// Moves segments between directories.
@@ -80,6 +82,7 @@ impl Operation {
             Self::Trim => trim(world),
             Self::Clean => wait_and_clean(world),
             Self::DeleteTopic => delete_topic(world),
+            Self::Configure => policy::configure(world),
             Self::Directories => maintenance::change_directories(world),
             Self::Move => moves::move_segments(world),
             Self::Backup => maintenance::back_up(world),

@@ -18,6 +18,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::jobs::Worker;
 use super::maintenance::Backup;
 use super::model::{Ack, JOBS, Model, State, TOPICS};
+use super::policy::giving;
 use super::view::View;
 use super::{Coverage, Fault, Postponed};
 use crate::fault_disk::{Conditions, FaultDisk, SilentFault};
@@ -59,8 +60,10 @@ pub struct World {
     pub has_many_disks: bool,
     /// True if the file systems cannot reserve blocks.
     pub is_sparse: bool,
-    /// The options of the store, without directories.
+    /// The options of the store, without directories. None of the saved ones counts as given.
     pub options: Options,
+    /// Other options that the store may have saved, because a change has failed.
+    pub other_options: Vec<Options>,
     pub cursor_options: CursorOptions,
     /// The owner, then the clients. Empty while the store is closed.
     pub processes: Vec<Process>,
@@ -103,7 +106,8 @@ impl World {
             dirs: (0..rng.usize(1..=4)).map(dir_path).collect(),
             has_many_disks: rng.u32(..5) > 0,
             is_sparse: rng.u32(..10) == 0,
-            options: random_options(&mut rng).shared(is_shared),
+            options: giving(&random_options(&mut rng).shared(is_shared), false),
+            other_options: Vec::new(),
             cursor_options: CursorOptions { max_attempts, hold_bytes, ..CursorOptions::default() },
             processes: Vec::new(),
             faults: BTreeSet::new(),
@@ -224,9 +228,9 @@ impl World {
         Store::open_on(Arc::new(disk.clone()), Arc::clone(&self.clock), &self.root, options)
     }
 
-    /// Returns the options with a list of the directories.
+    /// Returns the options that create the store: all are given, and so are the directories.
     pub fn options_with_dirs(&self) -> Options {
-        self.dirs.iter().fold(self.options.clone(), |options, dir| options.directory(dir))
+        self.dirs.iter().fold(giving(&self.options, true), Options::directory)
     }
 
     /// Starts a process.
@@ -286,6 +290,9 @@ impl World {
         }
         self.model.durable = watermarks.flushed.get();
         self.opened_end = end;
+        self.learn_options()?;
+        // Opening has made them durable.
+        self.other_options.clear();
         self.update_dirs()?;
         self.check_guarantees()?;
         self.model.resolve();

@@ -263,14 +263,14 @@ fn lookups_read_the_log_without_an_index() {
     store.close().unwrap();
     // An index is built once the option is enabled. After it was disabled, the existing index is
     // incomplete.
-    let store = machine.open();
+    let store = machine.try_open(options().key_index(true)).unwrap();
     append(&store, 100..150);
     store.close().unwrap();
     assert!(!machine.index_files().is_empty());
     let store = machine.try_open(options().key_index(false)).unwrap();
     append(&store, 150..200);
     store.close().unwrap();
-    check(&machine.open(), 0..200);
+    check(&machine.try_open(options().key_index(true)).unwrap(), 0..200);
 }
 
 #[test]

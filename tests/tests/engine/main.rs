@@ -16,6 +16,7 @@ mod moves;
 mod new_queues;
 mod offsets;
 mod parked;
+mod policy;
 mod queue_corruption;
 mod queue_simulation;
 mod races;

@@ -12,7 +12,7 @@ fn rocketmq_reads_a_copy_from_its_first_message() {
     let golden = Golden::unpack("v5-expired");
     let root = golden.root.with_extension("copy");
     let source = golden.open();
-    let options = source.options().clone();
+    let options = source.options();
     let target = Options::new()
         .background(false)
         .segment_size(options.segment_size)

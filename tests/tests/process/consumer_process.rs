@@ -66,8 +66,8 @@ fn read_state(dir: &Path) -> (Messages, Messages) {
     let all = all.collect();
     // No delivery times out during the test.
     let options = CursorOptions {
-        max_pending: 65_536,
-        visibility_ms: 24 * 60 * 60 * 1000,
+        max_pending: Some(65_536),
+        visibility_ms: Some(24 * 60 * 60 * 1000),
         ..CursorOptions::default()
     };
     let cursor = store.cursor("billing", "orders", options).unwrap();

@@ -1,6 +1,6 @@
 //! Generates the descriptions and types of options in all languages from the tables in the core.
 
-use spanlog::{OptionInfo, OptionKind, Options, QueueOptions};
+use spanlog::{OptionInfo, OptionKind, OptionScope, Options, QueueOptions};
 
 use crate::generated::{camel, with_camel_names, wrapped};
 
@@ -8,7 +8,9 @@ use crate::generated::{camel, with_camel_names, wrapped};
 fn described(option: &OptionInfo, value: impl Fn(&str) -> String) -> String {
     let range = |[low, high]: [&str; 2]| format!("; range: {} to {}", value(low), value(high));
     let range = option.range.map(range);
-    format!("{} Default: {}{}.", option.text, value(option.default), range.unwrap_or_default())
+    let default = value(option.default);
+    let saved = if option.scope.is_saved() { "as saved, or " } else { "" };
+    format!("{} Default: {saved}{default}{}.", option.text, range.unwrap_or_default())
 }
 
 /// Returns the value of an option as a literal in Python.
@@ -73,6 +75,7 @@ fn typescript(list: &[OptionInfo]) -> String {
             OptionKind::Number if option.default == "auto" => "number | 'auto'".into(),
             OptionKind::Number => "number".into(),
             OptionKind::Size => "number | Size".into(),
+            OptionKind::Duration if option.range.is_none() => "Duration | 'unlimited'".into(),
             OptionKind::Duration => "Duration".into(),
             OptionKind::Choice(names) => names.iter().map(|name| typescript_name(name)).collect(),
             OptionKind::Thresholds => "Thresholds | string".into(),
@@ -102,10 +105,19 @@ fn markdown(list: &[OptionInfo]) -> String {
             (OptionKind::Choice(names), _) => format!("`{}`", names.join("`, `")),
             _ => String::new(),
         };
-        format!("| `{}` | `{}` | {range} | {} |\n", option.name, option.default, option.text)
+        let saved = match option.scope {
+            OptionScope::Live => "yes",
+            OptionScope::Reopen => "yes, for the next opening",
+            OptionScope::Creation => "at creation",
+            OptionScope::Opening => "no",
+        };
+        let OptionInfo { name, default, text, .. } = option;
+        format!("| `{name}` | `{default}` | {range} | {saved} | {text} |\n")
     };
     let rows: String = list.iter().map(row).collect();
-    format!("\n| option | default | values | description |\n|---|---|---|---|\n{rows}\n")
+    format!(
+        "\n| option | default | values | saved | description |\n|---|---|---|---|---|\n{rows}\n"
+    )
 }
 
 /// Returns the generated lines for a comment such as `Generated from Options::LIST (markdown):`.

@@ -19,11 +19,12 @@ const WRITTEN: [(&str, &[&str]); 3] = [
 ];
 
 /// Public structures that implement `Serialize` only for the calls of a shared store.
-const NOT_REPORTS: [&str; 11] = [
+const NOT_REPORTS: [&str; 12] = [
     "CursorOffsets",
     "Delivery",
     "Description",
     "DirectoryOptions",
+    "Given",
     "KeyQuery",
     "QueueRecord",
     "ReadLimits",

@@ -11,7 +11,6 @@ use crate::base::offsets::Position;
 use crate::disk::{Deadline, GAUGE_PERIOD_MS, Pace, Throttle};
 use crate::engine::Engine;
 use crate::error::Result;
-use crate::options::Durability;
 
 /// How often a writer that pauses checks whether the disk has caught up.
 const PAUSE_SLICE: Duration = Duration::from_millis(20);
@@ -22,7 +21,9 @@ impl Engine {
     #[inline]
     pub fn throttle(&self, written: Range<Position>) {
         let log = &self.log;
-        let Some(throttle) = &log.throttle else { return };
+        let Some(throttle) = log.throttle.as_ref().filter(|_| !self.is_group_durable()) else {
+            return;
+        };
         let pace = throttle.pace(written.start.get()..written.end.get(), || log.flushed().get());
         keep_pace(throttle, pace, &self.notifiers.flush, || log.flush_to(written.end));
     }
@@ -64,12 +65,7 @@ pub fn flush_step(engine: Arc<Engine>) -> Step {
         let log = &engine.log;
         log.gauge.tick(now_ms);
         let unflushed = log.backlog();
-        // With group durability, appenders flush their own records. Only records of failed appends
-        // are left for this step.
-        let (interval, bytes) = match engine.options.durability {
-            Durability::Async { interval_ms, bytes } => (interval_ms, bytes),
-            Durability::Group => (1000, u64::MAX),
-        };
+        let (interval, bytes) = engine.policy().durability.flush_limits();
         let due = last_ms.saturating_add_unsigned(interval);
         // A clock that was set back must not delay the flush.
         let is_due = now_ms >= due

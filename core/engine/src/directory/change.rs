@@ -5,6 +5,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use crate::base::sync::MutexGuard;
+use crate::directory::configure::directory_change;
+use crate::directory::policy::OptionChange;
 use crate::directory::root::{check_ownership, holds_segments};
 use crate::directory::{Directories, Registry, resolve, split_lists};
 use crate::disk::Lock;
@@ -43,12 +45,47 @@ impl Directories {
         }
         check_ownership(disk, &self.root, &new.path, true)?;
         let lock = disk.lock(&new.path)?;
-        let new = Directory { thresholds: self.policy().thresholds_of(options), ..new };
+        self.save_thresholds(&new, options)?;
+        let new = Directory { thresholds: self.thresholds_of(new.id), ..new };
         self.change(|registry| registry.directories.push(new.clone()))?;
         let replaced = locks.insert(new.id, lock);
         debug_assert!(replaced.is_none(), "a new directory has an unused id");
         self.probe();
         Ok(())
+    }
+
+    /// Gives the directories in `list` their roles and thresholds, one after the other, and logs and
+    /// returns the changes. Calls `add` for those that are new, and `set_role` for other roles.
+    pub fn configure(
+        &self,
+        list: &[DirectoryOptions],
+        add: impl Fn(&DirectoryOptions) -> Result<()>,
+        set_role: impl Fn(&Path, Role) -> Result<()>,
+    ) -> Result<Vec<OptionChange>> {
+        let mut changes = Vec::new();
+        for options in split_lists(self.disk.as_ref(), list, Some(&self.registry()))? {
+            let first = changes.len();
+            if let Ok(known) = self.find_path(&options.path) {
+                if let Some(role) = options.role.filter(|&role| role != known.role) {
+                    set_role(&known.path, role)?;
+                    changes.push(directory_change(
+                        &known,
+                        known.role.to_string(),
+                        role.to_string(),
+                    ));
+                }
+                let _locks = self.begin_change()?;
+                changes.extend(self.save_thresholds(&known, &options)?);
+            } else {
+                add(&options)?;
+                let new = self.find_path(&options.path)?;
+                changes.push(directory_change(&new, "none".into(), new.role.to_string()));
+            }
+            for change in &changes[first..] {
+                log::info!("{change}");
+            }
+        }
+        Ok(changes)
     }
 
     /// Changes the role of a directory. If a flush had failed in it, it is put back into use.
@@ -150,7 +187,7 @@ impl Directories {
         std::mem::take(&mut locks)
     }
 
-    fn begin_change(&self) -> Result<MutexGuard<'_, BTreeMap<u64, Lock>>> {
+    pub(super) fn begin_change(&self) -> Result<MutexGuard<'_, BTreeMap<u64, Lock>>> {
         let locks = self.locks.lock();
         if self.state.lock().is_closed {
             return Err(Error::new(ErrorKind::Closed, "the store was closed"));

@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 use crate::base::sync::{Mutex, RwLock};
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::moving::{CurrentDirectories, list_while_moving};
+use crate::directory::policy::Policy;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label};
 use crate::directory::root::{check_ownership, default_directory, put_label, write_registry};
 use crate::directory::space::SpaceSignal;
@@ -18,7 +19,7 @@ use crate::directory::{
 };
 use crate::disk::{Access, Disk, EntryKind, Lock, random_number};
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::{DirectoryOptions, Options, Role};
+use crate::options::{DirectoryOptions, Options, Role, Setting};
 use crate::retention::Directory;
 use crate::segment::name::parse_segment_name;
 use crate::segment::{Budget, Segment, SegmentList, SegmentLocation};
@@ -53,6 +54,10 @@ pub struct Directories {
     /// The locks on the directories by id, so that a copy of the root cannot write there too. Empty
     /// in a read-only store. Held while the directories are changed.
     pub(super) locks: Mutex<BTreeMap<u64, Lock>>,
+    /// Held while the policy is changed.
+    pub(super) policy_file: Mutex<PolicyFile>,
+    /// The option `refuse_reads`, which each read needs.
+    pub(super) refuses_reads: AtomicBool,
     /// Held during a probe, so that an older result never replaces a newer one.
     pub(super) probing: Mutex<()>,
     /// The next segment, whose file has no name yet. If it is never used, it disappears when it is
@@ -67,6 +72,29 @@ pub struct Directories {
     pub may_exceed_refuse: AtomicBool,
     /// Whether all files of the reserve exist.
     pub(super) is_reserve_complete: AtomicBool,
+}
+
+/// The policy, and what is known about its file.
+#[derive(Debug, Default)]
+pub(super) struct PolicyFile {
+    pub(super) current: Policy,
+    /// True if the file is known to contain `current` durably.
+    pub(super) is_durable: bool,
+    /// What the file contained, until the options of the opening are saved.
+    pub(super) at_opening: Option<Policy>,
+    /// The saved options that were given for the opening.
+    pub(super) given: Vec<Setting>,
+    /// The directories that were given for the opening, by id.
+    pub(super) requested: Vec<(u64, DirectoryOptions)>,
+    /// The directories that the opening adds to the registry.
+    pub(super) new_ids: Vec<u64>,
+}
+
+impl PolicyFile {
+    /// Returns true if these values are saved durably.
+    pub(super) fn has(&self, settings: &[Setting]) -> bool {
+        self.is_durable && self.current.settings == settings
+    }
 }
 
 #[derive(Debug)]
@@ -115,14 +143,17 @@ impl Directories {
         let create = options.create && !options.read_only;
         let mut found = resolve(disk.as_ref(), root, &requested, registry.as_ref(), create)?;
         assert!(requested.len() <= found.len(), "the requested directories come first");
-        for (at, directory) in found.iter_mut().enumerate() {
-            directory.thresholds = match requested.get(at) {
-                Some(requested) => options.thresholds_of(requested),
-                None => options.thresholds,
-            };
+        for directory in &mut found {
+            directory.thresholds = options.thresholds;
         }
         let locks = lock(disk.as_ref(), root, options, &found, requested.len())?;
         let mut registry = registry.unwrap_or_else(|| new_registry(options));
+        let ids = || found.iter().map(|directory| directory.id);
+        let policy_file = PolicyFile {
+            new_ids: ids().filter(|&id| is_registered && registry.find(id).is_none()).collect(),
+            requested: ids().zip(requested).collect(),
+            ..PolicyFile::default()
+        };
         if registry.segment_len == 0 {
             registry.segment_len =
                 default_segment_len(disk.as_ref(), root, &found, options.max_body)?;
@@ -140,6 +171,8 @@ impl Directories {
             is_read_only: options.read_only,
             policy: RwLock::new(Arc::new(options.clone())),
             locks: Mutex::new(locks),
+            policy_file: Mutex::new(policy_file),
+            refuses_reads: AtomicBool::new(options.refuse_reads),
             probing: Mutex::new(()),
             preallocated: Mutex::default(),
             state: Mutex::new(state),

@@ -4,9 +4,11 @@
 mod allocate;
 mod aside;
 mod change;
+mod configure;
 mod directories;
 mod inventory;
 mod moving;
+mod policy;
 mod probe;
 mod registry;
 mod reserve;
@@ -19,8 +21,10 @@ mod watermarks;
 
 pub use crate::disk::PRIVATE_DIR;
 pub use aside::{aside_dirs, find_aside, set_aside};
+pub use configure::{check_saved, log_opening};
 pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
+pub use policy::{OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
 pub use resolve::{current_directories, resolve, split_lists};
 pub use root::{

@@ -12,6 +12,7 @@ impl Directories {
     /// Measures all disks and applies the disk policy. Returns the delay in milliseconds before the
     /// next probe.
     pub fn probe(&self) -> u64 {
+        self.reload_policy();
         let _probing = self.probing.lock();
         let policy = self.policy();
         let preallocated = self.preallocated.lock().as_ref().map(|segment| segment.directory());
@@ -79,7 +80,7 @@ impl Directories {
     /// # Errors
     /// `Full`, with the disk usage of each directory.
     pub fn check_readable(&self) -> Result<()> {
-        if !self.policy.read().refuse_reads {
+        if !self.refuses_reads.load(Ordering::Relaxed) {
             return Ok(());
         }
         if self.is_read_only {

@@ -69,8 +69,8 @@ pub fn split_lists(
     Ok(entries)
 }
 
-/// Returns the registered directories, with the thresholds of those in `requested`. Another process
-/// may have added or removed directories, or changed their roles, since they were requested.
+/// Returns the registered directories, unless `requested` is empty. Another process may have
+/// added, removed or changed directories since they were requested.
 ///
 /// # Errors
 /// `Invalid` if the store no longer exists, or any error of reading its registry.
@@ -81,16 +81,13 @@ pub fn current_directories(
 ) -> Result<Vec<DirectoryOptions>> {
     let deleted = || Error::new(ErrorKind::Invalid, "the store was deleted").at(root);
     let registry = read_registry(disk, root)?.ok_or_else(deleted)?;
-    let requested = split_lists(disk, requested, Some(&registry))?;
-    let registered = registry.directories;
-    let current = |directory: &Directory| {
-        let only = std::slice::from_ref(directory);
-        let given = requested.iter().find(|given| find_path(disk, only, &given.path).is_some());
-        let thresholds = given.and_then(|given| given.thresholds);
-        DirectoryOptions { thresholds, ..DirectoryOptions::new(&directory.path) }
-    };
+    let current = |directory: &Directory| DirectoryOptions::new(&directory.path);
     // Requesting none selects all, and does not take over directories without the store's label.
-    Ok(if requested.is_empty() { Vec::new() } else { registered.iter().map(current).collect() })
+    Ok(if requested.is_empty() {
+        Vec::new()
+    } else {
+        registry.directories.iter().map(current).collect()
+    })
 }
 
 /// Returns the registered directory at `path`, if there is one.

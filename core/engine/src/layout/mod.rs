@@ -23,6 +23,9 @@ pub(crate) const CHECKPOINT: &str = "checkpoint";
 /// The registry, under `.spanlog/`.
 pub(crate) const REGISTRY: &str = "store";
 
+/// The saved options, under `.spanlog/`.
+pub(crate) const POLICY: &str = "policy";
+
 /// The meta page of a record queue, under `.spanlog/`.
 pub const QUEUE_META: &str = "queue";
 

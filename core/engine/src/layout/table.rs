@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::{
     ABORT, CATALOGUE, CHECKPOINT, CURSORS, DELETIONS, DESTROYING, FLOORS, KEYS, LOCK, OFFSET_TABLE,
-    PARKED, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, STATE, WATERMARKS,
+    PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, STATE,
+    WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible};
 use crate::error::Result;
@@ -29,6 +30,8 @@ pub enum FileKind {
     Checkpoint,
     /// The identity of the store, its file lengths and its directories.
     Registry,
+    /// The saved options.
+    Policy,
     /// The saved watermarks.
     Watermarks,
     /// The offsets of all queues at the last checkpoint.
@@ -170,6 +173,14 @@ impl StoreFile {
             FileKind::QueueMeta,
             &[QUEUE_META],
             IfBad::Refused("remove the file to start all readers at the oldest record"),
+        ),
+        private(
+            FileKind::Policy,
+            &[POLICY],
+            IfBad::Refused(
+                "restore the file from a backup; or remove it and set the options again: nothing \
+                 is deleted until then",
+            ),
         ),
         private(
             FileKind::Registry,

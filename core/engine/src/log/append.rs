@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::base::sync::MutexGuard;
-use crate::disk::{is_out_of_resources, ok_unless_exhausted};
+use crate::disk::{HEAD_BYTES, is_out_of_resources, ok_unless_exhausted};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::log::tail::{Tail, WritePath, Writer};
@@ -50,7 +50,7 @@ impl Log {
                 tail = self.make_room_after_failover(tail, size, error)?;
             }
         }
-        if will_flush || self.path == WritePath::Staged {
+        if will_flush || self.write_path() == WritePath::Staged {
             self.prepare_flush(&mut tail)?;
         }
         debug_assert!(tail.has_room(size), "the records and a padding fit in the open segment");
@@ -77,7 +77,7 @@ impl Log {
     /// flush.
     fn prepare_flush(&self, tail: &mut Tail) -> Result<()> {
         let (last, _) = tail.open.as_ref().expect("`make_room` opened the tail");
-        if self.path == WritePath::Mapped {
+        if self.write_path() == WritePath::Mapped {
             // After a crash, older segments may be neither open nor flushed.
             for segment in self.unflushed_segments(tail.end).iter().chain([last]) {
                 ok_unless_exhausted(segment.file().and_then(|_| segment.sync_name()))?;
@@ -308,10 +308,34 @@ impl Log {
         self.roll(tail, base)
     }
 
+    /// Changes the write path to [`WritePath::Mapped`], so that records survive a crash of the
+    /// process without a flush. After an error, records are still staged.
+    pub(crate) fn stop_staging(&self) -> Result<()> {
+        if self.write_path() == WritePath::Mapped {
+            return Ok(());
+        }
+        let _flushing = self.flushing.lock();
+        let mut tail = self.lock_tail()?;
+        let snapshot = self.snapshot();
+        for (at, bytes) in &tail.staged {
+            let segment = snapshot.find(*at).expect("a segment is kept until it is flushed");
+            let file = segment.file()?;
+            file.check_size_limit()?;
+            file.write_head_last(*at - segment.base(), bytes, HEAD_BYTES)?;
+        }
+        if let Some((segment, writer @ Writer::Stage)) = &mut tail.open {
+            let map = segment.map_for_writing()?;
+            *writer = Writer::Map(map.writer().expect("a segment has only one writer"));
+        }
+        tail.staged.clear();
+        self.is_staged.store(false, Ordering::Release);
+        Ok(())
+    }
+
     /// Prepares appending to `segment`.
     pub(super) fn writer(&self, segment: &Arc<Segment>) -> Result<Writer> {
         let file = segment.file()?;
-        if self.path == WritePath::Staged || !file.is_reserved() {
+        if self.write_path() == WritePath::Staged || !file.is_reserved() {
             // Checked now, so that nothing is accepted that cannot be written.
             file.check_size_limit()?;
         }
@@ -322,7 +346,7 @@ impl Log {
 
     /// Prepares appending to reserved blocks of `segment`.
     fn reserved_writer(&self, segment: &Arc<Segment>) -> Result<Writer> {
-        if self.path == WritePath::Staged {
+        if self.write_path() == WritePath::Staged {
             return Ok(Writer::Stage);
         }
         let map = segment.map_for_writing()?;

@@ -42,10 +42,11 @@ pub struct Log {
     pub(super) is_stopped: AtomicBool,
     /// Only records of another log are accepted. Written with the append lock held.
     pub(super) is_fenced: AtomicBool,
-    pub(super) path: WritePath,
+    /// True for [`WritePath::Staged`]. It can only become false, with both locks held.
+    pub(super) is_staged: AtomicBool,
     /// Decides whether appends use the mapping.
     pub(crate) gauge: WriteGauge,
-    /// Slows down appenders. `None` if they wait for their flushes anyway.
+    /// Slows down appenders that do not wait for their flushes.
     pub(crate) throttle: Option<Throttle>,
     /// Wakes the step that prepares the next segment.
     pub(crate) prepare_notifier: Arc<Notifier>,
@@ -86,7 +87,7 @@ impl Log {
             gaps_are_lost: false,
             is_stopped: AtomicBool::new(false),
             is_fenced: AtomicBool::new(false),
-            path,
+            is_staged: AtomicBool::new(path == WritePath::Staged),
             gauge: WriteGauge::default(),
             throttle: None,
             prepare_notifier: Arc::default(),
@@ -174,7 +175,7 @@ impl Log {
     /// everything flushed.
     #[must_use]
     pub fn visible(&self) -> Published {
-        match self.path {
+        match self.write_path() {
             WritePath::Staged => self.flushed.published(),
             WritePath::Mapped => self.appended.published(),
         }
@@ -183,7 +184,7 @@ impl Log {
     /// Returns how bytes reach the segment files.
     #[must_use]
     pub(crate) fn write_path(&self) -> WritePath {
-        self.path
+        if self.is_staged.load(Ordering::Acquire) { WritePath::Staged } else { WritePath::Mapped }
     }
 
     /// Returns the current segments.

@@ -46,7 +46,7 @@ impl Log {
             "staged bytes are before the end of the log"
         );
         assert!(
-            staged.is_empty() || self.path == WritePath::Staged,
+            staged.is_empty() || self.write_path() == WritePath::Staged,
             "only staged writes wait for a flush"
         );
         if let Err(error) = self.flush_segments(end, &staged) {

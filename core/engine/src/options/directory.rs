@@ -1,14 +1,23 @@
 //! The options of one directory, and lists of directories in one path as RocketMQ's configuration
 //! has them.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::given::{Given, part_name};
+use super::value::OptionKind;
 use super::{Role, Thresholds};
 use crate::error::{Error, ErrorKind, Result};
+
+/// The setting that removes the thresholds of a directory, and its mark.
+const INHERIT: &str = "inherit";
+
+/// Marks thresholds of which only the named ones are given.
+const PARTIAL: &str = "partial";
 
 /// A directory for segment files, with its own options.
 ///
@@ -26,16 +35,19 @@ pub struct DirectoryOptions {
     /// How the directory is used: `read-write`, `cold`, `draining` or `read-only`. Default: its
     /// registered role, or `read-write` for a new directory.
     pub role: Option<Role>,
-    /// Disk usage thresholds of this directory. Default: the store's `thresholds`.
+    /// Disk usage thresholds of this directory. They are saved. Default: as saved, or the store's
+    /// `thresholds`.
     pub thresholds: Option<Thresholds>,
+    /// The thresholds that were named. Public only for the syntax `..DirectoryOptions::new(path)`.
+    #[doc(hidden)]
+    pub given: Given,
 }
 
 impl DirectoryOptions {
-    /// Creates the options of the directory at `path`, with its registered role and the store's
-    /// thresholds.
+    /// Creates the options of the directory at `path`, with its saved role and thresholds.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        Self { path: path.into(), role: None, thresholds: None }
+        Self { path: path.into(), role: None, thresholds: None, given: Given::default() }
     }
 
     /// Sets the field `role`.
@@ -49,6 +61,7 @@ impl DirectoryOptions {
     #[must_use]
     pub fn thresholds(mut self, thresholds: Thresholds) -> Self {
         self.thresholds = Some(thresholds);
+        self.given = Given::default();
         self
     }
 
@@ -65,9 +78,10 @@ impl DirectoryOptions {
     }
 
     /// Parses `PATH` or `PATH=SETTING,...`, where a setting is a role or a threshold, as in
-    /// `/mnt/a=draining,force:80%`. Other thresholds are those of `defaults`. The text after the
-    /// last `=` is part of the path if it contains a slash: to use a directory named `a=b`, write
-    /// `a=b/`.
+    /// `/mnt/a=draining,force:80%`. The setting `inherit` removes the saved thresholds of the
+    /// directory. Thresholds that are not named stay as they are; the field shows those of
+    /// `defaults` for them. The text after the last `=` is part of the path if it contains a slash:
+    /// to use a directory named `a=b`, write `a=b/`.
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] for an empty path or an unknown setting.
@@ -85,19 +99,46 @@ impl DirectoryOptions {
         let path = settings.map_or(bytes, |settings| &bytes[..bytes.len() - settings.len() - 1]);
         let mut directory = Self::new(OsStr::from_bytes(path));
         directory.validate()?;
-        let mut thresholds = defaults;
         for setting in settings.iter().flat_map(|settings| settings.split(|&byte| byte == b',')) {
             let setting = String::from_utf8_lossy(setting);
-            if !setting.contains(':') {
+            if setting == INHERIT {
+                directory.given.mark(INHERIT, true);
+            } else if setting.contains(':') {
+                directory.set_thresholds(&setting, defaults)?;
+            } else {
                 directory.role = Some(setting.parse()?);
-            } else if thresholds.change(&setting).is_none() {
-                let expected = "clean:RATIO, force:RATIO, refuse:RATIO or floor:SIZE";
-                let message = format!("threshold is {setting:?}: it must be {expected}");
-                return Err(Error::new(ErrorKind::Invalid, message));
             }
         }
-        directory.thresholds = (thresholds != defaults).then_some(thresholds);
         Ok(directory)
+    }
+
+    /// Gives the thresholds that `text` names. The field shows those of `defaults` for the others.
+    #[doc(hidden)]
+    pub fn set_thresholds(&mut self, text: &str, defaults: Thresholds) -> Result<()> {
+        if self.thresholds.get_or_insert(defaults).change(text).is_none() {
+            let expected = "clean:RATIO, force:RATIO, refuse:RATIO or floor:SIZE";
+            let message = format!("threshold is {text:?}: it must be {expected}");
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        self.given.mark(PARTIAL, true);
+        self.given.mark_text("thresholds", OptionKind::Thresholds, text);
+        Ok(())
+    }
+
+    /// Returns the thresholds that the directory has instead of the store's, given the `saved`
+    /// ones. Both are texts such as `force:0.8`, or empty.
+    pub(crate) fn changed_thresholds(&self, saved: &str) -> String {
+        let saved = if self.given.of(INHERIT).is_some() { "" } else { saved };
+        let Some(thresholds) = self.thresholds else { return saved.to_owned() };
+        let all = thresholds.to_string();
+        if self.given.of(PARTIAL).is_none() {
+            return all;
+        }
+        let given = self.given.filter("thresholds", OptionKind::Thresholds, &all, &all);
+        let parts = saved.split(',').chain(given.iter().flat_map(|given| given.split(',')));
+        let by_name: BTreeMap<_, _> =
+            parts.filter(|part| !part.is_empty()).map(|part| (part_name(part), part)).collect();
+        by_name.into_values().collect::<Vec<_>>().join(",")
     }
 
     /// Splits a path that is a list separated by `:` or `,`. All directories get the same role and

@@ -165,7 +165,7 @@ impl Thresholds {
     }
 
     /// Changes the thresholds that `text` names. Returns `None` if it is invalid.
-    pub(super) fn change(&mut self, text: &str) -> Option<()> {
+    pub(crate) fn change(&mut self, text: &str) -> Option<()> {
         for part in text.split(',') {
             let (name, value) = part.split_once(':')?;
             let ratio = match name {

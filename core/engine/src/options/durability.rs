@@ -1,8 +1,10 @@
 //! The values of the options that control when records are flushed, and what happens to corrupt
 //! ones.
 
+use std::fmt;
+
 use crate::choices;
-use crate::quantity::{parse_duration_ms, parse_size_bytes};
+use crate::quantity::{format_duration_ms, format_size_bytes, parse_duration_ms, parse_size_bytes};
 
 /// When appended records are flushed to disk. A durable append always returns after its records
 /// are flushed.
@@ -35,6 +37,20 @@ impl Default for Durability {
 }
 
 impl Durability {
+    /// Returns the time in milliseconds and the number of bytes after which the background step
+    /// flushes. With group durability, only the records of failed appends are left to it.
+    pub(crate) fn flush_limits(self) -> (u64, u64) {
+        match self {
+            Self::Async { interval_ms, bytes } => (interval_ms, bytes),
+            Self::Group => (1000, u64::MAX),
+        }
+    }
+
+    /// Returns the number of bytes that start a flush, or 0 if each append does.
+    pub(crate) fn flush_bytes(self) -> u64 {
+        if self == Self::Group { 0 } else { self.flush_limits().1 }
+    }
+
     /// Parses `group`, `async`, or `async=` with both limits.
     pub(super) fn from_text(text: &str) -> Option<Self> {
         match text.split_once('=') {
@@ -48,6 +64,19 @@ impl Durability {
                 })
             }
             _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Durability {
+    /// Formats the value as the option `durability` accepts it.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Group => f.write_str("group"),
+            _ if *self == Self::default() => f.write_str("async"),
+            Self::Async { interval_ms, bytes } => {
+                write!(f, "async={},{}", format_duration_ms(interval_ms), format_size_bytes(bytes))
+            }
         }
     }
 }

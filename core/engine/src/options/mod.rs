@@ -11,6 +11,7 @@
 mod directory;
 mod disks;
 mod durability;
+mod given;
 mod hours;
 mod store;
 pub mod table;
@@ -19,7 +20,8 @@ pub mod value;
 pub use directory::DirectoryOptions;
 pub use disks::{Placement, Quantifier, Role, Thresholds, check_range};
 pub use durability::{Durability, OnDamage};
+pub use given::{Given, Setting};
 pub use hours::DeleteHours;
 pub use store::{Options, millis, multiple};
-pub use table::OptionInfo;
-pub use value::OptionKind;
+pub use table::{OptionInfo, OptionScope, Table};
+pub use value::{OptionKind, OptionValue};

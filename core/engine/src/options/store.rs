@@ -35,10 +35,10 @@ macro_rules! store_options {
     /// Length of the segment files of a new store; an existing store keeps its length. 0 selects
     /// it by the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB, which disks of 32 GiB
     /// and more get.
-    segment_size: u64 = "0B" from "4KiB" to "2147483647";
+    segment_size: u64 = "0B" from "4KiB" to "2147483647" in Creation;
     /// Whether to maintain an index of message keys in RocketMQ's format; without it, a search by
     /// key reads the whole log.
-    key_index: bool = "true";
+    key_index: bool = "true" in Reopen;
     /// When appended records are flushed to disk: `group` (before an append returns; concurrent
     /// appends share a flush) or `async` (later: every 500 ms or 16 MiB, as in RocketMQ, or with
     /// other limits as in `async=50ms,1MiB`).
@@ -59,7 +59,8 @@ macro_rules! store_options {
     /// Whether reads fail with the error `full` too while appends are refused because of `refuse`;
     /// only cursors with a hold continue, because cleaning waits for them.
     refuse_reads: bool = "false";
-    /// Time for which a segment is kept after its last record was stored.
+    /// Time for which a segment is kept after its last record was stored. With `unlimited`, only
+    /// `trim` deletes segments, and appends are refused once the disks are full.
     retention: Duration = "72h";
     /// Hours of the day, in local time, during which expired segments are deleted even if no disk
     /// is above `clean`: from 0 to 23 and separated by semicolons, as in `4;16`, or `never`.
@@ -74,52 +75,57 @@ macro_rules! store_options {
     move_rate: u64 = "100MiB";
     /// Whether each record contains a checksum of the whole record, in addition to that of the
     /// body.
-    record_checksum: bool = "true";
+    record_checksum: bool = "true" in Reopen;
     /// Maximum length of a message body; a record must also fit into one segment.
-    max_body: u64 = "4MiB" from "1B" to "2147483647";
+    max_body: u64 = "4MiB" from "1B" to "2147483647" in Reopen;
     /// IP address and port stored in every record and message id as those of the broker.
-    store_host: SocketAddr = "127.0.0.1:10911";
+    store_host: SocketAddr = "127.0.0.1:10911" in Reopen;
     /// How to handle corrupt records before the end of the log: `refuse` (fail), `skip` (continue
     /// after them) or `truncate` (delete everything after them).
-    on_damage: OnDamage = "refuse";
+    on_damage: OnDamage = "refuse" in Opening;
     /// Whether the store opens although directories or segments are missing; reads of the missing
     /// ranges then fail with the error `offline`.
-    allow_offline: bool = "false";
+    allow_offline: bool = "false" in Opening;
     /// Whether to take over the segment directories if the store's registry is missing or corrupt,
     /// or if the store is a copy whose original still uses them.
-    adopt: bool = "false";
+    adopt: bool = "false" in Opening;
     /// Whether to open the store read-only, even while another process writes to it; nothing on
     /// disk changes, and `create` is ignored.
-    read_only: bool = "false";
+    read_only: bool = "false" in Opening;
     /// Whether to create the store if it does not exist.
-    create: bool = "true";
+    create: bool = "true" in Opening;
     /// Whether the store runs its background tasks in threads of its own; otherwise the caller runs
     /// them by calling `run`.
-    background: bool = "true";
+    background: bool = "true" in Opening;
     /// The delays of the levels with which a RocketMQ broker has stored messages, starting with
     /// level 1: its `messageDelayLevel`.
-    delay_levels: Vec<Duration> = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h";
+    delay_levels: Vec<Duration> = "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h"
+        in Reopen;
+    /// Whether several processes may have the store open for writing, so that the command `spanlog`
+    /// works beside a program. One of them serves the others, and another one takes over when it
+    /// ends.
+    shared: bool = "false" in Reopen;
     $($rows)*
     /// Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
     /// index entry); an existing store keeps its length.
-    queue_file_size: u64 = "6MB" from "20B" to "2147483647";
+    queue_file_size: u64 = "6MB" from "20B" to "2147483647" in Creation;
     /// Number of hash slots in each key index file; changing it rebuilds the index. `auto` selects
     /// that of the existing index, or 5,000,000 per GiB of segment length for a new one.
-    index_slots: Option<u32> = "auto" from "1" to "536870811";
+    index_slots: Option<u32> = "auto" from "1" to "536870811" in Reopen;
     /// Number of entries in each key index file; changing it rebuilds the index. `auto` selects
     /// that of the existing index, or 20,000,000 per GiB of segment length for a new one.
-    index_entries: Option<u32> = "auto" from "2" to "107374082";
+    index_entries: Option<u32> = "auto" from "2" to "107374082" in Reopen;
     /// Maximum number of files that are mapped or open at a time; Linux allows a process 65,530
     /// mappings by default.
-    max_maps: usize = "1024" from "4" to "60000";
+    max_maps: usize = "1024" from "4" to "60000" in Opening;
     /// Maximum number of bytes after the end of the log whose memory pages are prefaulted, so that
     /// frequent appends do not wait for page faults.
-    prefault: u64 = "64MiB" from "0B" to "2147483647";
+    prefault: u64 = "64MiB" from "0B" to "2147483647" in Opening;
     /// Minimum time between two checkpoints; recovery after a crash starts at the last one.
-    checkpoint_interval: Duration = "1s" from "10ms" to "1d";
+    checkpoint_interval: Duration = "1s" from "10ms" to "1d" in Opening;
     /// Growth of the log that justifies the writes of a checkpoint; a quarter is added for each
     /// queue with new messages. With 0, every change does.
-    checkpoint_bytes: u64 = "256KiB" from "0B" to "1GiB";
+    checkpoint_bytes: u64 = "256KiB" from "0B" to "1GiB" in Opening;
     /// Time between two measurements of disk usage; near a threshold they are up to ten times as
     /// frequent.
     probe_interval: Duration = "10s" from "10ms" to "1d";
@@ -157,10 +163,10 @@ impl Options {
         Ok(())
     }
 
-    /// Returns the thresholds of a directory: its own, or the store's.
+    /// Returns true if segments may be deleted before they expire.
     #[must_use]
-    pub fn thresholds_of(&self, directory: &DirectoryOptions) -> Thresholds {
-        directory.thresholds.unwrap_or(self.thresholds)
+    pub fn may_force(&self) -> bool {
+        self.forced_clean && self.retention != Duration::MAX
     }
 }
 

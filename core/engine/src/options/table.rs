@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::fmt::Debug;
 use std::os::unix::ffi::OsStrExt;
 
+use super::directory::DirectoryOptions;
+use super::given::{Given, Setting};
 use super::value::{OptionKind, Value};
 use crate::choices::one_of;
 use crate::error::{Error, ErrorKind, Result};
@@ -28,6 +30,100 @@ pub struct OptionInfo {
     pub range: Option<[&'static str; 2]>,
     /// What the option does, in one sentence.
     pub text: &'static str,
+    /// Whether the option is saved, and when a change takes effect.
+    pub scope: OptionScope,
+}
+
+/// Whether an option is saved with its store or record queue, and when a change takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OptionScope {
+    /// It is saved. A change takes effect at once.
+    Live,
+    /// It is saved. A change takes effect when the files are opened again.
+    Reopen,
+    /// It is fixed when the files are created.
+    Creation,
+    /// It is not saved, and applies to one opening.
+    Opening,
+}
+
+impl OptionScope {
+    /// Returns true if the option is part of the saved policy.
+    #[must_use]
+    pub fn is_saved(self) -> bool {
+        matches!(self, Self::Live | Self::Reopen)
+    }
+}
+
+/// A structure that [`option_table!`](crate::option_table) has defined.
+pub trait Table: Clone + Default {
+    /// The descriptions of its options.
+    const OPTIONS: &'static [OptionInfo];
+
+    /// Returns the value of an option as text, if there is such an option.
+    fn text(&self, name: &str) -> Option<String>;
+
+    /// Sets an option, and marks it as given.
+    fn put(&mut self, name: &str, value: &str) -> Result<()>;
+
+    /// Checks that all values are valid.
+    fn check(&self) -> Result<()>;
+
+    /// Returns the directories.
+    fn directory_list(&self) -> &[DirectoryOptions];
+
+    /// Adds a directory.
+    fn add_directory(&mut self, directory: DirectoryOptions);
+
+    /// Returns the marks of the options that were set.
+    fn marks(&self) -> &Given;
+
+    /// Returns the marks for changing them.
+    fn marks_mut(&mut self) -> &mut Given;
+
+    /// Returns the values of the options whose scope is `selected`.
+    fn settings(&self, selected: fn(OptionScope) -> bool) -> Vec<Setting> {
+        let options = Self::OPTIONS.iter().filter(|option| selected(option.scope));
+        options.filter_map(|option| Some((option.name.into(), self.text(option.name)?))).collect()
+    }
+
+    /// Returns the given values of the options whose scope is `selected`.
+    fn given_settings(&self, selected: fn(OptionScope) -> bool) -> Vec<Setting> {
+        let defaults = Self::default();
+        let given = |&OptionInfo { name, kind, .. }: &OptionInfo| {
+            let text = self.marks().filter(name, kind, &self.text(name)?, &defaults.text(name)?);
+            Some((name.to_owned(), text?))
+        };
+        Self::OPTIONS.iter().filter(|option| selected(option.scope)).filter_map(given).collect()
+    }
+
+    /// Returns these options with other values.
+    fn with_settings(&self, settings: &[Setting]) -> Result<Self> {
+        let mut options = self.clone();
+        for (name, value) in settings {
+            if options.text(name).as_ref() != Some(value) {
+                options.put(name, value)?;
+            }
+        }
+        Ok(options)
+    }
+
+    /// Returns options in which exactly these values are given.
+    fn from_settings(settings: &[Setting]) -> Result<Self> {
+        let mut options = Self::default();
+        settings.iter().try_for_each(|(name, value)| options.put(name, value))?;
+        Ok(options)
+    }
+
+    /// Returns these options as they are for an opening that changes nothing that is saved.
+    #[must_use]
+    fn without_changes(&self) -> Self {
+        let mut options = self.clone();
+        for option in Self::OPTIONS.iter().filter(|option| option.scope.is_saved()) {
+            options.marks_mut().mark(option.name, false);
+        }
+        options
+    }
 }
 
 impl OptionInfo {
@@ -68,8 +164,9 @@ impl OptionInfo {
 /// all languages from it.
 ///
 /// Each row contains one sentence of documentation, the name, the type, the default, and the
-/// smallest and largest value if the type allows others. The default may be out of range. The
-/// field `directories` has no row, so its documentation follows the name of the structure:
+/// smallest and largest value if the type allows others. The default may be out of range. An
+/// option is saved and can change at any time, unless the row ends with another [`OptionScope`].
+/// The field `directories` has no row, so its documentation follows the name of the structure:
 ///
 /// ```text
 /// /// The documentation of the structure.
@@ -78,7 +175,7 @@ impl OptionInfo {
 /// /// Maximum length of a record.
 /// max_record: u64 = "4MiB" from "1B" to "1GiB";
 /// /// Whether to create the files.
-/// create: bool = "true";
+/// create: bool = "true" in Opening;
 /// ```
 #[macro_export]
 macro_rules! option_table {
@@ -86,7 +183,8 @@ macro_rules! option_table {
         $(#[$about:meta])*
         $options:ident, directories: $directories:literal;
         $($(#[doc = $text:literal])+
-        $name:ident: $type:ty = $default:literal $(from $low:literal to $high:literal)?;)*
+        $name:ident: $type:ty = $default:literal $(from $low:literal to $high:literal)?
+            $(in $scope:ident)?;)*
     ) => {
         $(#[$about])*
         #[derive(Clone, Debug, PartialEq)]
@@ -100,6 +198,9 @@ macro_rules! option_table {
                 )]
                 pub $name: $type,
             )*
+            /// The options that were set. Public only for the syntax `..Default::default()`.
+            #[doc(hidden)]
+            pub given: $crate::options::Given,
         }
 
         impl Default for $options {
@@ -108,7 +209,40 @@ macro_rules! option_table {
                 Self {
                     directories: Vec::new(),
                     $($name: literal::<Self, _>($default),)*
+                    given: $crate::options::Given::default(),
                 }
+            }
+        }
+
+        impl $crate::options::Table for $options {
+            const OPTIONS: &'static [$crate::options::OptionInfo] = Self::LIST;
+
+            fn text(&self, name: &str) -> Option<String> {
+                self.get(name)
+            }
+
+            fn put(&mut self, name: &str, value: &str) -> $crate::error::Result<()> {
+                self.set(name, value)
+            }
+
+            fn check(&self) -> $crate::error::Result<()> {
+                self.validate()
+            }
+
+            fn directory_list(&self) -> &[$crate::options::DirectoryOptions] {
+                &self.directories
+            }
+
+            fn add_directory(&mut self, directory: $crate::options::DirectoryOptions) {
+                self.directories.push(directory);
+            }
+
+            fn marks(&self) -> &$crate::options::Given {
+                &self.given
+            }
+
+            fn marks_mut(&mut self) -> &mut $crate::options::Given {
+                &mut self.given
             }
         }
 
@@ -121,6 +255,10 @@ macro_rules! option_table {
                     default: $default,
                     range: $crate::options::table::range(&[$($low, $high)?]),
                     text: concat!($($text),+).trim_ascii(),
+                    scope: [
+                        $($crate::options::OptionScope::$scope,)?
+                        $crate::options::OptionScope::Live,
+                    ][0],
                 },
             )*];
 
@@ -146,6 +284,7 @@ macro_rules! option_table {
                 #[must_use]
                 pub fn $name(mut self, value: $type) -> Self {
                     self.$name = value;
+                    self.given.mark(stringify!($name), true);
                     self
                 }
             )*
@@ -166,8 +305,31 @@ macro_rules! option_table {
                 };
                 updated.ok_or_else(|| info.error(&value))?;
                 changed.check_ranges()?;
+                changed.given.mark_text(name, info.kind, value);
                 *self = changed;
                 Ok(())
+            }
+
+            /// Returns the value of the option `name` as [`Self::set`] accepts it, or `None` if
+            /// there is no such option.
+            #[must_use]
+            pub fn get(&self, name: &str) -> Option<String> {
+                use $crate::options::value::Value;
+                match name {
+                    $(stringify!($name) => Some(Value::<Self>::text(&self.$name)),)*
+                    _ => None,
+                }
+            }
+
+            /// Returns the values of all options except `directories`, by name.
+            #[must_use]
+            pub fn values(
+                &self,
+            ) -> std::collections::BTreeMap<&'static str, $crate::options::OptionValue> {
+                let value = |option: &$crate::options::OptionInfo| {
+                    Some((option.name, option.kind.value(self.get(option.name)?)))
+                };
+                Self::LIST.iter().filter_map(value).collect()
             }
 
             /// Parses options of the form `name=value`. `directory=PATH` adds a directory, as in

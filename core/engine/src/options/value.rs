@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::{DeleteHours, Durability, OnDamage, Placement, Quantifier, Thresholds};
-use crate::quantity::{parse_duration_ms, parse_size_bytes};
+use crate::quantity::{format_duration_ms, format_size_bytes, parse_duration_ms, parse_size_bytes};
 
 /// The type of an option's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum OptionKind {
     Number,
     /// A size, as in [`parse_size_bytes`].
     Size,
-    /// A duration, as in [`parse_duration_ms`].
+    /// A duration, as in [`parse_duration_ms`], or `unlimited` if the option has no range.
     Duration,
     /// One of these names. In a name such as `block=DURATION`, the word in capitals stands for a
     /// value: DURATION, SIZE or NUMBER.
@@ -25,6 +25,30 @@ pub enum OptionKind {
     Thresholds,
     /// Text of this form.
     Text(&'static str),
+}
+
+/// The value of an option, as other languages and JSON show it.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(untagged)]
+pub enum OptionValue {
+    /// True or false.
+    Flag(bool),
+    /// A whole number without a unit.
+    Number(u64),
+    /// Any other value.
+    Text(String),
+}
+
+impl OptionKind {
+    /// Returns the value that a text of this kind stands for.
+    #[must_use]
+    pub fn value(self, text: String) -> OptionValue {
+        match (self, text.parse()) {
+            (Self::Flag, _) => OptionValue::Flag(text == "true"),
+            (Self::Number, Ok(number)) => OptionValue::Number(number),
+            _ => OptionValue::Text(text),
+        }
+    }
 }
 
 /// A type that an option of the structure `Table` can have.
@@ -38,6 +62,9 @@ pub trait Value<Table>: Sized {
     /// Parses a value. Returns `None` if it is invalid.
     fn parse(text: &str) -> Option<Self>;
 
+    /// Returns the text that is parsed to this value.
+    fn text(&self) -> String;
+
     /// Changes the value. Returns `None` if the text is invalid.
     fn update(&mut self, text: &str) -> Option<()> {
         *self = Self::parse(text)?;
@@ -45,26 +72,34 @@ pub trait Value<Table>: Sized {
     }
 }
 
-/// Implements [`Value`] for several types. Each row is `TYPE: KIND, PARSE;`.
+/// Implements [`Value`] for several types. Each row is `TYPE: KIND, PARSE, FORMAT;`.
 ///
 /// The rows follow `for TABLE;`, or `for all;` if every table may use the types.
 #[macro_export]
 macro_rules! values {
-    (for all; $($type:ty: $kind:expr, $parse:expr;)*) => {$(
+    (for all; $($type:ty: $kind:expr, $parse:expr, $format:expr;)*) => {$(
         impl<Table> $crate::options::value::Value<Table> for $type {
             const KIND: $crate::options::OptionKind = $kind;
 
             fn parse(text: &str) -> Option<Self> {
                 $parse(text)
             }
+
+            fn text(&self) -> String {
+                $format(self)
+            }
         }
     )*};
-    (for $table:ty; $($type:ty: $kind:expr, $parse:expr;)*) => {$(
+    (for $table:ty; $($type:ty: $kind:expr, $parse:expr, $format:expr;)*) => {$(
         impl $crate::options::value::Value<$table> for $type {
             const KIND: $crate::options::OptionKind = $kind;
 
             fn parse(text: &str) -> Option<Self> {
                 $parse(text)
+            }
+
+            fn text(&self) -> String {
+                $format(self)
             }
         }
     )*};
@@ -88,6 +123,18 @@ pub fn duration(text: &str) -> Option<Duration> {
     parse_duration_ms(text).ok().map(Duration::from_millis)
 }
 
+fn duration_or_unlimited(text: &str) -> Option<Duration> {
+    if text == "unlimited" { Some(Duration::MAX) } else { duration(text) }
+}
+
+/// Formats a duration in whole milliseconds.
+pub fn duration_text(duration: &Duration) -> String {
+    match i64::try_from(duration.as_millis()) {
+        Ok(ms) => format_duration_ms(ms.unsigned_abs()),
+        Err(_) => "unlimited".into(),
+    }
+}
+
 /// The maximum number of RocketMQ's delay levels.
 pub(super) const MAX_DELAY_LEVELS: usize = 64;
 
@@ -96,21 +143,29 @@ fn delay_levels(text: &str) -> Option<Vec<Duration>> {
     (1..=MAX_DELAY_LEVELS).contains(&levels.len()).then_some(levels)
 }
 
+fn delay_levels_text(levels: &[Duration]) -> String {
+    levels.iter().map(duration_text).collect::<Vec<_>>().join(" ")
+}
+
 values! {
     for all;
-    bool: OptionKind::Flag, parsed;
-    u32: OptionKind::Number, parsed;
-    usize: OptionKind::Number, parsed;
-    Option<u32>: OptionKind::Number, number_or_auto;
-    u64: OptionKind::Size, size;
-    Duration: OptionKind::Duration, duration;
-    Vec<Duration>: OptionKind::Text("1 to 64 durations separated by spaces"), delay_levels;
-    Placement: OptionKind::Choice(Self::NAMES), parsed;
-    Quantifier: OptionKind::Choice(Self::NAMES), parsed;
-    OnDamage: OptionKind::Choice(Self::NAMES), parsed;
-    Durability: OptionKind::Choice(&["group", "async", "async=DURATION,SIZE"]), Self::from_text;
-    DeleteHours: OptionKind::Text("hours from 0 to 23 separated by ';', or never"), parsed;
-    SocketAddr: OptionKind::Text("an IP address and a port"), parsed;
+    bool: OptionKind::Flag, parsed, Self::to_string;
+    u32: OptionKind::Number, parsed, Self::to_string;
+    usize: OptionKind::Number, parsed, Self::to_string;
+    Option<u32>: OptionKind::Number, number_or_auto,
+        |number: &Self| number.map_or("auto".into(), |number| number.to_string());
+    u64: OptionKind::Size, size, |bytes: &Self| format_size_bytes(*bytes);
+    Duration: OptionKind::Duration, duration_or_unlimited, duration_text;
+    Vec<Duration>: OptionKind::Text("1 to 64 durations separated by spaces"), delay_levels,
+        delay_levels_text;
+    Placement: OptionKind::Choice(Self::NAMES), parsed, Self::to_string;
+    Quantifier: OptionKind::Choice(Self::NAMES), parsed, Self::to_string;
+    OnDamage: OptionKind::Choice(Self::NAMES), parsed, Self::to_string;
+    Durability: OptionKind::Choice(&["group", "async", "async=DURATION,SIZE"]), Self::from_text,
+        Self::to_string;
+    DeleteHours: OptionKind::Text("hours from 0 to 23 separated by ';', or never"), parsed,
+        Self::to_string;
+    SocketAddr: OptionKind::Text("an IP address and a port"), parsed, Self::to_string;
 }
 
 impl<Table> Value<Table> for Thresholds {
@@ -120,6 +175,10 @@ impl<Table> Value<Table> for Thresholds {
         let mut thresholds = Self::default();
         thresholds.change(text)?;
         Some(thresholds)
+    }
+
+    fn text(&self) -> String {
+        self.to_string()
     }
 
     fn update(&mut self, text: &str) -> Option<()> {

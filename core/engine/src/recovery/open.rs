@@ -7,7 +7,7 @@ use std::mem;
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
@@ -167,9 +167,9 @@ impl Survey {
         self.follow_start(start, &report)?;
         let mut log = self.log(start, *is_whole, &report);
         log.no_appends = no_appends;
-        if let Durability::Async { interval_ms, .. } = self.options.durability {
-            log.throttle = Some(Throttle::new(clock, interval_ms, self.options.background));
-        }
+        // Also with group durability, which can be changed while the store is open.
+        let (interval_ms, _) = self.options.durability.flush_limits();
+        log.throttle = Some(Throttle::new(clock, interval_ms, self.options.background));
         let keys = self.keys(restored.is_some() && !built_with_gaps, start)?;
         let (log, mut floors) = self.open_progress_files(log, expected)?;
         self.reserve_offsets(report.end, checks_files, floors.as_mut())?;
@@ -201,6 +201,8 @@ impl Survey {
         Engine {
             encoding,
             ids: unique_ids(&options, clock),
+            flush_bytes: AtomicU64::new(options.durability.flush_bytes()),
+            configuring: Mutex::default(),
             indexer,
             log,
             options,
@@ -333,6 +335,7 @@ impl Survey {
         let disk = Arc::clone(&self.disk);
         let directories = Arc::clone(&self.directories);
         directories.persist()?;
+        directories.save_policy()?;
         self.inventory.set_aside(disk.as_ref())?;
         directories.remove_unnamed_files()?;
         if !is_whole {

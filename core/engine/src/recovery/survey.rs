@@ -18,7 +18,7 @@ use crate::layout::{
     ABORT, BATCH_QUEUES, CATALOGUE, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, QUEUES, SAVED,
     WATERMARKS, ignoring_bad_files, private_dir,
 };
-use crate::options::Options;
+use crate::options::{OptionScope, Options, Table};
 use crate::segment::{Budget, SegmentList};
 
 /// The files of a store, and the state that was saved when it was last open. Creating a survey
@@ -29,7 +29,7 @@ pub struct Survey {
     pub disk: Arc<dyn Disk>,
     /// The root directory of the store.
     pub root: PathBuf,
-    /// The options with which the caller opens the store.
+    /// The options with which the caller opens the store, completed by the saved ones.
     pub options: Options,
     /// Limits the number of mappings.
     pub(crate) budget: Arc<Budget>,
@@ -129,6 +129,8 @@ impl Survey {
         let watermarks = read_watermarks(disk.as_ref(), root)?;
         let inventory = directories.inventory(watermarks.as_ref())?;
         directories.detect_file_lengths(&inventory, &root.join(QUEUES))?;
+        let has_log = watermarks.is_some() || !inventory.segments.is_empty();
+        let options = &directories.load_policy(options, has_log)?;
         let private = private_dir(root);
         let registry = directories.registry();
         let storage = QueueStorage {
@@ -185,7 +187,9 @@ impl Survey {
             _ => Err(error),
         });
         // A repair needs the caller's disk and options.
-        Ok(Self { disk: Arc::clone(disk), options: options.clone(), ..survey? })
+        let survey = survey?;
+        let options = options.with_settings(&survey.options.settings(OptionScope::is_saved))?;
+        Ok(Self { disk: Arc::clone(disk), options, ..survey })
     }
 
     /// Returns true if the watermarks, a gap or an offline directory indicate that segments are

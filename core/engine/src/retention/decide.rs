@@ -152,7 +152,7 @@ impl Round<'_> {
         let age_ms = stored_ms.map(|stored_ms| self.age_ms(stored_ms));
         let retention_ms = millis(self.options.retention);
         let must_free_space =
-            || self.options.forced_clean && evaluate(&self.directories, self.options).force;
+            || self.options.may_force() && evaluate(&self.directories, self.options).force;
         match (age_ms.filter(|&age_ms| age_ms >= retention_ms), stored_ms) {
             (Some(age_ms), _) if deletes_expired => Reason::Expired { age_ms },
             _ if must_free_space() => {

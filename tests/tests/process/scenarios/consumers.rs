@@ -74,13 +74,13 @@ fn options(given: &Value) -> CursorOptions {
                     Some(value.as_array().expect("expected an array").iter().map(row).collect());
             }
             "from_end" => options.from_end = value.as_bool().expect("expected a boolean"),
-            "visibility_ms" => options.visibility_ms = count(),
-            "max_pending" => options.max_pending = count() as usize,
+            "visibility_ms" => options.visibility_ms = Some(count()),
+            "max_pending" => options.max_pending = Some(count() as usize),
             "hold_bytes" => options.hold_bytes = Some(count()),
             "max_attempts" => options.max_attempts = Some(count() as u32),
-            "ordered" => options.ordered = value.as_bool().expect("expected a boolean"),
+            "ordered" => options.ordered = value.as_bool(),
             "keep_leases" => options.keep_leases = value.as_bool().expect("expected a boolean"),
-            "by_priority" => options.by_priority = value.as_bool().expect("expected a boolean"),
+            "by_priority" => options.by_priority = value.as_bool(),
             "tags" => options.tags = TagFilter::parse(text(given, name)).unwrap(),
             "where" => {
                 options.condition = Some(PropertyFilter::parse(text(given, name)).unwrap());

@@ -37,7 +37,7 @@ fn open(root: impl AsRef<Path>) -> Store {
 }
 
 fn workers(store: &Store) -> Cursor {
-    let options = CursorOptions { visibility_ms: 3_600_000, ..CursorOptions::default() };
+    let options = CursorOptions { visibility_ms: Some(3_600_000), ..CursorOptions::default() };
     store.cursor("workers", "jobs", options).unwrap()
 }
 

@@ -171,7 +171,7 @@ fn jobs_count_as_in_process_during_the_grace_period() {
     leave_job_in_process(dir.path());
     let store = open_frozen(dir.path());
     put(&store, "next");
-    let in_order = CursorOptions { max_pending: 1, ..CursorOptions::default() };
+    let in_order = CursorOptions { max_pending: Some(1), ..CursorOptions::default() };
     assert_eq!(take(&store.cursor("workers", "jobs", in_order).unwrap(), NOW), None);
 }
 
@@ -268,7 +268,8 @@ fn order_and_kept_leases_survive_a_takeover() {
     let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
     let owner = open();
     let client = open();
-    let options = CursorOptions { ordered: true, keep_leases: true, ..CursorOptions::default() };
+    let options =
+        CursorOptions { ordered: Some(true), keep_leases: true, ..CursorOptions::default() };
     let [first, second] = [0, 1].map(|_| client.cursor("broker", "jobs", options.clone()).unwrap());
     ["one", "two"].into_iter().for_each(|body| _ = put(&owner, body));
     assert_eq!(take(&first, LONG), Some((0, 1)));

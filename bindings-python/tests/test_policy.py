@@ -1,0 +1,36 @@
+"""Options are saved with a store or queue, and can be changed while it is open."""
+
+from pathlib import Path
+
+import pytest
+
+import spanlog
+
+
+def test_only_given_options_change(tmp_path: Path) -> None:
+    spanlog.open(tmp_path, segment_size="64KiB", retention="30d", forced_clean=False).close()
+    with spanlog.open(tmp_path, retention=None, thresholds="clean:60%") as store:
+        assert (store.options()["retention"], store.options()["forced_clean"]) == ("30d", False)
+        changes = store.configure(retention="72h", thresholds="force:80%")
+        assert changes[-1] == spanlog.OptionChange("retention", "30d", "3d", needs_reopen=False)
+        thresholds = store.disks()[0].thresholds
+        assert (thresholds.clean, thresholds.force) == (0.6, 0.8)
+        with pytest.raises(spanlog.InvalidError, match="not saved"):
+            store.configure(read_only=True)
+
+
+def test_queue_keeps_and_changes_its_options(tmp_path: Path) -> None:
+    spanlog.Queue(tmp_path, segment_size="4KiB", capacity="16KiB").close()
+    with spanlog.Queue(tmp_path) as queue:
+        assert queue.options()["capacity"] == "16KiB"
+        assert [change.name for change in queue.configure(capacity="32KiB")] == ["capacity"]
+        assert queue.stat().capacity_segments == 8
+
+
+def test_cursor_keeps_its_options(tmp_path: Path) -> None:
+    with spanlog.open(tmp_path, segment_size="64KiB") as store:
+        store.cursor("workers", "jobs", max_attempts=3, ordered=True).close()
+        store.cursor("workers", "jobs").close()
+        assert (store.cursors()[0].max_attempts, store.cursors()[0].ordered) == (3, True)
+        store.cursor("workers", "jobs", ordered=False).close()
+        assert not store.cursors()[0].ordered

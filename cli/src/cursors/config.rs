@@ -1,0 +1,110 @@
+//! `spanlog cursors config`: the options that are saved with a cursor.
+
+use clap::Args;
+use spanlog::quantity::{
+    format_duration_ms, format_size_bytes, parse_duration_ms, parse_size_bytes,
+};
+use spanlog::{CursorOptions, CursorReport, Error, ErrorKind};
+
+use crate::failure::Outcome;
+use crate::opening::StoreArgs;
+use crate::output::Output;
+use crate::table::Table;
+
+const AFTER_HELP: &str = "\
+Options that are not given stay as they are. A program that gives an option when it opens the cursor
+keeps its own value, except for the holds. In JSON the output is that of `spanlog cursors list`.";
+
+/// The value of a limit that does not limit.
+const UNLIMITED: &str = "unlimited";
+
+/// The arguments of `spanlog cursors config`.
+#[derive(Args, Debug)]
+#[command(after_help = AFTER_HELP)]
+pub struct ConfigArgs {
+    /// Topic of the cursor
+    #[arg(long)]
+    topic: String,
+    /// Name of the cursor
+    #[arg(long)]
+    name: String,
+    /// Time after which a message that was not acknowledged is delivered again
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_ms)]
+    visibility: Option<u64>,
+    /// Maximum number of messages per queue that may be in process
+    #[arg(long, value_name = "N")]
+    max_pending: Option<usize>,
+    /// Number of deliveries after which a message becomes a dead letter, or `unlimited`
+    #[arg(long, value_name = "N",
+        value_parser = |text: &str| if text == UNLIMITED { Ok(u32::MAX) } else { text.parse() })]
+    max_attempts: Option<u32>,
+    /// Age up to which unacknowledged messages are kept from deletion, or `unlimited`
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| limit(text, parse_duration_ms))]
+    hold_age: Option<u64>,
+    /// Distance from the end of the log up to which they are kept, or `unlimited`; 0 keeps none
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| limit(text, parse_size_bytes))]
+    hold_bytes: Option<u64>,
+    /// Whether queues with higher numbers are served first
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+        default_missing_value = "true")]
+    by_priority: Option<bool>,
+    /// Whether each queue is processed in order
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+        default_missing_value = "true")]
+    ordered: Option<bool>,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+fn limit(text: &str, parse: fn(&str) -> spanlog::Result<u64>) -> spanlog::Result<u64> {
+    if text == UNLIMITED { Ok(u64::MAX) } else { parse(text) }
+}
+
+/// Runs `spanlog cursors config`.
+pub fn run(args: &ConfigArgs, output: &mut Output) -> Outcome<()> {
+    let ConfigArgs { topic, name, .. } = args;
+    let options = CursorOptions {
+        visibility_ms: args.visibility,
+        max_pending: args.max_pending,
+        max_attempts: args.max_attempts,
+        hold_age_ms: args.hold_age,
+        hold_bytes: args.hold_bytes,
+        by_priority: args.by_priority,
+        ordered: args.ordered,
+        ..CursorOptions::default()
+    };
+    let target = args.store.target()?;
+    let store = if options == CursorOptions::default() {
+        target.open_read_only(output)?
+    } else {
+        let store = target.open_for_change(output)?;
+        store.configure_cursor(topic, name, &options)?;
+        store
+    };
+    let reports = store.cursors()?;
+    store.close()?;
+    let missing = || Error::new(ErrorKind::Invalid, format!("topic {topic} has no cursor {name}"));
+    let mut reports = reports.iter();
+    let report = reports.find(|report| report.topic == *topic && report.name == *name);
+    let report = report.ok_or_else(missing)?;
+    if output.is_json() { output.object(report) } else { print(report, output) }
+}
+
+fn print(report: &CursorReport, output: &mut Output) -> Outcome<()> {
+    let limit =
+        |value: Option<u64>, format: fn(u64) -> String| value.map_or(UNLIMITED.into(), format);
+    let rows = [
+        ("visibility", format_duration_ms(report.visibility_ms)),
+        ("max-pending", report.max_pending.to_string()),
+        ("max-attempts", limit(report.max_attempts.map(u64::from), |count| count.to_string())),
+        ("hold-age", limit(report.hold_age_ms, format_duration_ms)),
+        ("hold-bytes", limit(report.hold_bytes, format_size_bytes)),
+        ("by-priority", report.by_priority.to_string()),
+        ("ordered", report.ordered.to_string()),
+    ];
+    let mut table = Table::new(&["option", "value"]);
+    for (name, value) in rows {
+        table.row([name.into(), value.into()]);
+    }
+    table.write(output)
+}

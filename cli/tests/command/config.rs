@@ -1,0 +1,119 @@
+//! Tests of `init` and `config`, and of other commands beside a running program.
+
+use std::fs;
+
+use serde_json::json;
+use spanlog::{CursorOptions, Message, Options, Queue, QueueOptions, Role, Store};
+
+use crate::run::{Cli, run_with};
+
+#[test]
+fn init_saves_options_and_config_changes_only_the_given_ones() {
+    let cli = Cli::new();
+    let init = "init --segment-size 64KiB --retention 30d --thresholds clean:60% \
+        --directory @/a=force:70% --directory @/b";
+    assert!(cli.run(init).text().contains("30d (default: 72h)"));
+    assert!(cli.run("init --json").error(3)["message"].as_str().unwrap().contains("config"));
+    cli.run("append --topic t tea").text();
+    let changed = cli.run("config --thresholds refuse:88% --directory @/c --json").object();
+    assert_eq!(changed["changes"].as_array().unwrap().len(), 2, "{changed}");
+    assert_eq!(changed["options"]["retention"], "30d");
+    assert_eq!(changed["options"]["shared"], true);
+    let disks = cli.run("disks --json").object();
+    let thresholds = |at: usize| {
+        ["clean", "force", "refuse"]
+            .map(|name| disks["directories"][at]["thresholds"][name].clone())
+    };
+    assert_eq!(thresholds(0), [json!(0.6), json!(0.7), json!(0.88)]);
+    assert_eq!(thresholds(2), [json!(0.6), json!(0.85), json!(0.88)]);
+    assert!(!cli.run("config --retention 720h").text().contains("changed"));
+    assert_eq!(cli.run("config --retention 72h").text(), "retention changed from 30d to 3d\n");
+}
+
+#[test]
+fn other_commands_cannot_change_saved_options() {
+    let cli = Cli::filled(2000);
+    let refused = cli.run("append --topic t --retention 1s tea");
+    assert!(refused.code == 2 && refused.stderr.contains("spanlog config"), "{refused:?}");
+    assert!(!run_with(&["append", "--help"], b"").text().contains("--durability"));
+    cli.run("config --retention unlimited").text();
+    assert_eq!(cli.run("clean --json").object()["deleted"], 0);
+    assert_ne!(cli.run("clean --retention 0s --json").object()["deleted"], 0);
+    assert_eq!(cli.run("config --json").object()["options"]["retention"], "unlimited");
+}
+
+#[test]
+fn commands_join_a_program_that_shares_the_store() {
+    let cli = Cli::new();
+    cli.run("init --segment-size 4KiB --directory @/a --directory @/b").text();
+    let program = Store::open(cli.path("store"), Options::new()).unwrap();
+    for _ in 0..10 {
+        program.append(&Message::new("t", 0, &[0; 2000])).unwrap();
+    }
+    cli.run("config --retention 30d --durability group").text();
+    assert_eq!(program.options().get("retention").unwrap(), "30d");
+    assert_eq!(cli.run("disks --json").object()["retention_ms"], 30 * 86_400_000_u64);
+    assert!(cli.run("config --max-body 1KiB").text().contains("from the next opening on"));
+
+    let append = "append --topic t --directory @/a=draining --directory @/b --directory @/c tea";
+    assert!(cli.run(append).stderr.contains("changed from read-write to draining"));
+    let roles: Vec<_> = program.disks().unwrap().iter().map(|disk| disk.role).collect();
+    assert_eq!(roles[..3], [Role::Draining, Role::ReadWrite, Role::ReadWrite]);
+    assert_eq!(cli.run("clean --retention 0s --json").object()["deleted"], 9);
+}
+
+#[test]
+fn locked_error_says_how_to_share_the_store() {
+    let cli = Cli::new();
+    let options = || Options::new().segment_size(4096);
+    let program = Store::open(cli.path("store"), options()).unwrap();
+    let locked = cli.run("config --retention 1d");
+    assert!(locked.code == 9 && locked.stderr.contains("spanlog config --shared"), "{locked:?}");
+    program.close().unwrap();
+    cli.run("config --shared").text();
+    let _program = Store::open(cli.path("store"), options()).unwrap();
+    cli.run("config --retention 1d").text();
+}
+
+#[test]
+fn backup_and_store_without_saved_options_delete_nothing() {
+    let cli = Cli::filled(100);
+    cli.run("config --retention 1h --delete-hours 5").text();
+    cli.run("copy --to @/backup").text();
+    let backup = cli.run("config --root @/backup --json").object();
+    assert_eq!(backup["options"]["retention"], "unlimited");
+    assert_eq!(backup["options"]["delete_hours"], "05");
+
+    fs::write(cli.path("store/.spanlog/policy"), "retention 1s\n").unwrap();
+    let refused = cli.run("append --topic t --json tea").error(11);
+    assert!(refused["message"].as_str().unwrap().contains("remove it"), "{refused}");
+    assert_eq!(cli.run("verify").code, 1);
+    fs::remove_file(cli.path("store/.spanlog/policy")).unwrap();
+    assert!(cli.run("append --topic t tea").stderr.contains("deletes nothing"));
+    assert_eq!(cli.run("config --json").object()["options"]["retention"], "unlimited");
+}
+
+#[test]
+fn cursor_is_configured_while_a_program_uses_it() {
+    let cli = Cli::new();
+    cli.run("init --segment-size 4KiB").text();
+    let program = Store::open(cli.path("store"), Options::new()).unwrap();
+    let options = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
+    let cursor = program.cursor("workers", "jobs", options).unwrap();
+    let config = "cursors config --topic jobs --name workers";
+    cli.run(&format!("{config} --max-attempts 3 --hold-bytes unlimited")).text();
+    let report = cursor.report().unwrap();
+    assert_eq!((report.max_attempts, report.hold_bytes), (Some(3), None));
+    assert_eq!(cli.run(&format!("{config} --json")).object()["max_attempts"], 3);
+}
+
+#[test]
+fn queue_is_configured_while_a_program_uses_it() {
+    let cli = Cli::new();
+    cli.run("queue init --segment-size 4KiB --capacity 16KiB").text();
+    let program = Queue::open(cli.path("store"), QueueOptions::new()).unwrap();
+    while program.push(&[0; 1000]).is_ok() {}
+    cli.run("queue config --capacity 32KiB").text();
+    program.push(&[0; 1000]).unwrap();
+    assert_eq!(cli.run("queue config --json").object()["options"]["capacity"], "32KiB");
+}

@@ -1,0 +1,37 @@
+//! Changes the options of an open store.
+
+use std::sync::atomic::Ordering;
+
+use crate::directory::OptionChange;
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::options::{Durability, Options};
+
+impl Engine {
+    /// Saves the options that are given in `changes`, all or none, and puts them into force.
+    /// Ignores the directories.
+    pub fn configure(&self, changes: &Options) -> Result<Vec<OptionChange>> {
+        let _configuring = self.configuring.lock();
+        self.check_writable()?;
+        let directories = &self.directories;
+        let before = self.policy();
+        let changed = directories.changed_options(&*before, changes)?;
+        if changed.durability != Durability::Group {
+            // Before any append returns without a flush.
+            self.log.stop_staging()?;
+        }
+        let outcome = directories.save_options(&changed, changed.thresholds);
+        let in_force = directories.live_options(&*before)?;
+        if in_force != *before {
+            self.flush_bytes.store(in_force.durability.flush_bytes(), Ordering::Release);
+            directories.set_policy(in_force);
+            self.probe();
+            let notifiers = &self.notifiers;
+            for notifier in [&notifiers.flush, &notifiers.probe, &notifiers.clean] {
+                notifier.notify_always();
+            }
+            self.notify_appended();
+        }
+        outcome
+    }
+}

@@ -1,0 +1,271 @@
+//! Loads, changes and saves the policy. Every change is written before it takes effect.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use log::Level;
+
+use crate::directory::Directories;
+use crate::directory::directories::PolicyFile;
+use crate::directory::policy::{OptionChange, Policy, policy_path};
+use crate::disk::is_out_of_resources;
+use crate::error::{Error, ErrorKind, Result};
+use crate::layout::private_dir;
+use crate::options::table::find;
+use crate::options::{DirectoryOptions, OptionScope, Options, Table, Thresholds};
+use crate::retention::Directory;
+
+/// The policy of a store whose log exists and whose options are unknown: it is RocketMQ's, is from
+/// an earlier release, or has lost the file. The defaults could delete what its owner keeps.
+const UNKNOWN: [(&str, &str); 2] = [("retention", "unlimited"), ("forced_clean", "false")];
+
+impl Directories {
+    /// Reads the policy of a store, and returns `options` completed by it. `has_log` is true unless
+    /// the store is new. Saves nothing.
+    pub(crate) fn load_policy(&self, options: &Options, has_log: bool) -> Result<Options> {
+        let saved = match Policy::read::<Options>(self.disk.as_ref(), &self.root) {
+            Err(error) if self.is_read_only && !is_out_of_resources(&error) => {
+                log::warn!("continuing without the saved options: {error}");
+                None
+            }
+            saved => saved?,
+        };
+        let mut known = saved.clone().unwrap_or_default();
+        let is_unknown = saved.is_none() && has_log;
+        if is_unknown {
+            known.settings = UNKNOWN.map(|(name, value)| (name.into(), value.into())).into();
+        }
+        let complete = known.complete(options)?;
+        complete.validate()?;
+        let given = options.given_settings(OptionScope::is_saved);
+        if is_unknown && !self.is_read_only && given.iter().all(|(name, _)| name != "retention") {
+            log::warn!(
+                "the store has no saved options, and deletes nothing until its retention is set \
+                 (spanlog config --retention): {}",
+                self.root.display()
+            );
+        }
+        self.policy_file.lock().given = given;
+        self.begin_policy(saved, &complete, complete.clone())?;
+        Ok(complete)
+    }
+
+    /// Puts the options of an opening into force. `saved` is what the file contains, and `in_force`
+    /// is the engine's part of `options`. [`Directories::save_policy`] saves them.
+    pub fn begin_policy<T: Table>(
+        &self,
+        saved: Option<Policy>,
+        options: &T,
+        in_force: Options,
+    ) -> Result<()> {
+        let mut file = self.policy_file.lock();
+        let mut policy = saved.clone().unwrap_or_default();
+        policy.settings = options.settings(OptionScope::is_saved);
+        // The id of a removed directory is used again.
+        policy.thresholds.retain(|id, _| !file.new_ids.contains(id));
+        for (id, requested) in &file.requested {
+            change_thresholds(&mut policy, *id, requested)?;
+        }
+        check_thresholds(&policy, in_force.thresholds)?;
+        file.current = policy;
+        file.at_opening = saved;
+        self.enact(&file, in_force);
+        Ok(())
+    }
+
+    /// Saves the options of the opening, and logs those that it changes.
+    pub fn save_policy(&self) -> Result<()> {
+        let mut file = self.policy_file.lock();
+        let policy = file.current.clone();
+        self.write_policy(&mut file, policy)?;
+        let Some(old) = file.at_opening.take() else { return Ok(()) };
+        let mut changes = old.changes_to(&file.current);
+        for directory in self.registry().directories {
+            changes.extend(thresholds_change(&directory, &old, &file.current));
+        }
+        log_opening(&changes);
+        Ok(())
+    }
+
+    /// Returns the saved options with the values that are given in `changes`. `in_force` supplies
+    /// the options that are not saved.
+    ///
+    /// # Errors
+    /// `Invalid` if an option is not saved, or a value is invalid.
+    pub fn changed_options<T: Table>(&self, in_force: &T, changes: &T) -> Result<T> {
+        check_saved(changes)?;
+        let policy = self.policy_file.lock().current.clone();
+        let saved = in_force.with_settings(&policy.settings)?;
+        let changed = saved.with_settings(&changes.given_settings(OptionScope::is_saved))?;
+        changed.check()?;
+        Ok(changed)
+    }
+
+    /// Saves the options `changed`, whose thresholds are `thresholds`, and logs and returns the
+    /// changes. The file may have changed even after an error, so always call
+    /// [`Directories::live_options`] afterwards. Requires: the caller makes one change at a time.
+    pub fn save_options<T: Table>(
+        &self,
+        changed: &T,
+        thresholds: Thresholds,
+    ) -> Result<Vec<OptionChange>> {
+        let settings = changed.settings(OptionScope::is_saved);
+        if self.policy_file.lock().has(&settings) {
+            return Ok(Vec::new());
+        }
+        let _locks = self.begin_change()?;
+        let mut file = self.policy_file.lock();
+        let policy = Policy { settings, ..file.current.clone() };
+        check_thresholds(&policy, thresholds)?;
+        let mut changes = file.current.changes_to(&policy);
+        self.write_policy(&mut file, policy)?;
+        for change in &mut changes {
+            change.needs_reopen = find(T::OPTIONS, &change.name)?.scope == OptionScope::Reopen;
+            log::info!("{change}");
+        }
+        Ok(changes)
+    }
+
+    /// Returns `in_force` with the saved values of the options that can change at any time.
+    pub fn live_options<T: Table>(&self, in_force: &T) -> Result<T> {
+        let saved = in_force.with_settings(&self.policy_file.lock().current.settings)?;
+        in_force.with_settings(&saved.settings(|scope| scope == OptionScope::Live))
+    }
+
+    /// Replaces the options in force.
+    pub fn set_policy(&self, in_force: Options) {
+        self.enact(&self.policy_file.lock(), in_force);
+    }
+
+    /// Follows the changes that the writer has saved. The options that were given for this opening
+    /// still apply. Does nothing unless the store is read-only.
+    pub fn reload_policy(&self) {
+        if !self.is_read_only {
+            return;
+        }
+        let reload = || {
+            let mut file = self.policy_file.lock();
+            let saved = Policy::read::<Options>(self.disk.as_ref(), &self.root)?;
+            let Some(mut policy) = saved else { return Ok(()) };
+            let options = self.policy().with_settings(&policy.settings)?;
+            for (id, requested) in &file.requested {
+                change_thresholds(&mut policy, *id, requested)?;
+            }
+            file.current = policy;
+            self.enact(&file, options.with_settings(&file.given)?);
+            Ok::<_, Error>(())
+        };
+        if let Err(error) = reload() {
+            log::debug!("cannot read the saved options again: {error}");
+        }
+    }
+
+    /// Saves and applies the thresholds that `options` give for a directory. Requires: the caller
+    /// holds `locks`.
+    pub(super) fn save_thresholds(
+        &self,
+        directory: &Directory,
+        options: &DirectoryOptions,
+    ) -> Result<Option<OptionChange>> {
+        let mut file = self.policy_file.lock();
+        let old = file.current.clone();
+        let mut policy = old.clone();
+        if self.registry().find(directory.id).is_none() {
+            policy.thresholds.remove(&directory.id);
+        }
+        change_thresholds(&mut policy, directory.id, options)?;
+        let in_force = Options::clone(&self.policy());
+        check_thresholds(&policy, in_force.thresholds)?;
+        let outcome = self.write_policy(&mut file, policy);
+        if file.current != old {
+            self.enact(&file, in_force);
+        }
+        outcome.map(|()| thresholds_change(directory, &old, &file.current))
+    }
+
+    /// Returns the thresholds of the directory `id`.
+    pub(super) fn thresholds_of(&self, id: u64) -> Thresholds {
+        self.policy_file.lock().current.thresholds_of(id, self.policy().thresholds)
+    }
+
+    /// Makes `policy` durable, even on a full disk: a shorter retention is the way out of one.
+    /// Afterwards, `file` has the policy that the next opening would find.
+    fn write_policy(&self, file: &mut PolicyFile, policy: Policy) -> Result<()> {
+        assert!(!self.is_read_only, "a read-only store saves nothing");
+        if file.is_durable && file.current == policy {
+            return Ok(());
+        }
+        let path = policy_path(&self.root);
+        let text = policy.encode();
+        let is_written =
+            || Ok::<_, Error>(self.disk.read(&path)?.as_deref() == Some(text.as_bytes()));
+        let outcome = if is_written()? {
+            // An earlier attempt may have ended before this.
+            self.disk.sync_dir(&private_dir(&self.root))
+        } else {
+            self.write_with_reserve(|| self.disk.replace(&path, text.as_bytes()))
+        };
+        file.is_durable = outcome.is_ok();
+        if outcome.is_ok() || is_written().unwrap_or(false) {
+            file.current = policy;
+        }
+        outcome
+    }
+
+    fn enact(&self, file: &PolicyFile, in_force: Options) {
+        for directory in self.state.lock().all() {
+            directory.thresholds = file.current.thresholds_of(directory.id, in_force.thresholds);
+        }
+        self.refuses_reads.store(in_force.refuse_reads, Ordering::Relaxed);
+        *self.policy.write() = Arc::new(in_force);
+    }
+}
+
+/// Logs the changes that the options of an opening have made. They may be unintended.
+pub fn log_opening(changes: &[OptionChange]) {
+    for change in changes {
+        // These put no message at risk.
+        let harmless = ["shared", "key_index", "index_slots", "index_entries"];
+        let level = if harmless.contains(&&*change.name) { Level::Info } else { Level::Warn };
+        log::log!(level, "{change}");
+    }
+}
+
+/// Fails if an option is given that is not saved.
+pub fn check_saved<T: Table>(changes: &T) -> Result<()> {
+    let others = changes.given_settings(|scope| !scope.is_saved());
+    let Some((name, _)) = others.first() else { return Ok(()) };
+    let why = match find(T::OPTIONS, name)?.scope {
+        OptionScope::Creation => "it is fixed at creation",
+        _ => "it is not saved, so give it when opening",
+    };
+    Err(Error::new(ErrorKind::Invalid, format!("cannot change the option {name}: {why}")))
+}
+
+fn change_thresholds(policy: &mut Policy, id: u64, options: &DirectoryOptions) -> Result<()> {
+    let saved = policy.thresholds.remove(&id).unwrap_or_default();
+    let text = options.changed_thresholds(&saved);
+    if text.is_empty() {
+        return Ok(());
+    }
+    let invalid = || Error::new(ErrorKind::Invalid, format!("cannot save the thresholds {text}"));
+    Thresholds::default().change(&text).ok_or_else(invalid)?;
+    policy.thresholds.insert(id, text);
+    Ok(())
+}
+
+fn check_thresholds(policy: &Policy, store: Thresholds) -> Result<()> {
+    policy.thresholds.keys().try_for_each(|&id| policy.thresholds_of(id, store).validate())
+}
+
+fn thresholds_change(directory: &Directory, old: &Policy, new: &Policy) -> Option<OptionChange> {
+    let text = |policy: &Policy| policy.thresholds.get(&directory.id).cloned();
+    let [old, new] = [old, new].map(|policy| text(policy).unwrap_or("inherit".into()));
+    (old != new).then(|| directory_change(directory, old, new))
+}
+
+/// Describes a change of a directory.
+pub(super) fn directory_change(directory: &Directory, old: String, new: String) -> OptionChange {
+    let name = format!("directory {}", directory.path.display());
+    OptionChange { name, old, new, needs_reopen: false }
+}

@@ -1,0 +1,75 @@
+//! Which options a caller has given. The others have the values that are saved with the store.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::value::OptionKind;
+
+/// The name of an option and its value as text.
+pub type Setting = (String, String);
+
+/// Remembers which options were set, so that a default value can be given too.
+///
+/// It is not part of the value of the options: all instances are equal.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Given(BTreeMap<String, bool>);
+
+impl PartialEq for Given {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Given {
+    /// Marks an option as given, or as not given whatever its value.
+    pub fn mark(&mut self, name: &str, is_given: bool) {
+        self.0.insert(name.to_owned(), is_given);
+    }
+
+    /// Marks an option that was set to `text`. Of thresholds, only the named ones are given.
+    pub fn mark_text(&mut self, name: &str, kind: OptionKind, text: &str) {
+        if kind != OptionKind::Thresholds {
+            return self.mark(name, true);
+        }
+        if self.of(name) == Some(false) {
+            self.0.remove(name);
+        }
+        for part in text.split(',') {
+            self.mark(&format!("{name}.{}", part_name(part)), true);
+        }
+    }
+
+    /// Returns whether the option is given, if it is marked.
+    #[must_use]
+    pub fn of(&self, name: &str) -> Option<bool> {
+        self.0.get(name).copied()
+    }
+
+    /// Returns what is given of the value `text` of an option: all of it, some thresholds, or
+    /// nothing. Without a mark, a value is given if it differs from `default`.
+    #[must_use]
+    pub fn filter(
+        &self,
+        name: &str,
+        kind: OptionKind,
+        text: &str,
+        default: &str,
+    ) -> Option<String> {
+        let is_given = self.of(name);
+        if is_given.is_some() || kind != OptionKind::Thresholds {
+            return is_given.unwrap_or(text != default).then(|| text.to_owned());
+        }
+        let is_given = |part: &&str| {
+            self.of(&format!("{name}.{}", part_name(part))).is_some()
+                || default.split(',').all(|other| other != *part)
+        };
+        let parts: Vec<_> = text.split(',').filter(is_given).collect();
+        (!parts.is_empty()).then(|| parts.join(","))
+    }
+}
+
+/// Returns the name in a threshold such as `force:80%`.
+pub(super) fn part_name(part: &str) -> &str {
+    part.split_once(':').map_or(part, |(name, _)| name)
+}

@@ -1,0 +1,53 @@
+//! The options that a client of a shared store or queue gives, on their way to the owner.
+
+use std::path::{self, Path};
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use spanlog_engine::disk::{Disk, OsDisk};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::{DirectoryOptions, OptionScope, Setting, Table};
+
+/// Options of which only the given values and the directories are sent.
+pub struct SentOptions<T>(pub T);
+
+impl<T: Table> SentOptions<T> {
+    /// Prepares the given options whose scope is `selected`. Paths are made absolute, because the
+    /// owner has another working directory.
+    pub fn new(options: &T, selected: fn(OptionScope) -> bool) -> Result<Self> {
+        let mut sent = T::from_settings(&options.given_settings(selected))?;
+        let exists = |path: &Path| OsDisk.stat(path).is_ok_and(|stat| stat.is_some());
+        for list in options.directory_list() {
+            for directory in list.split(&exists)? {
+                let path = path::absolute(&directory.path).map_err(|error| {
+                    let text = format!("invalid directory path: {error}");
+                    Error::new(ErrorKind::Invalid, text).at(&directory.path)
+                })?;
+                sent.add_directory(DirectoryOptions { path, ..directory });
+            }
+        }
+        Ok(Self(sent))
+    }
+
+    /// Returns true if nothing is given.
+    pub fn is_empty(&self) -> bool {
+        self.0.directory_list().is_empty() && self.0.given_settings(|_| true).is_empty()
+    }
+}
+
+impl<T: Table> Serialize for SentOptions<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        (self.0.given_settings(|_| true), self.0.directory_list()).serialize(serializer)
+    }
+}
+
+impl<'de, T: Table> Deserialize<'de> for SentOptions<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
+        let (settings, directories) = <(Vec<Setting>, Vec<DirectoryOptions>)>::deserialize(from)?;
+        let mut options = T::from_settings(&settings).map_err(D::Error::custom)?;
+        for directory in directories {
+            options.add_directory(directory);
+        }
+        Ok(Self(options))
+    }
+}

@@ -1,0 +1,46 @@
+//! The options of an open store.
+
+use spanlog_engine::directory::{OptionChange, check_saved};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::{DirectoryOptions, Durability, OptionScope, Table};
+
+use crate::options::Options;
+use crate::store::LocalStore;
+
+impl LocalStore {
+    pub(crate) fn configure(&self, changes: &Options) -> Result<Vec<OptionChange>> {
+        self.engine.check_writable()?;
+        check_saved(changes)?;
+        changes.directories.iter().try_for_each(DirectoryOptions::validate)?;
+        let given = changes.given_settings(OptionScope::is_saved);
+        let has_durability = given.iter().any(|(name, _)| name == "durability");
+        if has_durability
+            && changes.durability != Durability::Group
+            && self.options.min_followers > 0
+        {
+            let text = "option durability must be group: the store has the option min_followers";
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        let mut made = self.engine.configure(&changes.for_engine())?;
+        made.extend(self.engine.directories.configure(
+            &changes.directories,
+            |directory| self.add_directory(directory),
+            |path, role| self.set_role(path, role),
+        )?);
+        if !made.is_empty() {
+            self.engine.probe();
+            self.mover.replan();
+            // It may have been decided under the old options.
+            self.cleaner.wait_for_deletion();
+        }
+        Ok(made)
+    }
+
+    /// Returns the options in force.
+    pub(crate) fn options_in_force(&self) -> Options {
+        self.engine.directories.reload_policy();
+        let saved = self.engine.policy().settings(OptionScope::is_saved);
+        let options = self.options.with_settings(&saved).expect("the engine has valid options");
+        Options { shared: self.options.shared, ..options }.in_effect(&self.engine.options)
+    }
+}

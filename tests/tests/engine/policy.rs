@@ -1,0 +1,249 @@
+//! Tests that options are saved with a store or queue, and can be changed while it is open.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::{
+    CursorOptions, DirectoryOptions, Durability, ErrorKind, Message, OnFull, Options, Queue,
+    QueueOptions, ReadLimits, Store, Task, Usage,
+};
+use spanlog_tests::small_store::{
+    NOW_MS, QUEUES, TOPIC, append, bare_options, check, open, open_at, options,
+};
+
+const DAY_MS: i64 = 86_400_000;
+
+fn parsed(texts: &[&str]) -> Options {
+    Options::parse(texts).unwrap()
+}
+
+/// Runs a requested round of cleaning to its end, and returns the start of the log.
+fn clean(store: &Store) -> u64 {
+    store.clean_now().unwrap();
+    for _ in 0..store.segments().unwrap().len() {
+        store.run(Task::Clean).unwrap();
+    }
+    store.watermarks().unwrap().start.get()
+}
+
+fn filled(options: Options) -> Arc<MemDisk> {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options).unwrap();
+    append(&store, 0..200);
+    store.close().unwrap();
+    disk
+}
+
+#[test]
+fn options_that_are_not_given_stay_as_saved() {
+    let mut first = options().retention(Duration::from_secs(30 * 86_400)).key_index(false);
+    first.set("thresholds", "clean:60%,refuse:88%").unwrap();
+    let disk = filled(first);
+    let mut second = bare_options();
+    second.set("thresholds", "refuse:90%").unwrap();
+    let store = open_at(&disk, second, NOW_MS + 10 * DAY_MS).unwrap();
+    let found = store.options();
+    assert_eq!((found.thresholds.clean, found.thresholds.refuse), (0.6, 0.9));
+    assert!(!found.key_index);
+    assert_eq!(clean(&store), 0);
+    store.close().unwrap();
+
+    // The default value can be given too.
+    let default = bare_options().retention(Options::new().retention);
+    assert_ne!(clean(&open_at(&disk, default, NOW_MS + 10 * DAY_MS).unwrap()), 0);
+}
+
+#[test]
+fn every_value_is_printed_as_it_is_parsed() {
+    for option in Options::LIST {
+        let mut options = Options::new();
+        options.set(option.name, &Options::new().get(option.name).unwrap()).unwrap();
+        assert_eq!(options, Options::new(), "{}", option.name);
+        // A saved option that only the features know would be lost.
+        if option.scope.is_saved() {
+            let changes = parsed(&[&format!("{}={}", option.name, option.default)]);
+            let disk = Arc::new(MemDisk::new());
+            open(&disk, bare_options()).unwrap().configure(&changes).unwrap();
+            let file = disk.read(Path::new("/store/.spanlog/policy")).unwrap().unwrap();
+            assert!(String::from_utf8(file).unwrap().contains(&format!("\n{} ", option.name)));
+        }
+    }
+}
+
+#[test]
+fn invalid_changes_change_nothing() {
+    let store = open(&filled(options()), bare_options()).unwrap();
+    let before = store.options();
+    for wrong in ["segment_size=1MiB", "read_only=false", "peers=none", "thresholds=force:1%"] {
+        let error = store.configure(&parsed(&["retention=1s", wrong])).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Invalid, "{wrong}");
+    }
+    assert_eq!(store.options(), before);
+}
+
+#[test]
+fn longer_retention_stops_a_round_that_has_begun() {
+    let disk = filled(options());
+    let store = open_at(&disk, bare_options(), NOW_MS + 10 * DAY_MS).unwrap();
+    store.clean_now().unwrap();
+    store.run(Task::Clean).unwrap();
+    assert_eq!(store.watermarks().unwrap().start.get(), 4096);
+    let changes = store.configure(&parsed(&["retention=30d"])).unwrap();
+    assert_eq!(changes[0].to_string(), "retention changed from 3d to 30d");
+    assert_eq!(clean(&store), 4096);
+}
+
+#[test]
+fn unlimited_retention_refuses_appends_instead_of_deleting() {
+    let disk = filled(options().retention(Duration::MAX));
+    let store = open_at(&disk, bare_options(), NOW_MS + 100 * DAY_MS).unwrap();
+    for path in ["/d0", "/d1", "/d2"] {
+        store.set_usage(path, Usage::new(99 << 20, 1 << 20)).unwrap();
+    }
+    assert_eq!(clean(&store), 0);
+    let refused = store.append(&Message::new("t", 0, b"tea")).unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::Full);
+    assert_ne!(store.trim(store.watermarks().unwrap().appended).unwrap().get(), 0);
+}
+
+#[test]
+fn store_without_saved_options_deletes_nothing_until_it_is_told_to() {
+    let disk = filled(options());
+    disk.remove(Path::new("/store/.spanlog/policy")).unwrap();
+    for _ in 0..2 {
+        assert_eq!(clean(&open_at(&disk, bare_options(), NOW_MS + 10 * DAY_MS).unwrap()), 0);
+    }
+    let told = bare_options().retention(Duration::ZERO);
+    assert_ne!(clean(&open_at(&disk, told, NOW_MS + 10 * DAY_MS).unwrap()), 0);
+}
+
+#[test]
+fn read_only_store_follows_changes_and_saves_none() {
+    let disk = filled(options());
+    let writer = open(&disk, bare_options()).unwrap();
+    let reader = open(&disk, bare_options().read_only(true).forced_clean(false)).unwrap();
+    writer.configure(&parsed(&["retention=1h", "directory=/d1=force:50%"])).unwrap();
+    assert_eq!(reader.options().retention, Duration::from_secs(3600));
+    assert_eq!(reader.disks().unwrap()[1].thresholds.force, 0.5);
+    assert!(!reader.options().forced_clean && writer.options().forced_clean);
+    assert_eq!(reader.configure(&Options::new()).unwrap_err().kind(), ErrorKind::Invalid);
+}
+
+#[test]
+fn new_directory_does_not_get_the_thresholds_of_a_removed_one() {
+    let disk = filled(options());
+    let store = open(&disk, bare_options()).unwrap();
+    store.configure(&parsed(&["directory=/d3=force:50%"])).unwrap();
+    store.remove_directory("/d3").unwrap();
+    store.add_directory(&DirectoryOptions::new("/d4")).unwrap();
+    store.close().unwrap();
+    let store = open(&disk, bare_options()).unwrap();
+    assert!(store.disks().unwrap().iter().all(|disk| disk.thresholds.force == 0.85));
+}
+
+#[test]
+fn durability_changes_in_both_directions() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options().durability(Durability::Group)).unwrap();
+    let is_flushed = || store.watermarks().map(|marks| marks.flushed == marks.appended).unwrap();
+    append(&store, 0..30);
+    store.configure(&parsed(&["durability=async"])).unwrap();
+    append(&store, 30..60);
+    assert!(!is_flushed());
+    // Another process sees the records, so they would survive the crash of this one.
+    check(&open(&disk, bare_options().read_only(true)).unwrap(), 0..60);
+    store.configure(&parsed(&["durability=group"])).unwrap();
+    append(&store, 60..61);
+    assert!(is_flushed());
+    check(&store, 0..61);
+}
+
+#[test]
+fn client_changes_options_through_the_owner_and_not_again_at_a_takeover() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |texts| Store::open(dir.path(), parsed(texts)).unwrap();
+    let owner = open(&["shared=true", "segment_size=4KiB", "forced_clean=false"]);
+    let client = open(&["retention=1h"]);
+    assert_eq!(owner.options().get("retention").unwrap(), "1h");
+    owner.configure(&parsed(&["retention=30d"])).unwrap();
+    assert_eq!(client.options().get("retention").unwrap(), "30d");
+    owner.close().unwrap();
+    client.append(&Message::new("t", 0, b"tea")).unwrap();
+    assert_eq!(client.options().get("retention").unwrap(), "30d");
+    assert!(!client.options().forced_clean);
+}
+
+#[test]
+fn cursor_keeps_its_options_and_open_handles_follow_changes() {
+    let disk = filled(options());
+    let store = open(&disk, bare_options()).unwrap();
+    let limited = |count| CursorOptions { max_pending: Some(count), ..CursorOptions::default() };
+    let first = CursorOptions { max_attempts: Some(3), ..limited(1) };
+    drop(store.cursor("workers", TOPIC, first).unwrap());
+    store.close().unwrap();
+
+    let store = open(&disk, bare_options()).unwrap();
+    let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len();
+    assert_eq!(poll(), QUEUES as usize);
+    store.configure_cursor(TOPIC, "workers", &limited(3)).unwrap();
+    assert_eq!(poll(), 2 * QUEUES as usize);
+    assert_eq!(cursor.report().unwrap().max_attempts, Some(3));
+}
+
+#[test]
+fn takeover_does_not_restore_the_options_of_an_open_cursor() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || Store::open(dir.path(), parsed(&["shared=true", "segment_size=4KiB"])).unwrap();
+    let holding = |bytes| CursorOptions { hold_bytes: Some(bytes), ..CursorOptions::default() };
+    let owner = open();
+    let client = open();
+    let cursor = client.cursor("workers", "jobs", holding(0)).unwrap();
+    owner.configure_cursor("jobs", "workers", &holding(7)).unwrap();
+    owner.close().unwrap();
+    assert_eq!(cursor.report().unwrap().hold_bytes, Some(7));
+}
+
+fn open_queue(disk: &Arc<MemDisk>, options: QueueOptions) -> Queue {
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    Queue::open_on(Arc::clone(disk) as Arc<_>, clock, "/queue", options.background(false)).unwrap()
+}
+
+#[test]
+fn queue_keeps_and_changes_its_options() {
+    let disk = Arc::new(MemDisk::new());
+    let capacity = |segments: u64| QueueOptions::new().capacity(segments * 4096);
+    open_queue(&disk, capacity(4).segment_size(4096)).close().unwrap();
+    let queue = open_queue(&disk, QueueOptions::new());
+    let fill = || (0..).take_while(|_| queue.push(&[7; 1000]).is_ok()).count();
+    assert_eq!(fill(), 16);
+    queue.configure(&capacity(8)).unwrap();
+    assert_eq!(fill(), 16);
+    assert_eq!(queue.configure(&capacity(7)).unwrap_err().kind(), ErrorKind::Invalid);
+
+    // Only the oldest segment is dropped, although it was written under another policy.
+    queue.configure(&QueueOptions::new().on_full(OnFull::DropOldest)).unwrap();
+    queue.push(&[7; 1000]).unwrap();
+    assert_eq!(queue.stat().unwrap().dropped, 4);
+
+    queue.commit(queue.pop_many(100, 1 << 20, Duration::ZERO).unwrap().end().unwrap()).unwrap();
+    queue.configure(&capacity(4)).unwrap();
+    assert!(queue.stat().unwrap().segments <= 4);
+    queue.close().unwrap();
+    let found = open_queue(&disk, QueueOptions::new()).options();
+    assert_eq!((found.capacity, found.on_full), (4 * 4096, OnFull::DropOldest));
+}
+
+#[test]
+fn client_of_a_queue_changes_options_through_the_owner() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |options| Queue::open(dir.path(), options).unwrap();
+    let owner = open(QueueOptions::new().shared(true).segment_size(4096));
+    let client = open(QueueOptions::new().capacity(8 * 4096));
+    assert_eq!(owner.stat().unwrap().capacity_segments, 8);
+    owner.configure(&QueueOptions::new().capacity(16 * 4096)).unwrap();
+    owner.close().unwrap();
+    assert_eq!(client.stat().unwrap().capacity_segments, 16);
+}

@@ -786,6 +786,15 @@ export class Store {
    */
   queues(): QueueReport[];
   /**
+   * Returns the parts of the log that were lost with their disks, and those that are only offline,
+   * ordered by position. Each names its queues, offsets and times.
+   *
+   * A loss ends when it is restored from a backup, or when retention deletes the segment after it.
+   *
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the consume queues cannot be read.
+   */
+  losses(): Loss[];
+  /**
    * Returns the complete state of the store. This measures the disks. With the option `shared`, a
    * read-only store asks the owner.
    */
@@ -2091,6 +2100,8 @@ export interface Inspection {
   queues: QueueReport[];
   /** Ranges of the log that are in offline directories, as positions. */
   offline: Range[];
+  /** The messages that are lost or offline. */
+  losses: Loss[];
   /** Number of files that are mapped into memory. */
   maps: number;
   /** Why appends are refused, if they are. */
@@ -2107,6 +2118,49 @@ export interface Lag {
   bytes: number;
   /** Time since the oldest message was stored, in milliseconds, or `None` if there is none. */
   ageMs?: number;
+}
+
+/** A part of the log that was lost with its disk, or whose disk is offline. */
+export interface Loss {
+  /**
+   * True if the messages are only offline. They return with their directory, and are lost if it is
+   * removed.
+   */
+  isOffline: boolean;
+  /** The offline directory that has the messages, if it is known. */
+  directory?: string;
+  /** The positions in the log, from the first missing byte to the last. */
+  positions: Range;
+  /** Number of missing bytes. */
+  bytes: number;
+  /** Number of missing messages. */
+  messages: number;
+  /**
+   * Store time of a message just before the missing ones, in milliseconds since 1970, if there is
+   * one.
+   */
+  fromMs?: number;
+  /**
+   * Store time of the last missing message or of one just after it, in milliseconds since 1970, if
+   * it is known.
+   */
+  toMs?: number;
+  /** The missing messages of each queue, ordered by topic and number. */
+  queues: LostMessages[];
+}
+
+/** The messages of one queue that are missing. */
+export interface LostMessages {
+  /** Topic of the queue. */
+  topic: string;
+  /** Number of the queue within its topic. */
+  queue: number;
+  /** The offsets, from the first missing message to the last. */
+  offsets: Range;
+  /**
+   * Number of missing messages. If it is less than the number of offsets, the others can be read.
+   */
+  messages: number;
 }
 
 /**
@@ -2141,6 +2195,14 @@ export interface Metrics {
   redeliveredMessages: number;
   /** Number of messages that cursors moved to dead-letter topics. */
   deadLetters: number;
+  /** Number of messages that were lost with their disks, and are neither restored nor expired. */
+  lostMessages: number;
+  /** Number of bytes of the log that are lost. */
+  lostBytes: number;
+  /** Number of messages in offline directories. */
+  offlineMessages: number;
+  /** Number of bytes of the log in offline directories. */
+  offlineBytes: number;
   /** Number of flushes of the log. */
   flushes: number;
   /** Total duration of the flushes, in microseconds. */
@@ -2161,13 +2223,13 @@ export interface Metrics {
 }
 
 /**
- * Messages that retention deleted before the cursor acknowledged them. The cursor continues after
- * them.
+ * Messages that retention deleted, or that were lost with their disk, before the cursor
+ * acknowledged them. The cursor continues after them.
  */
 export interface MissedRange {
   /** Number of the queue. */
   queue: number;
-  /** The deleted offsets. Some of them may have been acknowledged out of order. */
+  /** Their offsets. Some of them may have been acknowledged out of order. */
   offsets: Range;
 }
 

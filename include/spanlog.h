@@ -1806,6 +1806,7 @@ struct spanlog_report;
  * - "recovery": what opening the store found and repaired.
  * - "clean_plan": what a round of cleaning would do with each segment now, and why.
  * - "deleted_segments": the last 1000 segments that cleaning deleted.
+ * - "losses": the messages that were lost with their disks, or are offline.
  * - "replication": the role of the store in its group, and the progress of its followers.
  * - "cursors": the state of all cursors, with their progress and lag in each queue.
  *

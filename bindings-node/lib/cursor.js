@@ -22,7 +22,7 @@ function toSeek(call, to) {
 
 /** Creates the error for messages that retention deleted before they were acknowledged. */
 function missedError({ queue, offsets }) {
-  const message = `gone: retention deleted unacknowledged messages of queue ${queue}`;
+  const message = `gone: unacknowledged messages of queue ${queue} were deleted or lost`;
   return new SpanlogError({ kind: 'gone', message, limit: offsets.end, range: offsets });
 }
 

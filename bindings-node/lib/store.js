@@ -348,6 +348,10 @@ class Store {
     return this.#call('queues');
   }
 
+  losses() {
+    return this.#call('losses');
+  }
+
   inspect() {
     return this.#call('inspect');
   }

@@ -25,6 +25,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("disks", disks),
     ("segments", segments),
     ("queues", queues),
+    ("losses", losses),
     ("inspect", inspect),
     ("metrics", metrics),
     ("cleanNow", clean_now),
@@ -92,6 +93,10 @@ fn segments(store: &Store, _: &Arguments) -> Result<Value> {
 
 fn queues(store: &Store, _: &Arguments) -> Result<Value> {
     Ok(json!(store.queues()?))
+}
+
+fn losses(store: &Store, _: &Arguments) -> Result<Value> {
+    Ok(json!(store.losses()?))
 }
 
 fn inspect(store: &Store, _: &Arguments) -> Result<Value> {

@@ -159,7 +159,7 @@ fn closed_error() -> Error {
 /// Returns the exception for messages that retention deleted.
 fn gone_error(missed: &spanlog::MissedRange) -> PyErr {
     let offsets = missed.offsets.start.get()..missed.offsets.end.get();
-    let text = format!("retention deleted unacknowledged messages of queue {}", missed.queue);
+    let text = format!("unacknowledged messages of queue {} were deleted or lost", missed.queue);
     into_exception(Error::new(ErrorKind::Gone, text).with_limit(offsets.end).with_range(offsets))
 }
 

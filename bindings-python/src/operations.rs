@@ -199,6 +199,22 @@ impl Store {
         reports::report(py, &self.handle.call_briefly(|store| store.queues())?)
     }
 
+    /// Returns the parts of the log that were lost with their disks, and those that are only
+    /// offline, ordered by position. Each names its queues, offsets and times.
+    ///
+    /// A loss ends when it is restored from a backup, or when retention deletes the segment after
+    /// it.
+    ///
+    /// Returns:
+    ///     A list of Loss.
+    ///
+    /// Raises:
+    ///     StorageError, FullError: The consume queues cannot be read.
+    ///     ClosedError: The store was closed.
+    fn losses<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.losses())?)
+    }
+
     /// Returns the complete state of the store. This measures the disks. With the option `shared`,
     /// a read-only store asks the owner.
     ///

@@ -16,6 +16,7 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::directory::OptionChange;
+use spanlog_engine::losses::Loss;
 use spanlog_engine::mover::MoveReport;
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
@@ -249,6 +250,19 @@ table::operations! {
     /// - In a shared store, any error of a call to the owner.
     #[bindings(brief, in_c_report, result = queues)]
     fn queues() -> Vec<QueueReport>;
+
+    /// Returns the parts of the log that were lost with their disks, and those that are only
+    /// offline, ordered by position. Each names its queues, offsets and times.
+    ///
+    /// A loss ends when it is restored from a backup, or when retention deletes the segment after
+    /// it.
+    ///
+    /// # Errors
+    /// - `Io`, `Full`: the consume queues cannot be read.
+    /// - `Closed`: the store was closed.
+    #[sharing(asks_owner)]
+    #[bindings(in_c_report, result = losses)]
+    fn losses() -> Vec<Loss>;
 
     /// Returns the complete state of the store. This measures the disks. With the option
     /// `shared`, a read-only store asks the owner.

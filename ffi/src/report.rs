@@ -77,6 +77,7 @@ fn write_text(out: Out<'_, *mut spanlog_report>, text: impl AsRef<[u8]>) -> Resu
 /// - "recovery": what opening the store found and repaired.
 /// - "clean_plan": what a round of cleaning would do with each segment now, and why.
 /// - "deleted_segments": the last 1000 segments that cleaning deleted.
+/// - "losses": the messages that were lost with their disks, or are offline.
 /// - "replication": the role of the store in its group, and the progress of its followers.
 /// - "cursors": the state of all cursors, with their progress and lag in each queue.
 ///
@@ -101,6 +102,7 @@ pub extern "C" fn spanlog_store_report(
             "recovery" => write(out, store.recovery()),
             "clean_plan" => write(out, &store.plan_clean(false)?),
             "deleted_segments" => write(out, &store.deleted_segments()?),
+            "losses" => write(out, &store.losses()?),
             "replication" => write(out, &store.replication()?),
             "cursors" => write(out, &store.cursors()?),
             name => Err(unknown(name)),

@@ -315,6 +315,7 @@ class Inspection:
             first.
         queues: The queues, ordered by topic and number.
         offline: Ranges of the log that are in offline directories, as positions.
+        losses: The messages that are lost or offline.
         maps: Number of files that are mapped into memory.
         refused: Why appends are refused, if they are.
         poisoned: Why the store is poisoned, if it is. It must then be reopened.
@@ -328,6 +329,7 @@ class Inspection:
     segments: list[SegmentReport]
     queues: list[QueueReport]
     offline: list[range]
+    losses: list[Loss]
     maps: int
     refused: str | None
     poisoned: str | None
@@ -347,6 +349,52 @@ class Lag:
     messages: int
     bytes: int
     age_ms: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """A part of the log that was lost with its disk, or whose disk is offline.
+
+    Attributes:
+        is_offline: True if the messages are only offline. They return with their directory, and are
+            lost if it is removed.
+        directory: The offline directory that has the messages, if it is known.
+        positions: The positions in the log, from the first missing byte to the last.
+        bytes: Number of missing bytes.
+        messages: Number of missing messages.
+        from_ms: Store time of a message just before the missing ones, in milliseconds since 1970,
+            if there is one.
+        to_ms: Store time of the last missing message or of one just after it, in milliseconds since
+            1970, if it is known.
+        queues: The missing messages of each queue, ordered by topic and number.
+    """
+
+    is_offline: bool
+    directory: str | None
+    positions: range
+    bytes: int
+    messages: int
+    from_ms: int | None
+    to_ms: int | None
+    queues: list[LostMessages]
+
+
+@dataclass(frozen=True, slots=True)
+class LostMessages:
+    """The messages of one queue that are missing.
+
+    Attributes:
+        topic: Topic of the queue.
+        queue: Number of the queue within its topic.
+        offsets: The offsets, from the first missing message to the last.
+        messages: Number of missing messages. If it is less than the number of offsets, the others
+            can be read.
+    """
+
+    topic: str
+    queue: int
+    offsets: range
+    messages: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -370,6 +418,11 @@ class Metrics:
         redelivered_messages: Number of deliveries of messages that the same cursor had delivered
             before.
         dead_letters: Number of messages that cursors moved to dead-letter topics.
+        lost_messages: Number of messages that were lost with their disks, and are neither restored
+            nor expired.
+        lost_bytes: Number of bytes of the log that are lost.
+        offline_messages: Number of messages in offline directories.
+        offline_bytes: Number of bytes of the log in offline directories.
         flushes: Number of flushes of the log.
         flush_time_us: Total duration of the flushes, in microseconds.
         flush_buckets: Number of flushes by duration: up to 0.1 ms, 1 ms, 10 ms, 100 ms, 1 s, 10 s,
@@ -392,6 +445,10 @@ class Metrics:
     delivered_bytes: int
     redelivered_messages: int
     dead_letters: int
+    lost_messages: int
+    lost_bytes: int
+    offline_messages: int
+    offline_bytes: int
     flushes: int
     flush_time_us: int
     flush_buckets: list[int]
@@ -403,12 +460,12 @@ class Metrics:
 
 @dataclass(frozen=True, slots=True)
 class MissedRange:
-    """Messages that retention deleted before the cursor acknowledged them. The cursor continues
-    after them.
+    """Messages that retention deleted, or that were lost with their disk, before the cursor
+    acknowledged them. The cursor continues after them.
 
     Attributes:
         queue: Number of the queue.
-        offsets: The deleted offsets. Some of them may have been acknowledged out of order.
+        offsets: Their offsets. Some of them may have been acknowledged out of order.
     """
 
     queue: int

@@ -226,8 +226,8 @@ impl Engine {
     /// Fails if appends are refused, for whatever reason but a fence.
     pub fn check_appendable(&self) -> Result<()> {
         self.check_writable()?;
-        if let Some(why) = &self.log.no_appends {
-            return Err(Error::new(ErrorKind::Offline, why.as_str()));
+        if let Some(why) = self.log.no_appends() {
+            return Err(Error::new(ErrorKind::Offline, why));
         }
         self.directories.check_accepting()
     }

@@ -64,7 +64,7 @@ impl Engine {
     fn mark_clean(&self, was_clean: bool) -> Result<()> {
         debug_assert_eq!(self.log.flushed(), self.log.appended(), "a finished log is durable");
         self.write_checkpoint(true)?;
-        if self.log.no_appends.is_some() && !was_clean {
+        if self.log.no_appends().is_some() && !was_clean {
             // The log must be recovered once its end is back online.
             return Ok(());
         }

@@ -61,7 +61,7 @@ impl Engine {
     /// queues before anything is appended.
     pub(crate) fn recover_deletions(&self) -> Result<()> {
         let exists = self.load_deletions(&mut None)?;
-        if !exists || self.options.read_only || self.log.no_appends.is_some() {
+        if !exists || self.options.read_only || self.log.no_appends().is_some() {
             return Ok(());
         }
         // The process that replaced the file may have been killed before its name was durable.

@@ -18,6 +18,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::indexer::Indexer;
 use crate::key_index::KeyIndex;
 use crate::log::Log;
+use crate::losses::Losses;
 use crate::options::Options;
 use crate::record::{Encoding, UniqueIds};
 use crate::segment::Budget;
@@ -38,7 +39,7 @@ use crate::segment::Budget;
 ///    In a read-only store, `ReadOnlyView::scan`.
 /// 2. The caller's locks that a [`Hold`](crate::cleaner::Hold) takes, or that are held during an
 ///    append or a read.
-/// 3. Checkpoints: `Checkpoints::floors`.
+/// 3. `Losses::report`, then `Losses::ranges`. Checkpoints: `Checkpoints::floors`.
 /// 4. Indexing: turn of `indexed`, `Indexer::state`, `KeyIndex::active`, `IndexFile::storing`.
 /// 5. Flushing: turn of `flushed`, `Log::flushing`, `Log::tail` (the append lock). Never flush
 ///    while you hold `tail`.
@@ -85,6 +86,8 @@ pub struct Engine {
     pub checkpoints: Checkpoints,
     /// Ranges of the log that a device failed to read, as reported to readers.
     pub unreadable: Mutex<Vec<Range<Position>>>,
+    /// The messages that were lost with their disks.
+    pub losses: Losses,
     /// Callers that wait for new messages or records.
     pub waiting: Waiters<WaitCondition>,
     /// Wake the background steps.

@@ -77,9 +77,11 @@
 //! | [`log`](mod@crate::log) | the commit log: append, flush, read, scan, failover |
 //! | [`consume_queue`], [`key_index`] | what is derived from the log |
 //! | [`checkpoint`], `indexer`, [`condition`] | saved progress; indexing; what callers wait for |
+//! | [`losses`] | reports on missing messages |
 //! | [`Engine`] | all these parts of one open store, and their lock order |
 //! | [`background`] | flushing, indexing and checkpoints as steps |
 //! | [`append`], [`read`], [`cleaner`], [`mover`], [`deletions`] | operations on an open store |
+//! | [`loss`] | describing, abandoning and restoring the segments of a lost disk |
 //! | [`recovery`] | opening a store |
 //!
 //! # Hooks
@@ -117,6 +119,8 @@ mod indexer;
 pub mod key_index;
 pub mod layout;
 pub mod log;
+pub mod loss;
+pub mod losses;
 pub mod mover;
 pub mod options;
 pub mod quantity;

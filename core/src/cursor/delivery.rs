@@ -7,8 +7,6 @@ use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, Result};
 use spanlog_engine::read::{Batch, ReadLimits, Stored};
 
-use crate::cursor::progress::Progress;
-
 /// Messages delivered by one poll, grouped by queue and in queue order.
 ///
 /// They stay in memory for as long as the delivery exists. Messages that are not acknowledged
@@ -31,13 +29,13 @@ pub struct Delivery {
     pub(super) is_incomplete: bool,
 }
 
-/// Messages that retention deleted before the cursor acknowledged them. The cursor continues after
-/// them.
+/// Messages that retention deleted, or that were lost with their disk, before the cursor
+/// acknowledged them. The cursor continues after them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissedRange {
     /// Number of the queue.
     pub queue: u32,
-    /// The deleted offsets. Some of them may have been acknowledged out of order.
+    /// Their offsets. Some of them may have been acknowledged out of order.
     pub offsets: Range<QueueOffset>,
 }
 
@@ -78,8 +76,9 @@ impl Delivery {
         self.batches.is_empty()
     }
 
-    /// Returns the ranges that retention deleted before the cursor acknowledged them. Each is
-    /// reported once. It ends at the first offset that its queue has kept.
+    /// Returns the ranges that retention deleted, or that were lost with their disk, before the
+    /// cursor acknowledged them. Each is reported once. The cursor delivers lost messages after all
+    /// if they are restored.
     #[must_use]
     pub fn missed(&self) -> &[MissedRange] {
         &self.missed
@@ -110,18 +109,10 @@ impl Delivery {
         self.failures.push((queue, error));
     }
 
-    /// Adds the messages that retention deleted from a queue, which now starts at `min`, before
-    /// they were acknowledged. Returns true if there are any.
-    pub(super) fn add_missed(
-        &mut self,
-        queue: u32,
-        progress: &mut Progress,
-        min: QueueOffset,
-    ) -> bool {
-        let Some(gone) = progress.skip_deleted(min.get()) else { return false };
-        let offsets = QueueOffset::new(gone.start)..QueueOffset::new(gone.end);
+    /// Adds messages that were deleted or lost before they were acknowledged.
+    pub(super) fn add_missed(&mut self, queue: u32, offsets: Range<u64>) {
+        let offsets = QueueOffset::new(offsets.start)..QueueOffset::new(offsets.end);
         self.missed.push(MissedRange { queue, offsets });
-        true
     }
 
     /// Adds the messages of a queue.

@@ -12,9 +12,10 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
 use spanlog_engine::retention::Holder;
 
+use crate::cursor::progress::Progress;
 use crate::cursor::report::CursorReport;
 use crate::cursor::settings::Settings;
-use crate::cursor::state::{CursorState, encode_progress, encode_settings};
+use crate::cursor::state::{CursorState, encode_lost, encode_progress, encode_settings};
 use crate::journal::{Change, Journal};
 
 /// Topic and name of a cursor.
@@ -64,6 +65,17 @@ impl Entry {
 
     fn queue_key(&self, queue: u32) -> String {
         format!("{}/{}/{queue}", self.topic, self.name)
+    }
+
+    fn lost_key(&self, queue: u32) -> String {
+        format!("{}/lost", self.queue_key(queue))
+    }
+
+    /// Returns the keys of the lists of lost messages that `state` has or had.
+    fn lost_keys(&self, state: &CursorState) -> Vec<String> {
+        let has_key = |progress: &Progress| progress.lost.is_changed || progress.has_lost();
+        let queues = state.queues.iter().filter(|(_, progress)| has_key(progress));
+        queues.map(|(&queue, _)| self.lost_key(queue)).collect()
     }
 
     /// Returns the cursor's state and lag.
@@ -124,10 +136,16 @@ impl Entry {
         let removed = old.map(|&queue| (self.queue_key(queue), None));
         let mut changes = vec![(self.settings_key(), Some(encode_settings(&new)))];
         changes.extend(removed);
-        new.queues.values_mut().for_each(|progress| progress.is_changed = true);
+        let kept = self.lost_keys(&new);
+        let emptied = self.lost_keys(state).into_iter().filter(|key| !kept.contains(key));
+        changes.extend(emptied.map(|key| (key, None)));
+        for progress in new.queues.values_mut() {
+            progress.is_changed = true;
+            progress.lost.is_changed |= progress.has_lost();
+        }
         changes.extend(self.changes(&new));
         self.journal.write(changes)?;
-        new.queues.values_mut().for_each(|progress| progress.is_changed = false);
+        new.queues.values_mut().for_each(Progress::set_saved);
         *self.settings.write() = new.settings;
         *state = new;
         Ok(())
@@ -136,7 +154,7 @@ impl Entry {
     /// Removes the cursor from the journal, without flushing it.
     pub fn erase(&self) -> Result<()> {
         let queues = self.state().queues.keys().map(|&queue| self.queue_key(queue)).collect();
-        let keys = [vec![self.settings_key()], queues].concat();
+        let keys = [vec![self.settings_key()], queues, self.lost_keys(&self.state())].concat();
         self.journal.write(keys.into_iter().map(|key| (key, None)).collect())
     }
 
@@ -149,7 +167,7 @@ impl Entry {
         let changes: Vec<_> = self.changes(state).collect();
         if !changes.is_empty() {
             self.journal.write(changes)?;
-            state.queues.values_mut().for_each(|progress| progress.is_changed = false);
+            state.queues.values_mut().for_each(Progress::set_saved);
         }
         Ok(())
     }
@@ -157,7 +175,12 @@ impl Entry {
     /// Returns the new values of the queues that changed.
     fn changes(&self, state: &CursorState) -> impl Iterator<Item = Change> {
         let queues = state.queues.iter().filter(|(_, progress)| progress.is_changed);
-        queues.map(|(&queue, progress)| (self.queue_key(queue), Some(encode_progress(progress))))
+        let lost = state.queues.iter().filter(|(_, progress)| progress.lost.is_changed);
+        let lost = lost.map(|(&queue, progress)| {
+            (self.lost_key(queue), progress.has_lost().then(|| encode_lost(&progress.lost.offsets)))
+        });
+        let value = |(&queue, progress)| (self.queue_key(queue), Some(encode_progress(progress)));
+        queues.map(value).chain(lost)
     }
 
     /// Makes everything saved so far durable, for all cursors of the store.

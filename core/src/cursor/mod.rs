@@ -17,6 +17,7 @@ mod cursors;
 mod dead_letter;
 mod delivery;
 mod entry;
+mod lost;
 mod member;
 mod name;
 mod options;

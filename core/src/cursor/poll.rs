@@ -68,7 +68,8 @@ impl Member {
         queues.retain(|queue| {
             let progress = state.queues.entry(queue.id()).or_default();
             self.engine.index_queue(queue, progress.next().saturating_add(1));
-            delivery.add_missed(queue.id(), progress, queue.bounds().min);
+            self.skip_deleted(queue.id(), progress, &mut delivery, queue.bounds().min);
+            self.requeue_restored(queue, progress);
             self.has_messages(queue, progress, now_ms)
         });
         self.sort_queues(&mut queues, state.served);
@@ -165,7 +166,7 @@ impl Member {
         let max_attempts = self.settings().max_attempts().unwrap_or(u32::MAX);
         let due = self.due(progress, now_ms, count).into_iter();
         let (dead, mut due): (Vec<_>, Vec<_>) =
-            due.partition(|&(_, attempts)| attempts >= max_attempts);
+            due.partition(|&(at, attempts)| attempts >= max_attempts && !self.is_lost(queue, at));
         for (offset, _) in dead {
             // No other member may handle it at the same time.
             let due_ms = self.due_ms(now_ms);
@@ -175,18 +176,35 @@ impl Member {
         due.sort_unstable();
         for run in due.chunk_by(|one, next| one.0 + 1 == next.0) {
             let offsets = run[0].0..run[0].0 + run.len() as u64;
-            if self.deliver(queue, progress, delivery, offsets.clone(), goal)? != offsets.end {
+            if self.deliver_all(queue, progress, delivery, offsets.clone(), goal)? != offsets.end {
                 return Ok(());
             }
         }
-        match self.free_slots(progress) {
-            0 => Ok(()),
-            _ => self.deliver(queue, progress, delivery, progress.next()..u64::MAX, goal).map(drop),
+        self.deliver_all(queue, progress, delivery, progress.next()..u64::MAX, goal).map(drop)
+    }
+
+    /// Like [`Member::deliver`], but continues past lost messages.
+    fn deliver_all(
+        &self,
+        queue: &ConsumeQueue,
+        progress: &mut Progress,
+        delivery: &mut Delivery,
+        mut offsets: Range<u64>,
+        goal: ReadLimits,
+    ) -> Result<u64> {
+        loop {
+            let (end, has_met_loss) =
+                self.deliver(queue, progress, delivery, offsets.clone(), goal)?;
+            let is_full = delivery.len() + delivery.missed().len() >= goal.max_messages;
+            if !has_met_loss || is_full || end <= offsets.start || end >= offsets.end {
+                return Ok(end);
+            }
+            offsets.start = end;
         }
     }
 
     /// Delivers messages from a range of offsets until the delivery has the size `goal`. Returns
-    /// the offset after the last one.
+    /// the offset after the last one, and whether lost messages ended the read.
     fn deliver(
         &self,
         queue: &ConsumeQueue,
@@ -194,7 +212,7 @@ impl Member {
         delivery: &mut Delivery,
         offsets: Range<u64>,
         goal: ReadLimits,
-    ) -> Result<u64> {
+    ) -> Result<(u64, bool)> {
         debug_assert!(offsets.start <= progress.next(), "a cursor never passes over a message");
         let is_new = offsets.start == progress.next();
         let count = if is_new {
@@ -209,7 +227,7 @@ impl Member {
         let id = queue.id();
         let from = offsets.start;
         if limits.max_messages == 0 || limits.max_bytes == 0 {
-            return Ok(from);
+            return Ok((from, false));
         }
         let first = QueueOffset::new(from);
         let mut batch = if is_new {
@@ -219,32 +237,39 @@ impl Member {
             read_queue(&self.engine, (queue.topic(), id), first, limits)?
         };
         let next = batch.next();
-        if delivery.add_missed(id, progress, batch.kept_from()) {
-            return Ok(progress.next());
+        if self.skip_deleted(id, progress, delivery, batch.kept_from()) {
+            return Ok((progress.next(), false));
         }
-        match batch.status() {
+        let has_met_loss = batch.has_met_loss();
+        let end = match batch.status() {
             ReadStatus::Found if delivery.has_room_for(&batch) => {
                 let end = self.record_deliveries(progress, &mut batch, offsets);
                 let attempts = batch.iter().map(|stored| stored.attempt());
                 self.cursors.counters.add_delivery(attempts, batch.len_bytes());
                 delivery.add(batch);
-                Ok(end)
+                end
             }
             ReadStatus::TooSmall => {
-                delivery.add_missed(id, progress, next);
-                Ok(next.get())
+                self.skip_deleted(id, progress, delivery, next);
+                next.get()
+            }
+            ReadStatus::Removed if has_met_loss => {
+                let end = next.get().min(offsets.end);
+                self.skip_lost(id, progress, delivery, from..end);
+                end
             }
             ReadStatus::Removed | ReadStatus::NoMatch => {
                 progress.skip(from..next.get());
                 delivery.is_incomplete |= next < queue.bounds().max;
-                Ok(next.get())
+                next.get()
             }
-            _ => Ok(from),
-        }
+            _ => from,
+        };
+        Ok((end, has_met_loss))
     }
 
     /// Reads the messages that match the cursor's filter.
-    fn read_matching(
+    pub(super) fn read_matching(
         &self,
         queue: (&str, u32),
         from: QueueOffset,

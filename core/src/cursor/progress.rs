@@ -26,6 +26,36 @@ pub struct Progress {
     pub is_changed: bool,
     /// A poll found new messages, but too many were pending. Not saved.
     pub lacks_room: bool,
+    /// The lost messages that were skipped.
+    pub lost: Skipped,
+}
+
+/// The lost messages that a cursor has skipped. It delivers them if they are restored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Skipped {
+    /// Their offsets, in order.
+    pub offsets: Vec<Range<u64>>,
+    /// The offsets have to be saved.
+    pub is_changed: bool,
+    /// The version of the store's losses in which none of them was restored. Not saved.
+    pub version: u64,
+}
+
+impl Skipped {
+    /// Adds offsets that it does not have yet.
+    pub fn add(&mut self, offsets: Range<u64>) {
+        if offsets.is_empty() {
+            return;
+        }
+        let at = self.offsets.partition_point(|other| other.start < offsets.start);
+        match self.offsets[..at].last_mut().filter(|before| before.end == offsets.start) {
+            Some(before) => before.end = offsets.end,
+            None => self.offsets.insert(at, offsets),
+        }
+        self.is_changed = true;
+        // They may have been restored since they were read.
+        self.version = 0;
+    }
 }
 
 /// A message that was delivered and not acknowledged.
@@ -52,7 +82,7 @@ impl Progress {
         debug_assert!(pending.keys().all(|&offset| offset < next), "they were delivered");
         let due = pending.iter().map(|(&offset, pending)| (pending.due_ms, offset)).collect();
         let in_hand = pending.values().filter(|pending| pending.member.is_some()).count();
-        Self { next, pending, in_hand, due, is_changed: false, lacks_room: false }
+        Self { next, pending, in_hand, due, ..Self::default() }
     }
 
     /// Returns the offset below which all messages are acknowledged.
@@ -125,6 +155,33 @@ impl Progress {
             self.next = offsets.end;
             self.is_changed = true;
         }
+    }
+
+    /// Remembers the unacknowledged messages among `offsets` as lost, before they are skipped.
+    pub fn remember_lost(&mut self, offsets: Range<u64>) {
+        for (&offset, _) in self.pending.range(offsets.clone()) {
+            self.lost.add(offset..offset + 1);
+        }
+        self.lost.add(self.next.max(offsets.start)..offsets.end);
+    }
+
+    /// Returns true if lost messages were skipped.
+    #[must_use]
+    pub fn has_lost(&self) -> bool {
+        !self.lost.offsets.is_empty()
+    }
+
+    /// Makes a message due that was skipped because it was lost.
+    pub fn requeue(&mut self, offset: u64) {
+        if offset < self.next && !self.pending.contains_key(&offset) {
+            self.set(offset, Pending { attempts: 0, due_ms: 0, member: None });
+        }
+    }
+
+    /// Records that the progress was saved.
+    pub fn set_saved(&mut self) {
+        self.is_changed = false;
+        self.lost.is_changed = false;
     }
 
     /// Returns up to `count` messages that are due for redelivery, in the order of their deadlines,
@@ -202,8 +259,9 @@ impl Progress {
             pending.due_ms = pending.due_ms.saturating_sub(ms).max(0);
         }
         let is_changed = !self.pending.is_empty() || self.is_changed;
+        let lost = std::mem::take(&mut self.lost);
         let moved = Self::saved(self.next, std::mem::take(&mut self.pending));
-        *self = Self { is_changed, lacks_room: self.lacks_room, ..moved };
+        *self = Self { is_changed, lacks_room: self.lacks_room, lost, ..moved };
     }
 
     /// Returns true if the message is pending, false if it is acknowledged.
@@ -263,6 +321,11 @@ impl Progress {
         if is_truncated {
             self.skip(max..self.next);
             self.next = max;
+            self.lost.is_changed |= self.lost.offsets.last().is_some_and(|last| max < last.end);
+            self.lost.offsets.retain_mut(|offsets| {
+                offsets.end = offsets.end.min(max);
+                !offsets.is_empty()
+            });
             self.is_changed = true;
         }
         is_truncated

@@ -7,7 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
 use spanlog_engine::error::Result;
-use spanlog_engine::read::{ReadLimits, read_queue};
+use spanlog_engine::read::{ReadLimits, end_of_lost, read_queue};
 
 use crate::cursor::progress::Progress;
 use crate::cursor::state::CursorState;
@@ -169,6 +169,19 @@ fn lag(
             oldest.get_or_insert((offset, entry.position));
         }
     })?;
+    // The next poll makes the skipped messages pending that were restored.
+    let snapshot = engine.log.snapshot();
+    for lost in &progress.lost.offsets {
+        let end = lost.end.min(queue.bounds().max.get());
+        let from = end_of_lost(&engine.log.reader(), queue, lost.start.max(min).min(end)..end)?;
+        queue.visit(QueueOffset::new(from), QueueOffset::new(end), &mut |_, entry| {
+            let entry = entry.filter(|entry| !entry.is_filler());
+            if let Some(entry) = entry.filter(|entry| snapshot.find(entry.position).is_some()) {
+                lag.messages += 1;
+                lag.bytes += u64::from(entry.size);
+            }
+        })?;
+    }
     lag.age_ms = oldest.and_then(|(offset, _)| age_ms(engine, queue, offset));
     Ok((lag, oldest.map(|(_, position)| position)))
 }

@@ -11,7 +11,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{CURSORS, is_unreadable, private_dir, with_remedy};
 
 use crate::cursor::entry::{Entry, Key};
-use crate::cursor::state::{CursorState, decode_progress, decode_settings};
+use crate::cursor::state::{CursorState, decode_lost, decode_progress, decode_settings};
 use crate::journal::{Journal, Values, salvage};
 
 /// Maximum number of pending messages of all cursors together, so that a crafted file cannot use up
@@ -48,7 +48,7 @@ impl SavedCursors {
             }
             Err(error) => return Err(error),
         };
-        if engine.log.no_appends.is_none() {
+        if engine.log.no_appends().is_none() {
             saved.truncate(&engine.queues)?;
         }
         Ok(saved)
@@ -133,7 +133,7 @@ pub fn replace_corrupt_journal(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Re
 }
 
 /// Decodes one value, and returns its number of pending messages. The settings of a cursor are
-/// sorted before its queues.
+/// sorted before its queues, and a queue before its lost messages.
 pub fn decode_value(
     cursors: &mut BTreeMap<(String, String), CursorState>,
     key: &str,
@@ -145,6 +145,10 @@ pub fn decode_value(
         return Some(0);
     };
     let state = cursors.entry((topic.to_owned(), name.to_owned())).or_default();
+    if let Some(queue) = queue.strip_suffix("/lost") {
+        state.queues.entry(queue.parse().ok()?).or_default().lost.offsets = decode_lost(value)?;
+        return Some(0);
+    }
     let progress = decode_progress(value)?;
     let pending = progress.pending().len();
     state.queues.insert(queue.parse().ok()?, progress);

@@ -2,6 +2,7 @@
 //! each queue. `FORMAT.md`, section 8, describes the bytes.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use spanlog_engine::base::bytes::{array, put};
 
@@ -172,6 +173,28 @@ pub fn decode_progress(mut from: &[u8]) -> Option<Progress> {
         pending.extend((first..end).map(|offset| (offset, one)));
     }
     Some(Progress::saved(next, pending))
+}
+
+/// Encodes the offsets of the lost messages that were skipped in a queue.
+#[must_use]
+pub fn encode_lost(lost: &[Range<u64>]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for offsets in lost {
+        put_number(&mut out, offsets.start);
+        put_number(&mut out, offsets.end - offsets.start);
+    }
+    out
+}
+
+/// Decodes the result of [`encode_lost`].
+#[must_use]
+pub fn decode_lost(mut from: &[u8]) -> Option<Vec<Range<u64>>> {
+    let mut lost = Vec::new();
+    while !from.is_empty() {
+        let start = take_number(&mut from)?;
+        lost.push(start..start.checked_add(take_number(&mut from)?)?);
+    }
+    Some(lost)
 }
 
 /// Appends a number in groups of seven bits, the lowest first. All groups but the last have their

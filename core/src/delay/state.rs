@@ -45,7 +45,7 @@ impl ParkingState {
     pub fn new(engine: &Arc<Engine>, may_deliver: bool) -> Self {
         let options = &engine.options;
         let log = &engine.log;
-        let may_append = log.no_appends.is_none() && log.check_unfenced().is_ok();
+        let may_append = log.no_appends().is_none() && log.check_unfenced().is_ok();
         Self {
             engine: Arc::clone(engine),
             set: ParkedSet::default(),
@@ -110,7 +110,7 @@ impl ParkingState {
         let position = self.set.position;
         let is_long =
             position.since(self.replayed_from) >= SAVE_BYTES.min(engine.options.segment_size);
-        if !is_long || engine.options.read_only || engine.log.no_appends.is_some() {
+        if !is_long || engine.options.read_only || engine.log.no_appends().is_some() {
             return;
         }
         let write = |()| engine.disk.replace(&snapshot_path(engine), &self.set.encode());
@@ -203,8 +203,8 @@ impl ParkingState {
 /// Appends a message without flushing it, so that an error means that it is not in the log. The
 /// threshold `refuse` does not apply: ending a parked message allows retention to free space.
 fn append(engine: &Engine, message: Message<'_>) -> Result<()> {
-    if let Some(why) = &engine.log.no_appends {
-        return Err(Error::new(ErrorKind::Offline, why.as_str()));
+    if let Some(why) = engine.log.no_appends() {
+        return Err(Error::new(ErrorKind::Offline, why));
     }
     // The message may have been accepted with a higher limit.
     let encoding = Encoding { max_body: u32::MAX, ..engine.encoding };

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use spanlog_engine::base::waiting::Waiters;
-use spanlog_engine::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue};
+use spanlog_engine::checkpoint::{
+    Floors, OffsetTable, RocketmqCheckpoint, decode_catalogue, decode_losses,
+};
 use spanlog_engine::directory::{Policy, SavedWatermarks};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{Access, Disk};
@@ -76,6 +78,7 @@ pub fn describe_file(
             }
         }
         FileKind::Catalogue => vec![decode(whole("catalogue"), path, &read()?, catalogue)],
+        FileKind::Losses => vec![decode(whole("losses"), path, &read()?, losses)],
         FileKind::Parked => vec![decode(whole("parked set"), path, &read()?, parked_set)],
         FileKind::Cursors => vec![journal(whole("cursors"), disk, path, cursors)?],
         FileKind::State => vec![journal(whole("state"), disk, path, state)?],
@@ -189,6 +192,16 @@ fn offsets(mut element: Element, table: &OffsetTable) -> Element {
         element.add("unordered_times", format!("{}..{}: {times}", run.start, run.end));
     }
     element
+}
+
+fn losses(mut element: Element, bytes: &[u8]) -> Option<Element> {
+    for range in decode_losses(bytes)? {
+        element.add("positions", format!("{}..{}", range.positions.start, range.positions.end));
+        for (name, offsets) in &range.runs {
+            element.add("offsets", format!("{}/{} {offsets:?}", name.0, name.1));
+        }
+    }
+    Some(element)
 }
 
 fn catalogue(mut element: Element, bytes: &[u8]) -> Option<Element> {

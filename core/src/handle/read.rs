@@ -7,7 +7,7 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::disk::Slice;
 use spanlog_engine::error::Result;
-use spanlog_engine::read::{Batch, KeyQuery, ReadLimits};
+use spanlog_engine::read::{Batch, KeyQuery, ReadLimits, ReadStatus};
 
 use crate::cursor::CursorOptions;
 use crate::filter::PropertyFilter;
@@ -25,6 +25,9 @@ impl Store {
     /// long as the batch exists, even after the store is closed or retention deletes them. All
     /// messages appended before the call can be read.
     ///
+    /// A batch ends before a message that was lost with its disk. A read that starts at one logs a
+    /// warning and returns [`ReadStatus::Removed`], with [`Batch::next`] after the lost messages.
+    ///
     /// # Errors
     /// - `Invalid`: `max_messages` is 0.
     /// - `Offline`, `Corrupt`, `Io`: the first message cannot be read. The error names the file and
@@ -38,12 +41,13 @@ impl Store {
         from: QueueOffset,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        match self.backend()? {
+        let batch = match self.backend()? {
             Local(store) => store.read(topic, queue, from, limits),
             Remote(remote) => {
                 remote.call(Request::Read(topic, queue, from, TagFilter::all(), None, limits))
             }
-        }
+        }?;
+        Ok(warn_if_lost(batch, (topic, queue), from))
     }
 
     /// Like [`Store::read`], but returns only messages whose tags match `filter`. The queue
@@ -63,12 +67,13 @@ impl Store {
         filter: &TagFilter,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        match self.backend()? {
+        let batch = match self.backend()? {
             Local(store) => store.read_filtered(topic, queue, from, filter, limits),
             Remote(remote) => {
                 remote.call(Request::Read(topic, queue, from, filter.clone(), None, limits))
             }
-        }
+        }?;
+        Ok(warn_if_lost(batch, (topic, queue), from))
     }
 
     /// Like [`Store::read_filtered`], but returns only messages whose properties also meet
@@ -86,13 +91,14 @@ impl Store {
         condition: &PropertyFilter,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        match self.backend()? {
+        let batch = match self.backend()? {
             Local(store) => store.read_where(topic, queue, from, filter, condition, limits),
             Remote(remote) => {
                 let text = Some(condition.as_str());
                 remote.call(Request::Read(topic, queue, from, filter.clone(), text, limits))
             }
-        }
+        }?;
+        Ok(warn_if_lost(batch, (topic, queue), from))
     }
 
     /// Returns the raw bytes of the record at `position`.
@@ -266,4 +272,14 @@ impl Store {
         }
         Ok(Cursor(Arc::new(opened)))
     }
+}
+
+/// Logs the messages that a read has skipped, in the process that misses them: iterators do not
+/// show the status of their batches.
+#[inline]
+fn warn_if_lost(batch: Batch, (topic, queue): (&str, u32), from: QueueOffset) -> Batch {
+    if batch.status() == ReadStatus::Removed {
+        log::warn!("queue {topic}/{queue}: skipping the lost messages {from}..{}", batch.next());
+    }
+    batch
 }

@@ -71,6 +71,10 @@ fn write_log(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.counter("appended_messages", "Messages ever appended.", metrics.appended_messages)?;
     out.counter("appended_bytes", "Bytes ever appended, with padding.", metrics.appended_bytes)?;
     out.gauge("log_bytes", "Length of the log.", appended.since(start))?;
+    out.gauge("lost_messages", "Messages lost with their disks.", metrics.lost_messages)?;
+    out.gauge("lost_bytes", "Bytes lost with their disks.", metrics.lost_bytes)?;
+    out.gauge("offline_messages", "Messages in offline directories.", metrics.offline_messages)?;
+    out.gauge("offline_bytes", "Bytes in offline directories.", metrics.offline_bytes)?;
     out.gauge("unflushed_bytes", "Bytes that are not durable.", appended.since(flushed))?;
     out.gauge("unindexed_bytes", "Bytes that are not indexed.", appended.since(indexed))
 }

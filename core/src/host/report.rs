@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::report::path_text;
 use spanlog_engine::consume_queue::Bounds;
+use spanlog_engine::losses::Loss;
 use spanlog_engine::mover::MoveReport;
 use spanlog_engine::options::{Role, Thresholds};
 use spanlog_engine::retention::Pressure;
@@ -108,6 +109,8 @@ pub struct Inspection {
     pub queues: Vec<QueueReport>,
     /// Ranges of the log that are in offline directories, as positions.
     pub offline: Vec<Range<u64>>,
+    /// The messages that are lost or offline.
+    pub losses: Vec<Loss>,
     /// Number of files that are mapped into memory.
     pub maps: usize,
     /// Why appends are refused, if they are.
@@ -145,6 +148,14 @@ pub struct Metrics {
     pub redelivered_messages: u64,
     /// Number of messages that cursors moved to dead-letter topics.
     pub dead_letters: u64,
+    /// Number of messages that were lost with their disks, and are neither restored nor expired.
+    pub lost_messages: u64,
+    /// Number of bytes of the log that are lost.
+    pub lost_bytes: u64,
+    /// Number of messages in offline directories.
+    pub offline_messages: u64,
+    /// Number of bytes of the log in offline directories.
+    pub offline_bytes: u64,
     /// Number of flushes of the log.
     pub flushes: u64,
     /// Total duration of the flushes, in microseconds.

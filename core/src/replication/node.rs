@@ -145,8 +145,8 @@ impl Node {
         let log = &self.engine.log;
         engine.check_open()?;
         log.poison().check()?;
-        if let Some(why) = &log.no_appends {
-            return Err(Error::new(ErrorKind::Offline, why.as_str()));
+        if let Some(why) = log.no_appends() {
+            return Err(Error::new(ErrorKind::Offline, why));
         }
         let member = Membership { is_leader: self.is_leading(), ..state.member.clone() };
         let gaps = log.snapshot().gaps_in(log.start()..log.appended());

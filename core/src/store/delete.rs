@@ -39,8 +39,8 @@ impl LocalStore {
             let text = format!("cannot delete the system topic {topic}");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        if let Some(why) = &self.engine.log.no_appends {
-            return Err(Error::new(ErrorKind::Offline, why.as_str()));
+        if let Some(why) = self.engine.log.no_appends() {
+            return Err(Error::new(ErrorKind::Offline, why));
         }
         Ok(())
     }

@@ -7,6 +7,8 @@ use spanlog_engine::base::offsets::{NextOffsets, Position};
 use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::error::Result;
+use spanlog_engine::losses::Loss;
+use spanlog_engine::read::retry_reading;
 use spanlog_engine::retention::{Directory, Usage};
 use spanlog_engine::segment::Segment;
 
@@ -59,6 +61,17 @@ impl LocalStore {
         Ok(self.cleaner.deleted_segments())
     }
 
+    pub(crate) fn losses(&self) -> Result<Vec<Loss>> {
+        self.engine.check_open()?;
+        self.engine.directories.probe();
+        self.known_losses()
+    }
+
+    /// Returns the losses as of the last probe. Retention may delete files of the queues meanwhile.
+    pub(super) fn known_losses(&self) -> Result<Vec<Loss>> {
+        retry_reading(|| self.engine.losses())
+    }
+
     pub(crate) fn inspect(&self) -> Result<Inspection> {
         let directories = self.disks()?;
         let refused =
@@ -72,8 +85,9 @@ impl LocalStore {
             segments: self.segments()?,
             queues: self.queues()?,
             offline: self.recovery.offline.clone(),
+            losses: self.known_losses()?,
             maps: self.engine.budget.in_use(),
-            refused: self.engine.log.no_appends.clone().or(refused),
+            refused: self.engine.log.no_appends().map(str::to_owned).or(refused),
             poisoned: self.engine.log.poison().cause().map(str::to_owned),
         })
     }
@@ -87,6 +101,10 @@ impl LocalStore {
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let flush_buckets: Vec<_> = counters.flush_buckets.iter().map(get).collect();
         let ends = engine.queues.all().into_iter().map(|queue| queue.next());
+        let losses = self.known_losses()?;
+        let total = |is_offline: bool, count: fn(&Loss) -> u64| {
+            losses.iter().filter(|loss| loss.is_offline == is_offline).map(count).sum()
+        };
         Ok(Metrics {
             is_writer: !engine.options.read_only,
             is_full: engine.directories.check_accepting().is_err()
@@ -101,6 +119,10 @@ impl LocalStore {
             delivered_bytes: get(&self.cursors.counters.delivered_bytes),
             redelivered_messages: get(&self.cursors.counters.redelivered_messages),
             dead_letters: get(&self.cursors.counters.dead_letters),
+            lost_messages: total(false, |loss| loss.messages),
+            lost_bytes: total(false, |loss| loss.bytes),
+            offline_messages: total(true, |loss| loss.messages),
+            offline_bytes: total(true, |loss| loss.bytes),
             flushes: flush_buckets.iter().sum(),
             flush_time_us: get(&counters.flush_time_us),
             flush_buckets,
@@ -115,10 +137,7 @@ impl LocalStore {
     pub(crate) fn queue_ends(&self) -> Result<NextOffsets> {
         let mut ends = NextOffsets::new();
         for queue in self.engine.queues.all() {
-            let mut end = queue.reserved_end();
-            if self.engine.log.no_appends.is_some() {
-                end = end.max(queue.end_in_files(Position::MAX_STORED)?.unwrap_or(end));
-            }
+            let end = self.engine.assigned_end(&queue)?;
             ends.insert((queue.topic().to_owned(), queue.id()), end);
         }
         Ok(ends)
@@ -163,7 +182,7 @@ impl LocalStore {
     pub(super) fn missing_ranges(&self) -> Result<Vec<Range<u64>>> {
         let engine = &self.engine;
         let mut end = engine.log.appended();
-        if engine.log.no_appends.is_some() {
+        if engine.log.no_appends().is_some() {
             let flushed = engine.log.saved.lock().flushed;
             let len = engine.directories.segment_len();
             let reached = end.max(flushed).max(engine.queues.records_end()?);

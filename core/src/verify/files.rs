@@ -4,6 +4,7 @@ use std::path::Path;
 
 use spanlog_engine::base::bytes::read_i64;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::checkpoint::decode_losses;
 use spanlog_engine::checkpoint::{Floors, OffsetTable};
 use spanlog_engine::deletions::decode_deletions;
 use spanlog_engine::directory::{Policy, SavedWatermarks, read_registry};
@@ -62,6 +63,12 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Deletions => {
             if let Some(bytes) = disk.read(path)? {
                 decode_deletions(&bytes, path)?;
+            }
+        }
+        FileKind::Losses => {
+            if disk.read(path)?.is_some_and(|bytes| decode_losses(&bytes).is_none()) {
+                let text = "the list of lost messages is corrupt";
+                return Err(Error::new(ErrorKind::Corrupt, text).at(path));
             }
         }
         // The key audit decodes the catalogue. The others only have to be readable.

@@ -195,7 +195,7 @@ impl<'a> StoreCopy<'a> {
             // These describe the source itself.
             FileKind::Registry | FileKind::Label | FileKind::Replication => Ok(()),
             FileKind::Lock | FileKind::Abort | FileKind::Socket | FileKind::Destroying => Ok(()),
-            FileKind::Saved | FileKind::Reserve | FileKind::QueueMeta => Ok(()),
+            FileKind::Saved | FileKind::Reserve | FileKind::QueueMeta | FileKind::Losses => Ok(()),
         }
     }
 

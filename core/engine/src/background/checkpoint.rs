@@ -202,7 +202,7 @@ impl Engine {
     /// Writes fillers for reserved offsets, so that a RocketMQ broker does not assign them: it
     /// only reads the consume queues.
     pub fn fill_reserved_offsets(&self) -> Result<()> {
-        let is_complete = self.log.no_appends.is_none() && !self.checkpoints.built_with_gaps;
+        let is_complete = self.log.no_appends().is_none() && !self.checkpoints.built_with_gaps;
         if self.options.read_only || !is_complete || !self.queues.lack_last_entries() {
             return Ok(());
         }

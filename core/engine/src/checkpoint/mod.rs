@@ -5,6 +5,7 @@
 
 mod catalogue;
 mod floors;
+mod losses;
 mod offset_table;
 mod rocketmq;
 mod state;
@@ -12,6 +13,8 @@ mod state;
 pub use catalogue::decode_catalogue;
 pub(crate) use catalogue::encode_catalogue;
 pub use floors::Floors;
+pub(crate) use losses::encode_losses;
+pub use losses::{MissingRange, QueueName, decode_losses};
 pub use offset_table::OffsetTable;
 pub use rocketmq::RocketmqCheckpoint;
 pub(crate) use state::Checkpoints;

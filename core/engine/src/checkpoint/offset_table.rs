@@ -113,7 +113,7 @@ fn array<const N: usize>(from: &mut &[u8]) -> Option<[u8; N]> {
     from.split_off(..N)?.try_into().ok()
 }
 
-fn number(from: &mut &[u8]) -> Option<u64> {
+pub(super) fn number(from: &mut &[u8]) -> Option<u64> {
     array(from).map(u64::from_be_bytes)
 }
 

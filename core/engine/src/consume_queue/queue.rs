@@ -2,6 +2,7 @@
 
 mod delete;
 mod end;
+mod missing;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -465,21 +466,8 @@ impl ConsumeQueue {
     /// skips fillers.
     pub fn first_at(&self, start: Position) -> Result<u64> {
         let bounds = self.entry_bounds();
-        let mut low = bounds.min.get();
-        let mut high = bounds.max.get();
-        let mut first = high;
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match self.next_entry(middle, high)? {
-                Some((offset, entry)) if entry.position < start => low = offset + 1,
-                Some((offset, _)) => {
-                    first = offset;
-                    high = middle;
-                }
-                None => high = middle,
-            }
-        }
-        Ok(first)
+        let (_, first) = self.bracket(start, bounds.min.get())?;
+        Ok(first.map_or(bounds.max.get(), |(offset, _)| offset))
     }
 
     /// Returns the entry at `offset` if it is in a file. `file` caches the file that was used last,

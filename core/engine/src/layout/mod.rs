@@ -60,6 +60,9 @@ pub(crate) const FLOORS: &str = "floors";
 /// The catalogue of the key index, under `.spanlog/`.
 pub(crate) const CATALOGUE: &str = "keys";
 
+/// The messages of the lost ranges, under `.spanlog/`.
+pub(crate) const LOSSES: &str = "losses";
+
 /// The journal of the cursors, under `.spanlog/`.
 pub const CURSORS: &str = "progress";
 

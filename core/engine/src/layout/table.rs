@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, CATALOGUE, CHECKPOINT, CURSORS, DELETIONS, DESTROYING, FLOORS, KEYS, LOCK, OFFSET_TABLE,
-    PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED, SOCKET, STATE,
-    WATERMARKS,
+    ABORT, CATALOGUE, CHECKPOINT, CURSORS, DELETIONS, DESTROYING, FLOORS, KEYS, LOCK, LOSSES,
+    OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED,
+    SOCKET, STATE, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible};
 use crate::error::Result;
@@ -40,6 +40,8 @@ pub enum FileKind {
     Floors,
     /// The list of the key index files.
     Catalogue,
+    /// The messages that were lost with their disks.
+    Losses,
     /// The snapshot of the parked messages: delayed and prepared ones that have not ended.
     Parked,
     /// The progress of all cursors.
@@ -145,6 +147,7 @@ impl StoreFile {
         private(FileKind::OffsetTable, &[OFFSET_TABLE], IfBad::Rebuilt),
         private(FileKind::Floors, &[FLOORS], IfBad::Rebuilt),
         private(FileKind::Catalogue, &[CATALOGUE], IfBad::Rebuilt),
+        private(FileKind::Losses, &[LOSSES], IfBad::Rebuilt),
         private(FileKind::Parked, &[PARKED], IfBad::Rebuilt),
         private(FileKind::Reserve, &RESERVE, IfBad::Rebuilt),
         private(FileKind::Label, &["label"], IfBad::Refused("remove the file")),

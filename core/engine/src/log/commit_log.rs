@@ -37,7 +37,7 @@ pub struct Log {
     /// earlier process. The next flush rewrites them.
     pub(super) suspect_tail: AtomicBool,
     /// True if ranges without a segment were lost with their directory. Otherwise they are offline.
-    pub(super) gaps_are_lost: bool,
+    pub(super) gaps_are_lost: AtomicBool,
     /// Appending has ended. Written with the append lock held.
     pub(super) is_stopped: AtomicBool,
     /// Only records of another log are accepted. Written with the append lock held.
@@ -56,9 +56,10 @@ pub struct Log {
     pub(super) watermarks_file: Mutex<Option<Slots>>,
     /// The watermarks that were saved last. Their list of failed segments is always current.
     pub saved: Mutex<SavedWatermarks>,
-    /// The reason why nothing may be appended although the log is writable: its end may be offline.
-    /// The saved watermarks keep the old end then.
-    pub no_appends: Option<String>,
+    /// Why the end of the log may have been offline when it was opened.
+    pub(crate) missing_end: Option<String>,
+    /// That end was abandoned since.
+    pub(super) is_end_abandoned: AtomicBool,
     /// Counts flushes, reads and refusals.
     pub counters: Box<Counters>,
 }
@@ -84,7 +85,7 @@ impl Log {
             flushing: Mutex::new(()),
             poison: Poison::default(),
             suspect_tail: AtomicBool::new(false),
-            gaps_are_lost: false,
+            gaps_are_lost: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
             is_fenced: AtomicBool::new(false),
             is_staged: AtomicBool::new(path == WritePath::Staged),
@@ -93,7 +94,8 @@ impl Log {
             prepare_notifier: Arc::default(),
             watermarks_file: Mutex::default(),
             saved: Mutex::default(),
-            no_appends: None,
+            missing_end: None,
+            is_end_abandoned: AtomicBool::new(false),
             counters: Box::default(),
         }
     }
@@ -124,7 +126,13 @@ impl Log {
     /// Sets whether ranges without a segment are lost (`Gone`) or offline (`Offline`).
     #[must_use]
     pub(crate) fn with_lost_gaps(self, gaps_are_lost: bool) -> Self {
-        Self { gaps_are_lost, ..self }
+        Self { gaps_are_lost: AtomicBool::new(gaps_are_lost), ..self }
+    }
+
+    /// Returns true if all ranges without a segment are lost, and none is offline.
+    #[must_use]
+    pub(crate) fn gaps_are_lost(&self) -> bool {
+        self.gaps_are_lost.load(Ordering::Acquire)
     }
 
     /// Sets the file in which the watermarks are saved, and the watermarks that it contains.
@@ -139,6 +147,14 @@ impl Log {
     #[must_use]
     pub(crate) fn has_suspect_tail(&self) -> bool {
         self.suspect_tail.load(Ordering::Relaxed)
+    }
+
+    /// Returns the reason why nothing may be appended although the log is writable: its end may be
+    /// offline. The saved watermarks keep the old end then.
+    #[inline]
+    #[must_use]
+    pub fn no_appends(&self) -> Option<&str> {
+        self.missing_end.as_deref().filter(|_| !self.is_end_abandoned.load(Ordering::Acquire))
     }
 
     /// Returns the first position that is kept.

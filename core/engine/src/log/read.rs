@@ -61,7 +61,7 @@ impl Log {
         let visible = self.visible();
         let snapshot = self.snapshot();
         let start = self.start();
-        let gaps_are_lost = self.gaps_are_lost;
+        let gaps_are_lost = self.gaps_are_lost();
         LogReader { snapshot, start, visible, gaps_are_lost, maps: Vec::new() }
     }
 }
@@ -99,6 +99,12 @@ impl LogReader {
     #[must_use]
     pub(crate) fn snapshot(&self) -> &SegmentList {
         &self.snapshot
+    }
+
+    /// Returns the lost range that contains `position`, if there is one.
+    #[must_use]
+    pub(crate) fn lost_range(&self, position: Position) -> Option<Range<Position>> {
+        self.snapshot.gap_at(position, self.start..self.end()).filter(|_| self.gaps_are_lost)
     }
 
     fn within(&self, mapped: &Mapped) -> Published {
@@ -248,13 +254,12 @@ impl LogReader {
         if let Some(segment) = self.snapshot.find(position) {
             return Ok(segment);
         }
-        let gaps = self.snapshot.gaps_in(self.start..self.visible.end());
         let (kind, text) = if self.gaps_are_lost {
             (ErrorKind::Gone, "that part of the log was lost with its directory")
         } else {
             (ErrorKind::Offline, "the directory that holds that part of the log is offline")
         };
-        Err(match gaps.into_iter().find(|gap| gap.contains(&position)) {
+        Err(match self.snapshot.gap_at(position, self.start..self.visible.end()) {
             Some(gap) => Error::new(kind, text)
                 .with_offset(position.get())
                 .with_range(gap.start.get()..gap.end.get()),

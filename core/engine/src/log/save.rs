@@ -15,7 +15,7 @@ impl Log {
         let start = self.start();
         let watermarks = {
             let mut saved = self.saved.lock();
-            if self.no_appends.is_some() {
+            if self.no_appends().is_some() {
                 saved.flushed = saved.flushed.max(flushed);
             } else {
                 saved.clean = clean && !poisoned;

@@ -52,7 +52,8 @@ pub enum ReadStatus {
     /// The offset is past the end of the queue (OFFSET_OVERFLOW_BADLY). Continue at the end, never
     /// at the start.
     TooLarge,
-    /// The messages were deleted or lost (MESSAGE_WAS_REMOVING). Continue after them.
+    /// The messages were deleted or lost (MESSAGE_WAS_REMOVING). Continue after them. No other
+    /// read passes over a lost message.
     Removed,
     /// No message matches the filter or query (NO_MATCHED_MESSAGE). Continue after those checked.
     NoMatch,
@@ -73,6 +74,8 @@ pub struct Batch {
     /// Retention has deleted the messages before this offset, though `bounds` may include them.
     pub(super) kept_from: QueueOffset,
     pub(super) bounds: Bounds,
+    /// The read stopped at a missing message: before it, or after it and those that follow it.
+    pub(super) has_met_loss: bool,
     /// The queue that was read, if it ever had a message.
     pub(super) queue: Option<Arc<ConsumeQueue>>,
     /// In a deserialized batch, the bytes of each message, its queue and position, and the
@@ -102,6 +105,7 @@ impl Batch {
             status,
             next,
             kept_from: bounds.min,
+            has_met_loss: false,
             bounds,
             queue: None,
             copies: Vec::new(),
@@ -144,6 +148,13 @@ impl Batch {
     #[must_use]
     pub fn kept_from(&self) -> QueueOffset {
         self.kept_from
+    }
+
+    /// Returns true if lost messages ended the read before its limits did.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_met_loss(&self) -> bool {
+        self.has_met_loss
     }
 
     /// Returns the number of messages.
@@ -322,6 +333,7 @@ impl<'de> Deserialize<'de> for Batch {
             next,
             kept_from,
             bounds,
+            has_met_loss: false,
             queue: None,
             copies,
         })

@@ -1,5 +1,6 @@
 //! Reading a consume queue: checks each index entry against its record and adds it to a batch.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::QUEUES;
+use crate::log::LogReader;
 use crate::options::OnDamage;
 use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
 use crate::record::MIN_RECORD_BYTES;
@@ -67,7 +69,7 @@ pub(super) fn read_with(
         _ => {
             let mut batch = Batch::empty(engine, ReadStatus::Found, from, bounds);
             batch.queue = Some(Arc::clone(queue));
-            match fill(&mut batch, queue) {
+            match fill(&mut batch, queue).and_then(|status| batch.skip_lost(from, status)) {
                 Ok(status) => {
                     debug_assert!(batch.len() <= limits.max_messages, "a batch keeps its limit");
                     debug_assert!(
@@ -102,6 +104,22 @@ impl Batch {
         self.next = to;
     }
 
+    /// Skips the missing messages if the read began at one. Returns the status of the batch if it
+    /// is empty, which is `status` otherwise.
+    fn skip_lost(&mut self, from: QueueOffset, status: ReadStatus) -> Result<ReadStatus> {
+        let Some(queue) = self.queue.as_ref().filter(|_| self.has_met_loss) else {
+            return Ok(status);
+        };
+        if self.next > from {
+            // What was skipped before them is not lost.
+            self.has_met_loss = !self.is_empty() || status != ReadStatus::Removed;
+            return Ok(status);
+        }
+        let end = end_of_lost(&self.reader, queue, from.get() + 1..self.bounds.max.get())?;
+        self.next = QueueOffset::new(end);
+        Ok(ReadStatus::Removed)
+    }
+
     /// Adds the wanted records, as far as the limits allow. Returns true if all entries were
     /// checked. `is_wanted` returns `None` for a record that it cannot parse.
     pub(super) fn add_all(
@@ -115,13 +133,18 @@ impl Batch {
         for (at, &(offset, entry)) in index_entries.iter().enumerate() {
             self.prefetch(index_entries.get(at + AHEAD_RECORDS));
             let added = match entry {
-                Some(entry) if entry.is_filler() => Ok(()),
+                Some(entry) if entry.is_filler() => Ok(self.has_batches(engine)),
                 Some(entry) if self.is_full(limits, entry) => return Ok(false),
                 Some(entry) => self.add_record(engine, offset, entry, is_wanted),
-                None => self.missing_entry(engine, offset),
+                None => self.missing_entry(engine, offset).map(|()| true),
             };
             match added {
-                Ok(()) => {}
+                Ok(true) => {}
+                Ok(false) => {
+                    self.next = offset;
+                    self.has_met_loss = true;
+                    return Ok(false);
+                }
                 // Return the messages found so far. The next read starts with the error.
                 Err(_) if !self.is_empty() => return Ok(false),
                 Err(error) => return Err(error),
@@ -129,6 +152,11 @@ impl Batch {
             self.next = offset + 1;
         }
         Ok(true)
+    }
+
+    /// Returns true if a record has several offsets, so that fillers are not missing messages.
+    fn has_batches(&self, engine: &Engine) -> bool {
+        self.queue.as_ref().is_some_and(|queue| engine.queues.is_batch_topic(queue.topic()))
     }
 
     /// Prefetches a record header that will be checked soon.
@@ -145,30 +173,32 @@ impl Batch {
     }
 
     /// Adds the record of an index entry if it is wanted. Deleted records, and corrupt ones that
-    /// the options allow to skip, are omitted.
+    /// the options allow to skip, are omitted. Returns false if the record was lost.
     fn add_record(
         &mut self,
         engine: &Engine,
         offset: QueueOffset,
         entry: IndexEntry,
         is_wanted: &impl Fn(&[u8]) -> Option<bool>,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let span = match self.reader.span(entry.position, entry.size) {
             Err(error) if error.kind() == ErrorKind::Gone => {
                 // The segment may have been deleted after the reader was created.
-                if entry.position < engine.log.start() {
+                let is_deleted = entry.position < engine.log.start();
+                if is_deleted {
                     self.kept_from = offset + 1;
                 }
-                return Ok(());
+                return Ok(is_deleted);
             }
             // The entry points past the end of the log or across a segment boundary.
             Err(error) if error.kind() == ErrorKind::Invalid => {
                 let path = error.path().unwrap_or(&engine.root);
                 let at = error.offset().unwrap_or_default();
-                return corrupt(engine, "the index entry points to an invalid position", path, at);
+                corrupt(engine, "the index entry points to an invalid position", path, at)?;
+                return Ok(true);
             }
             Err(error) if error.kind() == ErrorKind::Io && !is_out_of_resources(&error) => {
-                return self.unreadable(engine, entry, error);
+                return self.unreadable(engine, entry, error).map(|()| true);
             }
             other => other?,
         };
@@ -181,10 +211,10 @@ impl Batch {
             None => {
                 let path = self.reader.segment(span).path();
                 let text = "the index entry does not match the record";
-                return corrupt(engine, text, path, entry.position.get());
+                corrupt(engine, text, path, entry.position.get())?;
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Handles a disk error. With [`OnDamage::Skip`], only the first read reports the range.
@@ -221,6 +251,16 @@ impl Batch {
             bytes::read_i64(record, QUEUE_OFFSET).and_then(|number| u64::try_from(number).ok());
         id == Some(queue.id()) && number == Some(offset.get())
     }
+}
+
+/// Returns the first of the `offsets` whose message is not lost, or their end.
+pub fn end_of_lost(reader: &LogReader, queue: &ConsumeQueue, offsets: Range<u64>) -> Result<u64> {
+    let mut at = offsets.start;
+    while let Some((offset, entry)) = queue.next_entry(at, offsets.end)? {
+        let Some(lost) = reader.lost_range(entry.position) else { return Ok(offset) };
+        at = queue.bracket(lost.end, offset + 1)?.0;
+    }
+    Ok(offsets.end)
 }
 
 /// Returns an error, unless the options allow to skip what is corrupt.

@@ -22,6 +22,7 @@ use crate::indexer::Indexer;
 use crate::key_index::KeyIndex;
 use crate::layout::{ABORT, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files};
 use crate::log::{Log, Scan, WritePath, salvage, truncate_log};
+use crate::losses::Losses;
 use crate::options::{Durability, Options};
 use crate::read::retry_reading;
 use crate::record::{Encoding, PADDING_BYTES, UniqueIds};
@@ -166,7 +167,7 @@ impl Survey {
         }
         self.follow_start(start, &report)?;
         let mut log = self.log(start, *is_whole, &report);
-        log.no_appends = no_appends;
+        log.missing_end = no_appends;
         // Also with group durability, which can be changed while the store is open.
         let (interval_ms, _) = self.options.durability.flush_limits();
         log.throttle = Some(Throttle::new(clock, interval_ms, self.options.background));
@@ -211,6 +212,7 @@ impl Survey {
             directories: self.directories,
             checkpoints,
             unreadable: Mutex::default(),
+            losses: Losses::default(),
             waiting: Waiters::default(),
             notifiers: Notifiers { prepare, ..Notifiers::default() },
             closed: AtomicBool::new(false),
@@ -386,7 +388,7 @@ fn prepare(engine: &Engine) -> Result<()> {
     engine.directories.probe();
     // On a full disk this may fail until cleaning frees space; the next append tries again.
     if !engine.options.read_only
-        && engine.log.no_appends.is_none()
+        && engine.log.no_appends().is_none()
         && let Err(error) = engine.log.ensure_last_segment()
     {
         log::warn!("cannot create the next segment yet: {error}");

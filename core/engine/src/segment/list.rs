@@ -78,6 +78,16 @@ impl SegmentList {
         self.0.last()
     }
 
+    /// Returns the part of `range` that contains `position` and that no segment covers, if there is
+    /// one.
+    #[must_use]
+    pub fn gap_at(&self, position: Position, range: Range<Position>) -> Option<Range<Position>> {
+        let (before, after) = self.0.split_at(self.0.partition_point(|one| one.end() <= position));
+        let start = before.last().map_or(range.start, |last| last.end().max(range.start));
+        let end = after.first().map_or(range.end, |next| next.base());
+        Some(start..end).filter(|gap| gap.contains(&position))
+    }
+
     /// Returns the ranges between two segments that no segment covers.
     #[must_use]
     pub fn gaps(&self) -> Vec<Range<Position>> {

@@ -27,6 +27,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("disks", disks),
     ("segments", segments),
     ("queues", queues),
+    ("losses", losses),
     ("inspect", inspect),
     ("metrics", metrics),
     ("clean_now", clean_now),
@@ -101,6 +102,10 @@ fn segments(store: &Store, _: &Value, _: &Path) -> Result<Value> {
 
 fn queues(store: &Store, _: &Value, _: &Path) -> Result<Value> {
     store.queues().map(|response| json!({ "queues": response }))
+}
+
+fn losses(store: &Store, _: &Value, _: &Path) -> Result<Value> {
+    store.losses().map(|response| json!({ "losses": response }))
 }
 
 fn inspect(store: &Store, _: &Value, _: &Path) -> Result<Value> {

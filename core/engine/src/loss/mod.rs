@@ -1,0 +1,11 @@
+//! The life cycle of a lost disk, in a store that keeps running.
+//!
+//! The segments of an offline directory are **offline**: they may return. Removing the directory
+//! **abandons** them. Their ranges of the log are then **lost**, until retention passes them or
+//! they are **restored** from a backup. Neither positions nor queue offsets are assigned again.
+//!
+//! The registry says which ranges were abandoned, and the consume queues which messages were in
+//! them. `ranges.rs` saves the latter, because a rebuild of the queues forgets it.
+
+mod ranges;
+mod report;

@@ -1,0 +1,110 @@
+//! Lost messages: a cursor reports and skips them, and delivers them after all if they are
+//! restored.
+
+use std::ops::Range;
+
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::consume_queue::ConsumeQueue;
+use spanlog_engine::error::Result;
+use spanlog_engine::read::{ReadLimits, ReadStatus, end_of_lost};
+
+use crate::cursor::delivery::Delivery;
+use crate::cursor::member::Member;
+use crate::cursor::progress::{Progress, Skipped};
+
+/// Restored messages become pending only while fewer messages than this are.
+const MAX_REQUEUED: usize = 1024;
+
+impl Member {
+    /// Reports and skips the unacknowledged messages below `min`, the start of their queue. Returns
+    /// true if there are any.
+    pub(super) fn skip_deleted(
+        &self,
+        queue: u32,
+        progress: &mut Progress,
+        delivery: &mut Delivery,
+        min: QueueOffset,
+    ) -> bool {
+        // A queue that was rebuilt starts after its lost messages too.
+        if progress.floor() < min.get() && self.engine.has_lost_ranges() {
+            progress.remember_lost(0..min.get());
+        }
+        let Some(missed) = progress.skip_deleted(min.get()) else { return false };
+        delivery.add_missed(queue, missed);
+        true
+    }
+
+    /// Reports and skips unacknowledged messages that are lost.
+    pub(super) fn skip_lost(
+        &self,
+        queue: u32,
+        progress: &mut Progress,
+        delivery: &mut Delivery,
+        offsets: Range<u64>,
+    ) {
+        // In such a topic, a record has several offsets.
+        if !self.engine.queues.is_batch_topic(self.topic()) {
+            progress.remember_lost(offsets.clone());
+            delivery.add_missed(queue, offsets.clone());
+        }
+        progress.skip(offsets);
+    }
+
+    /// Returns true if the message is known to be lost.
+    pub(super) fn is_lost(&self, queue: &ConsumeQueue, offset: u64) -> bool {
+        let end = end_of_lost(&self.engine.log.reader(), queue, offset..offset + 1);
+        end.is_ok_and(|end| end > offset)
+    }
+
+    /// Makes the skipped messages due that were restored. After an error, the next poll continues.
+    pub(super) fn requeue_restored(&self, queue: &ConsumeQueue, progress: &mut Progress) {
+        if !progress.has_lost() || progress.pending().len() >= MAX_REQUEUED {
+            return;
+        }
+        let version = self.engine.losses.version();
+        if progress.lost.version == version {
+            return;
+        }
+        let mut still = Skipped::default();
+        let mut is_complete = true;
+        for mut offsets in progress.lost.offsets.clone() {
+            if let Err(error) = self.requeue(queue, progress, &mut offsets, &mut still) {
+                log::debug!("cannot read the messages that were lost yet: {error}");
+            }
+            is_complete &= offsets.is_empty();
+            still.add(offsets);
+        }
+        progress.lost = Skipped {
+            is_changed: progress.lost.is_changed || still.offsets != progress.lost.offsets,
+            offsets: still.offsets,
+            version: if is_complete { version } else { 0 },
+        };
+    }
+
+    /// Removes offsets from the start of `offsets`, as long as there is room for their messages.
+    /// Adds those that are still lost to `still`.
+    fn requeue(
+        &self,
+        queue: &ConsumeQueue,
+        progress: &mut Progress,
+        offsets: &mut Range<u64>,
+        still: &mut Skipped,
+    ) -> Result<()> {
+        while !offsets.is_empty() && progress.pending().len() < MAX_REQUEUED {
+            let from = QueueOffset::new(offsets.start);
+            let name = (queue.topic(), queue.id());
+            let batch = self.read_matching(name, from, ReadLimits::default())?;
+            let end = if batch.next() > from { batch.next().get() } else { offsets.end };
+            let read = offsets.start..end.min(offsets.end);
+            match batch.status() {
+                ReadStatus::Removed => still.add(read.clone()),
+                ReadStatus::TooSmall if self.engine.has_lost_ranges() => still.add(read.clone()),
+                _ => {}
+            }
+            let found = batch.iter().map(|stored| stored.queue_offset().get());
+            found.filter(|offset| read.contains(offset)).for_each(|at| progress.requeue(at));
+            offsets.start = read.end;
+        }
+        Ok(())
+    }
+}

@@ -339,7 +339,7 @@ export interface QueueOptions {
   // Generated from QueueOptions::LIST (interface):
   /**
    * How the directory of each new segment is chosen: `rocketmq` (round-robin), `free-space` (in
-   * proportion to free space) or `hash` (rendezvous hashing). Default: `rocketmq`.
+   * proportion to free space) or `hash` (rendezvous hashing). Default: as saved, or `rocketmq`.
    */
   placement?: 'rocketmq' | 'free-space' | 'hash';
   /**
@@ -348,13 +348,13 @@ export interface QueueOptions {
    */
   segmentSize?: number | Size;
   /**
-   * Maximum total length of the segment files, which can be changed whenever the queue is opened. 0
-   * selects no limit; otherwise there must be space for at least 4 segments. Default: `500MiB`.
+   * Maximum total length of the segment files. 0 selects no limit; otherwise there must be space
+   * for at least 4 segments. Default: as saved, or `500MiB`.
    */
   capacity?: number | Size;
   /**
    * Maximum length of a record, which can span several segments, but must fit into the capacity
-   * less one segment. Default: `4MiB`; range: `1B` to `2147483647`.
+   * less one segment. Default: as saved, or `4MiB`; range: `1B` to `2147483647`.
    */
   maxRecord?: number | Size;
   /**
@@ -365,26 +365,26 @@ export interface QueueOptions {
   maxMaps?: number;
   /**
    * What a push does if the queue is full: `refuse` (fail), `drop-oldest` (delete the oldest
-   * segment with all its records) or wait for readers, as in `block=10s`. Default: `refuse`.
+   * segment with all its records) or wait for readers, as in `block=10s`. Default: as saved, or
+   * `refuse`.
    */
   onFull?: 'refuse' | 'drop-oldest' | `block=${Duration}`;
   /**
    * When pushed records are flushed to disk: `none` (when the operating system decides), `interval`
    * (every second or 10,000 records, or with other limits as in `interval=50ms,100`), `group`
    * (before a push returns; concurrent pushes share a flush) or `each` (before a push returns, with
-   * its own flush). Default: `interval`.
+   * its own flush). Default: as saved, or `interval`.
    */
   durability?: 'none' | 'interval' | `interval=${Duration},${number}` | 'group' | 'each';
   /**
    * Disk usage thresholds. A directory above `force` takes no new segment file while another one
    * can; once all are above `refuse`, pushes that need a new file fail. `floor` is free space to
-   * keep on each disk. Default: `clean:75%,force:85%,refuse:90%,floor:0B`.
+   * keep on each disk. Default: as saved, or `clean:75%,force:85%,refuse:90%,floor:0B`.
    */
   thresholds?: Thresholds | string;
   /**
-   * Whether several processes may have the queue open for writing; all of them must set it. One of
-   * them serves the others, with its options, and another one takes over when it ends. Default:
-   * `false`.
+   * Whether several processes may have the queue open for writing. One of them serves the others,
+   * and another one takes over when it ends. Default: as saved, or `false`.
    */
   shared?: boolean;
   /**
@@ -1432,7 +1432,7 @@ export interface Options {
   // Generated from Options::LIST (interface):
   /**
    * How the directory of each new segment is chosen: `rocketmq` (round-robin), `free-space` (in
-   * proportion to free space) or `hash` (rendezvous hashing). Default: `rocketmq`.
+   * proportion to free space) or `hash` (rendezvous hashing). Default: as saved, or `rocketmq`.
    */
   placement?: 'rocketmq' | 'free-space' | 'hash';
   /**
@@ -1443,79 +1443,83 @@ export interface Options {
   segmentSize?: number | Size;
   /**
    * Whether to maintain an index of message keys in RocketMQ's format; without it, a search by key
-   * reads the whole log. Default: `true`.
+   * reads the whole log. Default: as saved, or `true`.
    */
   keyIndex?: boolean;
   /**
    * When appended records are flushed to disk: `group` (before an append returns; concurrent
    * appends share a flush) or `async` (later: every 500 ms or 16 MiB, as in RocketMQ, or with other
-   * limits as in `async=50ms,1MiB`). Default: `async`.
+   * limits as in `async=50ms,1MiB`). Default: as saved, or `async`.
    */
   durability?: 'group' | 'async' | `async=${Duration},${Size}`;
   /**
    * Disk usage thresholds of the root and of directories without their own: expired segments are
    * deleted above `clean`, other segments above `force`, and appends are refused above `refuse`.
-   * `floor` is free space to keep on each disk. Default: `clean:75%,force:85%,refuse:90%,floor:0B`.
+   * `floor` is free space to keep on each disk. Default: as saved, or
+   * `clean:75%,force:85%,refuse:90%,floor:0B`.
    */
   thresholds?: Thresholds | string;
   /**
    * Whether `any` disk or `all` disks must be above `clean` for expired segments to be deleted
-   * outside `deleteHours`. Default: `any`.
+   * outside `deleteHours`. Default: as saved, or `any`.
    */
   cleanOn?: 'any' | 'all';
   /**
    * Whether `any` writable disk or `all` of them must be above `force` for segments to be deleted
-   * before they expire. Default: `all`.
+   * before they expire. Default: as saved, or `all`.
    */
   forceOn?: 'any' | 'all';
   /**
    * Whether `any` writable disk or `all` of them must be above `refuse` for appends to be refused.
-   * Default: `all`.
+   * Default: as saved, or `all`.
    */
   refuseOn?: 'any' | 'all';
   /**
    * Whether reads fail with the error `full` too while appends are refused because of `refuse`;
-   * only cursors with a hold continue, because cleaning waits for them. Default: `false`.
+   * only cursors with a hold continue, because cleaning waits for them. Default: as saved, or
+   * `false`.
    */
   refuseReads?: boolean;
   /**
-   * Time for which a segment is kept after its last record was stored. Default: `72h`.
+   * Time for which a segment is kept after its last record was stored. With `unlimited`, only
+   * `trim` deletes segments, and appends are refused once the disks are full. Default: as saved, or
+   * `72h`.
    */
   retention?: Duration | 'unlimited';
   /**
    * Hours of the day, in local time, during which expired segments are deleted even if no disk is
-   * above `clean`: from 0 to 23 and separated by semicolons, as in `4;16`, or `never`. Default:
-   * `4`.
+   * above `clean`: from 0 to 23 and separated by semicolons, as in `4;16`, or `never`. Default: as
+   * saved, or `4`.
    */
   deleteHours?: string;
   /**
    * Whether segments may be deleted before they expire when disks are above `force`; if not,
-   * appends are refused once the disks are full. Default: `true`.
+   * appends are refused once the disks are full. Default: as saved, or `true`.
    */
   forcedClean?: boolean;
   /**
-   * Age at which a segment moves to a directory with the role `cold`, if there is one. Default:
-   * `24h`.
+   * Age at which a segment moves to a directory with the role `cold`, if there is one. Default: as
+   * saved, or `24h`.
    */
-  coldAfter?: Duration;
+  coldAfter?: Duration | 'unlimited';
   /**
    * Maximum number of bytes per second that are copied to move segments between directories; 0
-   * selects no limit. Default: `100MiB`.
+   * selects no limit. Default: as saved, or `100MiB`.
    */
   moveRate?: number | Size;
   /**
    * Whether each record contains a checksum of the whole record, in addition to that of the body.
-   * Default: `true`.
+   * Default: as saved, or `true`.
    */
   recordChecksum?: boolean;
   /**
-   * Maximum length of a message body; a record must also fit into one segment. Default: `4MiB`;
-   * range: `1B` to `2147483647`.
+   * Maximum length of a message body; a record must also fit into one segment. Default: as saved,
+   * or `4MiB`; range: `1B` to `2147483647`.
    */
   maxBody?: number | Size;
   /**
-   * IP address and port stored in every record and message id as those of the broker. Default:
-   * `127.0.0.1:10911`.
+   * IP address and port stored in every record and message id as those of the broker. Default: as
+   * saved, or `127.0.0.1:10911`.
    */
   storeHost?: string;
   /**
@@ -1549,14 +1553,14 @@ export interface Options {
   background?: boolean;
   /**
    * The delays of the levels with which a RocketMQ broker has stored messages, starting with level
-   * 1: its `messageDelayLevel`. Default: `1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h
-   * 2h`.
+   * 1: its `messageDelayLevel`. Default: as saved, or `1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m
+   * 20m 30m 1h 2h`.
    */
   delayLevels?: string;
   /**
-   * Whether several processes may have the store open for writing; all of them must set it. One of
-   * them serves the others, with its options, and another one takes over when it ends. Default:
-   * `false`.
+   * Whether several processes may have the store open for writing, so that the command `spanlog`
+   * works beside a program. One of them serves the others, and another one takes over when it ends.
+   * Default: as saved, or `false`.
    */
   shared?: boolean;
   /**
@@ -1631,14 +1635,14 @@ export interface Options {
   queueFileSize?: number | Size;
   /**
    * Number of hash slots in each key index file; changing it rebuilds the index. `auto` selects
-   * that of the existing index, or 5,000,000 per GiB of segment length for a new one. Default:
-   * `auto`; range: `1` to `536870811`.
+   * that of the existing index, or 5,000,000 per GiB of segment length for a new one. Default: as
+   * saved, or `auto`; range: `1` to `536870811`.
    */
   indexSlots?: number | 'auto';
   /**
    * Number of entries in each key index file; changing it rebuilds the index. `auto` selects that
-   * of the existing index, or 20,000,000 per GiB of segment length for a new one. Default: `auto`;
-   * range: `2` to `107374082`.
+   * of the existing index, or 20,000,000 per GiB of segment length for a new one. Default: as
+   * saved, or `auto`; range: `2` to `107374082`.
    */
   indexEntries?: number | 'auto';
   /**
@@ -1663,16 +1667,17 @@ export interface Options {
   checkpointBytes?: number | Size;
   /**
    * Time between two measurements of disk usage; near a threshold they are up to ten times as
-   * frequent. Default: `10s`; range: `10ms` to `1d`.
+   * frequent. Default: as saved, or `10s`; range: `10ms` to `1d`.
    */
   probeInterval?: Duration;
   /**
-   * Time between the starts of two cleaning rounds. Default: `10s`; range: `10ms` to `1d`.
+   * Time between the starts of two cleaning rounds. Default: as saved, or `10s`; range: `10ms` to
+   * `1d`.
    */
   cleanInterval?: Duration;
   /**
-   * Maximum number of segments deleted before they expire in one cleaning round. Default: `10`;
-   * range: `1` to `4294967295`.
+   * Maximum number of segments deleted before they expire in one cleaning round. Default: as saved,
+   * or `10`; range: `1` to `4294967295`.
    */
   maxForcedPerRound?: number;
   // End of the generated lines.
@@ -1946,6 +1951,16 @@ export interface CursorReport {
    * the end of the log, in bytes. With 0, it holds none.
    */
   holdBytes?: number;
+  /** Time after which a message that was not acknowledged is delivered again, in milliseconds. */
+  visibilityMs: number;
+  /** Maximum number of messages per queue that may be in process. */
+  maxPending: number;
+  /** Maximum number of times that a message is delivered, if there is a limit. */
+  maxAttempts?: number;
+  /** True if queues with higher numbers are served first. */
+  byPriority: boolean;
+  /** True if each queue is processed in order. */
+  ordered: boolean;
   /** Total lag over all queues. */
   lag: Lag;
   /** Position of the first message that it has not acknowledged, if there is one. */
@@ -2261,6 +2276,18 @@ export interface MoveReport {
   movedBytes: number;
   /** Why segments that should move cannot, if that is the case. The store keeps trying. */
   blocked?: string;
+}
+
+/** A change of a saved option, or of a directory. */
+export interface OptionChange {
+  /** Name of the option, or `directory` and a path. */
+  name: string;
+  /** The value before the change. */
+  old: string;
+  /** The value after the change. */
+  new: string;
+  /** True if the new value is saved, but takes effect only when the files are opened again. */
+  needsReopen: boolean;
 }
 
 /** A delayed or prepared message that is not in its topic yet. */

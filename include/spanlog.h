@@ -1105,8 +1105,9 @@ typedef struct spanlog_cursor spanlog_cursor;
 /**
  * Options for spanlog_store_cursor(). 0 or NULL selects the default.
  *
- * The store saves the hold, and whether the cursor consumes all queues, until it is opened with
- * other options.
+ * The holds, `visibility_ms`, `max_pending`, `max_attempts`, `by_priority` and `ordered` are saved
+ * with the cursor. Their defaults apply to a new cursor; an existing one keeps the saved value.
+ * UINT32_MAX removes the limit `max_attempts`.
  */
 typedef struct spanlog_cursor_options {
     /** sizeof(spanlog_cursor_options). */
@@ -1803,6 +1804,7 @@ struct spanlog_report;
  *   measures the disks.
  * - "metrics": counters, flush times, lag and disk usage. It has the errors of "cursors".
  * - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
+ * - "options": the values of the options in force, by name.
  * - "recovery": what opening the store found and repaired.
  * - "clean_plan": what a round of cleaning would do with each segment now, and why.
  * - "deleted_segments": the last 1000 segments that cleaning deleted.
@@ -1820,6 +1822,7 @@ SPANLOG_API spanlog_status spanlog_store_report(
  * Returns a report on a record queue. `name` selects it:
  * - "stat": statistics of the queue and its readers.
  * - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
+ * - "options": the values of the options in force, by name.
  * - "recovery": what opening the queue found and recovered.
  * - "verification": reads and checks all records kept. This changes nothing, but can take long.
  *   Corrupt records are not an error.
@@ -1829,6 +1832,29 @@ SPANLOG_API spanlog_status spanlog_store_report(
  */
 SPANLOG_API spanlog_status spanlog_queue_report(
     spanlog_queue *queue, const char *name, spanlog_report **report, spanlog_error **error);
+
+/**
+ * Changes saved options of a store, durably and for all processes. `options` are strings such as
+ * "retention=30d": see OPTIONS. The others stay as they are. The options change together or not at
+ * all. Then the given directories get their roles and thresholds, or are added. This works on a
+ * full disk. The report is an array of OptionChange.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: a value is invalid, an option is not one that is saved, or the store
+ *   was opened read-only.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
+ */
+SPANLOG_API spanlog_status spanlog_store_configure(
+    spanlog_store *store, const char *const *options, spanlog_report **report,
+    spanlog_error **error);
+
+/**
+ * Like spanlog_store_configure(), for a record queue. Its capacity cannot be less than the segments
+ * in use, and it cannot get a new directory.
+ */
+SPANLOG_API spanlog_status spanlog_queue_configure(
+    spanlog_queue *queue, const char *const *options, spanlog_report **report,
+    spanlog_error **error);
 
 /**
  * Returns the state of a cursor, with its progress and lag in each queue.

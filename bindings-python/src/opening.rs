@@ -24,46 +24,48 @@ use crate::store::Store;
 ///         directories, or `commitlog` in the root of a new store.
 // Generated from Options::LIST (documentation):
 ///     placement: How the directory of each new segment is chosen: `rocketmq` (round-robin),
-///         `free-space` (in proportion to free space) or `hash` (rendezvous hashing). Default:
-///         "rocketmq".
+///         `free-space` (in proportion to free space) or `hash` (rendezvous hashing). Default: as
+///         saved, or "rocketmq".
 ///     segment_size: Length of the segment files of a new store; an existing store keeps its
 ///         length. 0 selects it by the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB,
 ///         which disks of 32 GiB and more get. Default: "0B"; range: "4KiB" to "2147483647".
 ///     key_index: Whether to maintain an index of message keys in RocketMQ's format; without it, a
-///         search by key reads the whole log. Default: True.
+///         search by key reads the whole log. Default: as saved, or True.
 ///     durability: When appended records are flushed to disk: `group` (before an append returns;
 ///         concurrent appends share a flush) or `async` (later: every 500 ms or 16 MiB, as in
-///         RocketMQ, or with other limits as in `async=50ms,1MiB`). Default: "async".
+///         RocketMQ, or with other limits as in `async=50ms,1MiB`). Default: as saved, or "async".
 ///     thresholds: Disk usage thresholds of the root and of directories without their own: expired
 ///         segments are deleted above `clean`, other segments above `force`, and appends are
-///         refused above `refuse`. `floor` is free space to keep on each disk. Default:
-///         "clean:75%,force:85%,refuse:90%,floor:0B".
+///         refused above `refuse`. `floor` is free space to keep on each disk. Default: as saved,
+///         or "clean:75%,force:85%,refuse:90%,floor:0B".
 ///     clean_on: Whether `any` disk or `all` disks must be above `clean` for expired segments to be
-///         deleted outside `delete_hours`. Default: "any".
+///         deleted outside `delete_hours`. Default: as saved, or "any".
 ///     force_on: Whether `any` writable disk or `all` of them must be above `force` for segments to
-///         be deleted before they expire. Default: "all".
+///         be deleted before they expire. Default: as saved, or "all".
 ///     refuse_on: Whether `any` writable disk or `all` of them must be above `refuse` for appends
-///         to be refused. Default: "all".
+///         to be refused. Default: as saved, or "all".
 ///     refuse_reads: Whether reads fail with the error `full` too while appends are refused because
 ///         of `refuse`; only cursors with a hold continue, because cleaning waits for them.
-///         Default: False.
-///     retention: Time for which a segment is kept after its last record was stored. Default:
-///         "72h".
+///         Default: as saved, or False.
+///     retention: Time for which a segment is kept after its last record was stored. With
+///         `unlimited`, only `trim` deletes segments, and appends are refused once the disks are
+///         full. Default: as saved, or "72h".
 ///     delete_hours: Hours of the day, in local time, during which expired segments are deleted
 ///         even if no disk is above `clean`: from 0 to 23 and separated by semicolons, as in
-///         `4;16`, or `never`. Default: "4".
+///         `4;16`, or `never`. Default: as saved, or "4".
 ///     forced_clean: Whether segments may be deleted before they expire when disks are above
-///         `force`; if not, appends are refused once the disks are full. Default: True.
+///         `force`; if not, appends are refused once the disks are full. Default: as saved, or
+///         True.
 ///     cold_after: Age at which a segment moves to a directory with the role `cold`, if there is
-///         one. Default: "24h".
+///         one. Default: as saved, or "24h".
 ///     move_rate: Maximum number of bytes per second that are copied to move segments between
-///         directories; 0 selects no limit. Default: "100MiB".
+///         directories; 0 selects no limit. Default: as saved, or "100MiB".
 ///     record_checksum: Whether each record contains a checksum of the whole record, in addition to
-///         that of the body. Default: True.
+///         that of the body. Default: as saved, or True.
 ///     max_body: Maximum length of a message body; a record must also fit into one segment.
-///         Default: "4MiB"; range: "1B" to "2147483647".
+///         Default: as saved, or "4MiB"; range: "1B" to "2147483647".
 ///     store_host: IP address and port stored in every record and message id as those of the
-///         broker. Default: "127.0.0.1:10911".
+///         broker. Default: as saved, or "127.0.0.1:10911".
 ///     on_damage: How to handle corrupt records before the end of the log: `refuse` (fail), `skip`
 ///         (continue after them) or `truncate` (delete everything after them). Default: "refuse".
 ///     allow_offline: Whether the store opens although directories or segments are missing; reads
@@ -76,11 +78,11 @@ use crate::store::Store;
 ///     background: Whether the store runs its background tasks in threads of its own; otherwise the
 ///         caller runs them by calling `run`. Default: True.
 ///     delay_levels: The delays of the levels with which a RocketMQ broker has stored messages,
-///         starting with level 1: its `messageDelayLevel`. Default: "1s 5s 10s 30s 1m 2m 3m 4m 5m
-///         6m 7m 8m 9m 10m 20m 30m 1h 2h".
-///     shared: Whether several processes may have the store open for writing; all of them must set
-///         it. One of them serves the others, with its options, and another one takes over when it
-///         ends. Default: False.
+///         starting with level 1: its `messageDelayLevel`. Default: as saved, or "1s 5s 10s 30s 1m
+///         2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".
+///     shared: Whether several processes may have the store open for writing, so that the command
+///         `spanlog` works beside a program. One of them serves the others, and another one takes
+///         over when it ends. Default: as saved, or False.
 ///     owner_timeout: Time after which a call fails with the error `unresponsive` if the owner of a
 ///         shared store has not answered. Default: "20s"; range: "100ms" to "1d".
 ///     deliver: Whether delayed messages are delivered when they are due; otherwise they stay
@@ -112,10 +114,10 @@ use crate::store::Store;
 ///         range: "20B" to "2147483647".
 ///     index_slots: Number of hash slots in each key index file; changing it rebuilds the index.
 ///         `auto` selects that of the existing index, or 5,000,000 per GiB of segment length for a
-///         new one. Default: "auto"; range: 1 to 536870811.
+///         new one. Default: as saved, or "auto"; range: 1 to 536870811.
 ///     index_entries: Number of entries in each key index file; changing it rebuilds the index.
 ///         `auto` selects that of the existing index, or 20,000,000 per GiB of segment length for a
-///         new one. Default: "auto"; range: 2 to 107374082.
+///         new one. Default: as saved, or "auto"; range: 2 to 107374082.
 ///     max_maps: Maximum number of files that are mapped or open at a time; Linux allows a process
 ///         65,530 mappings by default. Default: 1024; range: 4 to 60000.
 ///     prefault: Maximum number of bytes after the end of the log whose memory pages are
@@ -127,11 +129,11 @@ use crate::store::Store;
 ///         added for each queue with new messages. With 0, every change does. Default: "256KiB";
 ///         range: "0B" to "1GiB".
 ///     probe_interval: Time between two measurements of disk usage; near a threshold they are up to
-///         ten times as frequent. Default: "10s"; range: "10ms" to "1d".
-///     clean_interval: Time between the starts of two cleaning rounds. Default: "10s"; range:
-///         "10ms" to "1d".
+///         ten times as frequent. Default: as saved, or "10s"; range: "10ms" to "1d".
+///     clean_interval: Time between the starts of two cleaning rounds. Default: as saved, or "10s";
+///         range: "10ms" to "1d".
 ///     max_forced_per_round: Maximum number of segments deleted before they expire in one cleaning
-///         round. Default: 10; range: 1 to 4294967295.
+///         round. Default: as saved, or 10; range: 1 to 4294967295.
 // End of the generated lines.
 ///
 /// Returns:

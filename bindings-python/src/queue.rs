@@ -31,31 +31,31 @@ use crate::reports;
 ///         the directories that the queue already uses, or `segments` in the root of a new queue.
 // Generated from QueueOptions::LIST (documentation):
 ///     placement: How the directory of each new segment is chosen: `rocketmq` (round-robin),
-///         `free-space` (in proportion to free space) or `hash` (rendezvous hashing). Default:
-///         "rocketmq".
+///         `free-space` (in proportion to free space) or `hash` (rendezvous hashing). Default: as
+///         saved, or "rocketmq".
 ///     segment_size: Length of the segment files of a new queue, a multiple of 4096 bytes; an
 ///         existing queue keeps its length. Default: "2MiB"; range: "4KiB" to "1GiB".
-///     capacity: Maximum total length of the segment files, which can be changed whenever the queue
-///         is opened. 0 selects no limit; otherwise there must be space for at least 4 segments.
-///         Default: "500MiB".
+///     capacity: Maximum total length of the segment files. 0 selects no limit; otherwise there
+///         must be space for at least 4 segments. Default: as saved, or "500MiB".
 ///     max_record: Maximum length of a record, which can span several segments, but must fit into
-///         the capacity less one segment. Default: "4MiB"; range: "1B" to "2147483647".
+///         the capacity less one segment. Default: as saved, or "4MiB"; range: "1B" to
+///         "2147483647".
 ///     max_maps: Maximum number of segments mapped into memory at a time. Only a push of a longer
 ///         record exceeds it, because all segments of the record are mapped together. Default: 16;
 ///         range: 4 to 60000.
 ///     on_full: What a push does if the queue is full: `refuse` (fail), `drop-oldest` (delete the
-///         oldest segment with all its records) or wait for readers, as in `block=10s`. Default:
-///         "refuse".
+///         oldest segment with all its records) or wait for readers, as in `block=10s`. Default: as
+///         saved, or "refuse".
 ///     durability: When pushed records are flushed to disk: `none` (when the operating system
 ///         decides), `interval` (every second or 10,000 records, or with other limits as in
 ///         `interval=50ms,100`), `group` (before a push returns; concurrent pushes share a flush)
-///         or `each` (before a push returns, with its own flush). Default: "interval".
+///         or `each` (before a push returns, with its own flush). Default: as saved, or "interval".
 ///     thresholds: Disk usage thresholds. A directory above `force` takes no new segment file while
 ///         another one can; once all are above `refuse`, pushes that need a new file fail. `floor`
-///         is free space to keep on each disk. Default: "clean:75%,force:85%,refuse:90%,floor:0B".
-///     shared: Whether several processes may have the queue open for writing; all of them must set
-///         it. One of them serves the others, with its options, and another one takes over when it
-///         ends. Default: False.
+///         is free space to keep on each disk. Default: as saved, or
+///         "clean:75%,force:85%,refuse:90%,floor:0B".
+///     shared: Whether several processes may have the queue open for writing. One of them serves
+///         the others, and another one takes over when it ends. Default: as saved, or False.
 ///     owner_timeout: Time after which a call fails with the error `unresponsive` if the owner of a
 ///         shared queue has not answered. Default: "20s"; range: "100ms" to "1d".
 ///     read_only: Whether to only look at the records that the queue has when it is opened. This

@@ -149,6 +149,8 @@ static void call_with_null(void) {
     check("spanlog_store_watermarks", spanlog_store_watermarks(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_report", spanlog_store_report(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_queue_report", spanlog_queue_report(NULL, NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_configure", spanlog_store_configure(NULL, NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_queue_configure", spanlog_queue_configure(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_cursor_report", spanlog_cursor_report(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_verification_report", spanlog_verification_report(NULL, NULL, &error), ANY_ERROR);
     (void)spanlog_report_json(NULL);
@@ -262,6 +264,8 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_watermarks", spanlog_store_watermarks(freed.store, &spanlog_watermarks_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_report", spanlog_store_report(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_queue_report", spanlog_queue_report(freed.queue, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_configure", spanlog_store_configure(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_queue_configure", spanlog_queue_configure(freed.queue, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_report", spanlog_cursor_report(freed.cursor, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_verification_report", spanlog_verification_report(freed.verification, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     (void)spanlog_report_json(freed.report);
@@ -371,6 +375,8 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_watermarks", spanlog_store_watermarks((void *)handles.batch, &spanlog_watermarks_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_report", spanlog_store_report((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_queue_report", spanlog_queue_report((void *)handles.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_configure", spanlog_store_configure((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_queue_configure", spanlog_queue_configure((void *)handles.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_report", spanlog_cursor_report((void *)handles.store, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_verification_report", spanlog_verification_report((void *)handles.store, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     (void)spanlog_report_json((void *)handles.store);
@@ -471,6 +477,8 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_watermarks", spanlog_store_watermarks(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_store_report", spanlog_store_report(handles.store, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_queue_report", spanlog_queue_report(handles.queue, NULL, NULL, &error), ANY_STATUS);
+    check("spanlog_store_configure", spanlog_store_configure(handles.store, NULL, NULL, &error), ANY_STATUS);
+    check("spanlog_queue_configure", spanlog_queue_configure(handles.queue, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_cursor_report", spanlog_cursor_report(handles.cursor, NULL, &error), ANY_STATUS);
     check("spanlog_verification_report", spanlog_verification_report(handles.verification, NULL, &error), ANY_STATUS);
     (void)spanlog_report_json(handles.report);

@@ -22,6 +22,7 @@ from .reports import (
     Metrics,
     Move,
     MoveReport,
+    OptionChange,
     ParkedMessage,
     QueueRecovery,
     QueueReport,

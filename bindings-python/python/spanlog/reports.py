@@ -154,6 +154,12 @@ class CursorReport:
             segment is older than this, in milliseconds.
         hold_bytes: If set, it holds unacknowledged messages only until their segment starts farther
             than this from the end of the log, in bytes. With 0, it holds none.
+        visibility_ms: Time after which a message that was not acknowledged is delivered again, in
+            milliseconds.
+        max_pending: Maximum number of messages per queue that may be in process.
+        max_attempts: Maximum number of times that a message is delivered, if there is a limit.
+        by_priority: True if queues with higher numbers are served first.
+        ordered: True if each queue is processed in order.
         lag: Total lag over all queues.
         position: Position of the first message that it has not acknowledged, if there is one.
         queues: Progress in each queue, ordered by queue number.
@@ -164,6 +170,11 @@ class CursorReport:
     is_open: bool
     hold_age_ms: int | None
     hold_bytes: int | None
+    visibility_ms: int
+    max_pending: int
+    max_attempts: int | None
+    by_priority: bool
+    ordered: bool
     lag: Lag
     position: int | None
     queues: list[CursorQueue]
@@ -510,6 +521,24 @@ class MoveReport:
     moved_segments: int
     moved_bytes: int
     blocked: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class OptionChange:
+    """A change of a saved option, or of a directory.
+
+    Attributes:
+        name: Name of the option, or `directory` and a path.
+        old: The value before the change.
+        new: The value after the change.
+        needs_reopen: True if the new value is saved, but takes effect only when the files are
+            opened again.
+    """
+
+    name: str
+    old: str
+    new: str
+    needs_reopen: bool
 
 
 @dataclass(frozen=True, slots=True)

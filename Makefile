@@ -17,7 +17,7 @@ help:
 	@echo "make bench-peers        compare spanlog with other stores"
 	@echo "make bench-brokers      compare the brokers with RocketMQ and mosquitto"
 	@echo "make release            build, check and list the packages of all platforms"
-	@echo "make install PREFIX=/usr/local [SLIM=1]   install the C and C++ library"
+	@echo "make install PREFIX=/usr/local [SLIM=1]   install the command and the C and C++ library"
 	@echo "make clean              remove all build output"
 	@echo "cargo xtask help        lists the suites and other commands"
 
@@ -46,6 +46,7 @@ bench-brokers:
 
 PREFIX ?= /usr/local
 install:
+	@[ "$(SLIM)" = 1 ] || packaging/install-command.sh "$(PREFIX)"
 	@packaging/install.sh "$(PREFIX)"
 
 clean:

@@ -20,8 +20,8 @@ trap 'rm -rf "$work"' EXIT
 archive() {
     local name=spanlog-$version-$RUST_PLATFORM
     DESTDIR=$work packaging/install.sh /usr/local
+    DESTDIR=$work packaging/install-command.sh /usr/local
     mv "$work/usr/local" "$work/$name"
-    install -D -t "$work/$name/bin" "$BUILD/spanlog"
     install -D -m 644 -t "$work/$name/share/doc/spanlog" README.md LICENSE NOTICE CHANGELOG.md
     tar -czf "$out/$name.tar.gz" --owner=0 --group=0 -C "$work" "$name"
 }

@@ -71,7 +71,8 @@ package libspanlog-dev libdevel "libspanlog0 (= $version), libc6-dev" \
     "embedded message log (headers and static library)"
 
 usr=$work/spanlog/usr
-install -d "$usr"/{bin,share/{bash-completion/completions,zsh/vendor-completions}}
+DESTDIR=$work/spanlog packaging/install-command.sh /usr
+install -d "$usr"/share/{bash-completion/completions,zsh/vendor-completions}
 binutils strip -o "$usr/bin/spanlog" "$BUILD/spanlog"
 "$command" man --dir "$usr/share/man/man1"
 gzip -9n "$usr"/share/man/man1/*

@@ -112,6 +112,7 @@ dpkg --install "$@"
 gcc examples/c/quickstart.c $(pkg-config --cflags --libs spanlog) -o "$layers/quickstart"
 "$layers/quickstart" "$layers/store"
 /usr/bin/spanlog verify --root "$layers/store"
+ls /usr/lib/systemd/system/spanlog-http@.service /usr/share/spanlog/alerts.yml
 dpkg --remove spanlog libspanlog-dev libspanlog0
 [ ! -e /usr/include/spanlog.h ]
 [[ $(ldconfig -p) != *libspanlog* ]]

@@ -119,7 +119,7 @@ pub enum Command {
     Repair(repair::RepairArgs),
     /// Remove the end of the log: print what would be removed, or do it with --apply
     Truncate(truncate::TruncateArgs),
-    /// Keep the store open as a leader or follower until interrupted
+    /// Serve metrics, health and a live page over HTTP; keep the store open as leader or follower
     Serve(serve::ServeArgs),
     /// Make the store the leader of its replication group
     Promote(replication::PromoteArgs),

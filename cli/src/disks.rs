@@ -50,8 +50,8 @@ that its usage exceeds:
 `spanlog config` changes the thresholds and the rest of the policy.
 
 In JSON the output is one object: root, healthy, problems (kind, is_error, title, detail, remedies),
-from_owner, directories, totals, refused (the reason, or null), retention_ms, delete_hours, next
-(delete_count, start, decisions).";
+from_owner, directories, totals, refused (the reason, or null), retention_ms, delete_hours, moves,
+next (delete_count, start, decisions).";
 
 /// The arguments of `spanlog disks`.
 #[derive(Args, Debug)]
@@ -86,7 +86,7 @@ enum Change {
 
 /// Runs `spanlog disks`.
 pub fn run(args: &DisksArgs, output: &mut Output) -> Outcome<()> {
-    let target = args.store.target()?;
+    let target = args.timeout.target(&args.store)?;
     match (&args.change, &args.remove) {
         (Some(Change::Add(add)), _) => change::add(add, target, output),
         (Some(Change::Role(role)), _) => change::role(role, target, output),

@@ -239,7 +239,7 @@ impl Health {
             if reports.metrics.as_ref().is_none_or(|metrics| metrics.is_full) {
                 self.advise_on_space();
             }
-        } else if Totals::of(reports).headroom_bytes == Some(0) && reports.policy.forced_clean {
+        } else if Totals::of(reports).headroom_bytes == Some(0) && reports.deletes_early() {
             self.add(Kind::Full, "the store is full", "segments are deleted before they expire");
             self.advise_on_space();
         }
@@ -256,6 +256,10 @@ impl Health {
         if let Some(why) = queues.iter().find_map(|queue| queue.failure.as_ref()) {
             self.add(Kind::Index, "consume queues cannot be written", why);
             self.advise("make room on the disk of the root directory, or repair it", "");
+        }
+        if let Some(why) = reports.moves().and_then(|moves| moves.blocked.as_ref()) {
+            self.add(Kind::MoveBlocked, "segments cannot be moved", why);
+            self.advise("if the other disks lack space, add one", "disks add DIR");
         }
         // The files only have the saved role.
         let replication = reports.replication.as_ref().filter(|_| reports.is_from_owner);

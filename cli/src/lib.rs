@@ -22,6 +22,7 @@ mod export;
 mod failure;
 mod generate;
 mod groups;
+mod growth;
 mod hand_over;
 mod health;
 mod import;

@@ -1,11 +1,11 @@
 //! `spanlog map`: draws a store as a self-contained HTML page, without scripts or external
 //! resources.
 
-mod data;
 mod directories;
 mod html;
 mod log_bar;
 mod page;
+mod tables;
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,20 +14,23 @@ use clap::Args;
 use serde_json::json;
 
 use crate::failure::{Failure, Outcome};
+use crate::health::Health;
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
+use crate::status::{TimeoutArgs, Watchdog};
 
-use data::MapData;
+pub use page::page;
 
 const AFTER_HELP: &str = "\
 Examples:
   spanlog map --root /data/log --output map.html
   spanlog map --conf broker.conf > map.html
 
-The page shows the commit log with its watermarks and cursors, disk usage and thresholds of each
-directory, and age and state of each segment. Hover over an element for details.
+The page shows the problems of the store, usage, thresholds and segments of each disk, moves, lost
+messages, and the commit log with its watermarks and cursors. Hover over an element for details.
+`spanlog serve --http` serves the same page live.
 
-The store is opened read-only, so another process may write it at the same time.";
+The command changes nothing, so another process may write the store at the same time.";
 
 /// The arguments of `spanlog map`.
 #[derive(Args, Debug)]
@@ -37,17 +40,18 @@ pub struct MapArgs {
     #[arg(long, value_name = "FILE")]
     pub output: Option<PathBuf>,
     #[command(flatten)]
+    timeout: TimeoutArgs,
+    #[command(flatten)]
     pub store: StoreArgs,
 }
 
 /// Runs `spanlog map`.
 pub fn run(args: &MapArgs, output: &mut Output) -> Outcome<()> {
-    let store = args.store.target()?.open_read_only(output)?;
-    let data = MapData::of(&store)?;
-    let page = page::page(&data);
+    let status = Watchdog::new(args.timeout.target(&args.store)?, args.timeout).look();
+    let segments = status.reports.as_ref().map_err(Clone::clone)?.inspection.segments.len();
+    let page = page(&status, &Health::of(&status), None);
     let Some(path) = &args.output else { return output.bytes(page.as_bytes()) };
     fs::write(path, &page).map_err(|error| Failure::file("write the map", path, &error))?;
-    let segments = data.inspection.segments.len();
     if output.is_json() {
         output.object(&json!({
             "path": path.to_string_lossy(),

@@ -78,7 +78,8 @@ pub fn promote(args: &PromoteArgs, output: &mut Output) -> Outcome<()> {
     print(&report, output)
 }
 
-fn lag_bytes(report: &Replication) -> Option<u64> {
+/// Returns how far a follower is from the end of the leader's log.
+pub fn lag_bytes(report: &Replication) -> Option<u64> {
     let leader_end = report.leader_end.filter(|_| report.state == ReplicationState::Following);
     leader_end.map(|end| end.since(report.flushed))
 }

@@ -1,13 +1,19 @@
-//! `spanlog serve`: keeps a store open, so that it leads or follows.
+//! `spanlog serve`: serves the state of a store over HTTP, and keeps a store open, so that it leads
+//! or follows.
 
 mod cluster;
+mod exposition;
+mod http;
+mod monitor;
 mod remoting;
 
+use std::net::SocketAddr;
 use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
-use spanlog::{ErrorKind, Replication, ReplicationState, Store};
+use serde_json::{Value, json};
+use spanlog::{ErrorKind, Options, Replication, ReplicationState, Store};
 
 use crate::failure::{Cause, Outcome};
 use crate::interrupt::Interrupt;
@@ -15,9 +21,12 @@ use crate::opening::{StoreArgs, Target};
 use crate::options::Serving;
 use crate::output::Output;
 use crate::replication::{summary, to_json};
+use crate::status::{TimeoutArgs, Watchdog};
 
 const AFTER_HELP: &str = "\
 Examples:
+  spanlog serve --root /data/log --http 9470           # watches the store of another program
+  spanlog serve --root /data/log --http 9470 --owner   # also deletes, moves and delivers
   spanlog serve --root /data/a --peer-listen 7001 --peers 7001,7002 --min-followers 1
   spanlog serve --root /data/b --peer-listen 7002 --peers 7001,7002 --min-followers 1
   spanlog promote --root /data/a
@@ -25,7 +34,17 @@ Examples:
   spanlog serve --root /data/copy --master broker:10912
   spanlog serve --root /data/log --peer-listen 10912 --name-server localhost:9876 --broker-name a
 
-The command opens the store with --shared, delivers delayed messages, and reopens the store when
+With --http, the command serves:
+  /         the page of `spanlog map`, live
+  /metrics  metrics for Prometheus
+  /healthz  200, or 503 if `spanlog disks` would fail; the text lists the problems
+There is no authentication and no TLS, and no message is shown. The first line of the output is the
+URL, in JSON {\"http\": ADDRESS}. Without --owner and the options of replication, that is all: the
+command takes no lock and changes no file, and the program of the store can start and stop at any
+time. If the program opens the store with `shared`, its counters, its moves, and disks on which its
+writes hang are shown too.
+
+Otherwise the command opens the store with --shared, delivers delayed messages, and reopens it when
 replication requires it. SIGINT and SIGTERM close the store; the exit code is then 0.
 
 The options of replication are not saved, and only those of the owner apply. If another process has
@@ -46,6 +65,14 @@ const RETRY: Duration = Duration::from_secs(1);
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct ServeArgs {
+    /// Serve the state of the store, read-only. A port without a host is on 127.0.0.1
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = http::parse_address)]
+    http: Option<SocketAddr>,
+    /// With --http, also keep the store open for writing, as without --http
+    #[arg(long, requires = "http")]
+    owner: bool,
+    #[command(flatten)]
+    timeout: TimeoutArgs,
     #[command(flatten)]
     cluster: cluster::ClusterArgs,
     #[command(flatten)]
@@ -65,6 +92,16 @@ struct Server<'a> {
 pub fn run(args: &ServeArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
     let mut target = args.store.target()?;
+    if let Some(address) = args.http {
+        let bound = monitor::start(address, Watchdog::new(target.clone(), args.timeout))?;
+        print_line(output, &json!({"http": bound}), &format!("serving http://{bound}/"))?;
+        if !args.owner && !is_replicated(&target.options) && !args.cluster.is_given() {
+            while !interrupt.is_set() {
+                sleep(POLL);
+            }
+            return Ok(());
+        }
+    }
     target.options = target.options.shared(true).deliver(true);
     let mut server = Server { target, interrupt, output, printed: String::new() };
     let mut next = Some(server.open()?);
@@ -74,6 +111,20 @@ pub fn run(args: &ServeArgs, output: &mut Output) -> Outcome<()> {
         next = server.reopen()?;
     }
     Ok(())
+}
+
+fn is_replicated(options: &Options) -> bool {
+    options.peer_listen.is_some() || options.master.is_some() || !options.peers.is_empty()
+}
+
+/// Prints an object or a line at once.
+fn print_line(output: &mut Output, object: &Value, line: &str) -> Outcome<()> {
+    let written = if output.is_json() { output.object(object) } else { output.line(line) };
+    match written.and_then(|()| output.flush()) {
+        // A script may read only the first line.
+        Err(failure) if failure.cause == Cause::OutputClosed => Ok(()),
+        outcome => outcome,
+    }
 }
 
 impl Server<'_> {
@@ -123,17 +174,10 @@ impl Server<'_> {
 
     fn print(&mut self, report: &Replication) -> Outcome<()> {
         let line = summary(report);
-        let output = &mut *self.output;
         if line == self.printed {
             return Ok(());
         }
-        let written =
-            if output.is_json() { output.object(&to_json(report)) } else { output.line(&line) };
         self.printed = line;
-        match written.and_then(|()| output.flush()) {
-            // A script may read only the first line.
-            Err(failure) if failure.cause == Cause::OutputClosed => Ok(()),
-            outcome => outcome,
-        }
+        print_line(self.output, &to_json(report), &self.printed)
     }
 }

@@ -1,23 +1,37 @@
 //! One look at a store, for `spanlog disks`, `spanlog map` and `spanlog serve --http`.
 
+use std::io;
 use std::path::{self, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use spanlog::{CleanPlan, Error, ErrorKind, Inspection, Metrics, Observer, Options, Replication};
+use humantime::{format_duration, parse_duration};
+use indicatif::HumanBytes;
+use spanlog::{
+    CleanPlan, CursorReport, Error, ErrorKind, Inspection, Metrics, MoveReport, Observer, Options,
+    Replication, Role,
+};
 
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Cause, Failure, Outcome};
 use crate::logger;
-use crate::opening::Target;
+use crate::opening::{StoreArgs, Target};
 
 /// The limit on the time of a look.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct TimeoutArgs {
     /// Report the store as unresponsive if its disks or its owner do not answer within this time
-    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = parse_duration)]
     pub timeout: Duration,
+}
+
+impl TimeoutArgs {
+    /// Returns the selected store. That reads its saved options, so the disk of its root can hang.
+    pub fn target(self, store: &StoreArgs) -> Outcome<Target> {
+        let store = store.clone();
+        receive(&start(move || store.target())?, self.timeout)?
+    }
 }
 
 /// The state of a store at one time.
@@ -52,6 +66,8 @@ pub struct Reports {
 
 impl Reports {
     fn collect(target: &Target, timeout: Duration) -> Outcome<Self> {
+        // Each look would repeat the warnings of opening. The health report has their content.
+        logger::quiet_this_thread();
         // If the owner is silent, enough time remains to read the files.
         let owner_timeout =
             (timeout / 4).clamp(Duration::from_millis(100), Duration::from_secs(600));
@@ -81,11 +97,43 @@ impl Reports {
         })
     }
 
+    /// Returns the cursors, if they could be read.
+    pub fn cursors(&self) -> &[CursorReport] {
+        self.metrics.as_ref().map_or(&[], |metrics| &metrics.cursors)
+    }
+
+    /// Returns the moves between directories. Only the owner knows them.
+    pub fn moves(&self) -> Option<&MoveReport> {
+        self.metrics.as_ref().filter(|metrics| metrics.is_writer).map(|metrics| &metrics.moves)
+    }
+
     /// Returns the policy in force, as names and texts.
     pub fn policy_rows(&self) -> Vec<(&'static str, String)> {
-        let policy = &self.policy;
-        let retention = policy.get("retention").unwrap_or_default();
-        vec![("retention", format!("{retention}, deleting at hours {}", policy.delete_hours))]
+        let option = |name| self.policy.get(name).unwrap_or_default();
+        let retention = if self.policy.retention == Duration::MAX {
+            "unlimited; only `spanlog trim` deletes".to_owned()
+        } else {
+            format!("{}, deleting at hours {}", option("retention"), option("delete_hours"))
+        };
+        let move_rate = match self.policy.move_rate {
+            0 => "unlimited".to_owned(),
+            bytes => format!("{}/s", HumanBytes(bytes)),
+        };
+        let mut rows = vec![
+            ("retention", retention),
+            ("durability", option("durability")),
+            ("placement", option("placement")),
+            ("move rate", move_rate),
+        ];
+        if self.inspection.directories.iter().any(|row| row.role == Role::Cold) {
+            rows.push(("cold after", option("cold_after")));
+        }
+        rows
+    }
+
+    /// Returns true if a full store deletes segments before they expire, instead of refusing.
+    pub fn deletes_early(&self) -> bool {
+        self.policy.forced_clean && self.policy.retention != Duration::MAX
     }
 
     /// Says who has the store open, as far as that is known.
@@ -129,33 +177,37 @@ impl Watchdog {
     }
 
     fn reports(&mut self) -> Outcome<Reports> {
-        let receiver = self.overdue.take().map_or_else(|| self.start(), Ok)?;
-        match receiver.recv_timeout(self.timeout) {
-            Ok(reports) => reports,
-            Err(RecvTimeoutError::Timeout) => {
-                self.overdue = Some(receiver);
-                let limit = humantime::format_duration(self.timeout);
-                let text = format!("no answer within {limit}: a disk hangs or is very slow");
-                Err(Error::new(ErrorKind::Unresponsive, text).into())
-            }
-            Err(RecvTimeoutError::Disconnected) => {
-                Err(Error::new(ErrorKind::Io, "the thread that reads the store has panicked")
-                    .into())
-            }
-        }
-    }
-
-    fn start(&self) -> Outcome<Receiver<Outcome<Reports>>> {
-        let (sender, receiver) = mpsc::channel();
         let target = self.target.clone();
         let timeout = self.timeout;
-        let look = move || {
-            // Each look would repeat the warnings of opening. The health report has their content.
-            logger::quiet_this_thread();
-            drop(sender.send(Reports::collect(&target, timeout)));
-        };
-        let started = thread::Builder::new().name("look".into()).spawn(look);
-        started.map_err(|error| Failure::other("start a thread", &error))?;
-        Ok(receiver)
+        let look = || start(move || Reports::collect(&target, timeout));
+        let receiver = self.overdue.take().map_or_else(look, Ok)?;
+        let answer = receive(&receiver, timeout);
+        if answer.as_ref().is_err_and(|failure| failure.cause != Cause::Other) {
+            self.overdue = Some(receiver);
+        }
+        answer?
     }
+}
+
+/// Runs `work` in a thread that may never end.
+fn start<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Outcome<Receiver<T>> {
+    let (sender, receiver) = mpsc::channel();
+    let started =
+        thread::Builder::new().name("look".into()).spawn(move || drop(sender.send(work())));
+    started.map_err(|error| Failure::other("start a thread", &error))?;
+    Ok(receiver)
+}
+
+/// Waits for the result of [`start`]. The cause is `Other` if there will be none.
+fn receive<T>(receiver: &Receiver<T>, timeout: Duration) -> Outcome<T> {
+    receiver.recv_timeout(timeout).map_err(|error| match error {
+        RecvTimeoutError::Timeout => {
+            let limit = format_duration(timeout);
+            let text = format!("no answer within {limit}: a disk hangs or is very slow");
+            Error::new(ErrorKind::Unresponsive, text).into()
+        }
+        RecvTimeoutError::Disconnected => {
+            Failure::other("read the store", &io::Error::other(error))
+        }
+    })
 }

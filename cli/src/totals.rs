@@ -33,7 +33,7 @@ impl Totals {
         let all = &reports.inspection.directories;
         let online = || all.iter().filter(|row| row.offline.is_none());
         let writable = online().filter(|row| !matches!(row.role, Role::Draining | Role::ReadOnly));
-        let headroom = sum_by_disk(writable, |row| headroom(row, reports.policy.forced_clean));
+        let headroom = sum_by_disk(writable, |row| headroom(row, reports.deletes_early()));
         Self {
             directories: all.len(),
             offline: all.len() - online().count(),
@@ -54,7 +54,7 @@ impl Totals {
 
 /// Says what a store does once its headroom is used up.
 pub fn when_full(reports: &Reports) -> &'static str {
-    if reports.policy.forced_clean {
+    if reports.deletes_early() {
         "segments are deleted before they expire"
     } else {
         "appends are refused"

@@ -52,6 +52,7 @@ const SUITES: &[Suite] = &{
         row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
         row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),
         row(System, "lints", lints, "clippy, rustdoc, cargo-deny and ruff"),
+        row(System, "monitoring", monitoring, "the live page in Chromium, alert rules, the unit"),
         row(System, "bundlers", bundlers, "npm's choice of a platform, bundlers, test runners"),
         row(System, "demo", demo::test, "the scripts of `make demo`"),
         row(Release, "platforms", release::platforms, "all binary packages; takes Rust targets"),
@@ -208,7 +209,7 @@ fn languages(step: &Step) -> Result<()> {
 fn lints(step: &Step) -> Result<()> {
     let sh = &step.sh;
     tools::pip(step, "test")?;
-    let python = ["tests/c", "tests/cluster", "tests/cross_language"];
+    let python = ["tests/c", "tests/cluster", "tests/cross_language", "tests/monitoring"];
     let ruff = ["--no-cache", "--config", "bindings-python/pyproject.toml"];
     step.check("format of Python tests", cmd!(sh, "ruff format --check {ruff...} {python...}"));
     step.check("lints of Python tests", cmd!(sh, "ruff check {ruff...} {python...}"));
@@ -277,6 +278,16 @@ fn cluster(step: &Step) -> Result<()> {
     step.sh.set_var("SPANLOG", packages::command(step)?);
     step.sh.change_dir("tests/cluster");
     parallel_pytest(step, "4", &[])
+}
+
+fn monitoring(step: &Step) -> Result<()> {
+    tools::system(step, &[tools::CHROMIUM, tools::SYSTEMD])?;
+    let path = format!("{}:{}", tools::promtool(step)?.display(), step.sh.var("PATH")?);
+    step.sh.set_var("PATH", path);
+    step.sh.set_var("SPANLOG", packages::command(step)?);
+    step.sh.set_var("SPANLOG_SCREENSHOTS", environment::results().join("screenshots"));
+    step.sh.change_dir("tests/monitoring");
+    parallel_pytest(step, "2", &[])
 }
 
 fn mqtt(step: &Step) -> Result<()> {

@@ -27,6 +27,7 @@ const fn tool(name: &'static str, probe: &'static str, debian_packages: &'static
 }
 
 pub const CJSON: Tool = tool("cJSON", "test -e /usr/include/cjson/cJSON.h", "libcjson-dev");
+pub const CHROMIUM: Tool = tool("Chromium", "command -v chromium", "chromium fonts-dejavu-core");
 pub const CLANG: Tool = tool("clang", "command -v clang++", "clang");
 pub const CMAKE: Tool = tool("CMake", "command -v cmake", "cmake");
 pub const CONTAINERS: Tool = tool(
@@ -73,6 +74,7 @@ pub const PYTHON: Tool = tool(
 );
 pub const RDKAFKA: Tool =
     tool("librdkafka", "test -e /usr/include/librdkafka/rdkafka_mock.h", "librdkafka-dev");
+pub const SYSTEMD: Tool = tool("systemd-analyze", "command -v systemd-analyze", "systemd");
 pub const UWSGI: Tool =
     tool("uWSGI for Python", "command -v uwsgi_python3", "uwsgi-core uwsgi-plugin-python3");
 pub const VALGRIND: Tool = tool("valgrind", "command -v valgrind", "valgrind");
@@ -120,6 +122,27 @@ fn apt_get_install(step: &Step, packages: &[&str]) -> Result<()> {
         "env {sudo...} env DEBIAN_FRONTEND=noninteractive
          apt-get install --yes --no-install-recommends {packages...}"
     ))
+}
+
+/// Returns a directory with promtool. Debian 12 has it only in the package of the server, which
+/// would start when it is installed, so the package is unpacked instead.
+pub fn promtool(step: &Step) -> Result<PathBuf> {
+    let sh = &step.sh;
+    if let Ok(installed) = cmd!(sh, "sh -c 'command -v promtool'").quiet().read() {
+        return Ok(Path::new(&installed).with_file_name(""));
+    }
+    let home = environment::python_tools().with_file_name("promtool");
+    let directory = home.join("usr/bin");
+    if !directory.join("promtool").exists() {
+        let _installing = INSTALLING.lock().unwrap();
+        let sudo: &[&str] = if is_root(step)? { &[] } else { &["sudo", "-n"] };
+        step.run(cmd!(sh, "env {sudo...} apt-get update"))?;
+        let _directory = sh.push_dir(sh.create_dir(&home)?);
+        // Later releases of Debian have a package of its own.
+        step.run(cmd!(sh, "sh -c 'apt-get download promtool || apt-get download prometheus'"))?;
+        step.run(cmd!(sh, "sh -c 'dpkg-deb --extract prom*.deb . && rm prom*.deb'"))?;
+    }
+    Ok(directory)
 }
 
 /// Installs the packages of `xtask/requirements/LIST.txt` in [`environment::python_tools`].

@@ -37,6 +37,7 @@ fn to_json(reports: &Reports, health: &Health) -> Value {
         "refused": refusal(reports),
         "retention_ms": u64::try_from(reports.policy.retention.as_millis()).unwrap_or(u64::MAX),
         "delete_hours": reports.policy.delete_hours.to_string(),
+        "moves": reports.moves(),
         "next": reports.plan,
     })
 }
@@ -61,6 +62,11 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
     }
     if let Some(plan) = &reports.plan {
         print_plan(plan, output)?;
+    }
+    if let Some(moves) = reports.moves().filter(|moves| moves.remaining_segments > 0) {
+        let segments = counted(moves.remaining_segments as u64, "segment");
+        let bytes = HumanBytes(moves.remaining_bytes);
+        output.line(format_args!("moves      {segments} left ({bytes})"))?;
     }
     output.line(format_args!("health     {}", health.summary()))?;
     print_problems(health, output)

@@ -1,222 +1,164 @@
 //! Draws the directories with their disk usage and segments.
 
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
+use std::path::Path;
 
-use indicatif::{BinaryBytes, HumanCount};
-use spanlog::{DirectoryReport, SegmentReport};
+use indicatif::{HumanBytes, HumanCount};
+use spanlog::{DirectoryReport, Position, Pressure, Role, SegmentReport, Thresholds};
 
-use super::data::MapData;
 use super::html::escape;
 use crate::message::time_text;
 use crate::output::counted;
-
-/// Width of the drawing of a directory.
-const WIDTH: usize = 300;
+use crate::status::Reports;
 
 /// Number of colors for the age of segments.
-const SHADES: i64 = 6;
+const SHADES: u64 = 6;
 
-/// Returns the oldest and the newest store time of the first records of all segments.
-fn times(data: &MapData) -> Option<(i64, i64)> {
-    let known = data.times.values().copied();
-    let known = known.filter(|&time| time > 0 && time <= data.now_ms);
-    known.fold(None, |span, time| match span {
-        None => Some((time, time)),
-        Some((first, last)) => Some((time.min(first), time.max(last))),
-    })
+/// Limit on the blocks of one directory. With more segments, a block stands for several, so the
+/// size of the page does not depend on their number.
+const MAX_BLOCKS: usize = 48;
+
+/// What the drawings of all directories have in common.
+struct Drawing<'a> {
+    reports: &'a Reports,
+    /// Number of segments for which a block stands.
+    per_block: usize,
+    /// The segments that the next round of cleaning deletes.
+    expiring: HashSet<Position>,
 }
 
-/// Returns the legend of the segment colors.
-pub fn legend(data: &MapData) -> String {
-    let mut out = "<div class=\"legend\"><span>newest</span>".to_owned();
-    for shade in 0..SHADES {
-        let _ = write!(out, "<i class=\"age{shade}\"></i>");
+/// Returns the drawings of all directories, and their legend.
+pub fn draw(reports: &Reports) -> String {
+    let inspection = &reports.inspection;
+    let mut segments: HashMap<Option<&Path>, Vec<&SegmentReport>> = HashMap::new();
+    for segment in &inspection.segments {
+        segments.entry(segment.path.parent()).or_default().push(segment);
     }
-    out += "<span>oldest</span>";
-    for (class, text) in [
-        ("active", "active segment"),
-        ("next", "deleted by the next cleaning round"),
-        ("held", "held by a reader"),
-        ("deleted", "deleted, still held by a reader"),
-    ] {
-        let _ = write!(out, "<span class=\"key\"><i class=\"age2 {class}\"></i>{text}</span>");
-    }
-    if let Some((first, last)) = times(data) {
-        let _ = write!(
-            out,
-            "<span class=\"span\">segments start between {} and {}</span>",
-            time_text(first),
-            time_text(last)
-        );
-    }
-    out + "</div>\n"
-}
-
-/// Returns the drawings of all directories.
-pub fn draw(data: &MapData) -> String {
-    let mut out = "<div class=\"directories\">\n".to_owned();
-    for directory in &data.inspection.directories {
-        let segments = &data.inspection.segments;
-        let contained = segments.iter().filter(|row| row.path.parent() == Some(&*directory.path));
-        draw_directory(data, directory, &contained.collect::<Vec<_>>(), &mut out);
-    }
-    out + "</div>\n"
-}
-
-fn draw_directory(
-    data: &MapData,
-    directory: &DirectoryReport,
-    segments: &[&SegmentReport],
-    out: &mut String,
-) {
-    let class = if directory.offline.is_some() { "directory offline" } else { "directory" };
-    let path = escape(&directory.path.display().to_string());
-    let takes =
-        if directory.takes_segments { "accepts new segments" } else { "accepts no new segments" };
-    let _ = writeln!(
-        out,
-        "<article class=\"{class}\"><h3 title=\"{path}\"><bdi>{path}</bdi></h3>\
-         <p>{}, {takes}; {}, {}</p>",
-        directory.role,
-        counted(segments.len() as u64, "segment"),
-        BinaryBytes(directory.segment_bytes)
-    );
-    if let Some(why) = &directory.offline {
-        let _ = writeln!(out, "<p class=\"alarm\">{}</p>", escape(why));
-    }
-    if let Some(ratio) = directory.used_ratio {
-        gauge(directory, ratio, out);
-    }
-    blocks(data, segments, out);
-    *out += "</article>\n";
-}
-
-/// Draws the disk usage with the three thresholds.
-fn gauge(directory: &DirectoryReport, ratio: f64, out: &mut String) {
-    let x = |ratio: f64| WIDTH as f64 * ratio.clamp(0.0, 1.0);
-    let thresholds = directory.thresholds;
-    let level = match directory.pressure.name() {
-        "none" => "normal",
-        _ => "high",
+    let most = segments.values().map(Vec::len).max().unwrap_or(1);
+    let expiring = reports.plan.iter().flat_map(|plan| plan.deleted());
+    let drawing = Drawing {
+        reports,
+        per_block: most.div_ceil(MAX_BLOCKS),
+        expiring: expiring.map(|decision| decision.base).collect(),
     };
-    let _ = writeln!(
-        out,
-        "<svg class=\"gauge\" viewBox=\"0 0 {WIDTH} 38\" role=\"img\" aria-label=\"usage\">\
-         <title>{:.1} % used: {} used, {} available; thresholds: clean {:.0} %, force {:.0} %, \
-         refuse {:.0} %</title><rect class=\"track\" y=\"8\" width=\"{WIDTH}\" height=\"10\" \
-         rx=\"2\"/><rect class=\"{level}\" y=\"8\" width=\"{:.1}\" height=\"10\" rx=\"2\"/>",
-        100.0 * ratio,
-        BinaryBytes(directory.used_bytes.unwrap_or(0)),
-        BinaryBytes(directory.available_bytes.unwrap_or(0)),
-        100.0 * thresholds.clean,
-        100.0 * thresholds.force,
-        100.0 * thresholds.refuse,
-        x(ratio)
-    );
-    let rows = [
-        (thresholds.clean, "middle", 0.0),
-        (thresholds.force, "end", 4.0),
-        (thresholds.refuse, "start", -2.0),
-    ];
-    for (threshold, anchor, shift) in rows {
-        let at = x(threshold);
-        let _ = write!(
-            out,
-            "<path d=\"M{at:.1} 4V22\"/><text x=\"{:.1}\" y=\"34\" \
-             text-anchor=\"{anchor}\">{:.0}</text>",
-            at + shift,
-            100.0 * threshold
-        );
+    let mut out = "<div class=\"directories\">\n".to_owned();
+    let mut directories: Vec<_> = inspection.directories.iter().collect();
+    directories.sort_by_key(|directory| directory.offline.is_none());
+    for directory in directories {
+        let contained = segments.remove(&Some(&*directory.path)).unwrap_or_default();
+        drawing.directory(directory, &contained, &mut out);
     }
-    let _ = writeln!(out, "<text x=\"0\" y=\"34\">{:.1} % used</text></svg>", 100.0 * ratio);
+    out + "</div>\n" + &drawing.legend()
 }
 
-/// Returns the size of a segment block and the distance between blocks. More segments get smaller
-/// blocks.
-fn sizes(count: usize) -> (usize, usize) {
-    match count {
-        0..=60 => (26, 30),
-        61..=400 => (13, 15),
-        401..=3000 => (8, 10),
-        _ => (5, 6),
+impl Drawing<'_> {
+    fn legend(&self) -> String {
+        let unit = counted(self.per_block as u64, "segment");
+        let mut out = format!("<div class=\"legend\"><span>a block is {unit}: oldest");
+        for shade in (0..SHADES).rev() {
+            let _ = write!(out, "<i class=\"age{shade}\"></i>");
+        }
+        out += "newest</span>";
+        let keys = [("active", "active"), ("next", "deleted next"), ("held", "held by a reader")];
+        for (class, text) in keys {
+            let _ = write!(out, "<span><i class=\"age3 {class}\"></i>{text}</span>");
+        }
+        out + "<span>marks on a bar: the thresholds clean, force and refuse</span></div>\n"
     }
-}
 
-fn blocks(data: &MapData, segments: &[&SegmentReport], out: &mut String) {
-    if segments.is_empty() {
-        *out += "<p class=\"note\">no segments</p>\n";
-        return;
-    }
-    let (side, step) = sizes(segments.len());
-    let columns = WIDTH / step;
-    let height = segments.len().div_ceil(columns) * step + 2;
-    let _ = writeln!(
-        out,
-        "<svg class=\"blocks\" viewBox=\"-1 -1 {} {height}\" role=\"img\" \
-         aria-label=\"segments\">",
-        WIDTH + 2
-    );
-    let span = times(data);
-    for (number, segment) in segments.iter().enumerate() {
-        let x = number % columns * step;
-        let y = number / columns * step;
-        let class = class(data, segment, span);
+    fn directory(&self, row: &DirectoryReport, segments: &[&SegmentReport], out: &mut String) {
+        let path = escape(&row.path.display().to_string());
+        let class = if row.offline.is_some() { "directory offline" } else { "directory" };
         let _ = writeln!(
             out,
-            "<rect class=\"{class}\" x=\"{x}\" y=\"{y}\" width=\"{side}\" height=\"{side}\">\
-             <title>{}</title></rect>",
-            escape(&hover(data, segment))
+            "<article class=\"{class}\"><header><h3 title=\"{path}\"><bdi>{path}</bdi></h3>{}\
+             </header>",
+            self.tags(row)
         );
-    }
-    *out += "</svg>\n";
-}
-
-fn class(data: &MapData, segment: &SegmentReport, span: Option<(i64, i64)>) -> String {
-    let decision = data.decisions.get(&segment.base.get());
-    let time = data.times.get(&segment.base.get()).copied();
-    let end = segment.base + segment.len_bytes;
-    let appended = data.inspection.watermarks.appended;
-    let is_active = segment.base <= appended && appended < end;
-    let mut class = match (time, span) {
-        (Some(time), Some((first, last))) => format!("age{}", shade(time, first, last)),
-        _ if is_active => "age0".to_owned(),
-        _ => "unknown".to_owned(),
-    };
-    let states = [
-        (is_active && !segment.deleted, " active"),
-        (decision.is_some_and(|decision| decision.deletes), " next"),
-        (segment.held, " held"),
-        (segment.deleted, " deleted"),
-    ];
-    states.iter().filter(|(is_so, _)| *is_so).for_each(|(_, name)| class += name);
-    class
-}
-
-/// Returns the color number for the age of a segment: 0 for the newest.
-fn shade(time: i64, first: i64, last: i64) -> i64 {
-    let len = last.saturating_sub(first).max(1);
-    let age = last.saturating_sub(time.clamp(first, last));
-    (i128::from(age) * i128::from(SHADES) / (i128::from(len) + 1)) as i64
-}
-
-fn hover(data: &MapData, segment: &SegmentReport) -> String {
-    let base = segment.base.get();
-    let end = segment.base.get() + segment.len_bytes;
-    let name = segment.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let mut text = format!("{name}\npositions {} to {}", HumanCount(base), HumanCount(end));
-    if let Some(&time) = data.times.get(&base) {
-        let _ = write!(text, "\nfirst message stored {}", time_text(time));
-    }
-    if let Some(decision) = data.decisions.get(&base) {
-        if let Some(time) = decision.last_store_ms {
-            let _ = write!(text, "\nlast message stored {}", time_text(time));
+        if let Some(why) = &row.offline {
+            let _ = writeln!(out, "<strong>OFFLINE</strong><p>{}</p>", escape(why));
+        } else if let Some((used, available)) = row.used_bytes.zip(row.available_bytes) {
+            *out += &gauge(used, available, &row.thresholds, row.pressure);
         }
-        let _ = write!(text, "\n{}", decision.text);
+        if row.offline.is_none() || !segments.is_empty() {
+            let count = counted(row.segments as u64, "segment");
+            let takes = if row.takes_segments { "" } else { "; takes no new ones" };
+            let _ = writeln!(out, "<p>{count}, {}{takes}</p>", HumanBytes(row.segment_bytes));
+        }
+        *out += "<div class=\"blocks\">";
+        for run in segments.chunks(self.per_block) {
+            let _ = write!(out, "<i class=\"{}\" title=\"{}\"></i>", self.class(run), hover(run));
+        }
+        *out += "</div></article>\n";
     }
-    if segment.deleted {
+
+    /// Returns what sets a directory apart from an ordinary one.
+    fn tags(&self, row: &DirectoryReport) -> String {
+        let mut out = String::new();
+        if row.role != Role::ReadWrite {
+            let _ = write!(out, "<span class=\"tag\">{}</span>", row.role);
+        }
+        let current = self.reports.moves().and_then(|moves| moves.current.as_ref());
+        if current.is_some_and(|current| current.to == row.path) {
+            out += "<span class=\"tag\">receiving</span>";
+        }
+        if row.offline.is_none() && row.pressure >= Pressure::Force {
+            let _ = write!(out, "<span class=\"tag warning\">above {}</span>", row.pressure);
+        }
+        out
+    }
+
+    fn class(&self, run: &[&SegmentReport]) -> String {
+        let watermarks = self.reports.inspection.watermarks;
+        let last = run[run.len() - 1];
+        let newest = self.reports.inspection.segments.last().map_or(last.base, |row| row.base);
+        let mut class =
+            format!("age{}", shade(newest.since(last.base), newest.since(watermarks.start)));
+        let states = [
+            (last.base == newest, " active"),
+            (self.expiring.contains(&run[0].base), " next"),
+            (run.iter().any(|segment| segment.held), " held"),
+        ];
+        states.iter().filter(|(is_so, _)| *is_so).for_each(|(_, name)| class += name);
+        class
+    }
+}
+
+/// Draws the usage of a disk or of a capacity with the three thresholds.
+pub fn gauge(used: u64, available: u64, thresholds: &Thresholds, pressure: Pressure) -> String {
+    let percent = 100.0 * used as f64 / used.saturating_add(available).max(1) as f64;
+    let marks = [thresholds.clean, thresholds.force, thresholds.refuse].map(|ratio| 100.0 * ratio);
+    let [clean, force, refuse] = marks;
+    let mut out = format!(
+        "<div class=\"gauge\"><p><b>{percent:.1} %</b> {} free\
+         <span>{clean:.0} / {force:.0} / {refuse:.0} %</span></p>\
+         <div class=\"bar {pressure}\"><b style=\"width:{percent:.1}%\"></b>",
+        HumanBytes(available)
+    );
+    for mark in marks {
+        let _ = write!(out, "<i style=\"left:{mark:.1}%\"></i>");
+    }
+    out + "</div></div>\n"
+}
+
+/// Returns the color number of a segment by its `distance` from the newest: 0 for that one.
+fn shade(distance: u64, longest: u64) -> u64 {
+    (u128::from(distance.min(longest)) * u128::from(SHADES) / (u128::from(longest) + 1)) as u64
+}
+
+fn hover(run: &[&SegmentReport]) -> String {
+    let first = run[0];
+    let last = run[run.len() - 1];
+    let end = last.base.get() + last.len_bytes;
+    let mut text = format!("positions {} to {}", HumanCount(first.base.get()), HumanCount(end));
+    if let Some(time) = last.last_store_ms {
+        let _ = write!(text, "\nlast message stored {}", time_text(time));
+    }
+    if first.deleted {
         text += "\ndeleted; its disk space is freed when its readers release it";
     }
-    text
+    escape(&text)
 }
 
 #[cfg(test)]
@@ -225,20 +167,8 @@ mod tests {
 
     #[test]
     fn newest_segment_has_shade_zero() {
-        assert_eq!(shade(100, 0, 100), 0);
-        assert_eq!(shade(0, 0, 100), 5);
-        assert_eq!(shade(50, 0, 100), 2);
-        assert_eq!(shade(7, 7, 7), 0);
-        assert_eq!(shade(i64::MIN, i64::MIN, i64::MAX), 5);
-    }
-
-    #[test]
-    fn blocks_shrink_with_segment_count() {
-        for count in [1, 60, 61, 400, 401, 2000, 6000, 20_000] {
-            let (side, step) = sizes(count);
-            assert!(side < step);
-            let height = count.div_ceil(WIDTH / step) * step;
-            assert!(height <= 3000, "{count} segments are {height} high");
-        }
+        assert_eq!([0, 50, 100, 200].map(|distance| shade(distance, 100)), [0, 2, 5, 5]);
+        assert_eq!(shade(0, 0), 0);
+        assert_eq!(shade(u64::MAX, u64::MAX), 5);
     }
 }

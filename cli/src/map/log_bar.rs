@@ -1,24 +1,45 @@
 //! Draws the commit log as a bar, with its watermarks above and the cursors below.
 
+use std::cmp::Reverse;
 use std::fmt::Write;
+use std::ops::Range;
 
-use indicatif::{BinaryBytes, HumanCount};
+use indicatif::{HumanBytes, HumanCount};
+use spanlog::CursorReport;
 
-use super::data::{MapData, Marker};
 use super::html::escape;
+use crate::output::counted;
+use crate::status::Reports;
 
 // Lengths are in the coordinate system of the SVG drawing.
 const WIDTH: f64 = 1000.0;
 const LEFT: f64 = 14.0;
 const RIGHT: f64 = 986.0;
-const ROW: f64 = 20.0;
-const BAR: f64 = 18.0;
+const ROW: f64 = 16.0;
+const BAR: f64 = 14.0;
 
 /// Maximum number of rows of labels. Markers that do not fit are drawn without a label.
 const MAX_ROWS: usize = 8;
 
 /// Approximate width of a character in a label.
 const CHARACTER_WIDTH: f64 = 6.6;
+
+/// Limit on the offline ranges that are drawn separately. A lost disk can leave thousands.
+const MAX_RANGES: u64 = 200;
+
+/// Maximum number of cursors. Those with the largest lag are drawn.
+const MAX_CURSORS: usize = 24;
+
+/// Maximum number of queues listed in the details of a cursor.
+const MAX_QUEUES: usize = 16;
+
+/// A labelled position in the log.
+struct Marker {
+    name: String,
+    position: u64,
+    /// Details, one per line.
+    text: String,
+}
 
 /// A marker with its position in the drawing.
 struct Label {
@@ -30,19 +51,19 @@ struct Label {
 }
 
 /// Returns the drawing.
-pub fn draw(data: &MapData) -> String {
-    let watermarks = data.inspection.watermarks;
+pub fn draw(reports: &Reports) -> String {
+    let watermarks = reports.inspection.watermarks;
     let scale = Scale { start: watermarks.start.get(), end: watermarks.appended.get() };
-    let above = labels(&watermark_markers(data), &scale);
-    let below = labels(&data.cursors, &scale);
+    let above = labels(&watermark_markers(reports), &scale);
+    let below = labels(&cursor_markers(reports), &scale);
     let rows = |labels: &[Label]| labels.iter().map(|label| label.row + 1).max().unwrap_or(0);
     let top = ROW * rows(&above) as f64 + 10.0;
     let height = top + BAR + ROW * rows(&below) as f64 + 34.0;
     let mut out = format!(
-        "<svg class=\"log\" viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" \
-         aria-label=\"Commit log from its start to its end\">\n"
+        "<div class=\"card wide\"><svg class=\"log\" viewBox=\"0 0 {WIDTH} {height:.0}\" \
+         role=\"img\" aria-label=\"Commit log from its start to its end\">\n"
     );
-    bar(data, &scale, top, &mut out);
+    bar(reports, &scale, top, &mut out);
     let above = above.iter().map(|label| {
         let y = top - 10.0 - ROW * label.row as f64;
         (label, y, top + BAR, "watermark")
@@ -56,7 +77,7 @@ pub fn draw(data: &MapData) -> String {
     labels.iter().for_each(|&(label, y, foot, class)| draw_marker(label, y, foot, class, &mut out));
     labels.iter().for_each(|&(label, y, _, class)| name(label, y, class, &mut out));
     axis(&scale, height, &mut out);
-    out + "</svg>\n"
+    out + "</svg></div>\n"
 }
 
 struct Scale {
@@ -73,8 +94,8 @@ impl Scale {
 }
 
 /// Returns the markers of the watermarks. Watermarks at the same position share a marker.
-fn watermark_markers(data: &MapData) -> Vec<Marker> {
-    let watermarks = data.inspection.watermarks;
+fn watermark_markers(reports: &Reports) -> Vec<Marker> {
+    let watermarks = reports.inspection.watermarks;
     let rows = [
         ("start", watermarks.start),
         ("flushed", watermarks.flushed),
@@ -90,6 +111,33 @@ fn watermark_markers(data: &MapData) -> Vec<Marker> {
         }
     }
     markers
+}
+
+/// Returns a marker for each cursor, at the first message that it has not acknowledged.
+fn cursor_markers(reports: &Reports) -> Vec<Marker> {
+    let mut cursors: Vec<_> = reports.cursors().iter().collect();
+    cursors.sort_by_key(|cursor| Reverse(cursor.lag.bytes));
+    let marker = |cursor: &CursorReport| Marker {
+        name: format!("{} ({})", cursor.name, cursor.topic),
+        position: cursor.position.unwrap_or(reports.inspection.watermarks.indexed).get(),
+        text: lag_text(cursor),
+    };
+    cursors.into_iter().take(MAX_CURSORS).map(marker).collect()
+}
+
+fn lag_text(cursor: &CursorReport) -> String {
+    let lag = cursor.lag;
+    let mut text = format!("lag: {}, {}", counted(lag.messages, "message"), HumanBytes(lag.bytes));
+    for queue in cursor.queues.iter().take(MAX_QUEUES) {
+        let at = queue.acknowledged;
+        let end = queue.bounds.max;
+        let _ = write!(text, "\nqueue {}: offset {at} of {end}", queue.queue);
+    }
+    if cursor.queues.len() > MAX_QUEUES {
+        let more = counted((cursor.queues.len() - MAX_QUEUES) as u64, "queue");
+        let _ = write!(text, "\nand {more} more");
+    }
+    text
 }
 
 /// Arranges the markers in rows so that their labels do not overlap.
@@ -148,8 +196,8 @@ fn name(label: &Label, y: f64, class: &str, out: &mut String) {
 }
 
 /// Draws the bar: flushed and unflushed ranges, then offline ranges on top.
-fn bar(data: &MapData, scale: &Scale, y: f64, out: &mut String) {
-    let watermarks = data.inspection.watermarks;
+fn bar(reports: &Reports, scale: &Scale, y: f64, out: &mut String) {
+    let watermarks = reports.inspection.watermarks;
     let mut draw_range = |from: u64, to: u64, class: &str, name: &str| {
         let left = scale.x(from);
         let right = scale.x(to);
@@ -159,7 +207,7 @@ fn bar(data: &MapData, scale: &Scale, y: f64, out: &mut String) {
                 "<rect class=\"{class}\" x=\"{left:.1}\" y=\"{y:.1}\" width=\"{:.1}\" \
                  height=\"{BAR}\"><title>{name}: {}, positions {} to {}</title></rect>",
                 (right - left).max(1.0),
-                BinaryBytes(to - from),
+                HumanBytes(to - from),
                 HumanCount(from),
                 HumanCount(to)
             );
@@ -169,9 +217,24 @@ fn bar(data: &MapData, scale: &Scale, y: f64, out: &mut String) {
     let flushed = watermarks.flushed.get();
     draw_range(start, flushed.max(start), "flushed", "flushed");
     draw_range(flushed.max(start), watermarks.appended.get(), "unflushed", "not yet flushed");
-    for range in &data.inspection.offline {
+    let resolution = (scale.end - scale.start) / MAX_RANGES;
+    for range in joined(&reports.inspection.offline, resolution) {
         draw_range(range.start, range.end, "offline", "offline");
     }
+}
+
+/// Joins ordered ranges whose distance is at most `resolution`.
+fn joined(ranges: &[Range<u64>], resolution: u64) -> Vec<Range<u64>> {
+    let mut joined: Vec<Range<u64>> = Vec::new();
+    for range in ranges {
+        match joined.last_mut() {
+            Some(last) if range.start.saturating_sub(last.end) <= resolution => {
+                last.end = range.end
+            }
+            _ => joined.push(range.clone()),
+        }
+    }
+    joined
 }
 
 /// Draws positions below the bar, at quarters of its length.
@@ -189,7 +252,7 @@ fn axis(scale: &Scale, height: f64, out: &mut String) {
             out,
             "<text class=\"axis\" x=\"{x:.1}\" y=\"{:.1}\" text-anchor=\"{anchor}\">{}</text>",
             height - 6.0,
-            BinaryBytes(position)
+            HumanBytes(position)
         );
     }
 }

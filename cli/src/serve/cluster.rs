@@ -72,6 +72,11 @@ struct Registrar<'a> {
 }
 
 impl ClusterArgs {
+    /// Returns true if the store is to be registered.
+    pub fn is_given(&self) -> bool {
+        self.broker_name.is_some()
+    }
+
     /// Keeps the store registered while `run` runs.
     pub fn while_registered<T>(&self, store: &Store, run: impl FnOnce() -> T) -> T {
         let Some(name) = &self.broker_name else { return run() };

@@ -9,6 +9,7 @@ mod failures;
 mod follow;
 mod hints;
 mod hosting;
+mod http;
 mod looking;
 mod lookups;
 mod messages;

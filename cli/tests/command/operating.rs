@@ -286,18 +286,18 @@ fn map_is_a_self_contained_page() {
     let summary = cli.run("map --output @/map.html --json").object();
     let page = fs::read_to_string(cli.path("map.html")).unwrap();
     assert_eq!(summary["bytes"], page.len());
-    for part in ["<svg", "start", "appended", "prefers-color-scheme: dark", "accepts new segments"]
-    {
+    for part in ["<svg", "start", "appended", "prefers-color-scheme: dark", "2 of 2"] {
         assert!(page.contains(part), "{part} is not on the page");
     }
     for external in ["<script", "http:", "https:", "url(", "@import", "<link", "<img"] {
         assert!(!page.contains(external), "the page needs {external}");
     }
-    let blocks = page.matches("<title>0000").count();
+    let blocks = page.matches("title=\"positions ").count();
     assert_eq!(summary["segments"], blocks, "one block for each segment");
     // The page on standard output is the same, except for times and disk usage.
     let constant_lines = |page: &str| {
-        let variable = ["spanlog map, drawn", " old", "class=\"gauge\"", " % used"];
+        let variable =
+            ["spanlog map, drawn", " old", "class=\"gauge\"", " % used", "headroom", "expires"];
         let is_constant = |line: &&str| !variable.iter().any(|part| line.contains(part));
         page.lines().filter(is_constant).map(str::to_owned).collect::<Vec<_>>()
     };

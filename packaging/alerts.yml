@@ -1,0 +1,109 @@
+# Alerts for Prometheus on the metrics of `spanlog serve --http`: see "Monitoring" in
+# docs/hosting.md. They expect the scrape job to be named spanlog. alerts.test.yml has their tests.
+groups:
+  - name: spanlog
+    rules:
+      - alert: SpanlogExporterDown
+        expr: up{job="spanlog"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: spanlog serve --http does not answer on {{ $labels.instance }}
+          description: No other alert of this store can fire. Check the service.
+
+      - alert: SpanlogStoreUnavailable
+        expr: spanlog_problems{kind=~"unreadable|unresponsive"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The store on {{ $labels.instance }} is {{ $labels.kind }}
+          description: Its program or one of its disks hangs, or its root is missing. /healthz has the reason.
+
+      - alert: SpanlogDiskOffline
+        expr: spanlog_directory_online == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.directory }} on {{ $labels.instance }} is offline"
+          description: The disk is missing, hangs or fails. `spanlog disks` names the next step.
+
+      - alert: SpanlogMessagesMissing
+        expr: spanlog_problems{kind="loss"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Messages of the store on {{ $labels.instance }} cannot be read
+          description: Mount their disk again, or give them up with `spanlog disks remove DIR --abandon`.
+
+      - alert: SpanlogMessagesLost
+        expr: spanlog_lost_bytes > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The store on {{ $labels.instance }} has lost {{ $value | humanize1024 }}B of messages
+          description: "`spanlog disks` lists them, and `spanlog restore` gets them back from a backup."
+
+      - alert: SpanlogAppendsRefused
+        expr: >-
+          spanlog_problems{kind="refused"} > 0
+          or ignoring (kind) increase(spanlog_refused_appends_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The store on {{ $labels.instance }} refuses appends
+          description: Add a disk, or keep fewer messages. `spanlog disks` has the reason.
+
+      - alert: SpanlogPoisoned
+        expr: spanlog_problems{kind="poisoned"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A flush of the store on {{ $labels.instance }} has failed
+          description: The latest appends may be lost. Repair the disk, and restart the program.
+
+      - alert: SpanlogFullSoon
+        expr: >-
+          predict_linear(spanlog_headroom_bytes[6h], 24 * 3600) < 0
+          unless ignoring (kind) max_over_time(spanlog_problems{kind="full"}[6h]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The store on {{ $labels.instance }} will be full within a day
+          description: It then deletes segments before they expire, or refuses appends. Add a disk.
+
+      # Each deletion ends the problem for a while, but should not end the alert.
+      - alert: SpanlogFull
+        expr: max_over_time(spanlog_problems{kind="full"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The store on {{ $labels.instance }} deletes segments before they expire
+          description: Add a disk, or shorten the retention.
+
+      - alert: SpanlogMoveBlocked
+        expr: spanlog_problems{kind="move_blocked"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The store on {{ $labels.instance }} cannot move segments
+          description: A disk is not being drained or relieved. `spanlog disks` has the reason.
+
+      - alert: SpanlogCursorLag
+        expr: spanlog_lag_seconds > 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Cursor {{ $labels.cursor }} of {{ $labels.topic }} lags by more than an hour
+          description: Its consumer has stopped or is too slow.
+
+      - alert: SpanlogReplicationLag
+        expr: spanlog_replication_lag_bytes > 256 * 1024 * 1024
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Replication on {{ $labels.instance }} lags by more than 256 MiB
+          description: "`spanlog replication` shows the followers."
+
+      - alert: SpanlogReplicationStopped
+        expr: spanlog_problems{kind="replication"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The store on {{ $labels.instance }} neither leads nor follows
+          description: "`spanlog replication` has the reason."

@@ -2009,10 +2009,15 @@ export interface DirectoryReport {
   availableBytes?: number;
   /** Highest threshold in effect on its disk. */
   pressure: Pressure;
-  /** Why the directory is offline, if it is. */
+  /**
+   * Why the directory is offline, if it is: it is missing, or its disk is read-only, fails or
+   * hangs. It is used again once it passes a write test.
+   */
   offline?: string;
   /** True if the next segment can be placed here. */
   takesSegments: boolean;
+  /** True if its segments can be read. An offline directory that is readable can be drained. */
+  isReadable: boolean;
   /** Number of segments. */
   segments: number;
   /** Total length of the segments, in bytes. */

@@ -175,6 +175,8 @@ pub struct Conditions {
     pub failing: Vec<PathBuf>,
     /// A disk on which every operation takes time, and the manual clock that shows it.
     pub frozen: Option<(PathBuf, Arc<Clock>)>,
+    /// A mount point that shows an empty directory of another disk. Open files still work.
+    pub unmounted: Option<PathBuf>,
     /// Disks that another program has filled, and their usage in percent.
     pub filled: Option<(PathBuf, u64)>,
     /// A file that cannot be opened for writing, because it belongs to another user. It can be
@@ -187,6 +189,12 @@ impl Conditions {
     #[must_use]
     pub fn is_failing(&self, path: &Path) -> bool {
         self.failing.iter().any(|dir| path.starts_with(dir))
+    }
+
+    /// Returns true if `path` is the empty mount point, or below it.
+    #[must_use]
+    pub fn is_unmounted(&self, path: &Path) -> bool {
+        self.unmounted.as_ref().is_some_and(|dir| path.starts_with(dir))
     }
 
     /// Returns true if `path` is on the frozen disk.
@@ -210,6 +218,7 @@ struct Plan {
     unreadable: Option<PathBuf>,
     conditions: Conditions,
     stalls: u64,
+    below_mount_point: Option<PathBuf>,
 }
 
 impl Plan {
@@ -359,6 +368,12 @@ impl FaultDisk {
         self.plan().flushed_after_failure.clone()
     }
 
+    /// Returns a path below the empty mount point at which a file was to be created.
+    #[must_use]
+    pub fn below_mount_point(&self) -> Option<PathBuf> {
+        self.plan().below_mount_point.clone()
+    }
+
     /// Returns the number of calls of `operation`.
     #[must_use]
     pub fn count(&self, operation: Operation) -> u64 {
@@ -422,6 +437,22 @@ impl FaultDisk {
         Err(Error::new(kind, format!("injected fault: {operation:?}")).at(path))
     }
 
+    /// Like [`FaultDisk::enter`], for a call that finds its file by `path`.
+    fn enter_path(&self, operation: Operation, path: &Path) -> Result<()> {
+        self.enter(operation, path)?;
+        if !self.is_unmounted(path) {
+            return Ok(());
+        }
+        if matches!(operation, Operation::Create | Operation::Link) {
+            self.plan().below_mount_point = Some(path.to_owned());
+        }
+        Err(Error::io("find a file of an unmounted disk", path, io::ErrorKind::NotFound.into()))
+    }
+
+    fn is_unmounted(&self, path: &Path) -> bool {
+        self.plan().conditions.is_unmounted(path)
+    }
+
     fn wrap(&self, inner: Arc<dyn File>, path: &Path) -> Arc<dyn File> {
         let disk = self.clone();
         let path = path.to_owned();
@@ -431,27 +462,32 @@ impl FaultDisk {
 
 impl Disk for FaultDisk {
     fn make_dir(&self, dir: &Path) -> Result<()> {
-        self.enter(Operation::MakeDir, dir)?;
+        self.enter_path(Operation::MakeDir, dir)?;
         self.inner().make_dir(dir)
     }
 
     fn make_dir_unsynced(&self, dir: &Path) -> Result<()> {
-        self.enter(Operation::MakeDir, dir)?;
+        self.enter_path(Operation::MakeDir, dir)?;
         self.inner().make_dir_unsynced(dir)
     }
 
     fn stat(&self, path: &Path) -> Result<Option<Stat>> {
         self.enter(Operation::Stat, path)?;
-        self.inner().stat(path)
+        let stat = self.inner().stat(path)?;
+        if !self.is_unmounted(path) {
+            return Ok(stat);
+        }
+        let is_mount_point = self.plan().conditions.unmounted.as_deref() == Some(path);
+        Ok(stat.filter(|_| is_mount_point).map(|stat| Stat { device: 0, inode: 0, ..stat }))
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<Entry>> {
         self.enter(Operation::List, dir)?;
-        self.inner().list(dir)
+        if self.is_unmounted(dir) { Ok(Vec::new()) } else { self.inner().list(dir) }
     }
 
     fn sync_dir(&self, dir: &Path) -> Result<()> {
-        self.enter(Operation::SyncDir, dir)?;
+        self.enter_path(Operation::SyncDir, dir)?;
         if self.has_silent_fault(SilentFault::SyncDir) {
             Ok(())
         } else {
@@ -470,28 +506,32 @@ impl Disk for FaultDisk {
         }
     }
 
+    fn is_read_only(&self, path: &Path) -> bool {
+        self.inner().is_read_only(path)
+    }
+
     fn label(&self, dir: &Path) -> Result<Option<String>> {
         self.enter(Operation::Label, dir)?;
-        self.inner().label(dir)
+        if self.is_unmounted(dir) { Ok(None) } else { self.inner().label(dir) }
     }
 
     fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {
-        self.enter(Operation::SetLabel, dir)?;
+        self.enter_path(Operation::SetLabel, dir)?;
         self.inner().set_label(dir, label)
     }
 
     fn lock(&self, path: &Path) -> Result<Lock> {
-        self.enter(Operation::Lock, path)?;
+        self.enter_path(Operation::Lock, path)?;
         self.inner().lock(path)
     }
 
     fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
-        self.enter(Operation::Create, dir)?;
+        self.enter_path(Operation::Create, dir)?;
         Ok(self.wrap(self.inner().create(dir, len)?, dir))
     }
 
     fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>> {
-        self.enter(Operation::Open, path)?;
+        self.enter_path(Operation::Open, path)?;
         if access == Access::Write && self.plan().conditions.protected.as_deref() == Some(path) {
             return Err(Error::io("open file", path, io::Error::from_raw_os_error(libc::EACCES)));
         }
@@ -504,17 +544,17 @@ impl Disk for FaultDisk {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        self.enter(Operation::Replace, path)?;
+        self.enter_path(Operation::Replace, path)?;
         self.inner().replace(path, bytes)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<()> {
-        self.enter(Operation::Rename, from)?;
+        self.enter_path(Operation::Rename, from)?;
         self.inner().rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        self.enter(Operation::Remove, path)?;
+        self.enter_path(Operation::Remove, path)?;
         self.plan().conditions.protected.take_if(|protected| protected == path);
         self.inner().remove(path)
     }
@@ -552,6 +592,9 @@ impl File for FaultFile {
 
     fn link(&self, path: &Path) -> Result<()> {
         self.enter(Operation::Link)?;
+        if self.disk.is_unmounted(path) {
+            return self.disk.enter_path(Operation::Link, path);
+        }
         self.inner.link(path)
     }
 

@@ -225,8 +225,11 @@ class DirectoryReport:
         used_bytes: Used space of the disk in bytes, if known.
         available_bytes: Free space of the disk in bytes, if known.
         pressure: Highest threshold in effect on its disk.
-        offline: Why the directory is offline, if it is.
+        offline: Why the directory is offline, if it is: it is missing, or its disk is read-only,
+            fails or hangs. It is used again once it passes a write test.
         takes_segments: True if the next segment can be placed here.
+        is_readable: True if its segments can be read. An offline directory that is readable can be
+            drained.
         segments: Number of segments.
         segment_bytes: Total length of the segments, in bytes.
     """
@@ -241,6 +244,7 @@ class DirectoryReport:
     pressure: Pressure
     offline: str | None
     takes_segments: bool
+    is_readable: bool
     segments: int
     segment_bytes: int
 

@@ -367,9 +367,14 @@ impl Cleaner {
     }
 
     fn try_remove_files(&self) {
+        let directories = &self.engine.directories;
         self.to_remove.lock().retain(|segment| {
-            let Err(error) = segment.remove_durably() else { return false };
-            log::warn!("cannot remove a segment file yet: {error}");
+            let Err(error) = directories.remove_file(segment) else { return false };
+            // The reason of an offline directory was logged once.
+            if directories.is_ready(segment.directory()) {
+                log::warn!("cannot remove a segment file yet: {error}");
+            }
+            segment.set_deleted();
             true
         });
     }

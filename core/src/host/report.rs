@@ -47,10 +47,13 @@ pub struct DirectoryReport {
     pub available_bytes: Option<u64>,
     /// Highest threshold in effect on its disk.
     pub pressure: Pressure,
-    /// Why the directory is offline, if it is.
+    /// Why the directory is offline, if it is: it is missing, or its disk is read-only, fails or
+    /// hangs. It is used again once it passes a write test.
     pub offline: Option<String>,
     /// True if the next segment can be placed here.
     pub takes_segments: bool,
+    /// True if its segments can be read. An offline directory that is readable can be drained.
+    pub is_readable: bool,
     /// Number of segments.
     pub segments: usize,
     /// Total length of the segments, in bytes.

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use spanlog_engine::background::{Next, keep_pace};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::{GAUGE_PERIOD_MS, is_out_of_resources};
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{ErrorKind, Result};
 
 use crate::queue::frame::RecordBoundary;
 use crate::queue::meta::Meta;
@@ -17,6 +17,9 @@ use crate::queue::record_queue::RecordQueue;
 
 /// Interval at which the meta page is written if the durability has no interval.
 const META_INTERVAL_MS: u64 = 1000;
+
+/// Interval at which the directories are checked, if there are several.
+const PROBE_INTERVAL_MS: u64 = 1000;
 
 impl RecordQueue {
     /// Returns the boundary before which all records are durable.
@@ -73,7 +76,7 @@ impl RecordQueue {
     ///
     /// # Errors
     /// Any error of the disk. It poisons the queue, unless the process only lacks a resource such
-    /// as a file descriptor: then the flush can be repeated.
+    /// as a file descriptor, or a directory is not mounted: then the flush can be repeated.
     pub fn flush_before(&self, boundary: RecordBoundary) -> Result<()> {
         let _guard = self.flushing.lock();
         // Checked under the lock: a flush that failed in the meantime may have lost these records.
@@ -86,6 +89,7 @@ impl RecordQueue {
         self.throttle.end_flush(self.appended.load().since(self.first_unflushed()));
         if let Err(error) = &outcome
             && !is_out_of_resources(error)
+            && error.kind() != ErrorKind::Offline
         {
             self.fail(&format!("flush failed: {error}"));
         }
@@ -99,7 +103,6 @@ impl RecordQueue {
         self.gauge.count_flush();
         let ring = &self.ring;
         let last = ring.number_of(Position::new(boundary.position.get() - 1));
-        let mut are_named = true;
         // Segments that were committed in the meantime may already be reused, and are skipped.
         let segments = || (ring.number_of(from)..=last).filter_map(|number| ring.get(number));
         for segment in segments() {
@@ -108,10 +111,10 @@ impl RecordQueue {
             if segment.end() <= boundary.position {
                 segment.close_file();
             }
-            are_named &= segment.is_name_durable();
         }
-        if !are_named {
-            ring.sync_names()?;
+        let unnamed = || segments().filter(|segment| !segment.is_name_durable());
+        if unnamed().next().is_some() {
+            ring.sync_names(|id| unnamed().any(|segment| segment.directory() == id))?;
             segments().for_each(|segment| segment.set_name_durable());
         }
         self.meta.lock().flushed = boundary;
@@ -186,6 +189,7 @@ impl RecordQueue {
     /// Same as [`RecordQueue::flush_before`].
     pub fn flush_if_due(&self, now_ms: i64) -> Result<Next> {
         self.gauge.tick(now_ms);
+        self.probe_if_due(now_ms);
         let (interval_ms, records) = self.flush_interval();
         let due_ms = self.flush_due_ms.load(Ordering::Relaxed);
         let is_due = now_ms >= due_ms
@@ -204,6 +208,15 @@ impl RecordQueue {
         }
         let next_ms = self.flush_due_ms.load(Ordering::Relaxed);
         Ok(Next::At(next_ms.min(now_ms.saturating_add(GAUGE_PERIOD_MS))))
+    }
+
+    /// Finds sick directories before their files are reused, and those that have recovered.
+    fn probe_if_due(&self, now_ms: i64) {
+        let elapsed_ms = now_ms.abs_diff(self.probed_ms.load(Ordering::Relaxed));
+        if elapsed_ms >= PROBE_INTERVAL_MS && self.directories.has_several() {
+            self.probed_ms.store(now_ms, Ordering::Relaxed);
+            self.directories.probe_and_recover();
+        }
     }
 
     /// Sets when the next flush is due, after one at `now_ms`.

@@ -157,6 +157,7 @@ fn read_saved(
 /// Finds the directories of the queue.
 fn find_directories(
     disk: &Arc<dyn Disk>,
+    clock: &Arc<Clock>,
     budget: &Arc<Budget>,
     root: &Path,
     options: &mut QueueOptions,
@@ -169,7 +170,8 @@ fn find_directories(
     if options.directories.is_empty() && is_new {
         options.directories.push(root.join("segments").into());
     }
-    let directories = Directories::find(disk, budget, root, &options.engine_options(), registry)?;
+    let directories =
+        Directories::find(disk, clock, budget, root, &options.engine_options(), registry)?;
     if !options.read_only {
         directories.persist()?;
     }
@@ -189,7 +191,8 @@ impl RecordQueue {
         let has_capacity = given.iter().any(|(name, _)| name == "capacity");
         let is_shared = options.shared;
         let (registry, policy) = read_saved(disk.as_ref(), &root, &mut options)?;
-        let directories = find_directories(disk, &budget, &root, &mut options, registry)?;
+        let directories =
+            Arc::new(find_directories(disk, &clock, &budget, &root, &mut options, registry)?);
         let registry = directories.registry();
         let identity = (registry.version >= QUEUE_VERSION).then_some(registry.store);
         let path = root.join(PRIVATE_DIR).join(QUEUE_META);
@@ -206,7 +209,6 @@ impl RecordQueue {
         }
         directories.begin_policy(policy, &options, options.engine_options())?;
         options.shared = is_shared;
-        let paths = registry.directories.into_iter().map(|entry| (entry.id, entry.path)).collect();
 
         let interval_ms = match options.durability {
             QueueDurability::Interval { interval_ms, .. } => interval_ms,
@@ -215,7 +217,7 @@ impl RecordQueue {
         Ok(Self {
             throttle: Throttle::new(&clock, interval_ms, options.background),
             live: LiveOptions::new(&options),
-            ring: Ring::new(Arc::clone(disk), Arc::clone(&budget), options.segment_size, paths),
+            ring: Ring::new(&directories, Arc::clone(&budget), options.segment_size),
             root,
             options,
             disk: Arc::clone(disk),
@@ -229,6 +231,7 @@ impl RecordQueue {
             gauge: WriteGauge::default(),
             flush_at: AtomicU64::default(),
             flush_due_ms: AtomicI64::default(),
+            probed_ms: AtomicI64::default(),
             limit: AtomicU64::default(),
             free_below: AtomicU64::default(),
             closed: AtomicBool::default(),
@@ -381,7 +384,7 @@ impl RecordQueue {
             // durable that these files are free, then remove them.
             meta.file()?.sync()?;
             while ring.remove_oldest(ring.number_of(start.position))? {}
-            ring.sync_names()?;
+            ring.sync_names(|_| true)?;
         }
         // A power loss can undo the name of one preallocated file but not that of the next. Remove
         // the files after such a gap.

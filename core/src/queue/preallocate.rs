@@ -80,7 +80,7 @@ impl RecordQueue {
         debug_assert_eq!(self.ring.base_of(number), self.allocated.load(), "segments are whole");
         let segment = match self.ring.get(number) {
             Some(segment) => segment,
-            None => self.new_segment(number)?,
+            None => self.new_segment_on_healthy_disk(number)?,
         };
         self.reserve(&segment, number)?;
         let map = if segment.is_allocated() {
@@ -125,6 +125,20 @@ impl RecordQueue {
             segment.set_allocated();
         }
         Ok(())
+    }
+
+    /// Calls [`RecordQueue::new_segment`], and again if a directory turns out to be sick.
+    fn new_segment_on_healthy_disk(&self, number: u64) -> Result<Arc<Segment>> {
+        let directories = &self.directories;
+        directories.wait_for_directory()?;
+        self.new_segment(number).or_else(|error| {
+            let is_of_disk = matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline);
+            if !is_of_disk || !directories.has_several() {
+                return Err(error);
+            }
+            directories.probe();
+            self.new_segment(number)
+        })
     }
 
     /// Returns a new segment at the end of the queue, in a reused file if possible.

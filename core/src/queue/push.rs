@@ -178,7 +178,7 @@ impl RecordQueue {
         let segments = || tail.open.iter().map(|open| &open.segment);
         segments().try_for_each(|segment| segment.file().map(drop))?;
         if !segments().all(|segment| segment.is_name_durable()) {
-            self.ring.sync_names()?;
+            self.ring.sync_names(|id| segments().any(|segment| segment.directory() == id))?;
             segments().for_each(|segment| segment.set_name_durable());
         }
         Ok(())

@@ -41,7 +41,9 @@ pub struct RecordQueue {
     /// Distinguishes the records of this queue from those of others.
     pub seed: u32,
     /// The directories of the segment files.
-    pub directories: Directories,
+    pub directories: Arc<Directories>,
+    /// When the directories were last checked.
+    pub probed_ms: AtomicI64,
     /// Set after a failed flush.
     pub poison: Poison,
     /// Records before this position are written and can be read.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::directory::Directories;
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::Result;
 use spanlog_engine::segment::name::segment_name;
@@ -19,11 +20,11 @@ use spanlog_engine::segment::{Budget, Segment, SegmentLocation};
 /// The segments of a record queue. Thread-safe.
 #[derive(Debug)]
 pub struct Ring {
-    disk: Arc<dyn Disk>,
     budget: Arc<Budget>,
     segment_len: u64,
-    /// Ids and paths of the directories.
-    directories: Vec<(u64, PathBuf)>,
+    owner: Arc<Directories>,
+    /// The id, the path and the disk of each directory.
+    directories: Vec<(u64, PathBuf, Arc<dyn Disk>)>,
     files: Mutex<Files>,
 }
 
@@ -67,16 +68,16 @@ impl Files {
 
     /// Returns the oldest unused segment before `below` that is mapped: creating a mapping takes
     /// several times as long as the rest of recycling.
-    fn oldest_unused_mapped(&self, below: u64) -> Option<u64> {
+    fn oldest_unused_mapped(&self, below: u64, is_ready: impl Fn(u64) -> bool) -> Option<u64> {
         let active = self.active.iter().filter(|(number, _)| **number < below);
         let unused = active.filter(|(_, segment)| segment.is_mapped() && !is_held(segment));
-        unused.map(|(number, _)| *number).min()
+        unused.map(|(number, _)| *number).filter(|&number| is_ready(number)).min()
     }
 
     /// Returns the oldest unused segment before `below`.
-    fn oldest_unused(&self, below: u64) -> Option<u64> {
+    fn oldest_unused(&self, below: u64, is_ready: impl Fn(u64) -> bool) -> Option<u64> {
         let mut numbers = self.directories.range(..below).map(|(number, _)| *number);
-        numbers.find(|number| !self.active.get(number).is_some_and(is_held))
+        numbers.find(|number| !self.active.get(number).is_some_and(is_held) && is_ready(*number))
     }
 }
 
@@ -86,14 +87,12 @@ const MIN_ACTIVE: usize = 32;
 impl Ring {
     /// Creates a ring without segments.
     #[must_use]
-    pub fn new(
-        disk: Arc<dyn Disk>,
-        budget: Arc<Budget>,
-        segment_len: u64,
-        directories: Vec<(u64, PathBuf)>,
-    ) -> Self {
+    pub fn new(owner: &Arc<Directories>, budget: Arc<Budget>, segment_len: u64) -> Self {
+        let rows = owner.registry().directories.into_iter();
+        let directories: Vec<_> =
+            rows.map(|row| (row.id, row.path, owner.disk_of(row.id))).collect();
         assert!(directories.len() <= 1 << 16, "too many directories for a two-byte index");
-        Self { disk, budget, segment_len, directories, files: Mutex::default() }
+        Self { budget, segment_len, owner: Arc::clone(owner), directories, files: Mutex::default() }
     }
 
     /// Returns the number of the segment that contains `position`.
@@ -148,12 +147,21 @@ impl Ring {
     }
 
     fn index_of(&self, directory: u64) -> u16 {
-        let at = self.directories.iter().position(|(id, _)| *id == directory);
+        let at = self.directories.iter().position(|(id, ..)| *id == directory);
         u16::try_from(at.expect("the directory belongs to the ring")).expect("checked in new()")
     }
 
+    fn disk(&self, directory: u16) -> &Arc<dyn Disk> {
+        &self.directories[usize::from(directory)].2
+    }
+
+    /// Returns true if the file of segment `number` is in a directory that can be written now.
+    fn is_ready(&self, files: &Files, number: u64) -> bool {
+        self.owner.is_ready(self.directories[usize::from(files.directories[&number])].0)
+    }
+
     fn location(&self, number: u64, directory: u16) -> SegmentLocation {
-        let (directory, path) = &self.directories[usize::from(directory)];
+        let (directory, path, _) = &self.directories[usize::from(directory)];
         let base = self.base_of(number);
         SegmentLocation {
             base,
@@ -174,8 +182,10 @@ impl Ring {
         if let Some(segment) = files.active.get(&number) {
             return Some(Arc::clone(segment));
         }
-        let location = self.location(number, *files.directories.get(&number)?);
-        let segment = Segment::existing(&self.disk, &self.budget, location, Access::Write);
+        let directory = *files.directories.get(&number)?;
+        let location = self.location(number, directory);
+        let segment =
+            Segment::existing(self.disk(directory), &self.budget, location, Access::Write);
         let segment = Arc::new(segment);
         files.activate(number, &segment);
         Some(segment)
@@ -189,14 +199,16 @@ impl Ring {
     /// If the file cannot be renamed. It is unchanged then.
     pub fn recycle(&self, below: u64, to: u64) -> Result<Option<Arc<Segment>>> {
         let mut files = self.files.lock();
-        let found = files.oldest_unused_mapped(below).or_else(|| files.oldest_unused(below));
+        let is_ready = |number| self.is_ready(&files, number);
+        let mapped = files.oldest_unused_mapped(below, is_ready);
+        let found = mapped.or_else(|| files.oldest_unused(below, is_ready));
         found.map(|number| self.rename(&mut files, number, to)).transpose()
     }
 
     /// Like [`Ring::recycle`], but only for files that are still mapped.
     pub fn recycle_mapped(&self, below: u64, to: u64) -> Result<Option<Arc<Segment>>> {
         let mut files = self.files.lock();
-        let found = files.oldest_unused_mapped(below);
+        let found = files.oldest_unused_mapped(below, |number| self.is_ready(&files, number));
         found.map(|number| self.rename(&mut files, number, to)).transpose()
     }
 
@@ -206,7 +218,7 @@ impl Ring {
         let old = self.segment(files, number).expect("the segment has a file");
         let location = self.location(to, directory);
         old.close_file();
-        self.disk.rename(old.path(), &location.path)?;
+        self.disk(directory).rename(old.path(), &location.path)?;
         let segment = old.recycled(location);
         files.remove(number);
         files.push(to, directory);
@@ -217,7 +229,8 @@ impl Ring {
     /// Removes the oldest unused file before `below`. Returns false if there is none.
     pub fn remove_oldest(&self, below: u64) -> Result<bool> {
         let mut files = self.files.lock();
-        let Some(number) = files.oldest_unused(below) else { return Ok(false) };
+        let found = files.oldest_unused(below, |number| self.is_ready(&files, number));
+        let Some(number) = found else { return Ok(false) };
         self.remove(&mut files, number)?;
         Ok(true)
     }
@@ -246,17 +259,18 @@ impl Ring {
     /// If a file cannot be copied. No file may be recycled then, since a batch may still use it.
     pub fn close(&self) -> Result<()> {
         let mut files = self.files.lock();
-        for segment in files.active.values().filter(|segment| segment.is_held()) {
+        for (number, segment) in files.active.iter().filter(|(_, segment)| segment.is_held()) {
             let mut bytes = vec![0; usize::try_from(self.segment_len).expect("the file is mapped")];
             segment.file()?.read_at(0, &mut bytes)?;
-            self.disk.replace(segment.path(), &bytes)?;
+            self.disk(files.directories[number]).replace(segment.path(), &bytes)?;
         }
         files.active.clear();
         Ok(())
     }
 
-    /// Makes the file names in all directories durable.
-    pub fn sync_names(&self) -> Result<()> {
-        self.directories.iter().try_for_each(|(_, path)| self.disk.sync_dir(path))
+    /// Makes the file names durable in the directories for whose id `is_needed` returns true.
+    pub fn sync_names(&self, is_needed: impl Fn(u64) -> bool) -> Result<()> {
+        let mut needed = self.directories.iter().filter(|(id, ..)| is_needed(*id));
+        needed.try_for_each(|(_, path, disk)| disk.sync_dir(path))
     }
 }

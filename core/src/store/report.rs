@@ -28,7 +28,8 @@ impl LocalStore {
 
     pub(crate) fn disks(&self) -> Result<Vec<DirectoryReport>> {
         self.engine.check_open()?;
-        self.engine.directories.probe();
+        self.engine.adopt_returned();
+        self.engine.directories.probe_and_recover();
         Ok(self.directory_reports())
     }
 
@@ -161,6 +162,7 @@ impl LocalStore {
                 snapshot.segments().iter().filter(|segment| segment.directory() == directory.id);
             DirectoryReport {
                 takes_segments: directory.takes_segments,
+                is_readable: !directory.is_missing(),
                 segments: held.clone().count(),
                 segment_bytes: held.map(|segment| segment.len_bytes()).sum(),
                 path: directory.path,

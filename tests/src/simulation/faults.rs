@@ -28,6 +28,8 @@ listed! {
         FailingDisk,
         /// Calls of a disk take a long time.
         FrozenDisk,
+        /// The disk of a segment directory is unmounted while its files are open.
+        UnmountedDisk,
         /// A file system becomes read-only.
         ReadOnlyDisk,
         /// The clock steps back or forward by seconds to days.
@@ -99,6 +101,10 @@ impl Fault {
             }
             Self::FailingDisk => world.conditions.failing.push(mount),
             Self::FrozenDisk => world.conditions.frozen = Some((mount, Arc::clone(&world.clock))),
+            Self::UnmountedDisk => {
+                let is_separate = world.has_many_disks && mount != world.root;
+                world.conditions.unmounted = is_separate.then_some(mount);
+            }
             Self::ReadOnlyDisk => world.mem.set_read_only(&mount, true),
             Self::ClockStep | Self::Clock1970 | Self::ClockYearsAhead => step_clock(world, self),
             Self::ReplacedDisk | Self::OlderCopy | Self::BadFile => {}

@@ -124,6 +124,8 @@ impl World {
             self.model.durable = self.model.durable.max(owner.store.watermarks()?.flushed.get());
             let path = owner.disk.flushed_after_failure();
             ensure!(FailingDisk, path.is_none(), "flushed again after a failed flush: {path:?}");
+            let path = owner.disk.below_mount_point();
+            ensure!(FailingDisk, path.is_none(), "wrote below an empty mount point: {path:?}");
         }
         self.check_held()
     }

@@ -47,6 +47,7 @@ fn make_writable(world: &mut World) -> Checked {
 /// Ends the faults, and checks that appends, deliveries, jobs and cleaning complete their work.
 pub fn check_everything_resumes(world: &mut World) -> Checked {
     check_appends_resume(world)?;
+    Liveness.require("use all disks again", check_disks_recover(world))?;
     world.held.clear();
     Liveness.require("deliver", check_deliveries(world))?;
     Liveness.require("finish the jobs", check_jobs(world))?;
@@ -54,6 +55,14 @@ pub fn check_everything_resumes(world: &mut World) -> Checked {
     Liveness.require("verify", maintenance::verify_while_open(world))?;
     world.crash(true);
     world.open()
+}
+
+fn check_disks_recover(world: &mut World) -> Checked {
+    world.wait(60_000);
+    world.owner().run(Task::Probe)?;
+    let offline = world.owner().disks()?.into_iter().find(|disk| disk.offline.is_some());
+    ensure!(Liveness, offline.is_none(), "a healthy directory stays offline: {offline:?}");
+    Ok(())
 }
 
 fn check_deliveries(world: &mut World) -> Checked {

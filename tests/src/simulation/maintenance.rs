@@ -249,7 +249,8 @@ pub fn verify(disk: &FaultDisk, root: &Path, options: Option<&Options>) -> Check
 pub fn verify_while_open(world: &mut World) -> Checked {
     let verification = verify(&world.new_disk(), &world.root, Some(&world.options))?;
     let findings = verification.findings();
-    let is_unreadable = world.has(Fault::FailingCall) || world.has(Fault::FailingDisk);
+    let faults = [Fault::FailingCall, Fault::FailingDisk, Fault::UnmountedDisk];
+    let is_unreadable = faults.into_iter().any(|fault| world.has(fault));
     ensure!(Damage, verification.is_sound() || is_unreadable, "unexpected damage: {findings:?}");
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, STATE_KEYS, State, TOPICS};
 use super::view::LIMITS;
 use super::world::{HOUR_MS, World};
-use super::{Fault, Postponed, jobs, listed, maintenance, moves, policy};
+use super::{Fault, jobs, listed, maintenance, moves, policy};
 
 listed! {
     /// An operation.
@@ -95,6 +95,9 @@ impl Operation {
     }
 }
 
+/// The calls in which a store finds out that a disk hangs: two to create a file, and one check.
+const MAX_STALLS: u64 = 4;
+
 /// Adds random messages for one queue to the model, and passes them to `call` in a random process.
 /// `stored` is their state after the call.
 fn send<T>(
@@ -135,13 +138,12 @@ pub fn append(world: &mut World, is_durable: bool) -> Checked {
     let count = if world.rng.u32(..3) == 0 { world.rng.usize(2..7) } else { 1 };
     let first = world.model.messages.len();
     let stalls = world.processes[0].disk.stalls();
+    let watermarks = world.owner().watermarks()?;
     let outcome = send(world, count, Kind::Plain, |store, messages| {
         if is_durable { store.append_batch_durable(messages) } else { store.append_batch(messages) }
     });
     let flushes = is_durable || world.options.durability == Durability::Group;
-    if world.processes[0].disk.stalls() > stalls && !is_frozen_disk_needed(world)? {
-        world.tolerate(Postponed::FrozenDiskStopsAppends);
-    }
+    check_stalls(world, world.processes[0].disk.stalls() - stalls, watermarks.flushed)?;
     match outcome {
         Ok(receipt) => check_receipt(world, first, &receipt, flushes),
         Err(Stop::Failed(error)) => {
@@ -152,11 +154,26 @@ pub fn append(world: &mut World, is_durable: bool) -> Checked {
     }
 }
 
-/// Returns true if the frozen disk has the root or one of the last two segments.
-fn is_frozen_disk_needed(world: &World) -> Checked<bool> {
+/// Checks that an append which waited for the frozen disk needed it, or else was the last one to
+/// wait. Calls have no threads here, so none is given up: the store notices afterwards that one
+/// hung. `flushed` is the watermark before the append.
+fn check_stalls(world: &mut World, stalls: u64, flushed: Position) -> Checked {
+    let is_frozen = |path| world.conditions.is_frozen(path);
+    let is_alone = world.past_faults.iter().all(|fault| !fault.fails_calls());
+    if stalls == 0 || is_frozen(&world.root) || !is_alone {
+        return Ok(());
+    }
     let segments = world.owner().segments()?;
-    let mut paths = segments.iter().rev().take(2).map(|segment| &segment.path).chain([&world.root]);
-    Ok(paths.any(|path| world.conditions.is_frozen(path)))
+    let mut unflushed =
+        segments.iter().filter(|segment| flushed < segment.base + segment.len_bytes);
+    if unflushed.any(|segment| is_frozen(&segment.path)) {
+        return Ok(());
+    }
+    ensure!(FailingDisk, stalls <= MAX_STALLS, "{stalls} calls waited for the frozen disk");
+    let disks = world.owner().disks()?;
+    let is_used = disks.iter().any(|disk| is_frozen(&disk.path) && disk.offline.is_none());
+    ensure!(FailingDisk, !is_used, "the frozen disk is still online");
+    Ok(())
 }
 
 fn check_receipt(world: &mut World, first: usize, receipt: &Receipt, flushes: bool) -> Checked {
@@ -186,7 +203,8 @@ fn check_refusal(world: &mut World, first: usize, error: &Error, flushes: bool) 
         ensure!(FullDisk, error.kind() == ErrorKind::Full, "a lack of space caused {error}");
     }
     // A poisoned store failed earlier. Without reserved blocks, an append is a call of the disk.
-    if only(Fault::FailingDisk) && error.kind() != ErrorKind::Poisoned && !world.is_sparse {
+    let is_sick = [Fault::FailingDisk, Fault::UnmountedDisk].into_iter().any(only);
+    if is_sick && error.kind() != ErrorKind::Poisoned && !world.is_sparse {
         check_no_directory_is_left(world, error)?;
     }
     Ok(())
@@ -194,15 +212,11 @@ fn check_refusal(world: &mut World, first: usize, error: &Error, flushes: bool) 
 
 fn check_no_directory_is_left(world: &mut World, error: &Error) -> Checked {
     let disks = world.owner().disks()?;
-    let is_healthy = |path| !world.conditions.is_failing(path);
+    let is_healthy =
+        |path| !world.conditions.is_failing(path) && !world.conditions.is_unmounted(path);
     let mut writable = disks.iter().filter(|directory| directory.takes_segments);
     let has_room = is_healthy(&world.root) && writable.any(|directory| is_healthy(&directory.path));
-    // The file of the active segment is opened by the first append, and closed to save mappings.
-    let may_be_closed = world.model.end == world.opened_end || world.has_few_maps();
-    ensure!(FailingDisk, !has_room || may_be_closed, "another directory has space, but: {error}");
-    if has_room {
-        world.tolerate(Postponed::UnreadableSegmentStopsAppends);
-    }
+    ensure!(FailingDisk, !has_room, "another directory has space, but: {error}");
     Ok(())
 }
 

@@ -8,15 +8,6 @@ use super::listed;
 listed! {
     /// A known violation.
     Postponed {
-        /// Calls wait for a frozen disk although it does not hold the active segment: probes and
-        /// preallocation run in the calling thread. Needs the isolation of sick disks.
-        FrozenDiskStopsAppends,
-        /// A store does not open for writing while one of its disks is read-only or failing. Needs
-        /// the isolation of sick disks.
-        SickDiskPreventsOpening,
-        /// The active segment cannot move off a failing disk on which its file cannot be opened, so
-        /// appends fail. Needs the isolation of sick disks.
-        UnreadableSegmentStopsAppends,
         /// A power failure loses a job's message that was not durable, but keeps it as a delayed or
         /// prepared one. The job is delivered again although its acknowledgement was committed.
         /// Needs one order of events for the log and the cursors.

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use spanlog::{
-    Batch, Clock, CursorOptions, DirectoryOptions, Durability, Error, ErrorKind, MemDisk, Options,
-    Placement, Role, Store,
+    Batch, Clock, CursorOptions, DirectoryOptions, Disk, Durability, Error, ErrorKind, MemDisk,
+    Options, Placement, Role, Store,
 };
 use tempfile::TempDir;
 
-use super::Guarantee::{Answers, Liveness, Survival};
+use super::Guarantee::{Answers, FailingDisk, Liveness, Survival};
 use super::damage::Snapshot;
 use super::guarantees::{Checked, Stop, ensure};
 use super::jobs::Worker;
@@ -252,15 +252,40 @@ impl World {
         self.past_faults.clone_from(&self.faults);
         if let Err(error) = self.spawn_owner() {
             self.check_error_has_cause(&error)?;
-            let is_sick = self.has(Fault::FailingDisk) || self.has(Fault::ReadOnlyDisk);
-            if is_sick && error.path().is_some_and(|path| !path.starts_with(&self.root)) {
-                self.tolerate(Postponed::SickDiskPreventsOpening);
-            }
+            self.check_sick_disk_opens(&error)?;
             self.end_faults();
             self.past_faults.clear();
             Liveness.require("open the store without faults", self.spawn_owner())?;
         }
         self.check_opened()
+    }
+
+    /// Checks that a sick disk did not cause the `error` of opening while others could do its work.
+    /// A disk that cannot be read needs the option `allow_offline`, which is tried on a copy.
+    fn check_sick_disk_opens(&mut self, error: &Error) -> Checked {
+        let sicknesses = [Fault::FailingDisk, Fault::ReadOnlyDisk, Fault::UnmountedDisk];
+        let is_only_sick = self.faults.iter().all(|fault| sicknesses.contains(fault));
+        let is_sick = |path: &Path| {
+            self.mem.is_read_only(path)
+                || self.conditions.is_failing(path)
+                || self.conditions.is_unmounted(path)
+        };
+        if !is_only_sick || is_sick(&self.root) {
+            return Ok(());
+        }
+        let reader = self.options.clone().read_only(true);
+        let disks = self.open_on(&self.healthy_disk(), reader)?.disks()?;
+        if !disks.iter().any(|disk| disk.role == Role::ReadWrite && !is_sick(&disk.path)) {
+            return Ok(());
+        }
+        ensure!(FailingDisk, error.kind() == ErrorKind::Offline, "cannot open: {error}");
+        let copy = FaultDisk::new(Arc::new(self.mem.kill()));
+        copy.set_conditions(self.conditions.clone());
+        match self.open_on(&copy, self.options.clone().shared(false).allow_offline(true)) {
+            // The log ends in a directory whose role is read-only: see `spawn_owner`.
+            Err(error) if error.kind() == ErrorKind::Invalid && error.offset().is_some() => Ok(()),
+            opened => FailingDisk.require("open without the sick disk", opened).map(drop),
+        }
     }
 
     fn spawn_owner(&mut self) -> Result<(), Error> {

@@ -49,7 +49,10 @@ const RESTRICTIONS: [Restriction; 8] = [
             let words = ["spawn", "sleep", "park", "park_timeout", "scope", "Builder", "yield_now"];
             has_pair(path, "thread", &words)
         },
-        is_allowed: |path| path == "core/engine/src/background/threads.rs",
+        is_allowed: |path| {
+            ["core/engine/src/background/threads.rs", "core/engine/src/disk/pool.rs"]
+                .contains(&path)
+        },
     },
     Restriction {
         name: "the file system and system calls",

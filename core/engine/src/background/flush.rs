@@ -24,8 +24,9 @@ impl Engine {
         let Some(throttle) = log.throttle.as_ref().filter(|_| !self.is_group_durable()) else {
             return;
         };
-        let pace = throttle.pace(written.start.get()..written.end.get(), || log.flushed().get());
-        keep_pace(throttle, pace, &self.notifiers.flush, || log.flush_to(written.end));
+        let pace =
+            throttle.pace(written.start.get()..written.end.get(), || log.throttled_from().get());
+        keep_pace(throttle, pace, &self.notifiers.flush, || log.flush_excess(written.end));
     }
 }
 

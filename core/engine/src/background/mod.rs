@@ -26,7 +26,9 @@ pub use flush::{flush_step, keep_pace};
 pub use index::index_step;
 pub use prepare::{STEP_BYTES as PREPARE_STEP_BYTES, prepare_step};
 pub use space::probe_step;
-pub use threads::{Workers, sleep, spawn};
+pub use threads::{Workers, spawn};
+
+pub use crate::disk::sleep;
 
 use crate::error::Result;
 

@@ -10,10 +10,16 @@ use crate::base::offsets::Position;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind};
 
-/// Returns the step that measures the disks. It has a timer of its own, so that slow deletions do
-/// not delay it.
+/// Returns the step that checks and measures the disks, and moves the end of the log off a sick
+/// one. It has a timer of its own, so that slow deletions do not delay it.
 pub fn probe_step(engine: Arc<Engine>) -> Step {
-    Box::new(move |now_ms| Ok(Next::At(now_ms.saturating_add_unsigned(engine.probe()))))
+    Box::new(move |now_ms| {
+        engine.adopt_returned();
+        let delay_ms = engine.probe();
+        engine.log.evacuate_last();
+        engine.log.forget_removed();
+        Ok(Next::At(now_ms.saturating_add_unsigned(delay_ms)))
+    })
 }
 
 impl Engine {
@@ -33,7 +39,7 @@ impl Engine {
     pub fn probe(&self) -> u64 {
         let directories = &self.directories;
         let end = self.segments_end();
-        let delay_ms = directories.probe();
+        let delay_ms = directories.probe_and_recover();
         if let Some(needed) = directories.space.needed()
             && directories.check_accepting().is_ok()
             && (needed <= end || self.log.retry_growth() || directories.preallocate(end).is_ok())
@@ -41,6 +47,11 @@ impl Engine {
             directories.space.set();
         }
         delay_ms
+    }
+
+    /// Accepts directories that have returned under another identity, if they match the log.
+    pub fn adopt_returned(&self) {
+        self.directories.adopt_returned(|id, entries| self.log.matches_directory(id, entries));
     }
 
     fn segments_end(&self) -> Position {

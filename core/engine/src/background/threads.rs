@@ -1,4 +1,4 @@
-//! Background threads, one per step. No other file spawns threads or sleeps.
+//! Background threads, one per step. Only this file and `disk/pool.rs` start threads or sleep.
 #![allow(clippy::disallowed_methods)]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -200,9 +200,4 @@ pub fn spawn(
 ) -> Result<JoinHandle<()>> {
     let thread = std::thread::Builder::new().name(format!("spanlog-{name}")).spawn(run);
     thread.map_err(|source| Error::io("start a thread for the store", root, source))
-}
-
-/// Pauses between two checks of something that sends no notification, such as another process.
-pub fn sleep(time: Duration) {
-    std::thread::sleep(time);
 }

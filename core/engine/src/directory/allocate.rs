@@ -6,12 +6,23 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::Directories;
-use crate::disk::{File, is_out_of_resources};
+use crate::directory::drive::{Depth, Drive};
+use crate::disk::{Disk, File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Placement;
 use crate::retention::{Directory, order};
 use crate::segment::name::segment_name;
 use crate::segment::{Segment, SegmentLocation, increment_end};
+
+/// Creates the file of a segment in a directory, given its length.
+type Create = fn(&dyn Disk, &Path, u64) -> Result<Arc<dyn File>>;
+
+/// Whether a caller waits for a slow disk if no other directory can take the segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Patience {
+    Wait,
+    GiveUp,
+}
 
 impl Directories {
     /// Returns a new, empty segment at `base`. Its file has its final name.
@@ -21,11 +32,13 @@ impl Directories {
     /// was tried.
     pub(crate) fn next_segment(&self, base: Position) -> Result<Arc<Segment>> {
         self.probe_unless_preallocated();
+        self.wait_for_directory()?;
         match self.create_segment(base) {
-            // Other processes may have filled the disk since the last probe. Another directory may
-            // have room.
-            Err(error) if error.kind() == ErrorKind::Full => {
+            // Since the last probe, other processes may have filled a disk, or it has fallen sick.
+            // Another directory may have room.
+            Err(error) if matches!(error.kind(), ErrorKind::Full | ErrorKind::Offline) => {
                 self.probe();
+                self.wait_for_directory()?;
                 self.create_segment(base)
             }
             outcome => outcome,
@@ -36,24 +49,13 @@ impl Directories {
     /// segment is reserved.
     pub(crate) fn first_segment(&self, base: Position) -> Result<Arc<Segment>> {
         let len = self.segment_len();
-        let reserved = increment_end(0, len);
-        if reserved == len {
+        if increment_end(0, len) == len {
             return self.next_segment(base);
         }
         self.discard_preallocated();
         self.probe();
-        let created = self.create_with(base, |dir| {
-            let file = self.disk.create(dir, len)?;
-            // A segment that is longer than the free space fails now. It would fill the disk, and
-            // retention never deletes the last segment.
-            let fits = self.disk.space(dir)?.available >= len;
-            file.reserve_range(0..if fits { reserved } else { len })?;
-            Ok(file)
-        });
-        let linked = created.and_then(|segment| {
-            segment.link()?;
-            Ok(segment)
-        });
+        let created = self.create_with(base, create_growing, Patience::Wait);
+        let linked = created.and_then(|segment| self.link(segment));
         linked.or_else(|_| self.next_segment(base))
     }
 
@@ -67,13 +69,61 @@ impl Directories {
         if preallocated.as_ref().is_some_and(|segment| segment.base() == base) {
             return Ok(false);
         }
-        *preallocated = Some(self.create_unnamed(base)?);
+        // Probes wait for the lock.
+        let segment = self.create_with(base, create_reserved, Patience::GiveUp)?;
+        let replaced = preallocated.replace(segment);
+        drop(preallocated);
+        self.release(replaced);
         Ok(true)
     }
 
     /// Discards the preallocated segment.
     pub(crate) fn discard_preallocated(&self) {
-        *self.preallocated.lock() = None;
+        let segment = self.preallocated.lock().take();
+        self.release(segment);
+    }
+
+    /// Closes a segment without a name. That frees its blocks, so it waits for a frozen disk.
+    fn release(&self, segment: Option<Arc<Segment>>) {
+        let Some(drive) = segment.as_ref().and_then(|segment| self.drive(segment.directory()))
+        else {
+            return;
+        };
+        let was_busy = drive.is_busy();
+        let closing = drive.start(move || {
+            drop(segment);
+            Ok(())
+        });
+        if !was_busy {
+            closing.wait_briefly(|| true);
+        }
+    }
+
+    /// Gives a new segment its name. If that fails, the segment is closed, and no file remains.
+    fn link(&self, segment: Arc<Segment>) -> Result<Arc<Segment>> {
+        let id = segment.directory();
+        let removed = || Error::new(ErrorKind::Offline, "the directory was removed");
+        let drive = self.drive(id).ok_or_else(removed)?;
+        let path = segment.path().to_owned();
+        let checked = Arc::clone(&drive);
+        let link = move || {
+            checked.identify()?;
+            segment.link()?;
+            checked.identify().inspect_err(|_| checked.remove_later(segment.path()))?;
+            Ok(segment)
+        };
+        let Some(linked) = drive.start(link).wait_briefly(|| self.has_other_than(id)) else {
+            drive.remove_later(&path);
+            return Err(self.give_up(&drive));
+        };
+        linked.inspect_err(|error| drive.note_failure(error))
+    }
+
+    /// Returns the error for a disk that was too slow. Disks may hang together, for example with
+    /// their controller, so all are checked at the same time instead of one after the other.
+    fn give_up(&self, drive: &Drive) -> Error {
+        self.check_all(Depth::Freeze);
+        drive.offline_error()
     }
 
     /// Probes before a segment is created, unless one is preallocated: a fast writer can fill a
@@ -94,29 +144,33 @@ impl Directories {
         // A disk may fail after it created the file. Creating the next file fails there, so another
         // directory is used.
         for _ in self.candidates(base) {
-            match segment.link() {
-                Ok(()) => return Ok(segment),
+            match self.link(segment) {
+                Ok(segment) => return Ok(segment),
+                Err(error) if self.candidates(base).is_empty() => return Err(error),
                 Err(error) => log::warn!(
                     "cannot link the new segment file, trying another directory: {error}"
                 ),
             }
             segment = self.create_unnamed(base)?;
         }
-        segment.link()?;
-        Ok(segment)
+        self.link(segment)
     }
 
     /// Returns the preallocated segment if it has this base and the placement still selects its
     /// directory.
     fn take_preallocated(&self, base: Position) -> Option<Arc<Segment>> {
-        let segment = self.preallocated.lock().take().filter(|segment| segment.base() == base)?;
+        let segment = self.preallocated.lock().take()?;
         let mut candidates = self.candidates(base);
         // The preallocated segment itself reduces the free space of its directory and so may change
         // the choice. It is sufficient that the directory can still take segments.
         if self.policy().placement != Placement::FreeSpace {
             candidates.truncate(1);
         }
-        candidates.iter().any(|directory| directory.id == segment.directory()).then_some(segment)
+        if segment.base() == base && candidates.iter().any(|row| row.id == segment.directory()) {
+            return Some(segment);
+        }
+        self.release(Some(segment));
+        None
     }
 
     /// Returns a new segment in the first directory, in order of preference, that has space for it.
@@ -125,30 +179,38 @@ impl Directories {
     /// # Errors
     /// As [`Directories::next_segment`].
     pub(crate) fn create_unnamed(&self, base: Position) -> Result<Arc<Segment>> {
-        self.create_with(base, |dir| self.disk.create_reserved(dir, self.segment_len()))
+        self.create_with(base, create_reserved, Patience::Wait)
     }
 
     /// Like [`Directories::create_unnamed`]. `create` creates the file in a directory.
     fn create_with(
         &self,
         base: Position,
-        create: impl Fn(&Path) -> Result<Arc<dyn File>>,
+        create: Create,
+        patience: Patience,
     ) -> Result<Arc<Segment>> {
         let len = self.segment_len();
         let mut errors = Vec::new();
         for Directory { id: directory, path, .. } in self.candidates(base) {
-            match create(&path) {
-                Ok(file) => {
-                    let path = path.join(segment_name(base));
-                    let location = SegmentLocation { base, len, path, directory };
-                    return Ok(Arc::new(Segment::created(
-                        &self.disk,
-                        &self.budget,
-                        location,
-                        file,
-                    )));
+            let Some(drive) = self.drive(directory).filter(|drive| drive.is_ready()) else {
+                continue;
+            };
+            let disk: Arc<dyn Disk> = drive.clone();
+            let budget = Arc::clone(&self.budget);
+            let creating = drive.start(move || {
+                let file = create(disk.as_ref(), &path, len)?;
+                let path = path.join(segment_name(base));
+                let location = SegmentLocation { base, len, path, directory };
+                Ok(Arc::new(Segment::created(&disk, &budget, location, file)))
+            });
+            let may_give_up = || patience == Patience::GiveUp || self.has_other_than(directory);
+            match creating.wait_briefly(may_give_up) {
+                Some(Ok(segment)) => return Ok(segment),
+                Some(Err(error)) => {
+                    drive.note_failure(&error);
+                    errors.push(error);
                 }
-                Err(error) => errors.push(error),
+                None => errors.push(self.give_up(&drive)),
             }
         }
         Err(allocation_error(errors, len))
@@ -160,9 +222,24 @@ impl Directories {
         let exceeds = self.may_exceed_refuse.load(Ordering::Relaxed)
             && !all.iter().any(|directory| directory.takes_segments);
         all.retain(|directory| directory.takes_segments || (exceeds && directory.is_writer()));
+        all.retain(|directory| self.is_ready(directory.id));
         let order = order(self.policy().placement, base.get() / self.segment_len(), &all);
         order.into_iter().map(|at| all[at].clone()).collect()
     }
+}
+
+fn create_reserved(disk: &dyn Disk, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
+    disk.create_reserved(dir, len)
+}
+
+/// Creates a file of which only the first increment is reserved.
+fn create_growing(disk: &dyn Disk, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
+    let file = disk.create(dir, len)?;
+    // A segment that is longer than the free space fails now. It would fill the disk, and retention
+    // never deletes the last segment.
+    let fits = disk.space(dir)?.available >= len;
+    file.reserve_range(0..if fits { increment_end(0, len) } else { len })?;
+    Ok(file)
 }
 
 fn allocation_error(mut errors: Vec<Error>, segment_len: u64) -> Error {
@@ -176,7 +253,9 @@ fn allocation_error(mut errors: Vec<Error>, segment_len: u64) -> Error {
         format!("cannot create a segment in any directory: {}", texts.join("; "))
     };
     let any_full = errors.iter().any(|error| error.kind() == ErrorKind::Full);
-    let kind = if any_full || errors.is_empty() { ErrorKind::Full } else { ErrorKind::Io };
+    let any_offline = errors.iter().any(|error| error.kind() == ErrorKind::Offline);
+    let failure = if any_offline { ErrorKind::Offline } else { ErrorKind::Io };
+    let kind = if any_full || errors.is_empty() { ErrorKind::Full } else { failure };
     Error::new(kind, text).with_limit(segment_len)
 }
 

@@ -29,7 +29,14 @@ impl Fixture {
             options = options.directory(dir(directory));
         }
         let shared = Arc::clone(&disk) as Arc<dyn Disk>;
-        let found = Directories::find(&shared, &Budget::new(8), Path::new("/"), &options, None);
+        let found = Directories::find(
+            &shared,
+            &Arc::new(crate::disk::Clock::manual(0)),
+            &Budget::new(8),
+            Path::new("/"),
+            &options,
+            None,
+        );
         let fixture = Self { disk, directories: found.unwrap() };
         fixture.allow(&(0..count).collect::<Vec<_>>());
         fixture

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::base::sync::MutexGuard;
 use crate::directory::configure::directory_change;
+use crate::directory::drive::{Depth, Drive};
 use crate::directory::policy::OptionChange;
 use crate::directory::root::{check_ownership, holds_segments};
 use crate::directory::{Directories, Registry, resolve, split_lists};
@@ -31,11 +33,15 @@ impl Directories {
         let mut locks = self.begin_change()?;
         let disk = self.disk.as_ref();
         let registry = self.registry();
+        // Finding the directories would wait for a disk that does not answer.
+        self.probe();
+        let mut present = self.registry();
+        present.directories.retain(|directory| !self.is_unresponsive(directory.id));
         let known =
-            registry.directories.iter().map(|directory| DirectoryOptions::new(&directory.path));
+            present.directories.iter().map(|directory| DirectoryOptions::new(&directory.path));
         let requested: Vec<_> = known.chain([options.clone()]).collect();
-        let found = resolve(disk, &self.root, &requested, Some(&registry), true)?;
-        let new = found.into_iter().find(|directory| registry.find(directory.id).is_none());
+        let found = resolve(disk, &self.root, &requested, Some(&present), true)?;
+        let new = found.into_iter().find(|directory| present.find(directory.id).is_none());
         let invalid = |text, path: &Path| Error::new(ErrorKind::Invalid, text).at(path);
         let new =
             new.ok_or_else(|| invalid("the store already has this directory", &options.path))?;
@@ -45,8 +51,11 @@ impl Directories {
         }
         check_ownership(disk, &self.root, &new.path, true)?;
         let lock = disk.lock(&new.path)?;
+        let id = registry.directories.iter().map(|other| other.id + 1).fold(new.id, u64::max);
+        let new = Directory { id, ..new };
         self.save_thresholds(&new, options)?;
         let new = Directory { thresholds: self.thresholds_of(new.id), ..new };
+        self.state.lock().drives.insert(id, Drive::new(&self.machine, &new));
         self.change(|registry| registry.directories.push(new.clone()))?;
         let replaced = locks.insert(new.id, lock);
         debug_assert!(replaced.is_none(), "a new directory has an unused id");
@@ -88,7 +97,7 @@ impl Directories {
         Ok(changes)
     }
 
-    /// Changes the role of a directory. If a flush had failed in it, it is put back into use.
+    /// Changes the role of a directory. If it is offline, it is tested at once.
     /// `holds_end` returns true for the directory that contains the end of the log.
     ///
     /// # Errors
@@ -106,11 +115,12 @@ impl Directories {
             return Err(Error::new(ErrorKind::Invalid, text).at(path));
         }
         self.change(|registry| {
-            update(registry, directory.id, |directory| {
-                directory.role = role;
-                directory.reinstate();
-            });
+            update(registry, directory.id, |directory| directory.role = role);
         })?;
+        let check = |drive: Arc<Drive>| drive.start_check(Depth::Revive, role != Role::ReadOnly);
+        if let Some(check) = self.drive(directory.id).and_then(check) {
+            check.finish_check(&mut 0);
+        }
         self.probe();
         Ok(())
     }
@@ -161,12 +171,15 @@ impl Directories {
             return Err(error);
         }
         locks.remove(&directory.id);
+        let disk = self.disk_of(directory.id);
+        let path = directory.path.clone();
         // The disk may be removed because it refuses writes.
         if !directory.is_missing()
-            && let Err(error) = self.disk.set_label(&directory.path, None)
+            && let Err(error) = self.call(directory.id, move || disk.set_label(&path, None))
         {
             log::warn!("the removed directory keeps its label: {error}");
         }
+        self.state.lock().drives.remove(&directory.id);
         Ok(())
     }
 
@@ -184,6 +197,7 @@ impl Directories {
         let mut locks = self.locks.lock();
         self.state.lock().is_closed = true;
         self.discard_preallocated();
+        self.machine.pool.close();
         std::mem::take(&mut locks)
     }
 
@@ -201,7 +215,8 @@ impl Directories {
         debug_assert!(self.locks.try_lock().is_none(), "one change runs at a time");
         let mut changed = self.registry();
         change(&mut changed);
-        self.save(&changed)?;
+        let known = self.registry();
+        self.save(&changed, |id| known.find(id).is_none())?;
         // Probes may have changed the state of the directories in the meantime.
         change(&mut self.state.lock().registry);
         Ok(())
@@ -218,31 +233,16 @@ impl Directories {
     /// # Errors
     /// `Invalid` if the store has no such directory.
     pub fn find_path(&self, path: &Path) -> Result<Directory> {
-        let canonical = self.disk.stat(path)?.map(|stat| stat.canonical);
+        // The disk of a known path may fail or hang.
+        let is_known = self.registry().directories.iter().any(|directory| directory.path == path);
+        let stat = if is_known { None } else { self.disk.stat(path)? };
+        let canonical = stat.map(|stat| stat.canonical);
         let path = canonical.unwrap_or_else(|| path.to_owned());
         let found =
             self.registry().directories.into_iter().find(|directory| directory.path == path);
         found.ok_or_else(|| {
             Error::new(ErrorKind::Invalid, "the store has no such directory").at(&path)
         })
-    }
-
-    /// Takes a directory offline in which a flush failed, until its role is set. Returns true if a
-    /// flush had failed there before.
-    pub(crate) fn mark_failed(&self, id: u64, why: &Error) -> bool {
-        let mut had_failed = false;
-        update(&mut self.state.lock().registry, id, |directory| {
-            directory.offline.get_or_insert_with(|| format!("a flush failed: {why}"));
-            had_failed = std::mem::replace(&mut directory.has_failed, true);
-        });
-        self.probe();
-        had_failed
-    }
-
-    /// Puts a directory back into use in which a flush had failed.
-    pub(crate) fn reinstate(&self, id: u64) {
-        update(&mut self.state.lock().registry, id, Directory::reinstate);
-        self.probe();
     }
 }
 

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use crate::base::sync::{Mutex, RwLock};
+use crate::directory::drive::{Drive, Machine};
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::moving::{CurrentDirectories, list_while_moving};
 use crate::directory::policy::Policy;
@@ -17,7 +18,7 @@ use crate::directory::{
     Inventory, NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, SavedWatermarks, resolve,
     split_lists,
 };
-use crate::disk::{Access, Disk, EntryKind, Lock, random_number};
+use crate::disk::{Access, Clock, Disk, EntryKind, Lock, Pool, ok_unless_exhausted, random_number};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{DirectoryOptions, Options, Role, Setting};
 use crate::retention::Directory;
@@ -40,11 +41,13 @@ const RECORD_OVERHEAD_BYTES: u64 = 128 << 10;
 ///
 /// Locks are taken in the order of the fields, and `state` only for short times. Only the changes
 /// of directories take `locks`. They may wait for appends and flushes, which take the other ones.
+/// While one of those is held, a call to the disk of a directory has a deadline: see `drive.rs`.
 #[derive(Debug)]
 pub struct Directories {
     /// Signals that there is space again after a refused write.
     pub space: Arc<SpaceSignal>,
     pub(super) disk: Arc<dyn Disk>,
+    pub(super) machine: Arc<Machine>,
     pub(super) budget: Arc<Budget>,
     pub(super) root: PathBuf,
     /// Whether the store was opened read-only.
@@ -67,6 +70,8 @@ pub struct Directories {
     pub(super) state: Mutex<State>,
     /// Whether the disk policy refused appends at the last probe.
     pub(super) refuses_appends: AtomicBool,
+    /// The number of disks that took segments at the last probe.
+    pub(super) writing_disks: AtomicUsize,
     /// Set while retention needs a new segment to delete an old one. If no other directory can take
     /// it, one above `refuse` does.
     pub may_exceed_refuse: AtomicBool,
@@ -102,6 +107,8 @@ pub(super) struct State {
     /// True if the registry exists on disk.
     is_registered: bool,
     pub(super) registry: Registry,
+    /// The drive of each directory of the registry, by id.
+    pub(super) drives: BTreeMap<u64, Arc<Drive>>,
     /// The root directory, which takes no segments, but its disk usage counts.
     pub(super) root: Directory,
     /// The directories cannot be changed any more.
@@ -124,6 +131,7 @@ impl Directories {
     /// `Locked` if another process uses one.
     pub fn find(
         disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
         budget: &Arc<Budget>,
         root: &Path,
         options: &Options,
@@ -158,16 +166,35 @@ impl Directories {
             registry.segment_len =
                 default_segment_len(disk.as_ref(), root, &found, options.max_body)?;
         }
-        let state = State {
-            is_registered,
-            registry: Registry { directories: found, ..registry },
-            root: root_directory(disk.as_ref(), root, options)?,
-            is_closed: false,
-        };
-        Ok(Self {
+        let root = root_directory(disk.as_ref(), root, options)?;
+        let machine = Arc::new(Machine {
             disk: Arc::clone(disk),
+            clock: Arc::clone(clock),
+            pool: Pool::new(),
+            store: registry.store,
+            root: root.path.clone(),
+            root_device: root.device,
+            is_read_only: options.read_only,
+        });
+        let drives = found.iter().map(|row| (row.id, Drive::new(&machine, row))).collect();
+        let registry = Registry { directories: found, ..registry };
+        let state = State { is_registered, registry, drives, root, is_closed: false };
+        Ok(Self::new(machine, budget, options, locks, policy_file, state))
+    }
+
+    fn new(
+        machine: Arc<Machine>,
+        budget: &Arc<Budget>,
+        options: &Options,
+        locks: BTreeMap<u64, Lock>,
+        policy_file: PolicyFile,
+        state: State,
+    ) -> Self {
+        Self {
+            disk: Arc::clone(&machine.disk),
             budget: Arc::clone(budget),
-            root: root.to_owned(),
+            root: machine.root.clone(),
+            machine,
             is_read_only: options.read_only,
             policy: RwLock::new(Arc::new(options.clone())),
             locks: Mutex::new(locks),
@@ -179,8 +206,9 @@ impl Directories {
             space: Arc::default(),
             may_exceed_refuse: AtomicBool::new(false),
             refuses_appends: AtomicBool::new(false),
+            writing_disks: AtomicUsize::new(0),
             is_reserve_complete: AtomicBool::new(false),
-        })
+        }
     }
 
     /// Returns the options in force. Those that are saved with the store can change while it is
@@ -218,11 +246,12 @@ impl Directories {
             .is_some_and(|directory| directory.role != Role::ReadOnly)
     }
 
-    /// Returns the offline directories, each with the reason.
+    /// Returns the directories whose files cannot be read, each with the reason.
     #[must_use]
     pub fn offline(&self) -> Vec<(PathBuf, String)> {
         let why = |directory: Directory| Some((directory.path, directory.offline?));
-        self.registry().directories.into_iter().filter_map(why).collect()
+        let directories = self.registry().directories.into_iter();
+        directories.filter(Directory::is_missing).filter_map(why).collect()
     }
 
     /// Returns the segments in the online directories, given the saved watermarks. Abandoned ranges
@@ -254,9 +283,9 @@ impl Directories {
     pub(crate) fn segment(&self, found: SegmentLocation) -> Arc<Segment> {
         let may_write = !self.is_read_only && self.is_writable(found.directory);
         let access = if may_write { Access::Write } else { Access::Read };
-        let mut segment = Segment::existing(&self.disk, &self.budget, found, access);
+        let disk = self.disk_of(found.directory);
+        let mut segment = Segment::existing(&disk, &self.budget, found, access);
         if self.is_read_only {
-            let disk = Arc::clone(&self.disk);
             segment.set_finder(Box::new(CurrentDirectories { disk, root: self.root.clone() }));
         }
         Arc::new(segment)
@@ -285,24 +314,36 @@ impl Directories {
 
     /// Saves the registry and the directories' labels if they changed.
     pub fn persist(&self) -> Result<()> {
-        let State { is_registered, registry, .. } = &mut *self.state.lock();
-        if !*is_registered {
+        let registry = self.registry();
+        let is_registered = self.state.lock().is_registered;
+        if !is_registered {
             // Save the store's id first: it identifies the labels if a crash follows.
             let unnamed = Registry { directories: Vec::new(), ..registry.clone() };
             write_registry(self.disk.as_ref(), &self.root, &unnamed)?;
-            *is_registered = true;
+            self.state.lock().is_registered = true;
         }
-        self.save(registry)
+        self.save(&registry, |_| true)
     }
 
     /// Saves the registry after labelling its directories. The order matters: a registered
     /// directory without label and segments counts as an empty mount point.
-    pub(super) fn save(&self, registry: &Registry) -> Result<()> {
-        for directory in registry.directories.iter().filter(|directory| directory.is_online()) {
+    /// `needs_label` selects the directories that may not have their label yet.
+    pub(super) fn save(
+        &self,
+        registry: &Registry,
+        needs_label: impl Fn(u64) -> bool,
+    ) -> Result<()> {
+        // The label of a store that was moved names the old root until its disk allows a change.
+        let is_labelled = |row: &Directory| {
+            self.drive(row.id).is_some_and(|drive| drive.has_label().unwrap_or(false))
+                && self.disk.is_read_only(&row.path)
+        };
+        let directories = registry.directories.iter();
+        for directory in directories.filter(|row| row.is_online() && needs_label(row.id)) {
             let labelled =
                 put_label(&self.disk, &self.root, registry, directory.id, &directory.path);
             // A read-only mount cannot be labelled, but its segments identify it.
-            if directory.role != Role::ReadOnly {
+            if labelled.is_err() && directory.role != Role::ReadOnly && !is_labelled(directory) {
                 labelled?;
             }
         }
@@ -323,7 +364,8 @@ impl Directories {
     /// Removes preallocated segments that a killed process left.
     pub fn remove_unnamed_files(&self) -> Result<()> {
         for dir in self.writable_paths() {
-            remove_unnamed_files(self.disk.as_ref(), &dir)?;
+            // They only occupy space, so a sick disk must not keep the store from opening.
+            ok_unless_exhausted(remove_unnamed_files(self.disk.as_ref(), &dir))?;
         }
         Ok(())
     }

@@ -60,7 +60,7 @@ impl Inventory {
         saved: Option<&SavedWatermarks>,
     ) -> Result<Self> {
         let mut inventory = Self::default();
-        for directory in directories.iter().filter(|directory| directory.is_online()) {
+        for directory in directories.iter().filter(|directory| !directory.is_missing()) {
             inventory.list(disk, directory.id, &directory.path)?;
         }
         inventory.segments.sort_by_key(|found| (found.base, found.directory));
@@ -274,6 +274,10 @@ impl Inventory {
         }
         for path in &self.redundant {
             let Some(dir) = path.parent() else { continue };
+            if disk.is_read_only(dir) {
+                log::warn!("an unneeded file remains on a read-only disk: {}", path.display());
+                continue;
+            }
             if disk.stat(path)?.is_some_and(|stat| stat.len == 0) {
                 disk.remove(path)?;
                 disk.sync_dir(dir)?;

@@ -6,6 +6,9 @@ mod aside;
 mod change;
 mod configure;
 mod directories;
+mod drive;
+mod health;
+mod identified;
 mod inventory;
 mod moving;
 mod policy;
@@ -14,6 +17,7 @@ mod registry;
 mod reserve;
 mod resolve;
 mod root;
+mod sick;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -34,6 +38,7 @@ pub use space::SpaceSignal;
 pub use watermarks::SavedWatermarks;
 
 pub(crate) use aside::files_aside;
+pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use moving::segment_paths;
 pub(crate) use registry::{STORE_VERSION, is_lost};
 pub(crate) use root::refuse_dledger_root;

@@ -1,29 +1,48 @@
 //! Measures the disks, and refuses appends while they are full.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use crate::directory::Directories;
+use crate::directory::drive::{Depth, Drive};
+use crate::disk::Space;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::millis;
 use crate::retention::{Directory, Pressure, Usage, evaluate, probe_delay_ms};
 
+/// The longest time between two probes while a directory is offline, in milliseconds.
+const SICK_PROBE_MS: u64 = 1000;
+
 impl Directories {
-    /// Measures all disks and applies the disk policy. Returns the delay in milliseconds before the
-    /// next probe.
+    /// Like [`Directories::probe`], and tests whether offline directories work again.
+    pub fn probe_and_recover(&self) -> u64 {
+        self.probe_to(Depth::Recover)
+    }
+
+    /// Identifies and measures all disks, and applies the disk policy. Returns the delay in
+    /// milliseconds before the next probe.
     pub fn probe(&self) -> u64 {
+        self.probe_to(Depth::Routine)
+    }
+
+    pub(super) fn probe_to(&self, depth: Depth) -> u64 {
         self.reload_policy();
         let _probing = self.probing.lock();
         let policy = self.policy();
         let preallocated = self.preallocated.lock().as_ref().map(|segment| segment.directory());
         let before = self.all();
         let holder = before.iter().find(|directory| Some(directory.id) == preallocated);
+        let spaces = self.check_all(depth);
         let usages: BTreeMap<_, _> = before
             .iter()
-            .map(|directory| (directory.id, self.measure(directory, holder)))
+            .map(|row| (row.id, self.measure(row, spaces.get(&row.id).copied(), holder)))
             .collect();
         let mut state = self.state.lock();
+        let drives = state.drives.clone();
         for directory in state.all() {
+            if let Some(drive) = drives.get(&directory.id) {
+                copy_health(drive, directory);
+            }
             let measured =
                 directory.usage_override.or_else(|| usages.get(&directory.id).copied().flatten());
             directory.usage = measured.filter(|_| directory.is_online());
@@ -35,32 +54,41 @@ impl Directories {
             directory.takes_segments = evaluation.writable.contains(&at);
             set_pressure(directory, evaluation.pressures[at]);
         }
-        let is_refused = evaluation.refused.is_some();
-        match (self.refuses_appends.swap(is_refused, Ordering::AcqRel), evaluation.refused) {
+        drop(state);
+        let devices: BTreeSet<_> =
+            evaluation.writable.iter().map(|&at| measured[at].device).collect();
+        self.writing_disks.store(devices.len(), Ordering::Relaxed);
+        let refused = evaluation.refused.filter(|_| !self.has_last_resort());
+        match (self.refuses_appends.swap(refused.is_some(), Ordering::AcqRel), refused) {
             (false, Some(refusal)) => log::warn!("{}", refusal.message()),
             (true, None) => log::info!("appends are accepted again"),
             _ => {}
         }
-        probe_delay_ms(&measured, millis(policy.probe_interval))
+        let delay_ms = probe_delay_ms(&measured, millis(policy.probe_interval));
+        if measured.iter().all(Directory::is_online) {
+            delay_ms
+        } else {
+            delay_ms.min(SICK_PROBE_MS)
+        }
     }
 
     /// Returns the usage of a directory's disk, if it is known. `holder` is the directory of the
     /// preallocated segment, which is discarded when space is short and so counts as free space.
-    fn measure(&self, directory: &Directory, holder: Option<&Directory>) -> Option<Usage> {
-        if !directory.is_online() || directory.usage_override.is_some() {
-            return None;
-        }
-        match self.disk.space(&directory.path) {
-            Ok(space) => {
-                let usage = Usage::new(space.used, space.available);
-                let is_holder = holder.is_some_and(|holder| holder.device == directory.device);
-                usage.map(|usage| if is_holder { usage.freed(self.segment_len()) } else { usage })
-            }
-            Err(error) => {
-                log::debug!("cannot measure the disk usage: {error}");
-                None
-            }
-        }
+    fn measure(
+        &self,
+        directory: &Directory,
+        space: Option<Space>,
+        holder: Option<&Directory>,
+    ) -> Option<Usage> {
+        let space = if directory.is_root { self.measure_root() } else { space }?;
+        let usage = Usage::new(space.used, space.available)?;
+        let is_holder = holder.is_some_and(|holder| holder.device == directory.device);
+        Some(if is_holder { usage.freed(self.segment_len()) } else { usage })
+    }
+
+    fn measure_root(&self) -> Option<Space> {
+        let space = self.disk.space(&self.root);
+        space.inspect_err(|error| log::debug!("cannot measure the disk usage: {error}")).ok()
     }
 
     /// Fails while the disk policy refuses appends.
@@ -101,6 +129,16 @@ impl Directories {
     pub(crate) fn shares_root(&self, id: u64) -> bool {
         let state = self.state.lock();
         state.registry.find(id).is_some_and(|directory| directory.shares_disk(&state.root))
+    }
+}
+
+fn copy_health(drive: &Drive, directory: &mut Directory) {
+    let sickness = drive.sickness();
+    directory.serves_reads = sickness.as_ref().is_some_and(|sickness| sickness.is_readable());
+    directory.offline = sickness.map(|sickness| sickness.text);
+    if let Some((device, inode)) = drive.identity() {
+        directory.device = device;
+        directory.inode = inode;
     }
 }
 

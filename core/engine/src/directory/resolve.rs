@@ -162,7 +162,8 @@ fn resolve_requested(
     let new = || Directory::new(new_id, &stat.canonical, Role::default());
     let entry = entry.cloned().unwrap_or_else(new);
     let role = requested.role.unwrap_or(entry.role);
-    Ok(Directory { path: stat.canonical, device: stat.device, role, offline, ..entry })
+    let Stat { canonical: path, device, inode, .. } = stat;
+    Ok(Directory { path, device, inode, role, offline, ..entry })
 }
 
 /// Returns an error if a label with the id `store` does not belong to this store.
@@ -224,8 +225,8 @@ fn add_registered(
                     }
                     None => reason_if_unmounted(disk, root, registry, &stat)?,
                 };
-                let Stat { canonical: path, device, .. } = stat;
-                Directory { path, device, offline, ..entry.clone() }
+                let Stat { canonical: path, device, inode, .. } = stat;
+                Directory { path, device, inode, offline, ..entry.clone() }
             }
         });
     }

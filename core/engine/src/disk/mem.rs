@@ -138,6 +138,10 @@ impl Disk for MemDisk {
         space.map_err(failed("read file system usage", path))
     }
 
+    fn is_read_only(&self, path: &Path) -> bool {
+        self.state.lock().mount(&canonical(path)).read_only
+    }
+
     fn label(&self, dir: &Path) -> Result<Option<String>> {
         let state = self.state.lock();
         let inode = state.directory(&canonical(dir));

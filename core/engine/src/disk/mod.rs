@@ -14,6 +14,7 @@ mod gauge;
 mod map;
 mod mem;
 mod os;
+mod pool;
 mod read_only;
 mod resident;
 pub mod slots;
@@ -32,12 +33,14 @@ pub use os::{
     give_away_by_name, is_out_of_resources, none_if_missing, open_dir, parent_of, poll,
     process_number, random_number, without_forks,
 };
+pub use pool::sleep;
 pub use read_only::ReadOnlyDisk;
 pub use throttle::{Pace, Throttle};
 
 pub(crate) use access::{check_access, is_inaccessible};
 pub(crate) use map::prefetch;
 pub(crate) use os::{ReleaseOnFork, UNNAMED_PREFIX, ok_unless_exhausted, release_on_fork, timed};
+pub(crate) use pool::{Pool, ready};
 
 use std::fmt::{self, Debug};
 use std::ops::Range;
@@ -178,6 +181,9 @@ pub trait Disk: Send + Sync + Debug {
 
     /// Returns the space of the file system that contains `path`.
     fn space(&self, path: &Path) -> Result<Space>;
+
+    /// Returns true if the file system that contains `path` is known to be read-only.
+    fn is_read_only(&self, path: &Path) -> bool;
 
     /// Returns the label that was set by [`Disk::set_label`].
     fn label(&self, dir: &Path) -> Result<Option<String>>;

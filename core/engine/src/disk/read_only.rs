@@ -59,6 +59,10 @@ impl Disk for ReadOnlyDisk {
         self.disk.space(path)
     }
 
+    fn is_read_only(&self, path: &Path) -> bool {
+        self.disk.is_read_only(path)
+    }
+
     fn label(&self, dir: &Path) -> Result<Option<String>> {
         self.disk.label(dir)
     }

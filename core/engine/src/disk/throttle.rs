@@ -132,7 +132,7 @@ impl Throttle {
         (rate / 1000).saturating_mul(self.horizon_ms) / 3
     }
 
-    /// Records that a flush of `bytes` begins. Requires: no other one is running.
+    /// Records that a flush of `bytes` begins, or 0 if unknown. Requires: no other one is running.
     pub fn begin_flush(&self, bytes: u64) {
         self.state.lock().flush = Some((self.clock.precise_now_ms(), bytes));
     }
@@ -161,7 +161,7 @@ impl State {
     fn current_rate(&self, now_ms: i64) -> u64 {
         let Some((began_ms, bytes)) = self.flush else { return self.rate };
         let elapsed_ms = elapsed(began_ms, now_ms);
-        if elapsed_ms < LONG_FLUSH_MS {
+        if elapsed_ms < LONG_FLUSH_MS || bytes == 0 {
             return self.rate;
         }
         self.rate.min(rate_of(bytes, elapsed_ms))

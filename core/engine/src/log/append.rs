@@ -96,11 +96,15 @@ impl Log {
     pub(super) fn limit_unflushed(&self) {
         let flushed = self.flushed();
         let snapshot = self.snapshot();
-        let unflushed =
+        let mut unflushed =
             snapshot.segments().iter().rev().take_while(|segment| flushed < segment.end());
-        if unflushed.count() > MAX_UNFLUSHED_SEGMENTS
-            && let Err(error) = self.flush_to(self.appended())
-        {
+        let Some(excess) = unflushed.nth(MAX_UNFLUSHED_SEGMENTS.max(self.segments_in_flight() + 2))
+        else {
+            return;
+        };
+        // With several disks, the later segments are already being flushed.
+        let target = if self.segments_in_flight() > 0 { excess.end() } else { self.appended() };
+        if let Err(error) = self.flush_to(target) {
             // The append itself has succeeded. The next one reports the error.
             log::warn!("cannot flush the segments that wait for it: {error}");
         }
@@ -154,7 +158,7 @@ impl Log {
     ) -> Result<MutexGuard<'a, Tail>> {
         let is_name_durable =
             tail.open.as_ref().is_some_and(|(segment, _)| segment.is_name_durable());
-        if error.kind() != ErrorKind::Io || is_name_durable {
+        if !matches!(error.kind(), ErrorKind::Io | ErrorKind::Offline) || is_name_durable {
             return Err(error);
         }
         drop(tail);
@@ -272,16 +276,23 @@ impl Log {
         assert_eq!(segment.base(), base, "the next segment begins where the last one ends");
         self.prepare_notifier.notify_always();
         let writer = self.writer(&segment).and_then(|writer| {
+            // Otherwise a power failure could leave only a file that recovery failed to remove.
+            if self.saved.lock().failed_segments.iter().any(|(_, bases)| bases.contains(&base)) {
+                segment.sync_name()?;
+            }
             tail.pad(&self.gauge)?;
             Ok(writer)
         });
         let writer = writer.inspect_err(|_| drop(segment.remove()))?;
         assert_eq!(tail.end, base, "the last segment is padded to its end");
         self.segments.write().push(Arc::clone(&segment));
-        tail.open = Some((segment, writer));
+        let full = tail.open.replace((segment, writer));
         tail.refused = None;
         // The padding is part of the log, even if the record that follows is refused.
         self.appended.publish(tail.end);
+        if let Some((full, Writer::Map(_) | Writer::File(_))) = full {
+            self.start_flush(full);
+        }
         Ok(())
     }
 

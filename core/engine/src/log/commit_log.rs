@@ -8,7 +8,7 @@ use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, RwLock};
 use crate::base::watermark::{Published, Watermark};
-use crate::directory::{Directories, SavedWatermarks};
+use crate::directory::{Directories, Pending, SavedWatermarks};
 use crate::disk::slots::Slots;
 use crate::disk::{Throttle, WriteGauge};
 use crate::error::Result;
@@ -32,6 +32,13 @@ pub struct Log {
     /// flushing and failover take the append lock while they hold this one, so an appender releases
     /// `tail` before it flushes.
     pub(super) flushing: Mutex<()>,
+    /// The flushes of full segments that were started ahead of `flushed`, oldest first.
+    pub(super) started: Mutex<Vec<(Arc<Segment>, Pending<()>)>>,
+    /// The base of the segment that could not be moved off its sick directory, and the number of
+    /// disks that took segments then. Taken with the flush lock held.
+    pub(super) stranded: Mutex<Option<(Position, usize)>>,
+    /// Segments that were replaced by copies, and whose files still exist.
+    pub(super) unremoved: Mutex<Vec<Arc<Segment>>>,
     pub(super) poison: Poison,
     /// Bytes past `flushed` may be in the page cache but not on disk, because a flush failed in an
     /// earlier process. The next flush rewrites them.
@@ -83,6 +90,9 @@ impl Log {
             flushed: Watermark::new(end),
             tail: Mutex::new(Tail::at(end)),
             flushing: Mutex::new(()),
+            started: Mutex::default(),
+            stranded: Mutex::default(),
+            unremoved: Mutex::default(),
             poison: Poison::default(),
             suspect_tail: AtomicBool::new(false),
             gaps_are_lost: AtomicBool::new(false),
@@ -242,6 +252,7 @@ impl Log {
     pub(crate) fn close_files(&self) {
         *self.watermarks_file.lock() = None;
         self.tail.lock().open = None;
+        self.started.lock().clear();
         for segment in self.snapshot().segments() {
             segment.close_file();
         }

@@ -112,11 +112,8 @@ impl Log {
         let saved = self.save_failed(failed, was_failing);
         let copy = saved.and_then(|()| self.directories.create_unnamed(failed.base()));
         let copy = copy.inspect_err(|error| {
-            // The directory counts as online again: the reports then name the poisoned log as the
-            // problem, and reads are not refused.
             if !is_out_of_resources(error) {
                 self.forget_failed(failed);
-                self.directories.reinstate(directory);
             }
         })?;
         let has_failed_before = self.saved.lock().has_failed(copy.directory(), copy.base());
@@ -178,6 +175,8 @@ impl Log {
         copy_and_verify(failed, source, copy, scan, tail.written_end(failed))?;
         let is_open = tail.open.as_ref().is_some_and(|(open, _)| Arc::ptr_eq(open, failed));
         let writer = if is_open { Some(self.writer(copy)?) } else { None };
+        // This identifies the directory of the copy once more.
+        copy.exists()?;
         copy.link()?;
         assert!(self.segments.write().replace(copy), "retention deletes only durable segments");
         if let Some(writer) = writer {

@@ -1,32 +1,88 @@
 //! Flushing: advances `flushed` to `appended`.
+//!
+//! With several disks, the flush of a segment starts as soon as it is full, so that all disks write
+//! at the same time. `flushed` still advances in order.
 
 use std::ops::Range;
 use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::base::offsets::Position;
+use crate::directory::{CALL_LIMIT, Pending};
 use crate::disk::{HEAD_BYTES, is_out_of_resources, timed};
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::log::evacuate::unreachable;
 use crate::log::salvage::rewrite;
 use crate::log::{Log, Scan, WritePath};
 use crate::record::PADDING_BYTES;
 use crate::segment::{Segment, SegmentList};
 
+/// A flush hangs if it writes fewer bytes per second, apart from [`CALL_LIMIT`].
+const MIN_RATE: u64 = 1 << 20;
+
+/// Bytes that wait to be written, each with their position.
+type Staged = [(Position, Vec<u8>)];
+
 impl Log {
-    /// Makes everything durable that was appended before the call. A segment whose flush fails is
-    /// moved to another directory. For errors, see [`Log::flush_to`].
+    /// Returns the number of segments that have to wait for a flush to keep all disks busy: one for
+    /// each disk, and the next one. It is 0 if the disks cannot work at the same time.
+    pub(crate) fn segments_in_flight(&self) -> usize {
+        let disks = self.directories.writing_disks();
+        let is_concurrent =
+            self.write_path() == WritePath::Mapped && self.directories.has_threads();
+        if disks > 1 && is_concurrent { disks + 1 } else { 0 }
+    }
+
+    /// Returns the first position that counts as backlog for the throttle.
+    pub(crate) fn throttled_from(&self) -> Position {
+        self.flushed() + self.segments_in_flight() as u64 * self.directories.segment_len()
+    }
+
+    /// Starts the flush of a segment that has just become full, if other disks can work meanwhile.
+    pub(super) fn start_flush(&self, full: Arc<Segment>) {
+        let range = self.flushed().max(full.base())..full.end();
+        if self.segments_in_flight() == 0 || self.has_suspect_tail() || range.is_empty() {
+            return;
+        }
+        let Some(drive) = self.directories.drive(full.directory()) else { return };
+        let flushed = Arc::clone(&full);
+        let pending = drive.spawn(move || flushed.sync_range(range));
+        self.started.lock().push((full, pending));
+    }
+
+    /// Returns the flush that was started for `segment`, if there is one.
+    fn take_started(&self, segment: &Arc<Segment>) -> Option<Pending<()>> {
+        let mut started = self.started.lock();
+        started.retain(|(full, _)| segment.base() <= full.base());
+        let at = started.iter().position(|(full, _)| Arc::ptr_eq(full, segment))?;
+        Some(started.remove(at).1)
+    }
+
+    /// Returns the end of the oldest segment that is not durable, if its flush was started.
+    fn end_of_started(&self) -> Option<Position> {
+        let flushed = self.flushed();
+        let started = self.started.lock();
+        started.iter().find(|(full, _)| full.covers(flushed)).map(|(full, _)| full.end())
+    }
+
+    /// Makes everything durable that was appended before the call, or only the oldest segment if
+    /// its flush was started. A segment whose flush fails is moved to another directory. For
+    /// errors, see [`Log::flush_to`].
     pub(super) fn flush(&self) -> Result<()> {
         let _flushing = self.flushing.lock();
         // Checked with the lock held: a flush that failed in the meantime may have lost bytes.
         self.check()?;
         self.gauge.count_flush();
+        let started = self.end_of_started();
         if let Some(throttle) = &self.throttle {
-            throttle.begin_flush(self.backlog());
+            // The wait for a flush that began earlier says nothing about the speed of its disk.
+            throttle.begin_flush(if started.is_some() { 0 } else { self.backlog() });
         }
-        let (outcome, time) = timed(|| self.flush_locked());
+        let (outcome, time) = timed(|| self.flush_locked(started));
         if let Some(throttle) = &self.throttle {
-            throttle.end_flush(self.backlog());
+            throttle.end_flush(self.appended().since(self.throttled_from()));
         }
         self.counters.add_flush(time);
         if let Err(error) = &outcome
@@ -37,10 +93,10 @@ impl Log {
         outcome
     }
 
-    /// Flushes the log. Requires: the flush lock is held.
-    fn flush_locked(&self) -> Result<()> {
+    /// Flushes the log, or only up to `started`. Requires: the flush lock is held.
+    fn flush_locked(&self, started: Option<Position>) -> Result<()> {
         debug_assert!(self.flushing.try_lock().is_none(), "the flush lock is held");
-        let (end, mut staged) = self.take_staged();
+        let (end, mut staged) = started.map_or_else(|| self.take_staged(), |end| (end, Vec::new()));
         debug_assert!(
             staged.iter().all(|(at, bytes)| *at + bytes.len() as u64 <= end),
             "staged bytes are before the end of the log"
@@ -55,39 +111,59 @@ impl Log {
         }
         self.suspect_tail.store(false, Ordering::Relaxed);
         self.flushed.publish(end);
-        self.recycle_buffers(&mut staged);
+        if started.is_none() {
+            self.recycle_buffers(&mut staged);
+        }
         Ok(())
     }
 
-    fn flush_segments(&self, end: Position, staged: &[(Position, Vec<u8>)]) -> Result<()> {
+    fn flush_segments(&self, end: Position, staged: &Staged) -> Result<()> {
         for segment in self.unflushed_segments(end) {
-            match self.flush_segment(&segment, end, staged) {
+            match self.flush_or_move(&segment, end, staged) {
                 Ok(()) if segment.end() <= end => segment.close_file(),
                 Ok(()) => {}
                 Err(error) => self.fail_over(&segment, end, staged, error)?,
             }
+            // Moving a segment may have failed halfway.
+            self.check()?;
         }
         Ok(())
     }
 
-    /// Writes the staged bytes of `segment` and flushes it.
-    fn flush_segment(
-        &self,
-        segment: &Arc<Segment>,
-        end: Position,
-        staged: &[(Position, Vec<u8>)],
-    ) -> Result<()> {
+    /// Makes `segment` durable up to `end`. Moves it if its disk hangs or its file has vanished.
+    fn flush_or_move(&self, segment: &Arc<Segment>, end: Position, staged: &Staged) -> Result<()> {
         let range = self.flushed().max(segment.base())..end.min(segment.end());
         debug_assert!(!range.is_empty(), "the segment has bytes that are not durable");
-        if self.has_suspect_tail() && segment.is_writable() {
-            rewrite(slice::from_ref(segment), range.start..written_end(segment, &range)?)?;
+        let is_suspect = self.has_suspect_tail();
+        let flush = || flush_segment(segment, range.clone(), staged, is_suspect);
+        let id = segment.directory();
+        let Some(drive) = self.directories.drive(id).filter(|_| self.directories.has_several())
+        else {
+            return flush();
+        };
+        let may_give_up = || self.directories.has_other_than(id);
+        let limit = CALL_LIMIT + Duration::from_secs((range.end - range.start) / MIN_RATE);
+        let outcome = match self.take_started(segment) {
+            Some(pending) => pending.wait(limit, may_give_up).map(|outcome| {
+                outcome?;
+                let checked = Arc::clone(segment);
+                Ok(drive.call(move || Ok(unreachable(&checked))).unwrap_or_default())
+            }),
+            None if !drive.is_separate() => Some(flush().map(|()| unreachable(segment))),
+            None if drive.hangs() && may_give_up() => None,
+            None => {
+                drive.spawn(flush_job(segment, &range, staged, is_suspect)).wait(limit, may_give_up)
+            }
+        };
+        let Some(outcome) = outcome else {
+            // If the segment cannot be moved, there is nothing to do but to wait for its disk.
+            let is_moved = self.try_move(segment, end, staged, drive.offline_error());
+            return if is_moved || segment.is_moved() { Ok(()) } else { flush() };
+        };
+        if let Some(cause) = outcome? {
+            self.try_move(segment, end, staged, cause);
         }
-        for (at, bytes) in staged.iter().filter(|(at, _)| segment.covers(*at)) {
-            let file = segment.file()?;
-            file.check_size_limit()?;
-            file.write_head_last(*at - segment.base(), bytes, HEAD_BYTES)?;
-        }
-        segment.sync_range(range)
+        Ok(())
     }
 
     /// Returns the end of the log, and the bytes below it that are not written to a file yet.
@@ -126,6 +202,12 @@ impl Log {
         snapshot.segments().iter().filter(is_unflushed).cloned().collect()
     }
 
+    /// Flushes for a writer that is ahead of the disks and has appended up to `end`. Leaves the
+    /// later segments in flight.
+    pub(crate) fn flush_excess(&self, end: Position) -> Result<()> {
+        self.flush_to(self.end_of_started().unwrap_or(end))
+    }
+
     /// Returns once everything below `position` is durable. One of the waiting threads runs the
     /// flush for all of them.
     ///
@@ -136,6 +218,42 @@ impl Log {
     pub fn flush_to(&self, position: Position) -> Result<()> {
         let flushed = self.flushed.wait_or_run(position, || self.flush());
         flushed.inspect_err(|_| self.save_poison())
+    }
+}
+
+/// Writes the staged bytes of `segment`, and flushes `range`. `is_suspect` is true if the range
+/// has to be written again first.
+fn flush_segment(
+    segment: &Arc<Segment>,
+    range: Range<Position>,
+    staged: &Staged,
+    is_suspect: bool,
+) -> Result<()> {
+    if is_suspect && segment.is_writable() {
+        rewrite(slice::from_ref(segment), range.start..written_end(segment, &range)?)?;
+    }
+    for (at, bytes) in staged.iter().filter(|(at, _)| segment.covers(*at)) {
+        let file = segment.file()?;
+        file.check_size_limit()?;
+        file.write_head_last(*at - segment.base(), bytes, HEAD_BYTES)?;
+    }
+    segment.sync_range(range)
+}
+
+/// Returns [`flush_segment`] as work for another thread. Its result is the reason why the file can
+/// no longer be found, if there is one.
+fn flush_job(
+    segment: &Arc<Segment>,
+    range: &Range<Position>,
+    staged: &Staged,
+    is_suspect: bool,
+) -> impl FnOnce() -> Result<Option<Error>> + use<> {
+    let staged: Vec<_> = staged.iter().filter(|(at, _)| segment.covers(*at)).cloned().collect();
+    let segment = Arc::clone(segment);
+    let range = range.clone();
+    move || {
+        flush_segment(&segment, range, &staged, is_suspect)?;
+        Ok(unreachable(&segment))
     }
 }
 

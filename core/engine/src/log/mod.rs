@@ -7,6 +7,7 @@
 
 mod append;
 mod commit_log;
+mod evacuate;
 mod failover;
 mod fill;
 mod flush;
@@ -32,6 +33,6 @@ pub use salvage::{rewrite, written_after};
 pub use tail::erase;
 
 pub(crate) use relocate::SegmentCopy;
-pub(crate) use salvage::{salvage, truncate_log};
+pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};
 pub(crate) use tail::WritePath;
 pub(crate) use walk::Chunk;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
-use crate::disk::{Access, Disk};
-use crate::error::Result;
+use crate::disk::{Access, Disk, is_out_of_resources};
+use crate::error::{Error, ErrorKind, Result};
 use crate::log::recover::{CHUNK_BYTES, Scan, written_chunks};
 use crate::record::{MessageView, PADDING_BYTES};
 use crate::segment::{Segment, SegmentList};
@@ -112,10 +112,44 @@ pub(crate) fn truncate_log(segments: &mut SegmentList, end: Position) -> Result<
     file.sync()
 }
 
+/// The segments that could not be truncated because their disks are sick.
+#[derive(Debug, Default)]
+pub(crate) struct Stuck {
+    /// Those after the end of the log. They are no longer a part of it.
+    pub(super) later: Vec<Arc<Segment>>,
+    /// Why the segment that contains the end of the log still has bytes after it.
+    pub(super) last: Option<Error>,
+}
+
+/// Like [`truncate_log`], but adds the segments that cannot be changed to `stuck`. Nothing may be
+/// appended before [`Log::leave_sick_disks`](super::Log::leave_sick_disks) has dealt with them.
+pub(crate) fn truncate_where_possible(
+    segments: &mut SegmentList,
+    end: Position,
+    stuck: &mut Stuck,
+) -> Result<()> {
+    loop {
+        let error = match truncate_log(segments, end) {
+            Err(error) if error.kind() == ErrorKind::Io && !is_out_of_resources(&error) => error,
+            outcome => return outcome,
+        };
+        match segments.segments() {
+            [_, .., last] if end <= last.base() => {
+                let base = last.base();
+                stuck.later.append(&mut segments.remove_after(base));
+            }
+            _ => {
+                stuck.last = Some(error);
+                return Ok(());
+            }
+        }
+    }
+}
+
 /// Returns the range from the first to the last non-zero byte of `segment` at or after `end`, if
 /// there is one.
 pub fn written_after(segment: &Arc<Segment>, end: Position) -> Result<Option<Range<Position>>> {
-    let chunks = written_chunks(segment.file()?.as_ref(), end - segment.base())?;
+    let chunks = written_chunks(segment.file_to_read()?.as_ref(), end - segment.base())?;
     let map = segment.map()?;
     let mut written: Option<Range<Position>> = None;
     for Range { start: from, end: to } in chunks {

@@ -1,5 +1,7 @@
 //! Saves the watermarks of the log, and which segment files must not be used.
 
+use std::sync::Arc;
+
 use crate::directory::SavedWatermarks;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
@@ -65,12 +67,31 @@ impl Log {
         self.saved.lock().failed_segments.retain(|other| *other != entry);
     }
 
+    /// Has the file of `failed` deleted before its directory is used again.
+    pub(crate) fn remove_failed_later(&self, failed: &Arc<Segment>) {
+        self.directories.remove_later(failed.directory(), failed.path());
+        self.unremoved.lock().push(Arc::clone(failed));
+    }
+
+    /// Forgets the failed segments whose files were deleted in the meantime, so that a disk that
+    /// fails again and again does not fill the list.
+    pub(crate) fn forget_removed(&self) {
+        let is_removed = |failed: &mut Arc<Segment>| {
+            let drive = self.directories.drive(failed.directory());
+            drive.is_some_and(|drive| drive.is_online() && !drive.is_leftover(failed.path()))
+        };
+        let removed: Vec<_> = self.unremoved.lock().extract_if(.., is_removed).collect();
+        let has =
+            |id: u64, base| removed.iter().any(|old| (old.directory(), old.base()) == (id, base));
+        let failed_segments = &mut self.saved.lock().failed_segments;
+        failed_segments.retain(|(id, bases)| !has(*id, *bases.start()) || !has(*id, *bases.end()));
+    }
+
     /// Deletes the file of `failed`, which a durable copy has replaced, if its disk allows that.
-    pub(super) fn remove_failed(&self, failed: &Segment) {
-        if let Err(error) = failed.remove_durably() {
-            log::warn!(
-                "cannot delete the failed segment file until the store is reopened: {error}"
-            );
+    pub(super) fn remove_failed(&self, failed: &Arc<Segment>) {
+        if let Err(error) = self.directories.remove_file(failed) {
+            log::debug!("cannot delete the failed segment file yet: {error}");
+            self.remove_failed_later(failed);
             return;
         }
         self.forget_failed(failed);

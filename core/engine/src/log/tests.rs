@@ -43,7 +43,14 @@ impl World {
             DIRS.iter().fold(options.read_only(true), |options, dir| options.directory(dir));
         let shared = Arc::clone(&disk) as Arc<dyn Disk>;
         let root = Path::new("/");
-        let found = Directories::find(&shared, &Budget::new(64), root, &options, None);
+        let found = Directories::find(
+            &shared,
+            &Arc::new(crate::disk::Clock::manual(0)),
+            &Budget::new(64),
+            root,
+            &options,
+            None,
+        );
         let directories = Arc::new(found.unwrap());
         directories.probe();
         Self { disk, log: Log::new(directories, segments, Position::new(end), path) }

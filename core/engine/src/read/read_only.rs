@@ -210,7 +210,8 @@ impl ReadOnlyView {
         let registry = read_registry(disk, &engine.root)?;
         let budget = &engine.budget;
         let find = |options: &Options| {
-            Directories::find(&engine.disk, budget, &engine.root, options, registry.clone())
+            let Engine { disk, clock, root, .. } = &**engine;
+            Directories::find(disk, clock, budget, root, options, registry.clone())
         };
         // The directories that the caller gave may no longer be those of the store.
         let directories = find(&engine.options).or_else(|error| match error.kind() {

@@ -21,7 +21,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::indexer::Indexer;
 use crate::key_index::KeyIndex;
 use crate::layout::{ABORT, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files};
-use crate::log::{Log, Scan, WritePath, salvage, truncate_log};
+use crate::log::{Log, Scan, Stuck, WritePath, salvage, truncate_where_possible};
 use crate::losses::Losses;
 use crate::options::{Durability, Options};
 use crate::read::retry_reading;
@@ -64,10 +64,11 @@ pub fn open<T>(
     let lock = disk.lock(&root.join(LOCK));
     let lock = lock.map_err(|error| add_opener(disk.as_ref(), &root, error))?;
     if let Some(rewind) = rewind {
-        Survey::checked(disk, &root, &options.clone().allow_offline(false))?.rewind(rewind)?;
+        Survey::checked(disk, clock, &root, &options.clone().allow_offline(false))?
+            .rewind(rewind)?;
     }
     let mut is_whole = false;
-    let open = || Survey::checked(disk, &root, options)?.recover(clock, &mut is_whole, load);
+    let open = || Survey::checked(disk, clock, &root, options)?.recover(clock, &mut is_whole, load);
     let opened = rebuilding_bad_files(disk.as_ref(), &root, open);
     if opened.is_err() && is_whole {
         // If the file cannot be removed, the next open only runs a recovery that it does not need.
@@ -85,7 +86,7 @@ fn open_read_only<T>(
 ) -> Result<Opened<T>> {
     let disk: Arc<dyn Disk> = view.clone();
     let root = find_root(disk.as_ref(), root, options)?;
-    let open = || Survey::checked(&disk, &root, options)?.recover(clock, &mut false, load);
+    let open = || Survey::checked(&disk, clock, &root, options)?.recover(clock, &mut false, load);
     ignoring_bad_files(view, &root, || retry_reading(open))
 }
 
@@ -105,13 +106,18 @@ fn add_opener(disk: &dyn Disk, root: &Path, error: Error) -> Error {
 
 impl Survey {
     /// Surveys the store at `root`, and checks that its files are valid and complete.
-    fn checked(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
-        let mut survey = Self::new(disk, root, options)?;
+    fn checked(
+        disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+    ) -> Result<Self> {
+        let mut survey = Self::new(disk, clock, root, options)?;
         survey.inventory.check_files()?;
         if !options.read_only && survey.directories.finish_moves(&survey.inventory) {
             // It has the old names, and the locks of the directories.
             drop(survey);
-            survey = Self::new(disk, root, options)?;
+            survey = Self::new(disk, clock, root, options)?;
         }
         let is_complete = !options.allow_offline && survey.lost.is_empty();
         if is_complete && let Some(saved) = &survey.watermarks {
@@ -162,9 +168,11 @@ impl Survey {
         let is_changed = is_changed || self.end_of_lost(report.end).is_some();
         // Index entries after the last message are kept while their records may come back online.
         let checks_files = is_changed && no_appends.is_none();
-        if !self.options.read_only {
-            self.save(*is_whole, &mut report)?;
-        }
+        let stuck = if self.options.read_only {
+            Stuck::default()
+        } else {
+            self.save(*is_whole, &mut report)?
+        };
         self.follow_start(start, &report)?;
         let mut log = self.log(start, *is_whole, &report);
         log.missing_end = no_appends;
@@ -178,7 +186,7 @@ impl Survey {
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
         let loaded = load(&engine)?;
-        prepare(&engine)?;
+        prepare(&engine, stuck)?;
         Ok(Opened { engine, loaded, recovery: report, lock: None })
     }
 
@@ -314,6 +322,9 @@ impl Survey {
         let inventory = &mut self.inventory;
         let directories = &self.directories;
         inventory.remove_failed_segments(self.disk.as_ref(), |id| directories.is_writable(id));
+        for found in &inventory.failed_segments {
+            directories.remove_later(found.directory, &found.path);
+        }
         let is_partial = !directories.offline().is_empty();
         let start = inventory.segments.first().map_or(Position::ZERO, |first| first.base);
         let mut surplus = entries.len().saturating_sub(SavedWatermarks::MAX_FAILED / 2);
@@ -331,7 +342,7 @@ impl Survey {
 
     /// Saves the result of recovery. After a crash at any point, the next open completes it.
     /// `is_whole` is true if the store was closed cleanly and there is nothing to truncate.
-    fn save(&mut self, is_whole: bool, report: &mut Recovery) -> Result<()> {
+    fn save(&mut self, is_whole: bool, report: &mut Recovery) -> Result<Stuck> {
         assert!(!self.options.read_only, "a read-only store saves nothing");
         self.check_end(report.end)?;
         let disk = Arc::clone(&self.disk);
@@ -340,8 +351,9 @@ impl Survey {
         directories.save_policy()?;
         self.inventory.set_aside(disk.as_ref())?;
         directories.remove_unnamed_files()?;
+        let mut stuck = Stuck::default();
         if !is_whole {
-            directories.write_with_reserve(|| self.truncate_tail(report))?;
+            directories.write_with_reserve(|| self.truncate_tail(report, &mut stuck))?;
             // An earlier process may have created files without syncing their directories.
             directories.sync();
         }
@@ -351,12 +363,12 @@ impl Survey {
         if let Some(base) = self.end_of_lost(report.end) {
             self.continue_at(base, report)?;
         }
-        Ok(())
+        Ok(stuck)
     }
 
     /// Truncates the bytes that a crash left after the end of the log. Valid records among them are
     /// saved first.
-    fn truncate_tail(&mut self, report: &mut Recovery) -> Result<()> {
+    fn truncate_tail(&mut self, report: &mut Recovery, stuck: &mut Stuck) -> Result<()> {
         let disk = self.disk.as_ref();
         let dir = self.saved_dir();
         if let Some((records, path)) = salvage(disk, &self.snapshot, report.end, &dir)? {
@@ -367,7 +379,7 @@ impl Survey {
             report.salvaged_records = records;
             report.salvaged_path = Some(path);
         }
-        truncate_log(&mut self.snapshot, report.end)
+        truncate_where_possible(&mut self.snapshot, report.end, stuck)
     }
 
     /// Moves the queues' minimum offsets to the log's start.
@@ -383,9 +395,12 @@ impl Survey {
 
 /// Measures the disks, makes sure that the log can continue, and flushes records that may not be
 /// durable.
-fn prepare(engine: &Engine) -> Result<()> {
-    engine.recover_deletions()?;
+fn prepare(engine: &Engine, stuck: Stuck) -> Result<()> {
     engine.directories.probe();
+    if !engine.options.read_only {
+        engine.log.leave_sick_disks(stuck)?;
+    }
+    engine.recover_deletions()?;
     // On a full disk this may fail until cleaning frees space; the next append tries again.
     if !engine.options.read_only
         && engine.log.no_appends().is_none()

@@ -12,7 +12,7 @@ use crate::directory::{
     Directories, Inventory, SavedWatermarks, default_directory, files_aside, is_lost,
     read_registry, refuse_dledger_root, refuse_segment_directory,
 };
-use crate::disk::{Access, Disk, EntryKind, ReadOnlyDisk};
+use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
     ABORT, BATCH_QUEUES, CATALOGUE, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, QUEUES, SAVED,
@@ -118,14 +118,19 @@ fn batch_topics(disk: &dyn Disk, root: &Path) -> Result<BTreeSet<String>> {
 impl Survey {
     /// Finds the directories of the store at `root` and the segments in them, and reads the saved
     /// state.
-    pub(crate) fn new(disk: &Arc<dyn Disk>, root: &Path, options: &Options) -> Result<Self> {
+    pub(crate) fn new(
+        disk: &Arc<dyn Disk>,
+        clock: &Arc<Clock>,
+        root: &Path,
+        options: &Options,
+    ) -> Result<Self> {
         refuse_partly_destroyed(disk.as_ref(), root)?;
         let registry = match read_registry(disk.as_ref(), root) {
             Err(error) if error.kind() == ErrorKind::Corrupt && options.adopt => None,
             registry => registry?,
         };
         let budget = Budget::new(options.max_maps);
-        let directories = Directories::find(disk, &budget, root, options, registry)?;
+        let directories = Directories::find(disk, clock, &budget, root, options, registry)?;
         let watermarks = read_watermarks(disk.as_ref(), root)?;
         let inventory = directories.inventory(watermarks.as_ref())?;
         directories.detect_file_lengths(&inventory, &root.join(QUEUES))?;
@@ -176,10 +181,11 @@ impl Survey {
         options.validate()?;
         let reading = options.clone().read_only(true).create(false).allow_offline(true);
         let view = ReadOnlyDisk::new(disk);
+        let clock = Arc::new(Clock::system());
         let root = find_root(view.as_ref(), root, &reading)?;
         let survey = |options: &Options| {
             let disk: Arc<dyn Disk> = view.clone();
-            ignoring_bad_files(&view, &root, || Self::new(&disk, &root, options))
+            ignoring_bad_files(&view, &root, || Self::new(&disk, &clock, &root, options))
         };
         let survey = survey(&reading).or_else(|error| match error.kind() {
             // If the registry is corrupt, the options may name the directories.

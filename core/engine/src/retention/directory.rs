@@ -23,10 +23,13 @@ pub struct Directory {
     pub thresholds: Thresholds,
     /// Device number of its file system. Directories with the same number share its space.
     pub device: u64,
-    /// The reason why the directory is offline, if it is. It is ignored then.
+    /// Its inode number when it was found.
+    pub inode: u64,
+    /// The reason why the directory is offline, if it is: it is missing, or its disk is read-only,
+    /// fails or hangs. It takes no segments then. Each probe updates this, in both directions.
     pub offline: Option<String>,
-    /// Whether it is offline because a flush failed there, until its role is set.
-    pub has_failed: bool,
+    /// Whether its files can be read although it is offline.
+    pub serves_reads: bool,
     /// Usage of its disk at the last probe, if known.
     pub usage: Option<Usage>,
     /// Usage set by the caller, which replaces that of the file system.
@@ -48,8 +51,9 @@ impl Directory {
             is_root: false,
             thresholds: Thresholds::default(),
             device: 0,
+            inode: 0,
             offline: None,
-            has_failed: false,
+            serves_reads: false,
             usage: None,
             usage_override: None,
             pressure: Pressure::None,
@@ -63,17 +67,20 @@ impl Directory {
         self.offline.is_none()
     }
 
-    /// Returns true if the directory was already offline when the store was opened.
+    /// Returns true if the directory is offline, and its files cannot be read.
     #[must_use]
     pub fn is_missing(&self) -> bool {
-        self.offline.is_some() && !self.has_failed
+        self.offline.is_some() && !self.serves_reads
     }
 
-    /// Puts the directory back into use if it is offline because a flush failed.
-    pub fn reinstate(&mut self) {
-        if std::mem::take(&mut self.has_failed) {
-            self.offline = None;
-        }
+    /// Returns true if the role of the directory lets it receive new segments.
+    pub(crate) fn has_writing_role(&self) -> bool {
+        !self.is_root && !matches!(self.role, Role::Draining | Role::ReadOnly)
+    }
+
+    /// Returns true if its disk was below `refuse` at the last probe.
+    pub(crate) fn has_space(&self) -> bool {
+        self.pressure < Pressure::Refuse
     }
 
     /// Returns true if both directories are online and on one disk. A directory whose usage was set

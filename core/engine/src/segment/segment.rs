@@ -36,8 +36,9 @@ pub struct Segment {
     is_allocated: AtomicBool,
     /// The offset up to which [`Segment::grow`] has reserved the blocks.
     pub(super) grown: AtomicU64,
-    /// True if an fsync of the file failed.
-    has_sync_failed: AtomicBool,
+    /// True if an fsync of the file failed. Locked during each one: the system reports a failure to
+    /// only one of two concurrent calls.
+    has_sync_failed: Mutex<bool>,
     /// True if retention deleted the segment. Its file may no longer exist.
     is_deleted: AtomicBool,
     /// Store time of the last record, or `i64::MIN` if it is not known yet.
@@ -91,7 +92,7 @@ impl Segment {
             is_name_durable: AtomicBool::new(access == Access::Read),
             is_allocated: AtomicBool::new(false),
             grown: AtomicU64::new(0),
-            has_sync_failed: AtomicBool::new(false),
+            has_sync_failed: Mutex::new(false),
             is_deleted: AtomicBool::new(false),
             last_store_ms: AtomicI64::new(i64::MIN),
             moved_to: OnceLock::new(),
@@ -150,6 +151,16 @@ impl Segment {
             self.budget.register(&segment);
         }
         segment
+    }
+
+    /// Returns true if a copy has replaced the segment.
+    pub(crate) fn is_moved(&self) -> bool {
+        self.moved_to.get().is_some()
+    }
+
+    /// Returns true if there is a file at the segment's path.
+    pub(crate) fn exists(&self) -> Result<bool> {
+        Ok(self.disk.stat(&self.path)?.is_some())
     }
 
     /// Returns true if the segment is mapped.
@@ -260,15 +271,16 @@ impl Segment {
 
     /// Returns the mapping, and whether this call created it.
     fn make_map(&self) -> Result<(Arc<Map>, bool)> {
-        let mut current = self.map.lock();
-        if let Some(map) = &*current {
-            return Ok((Arc::clone(map), false));
-        }
+        // No lock is held while the file is opened, because its disk may hang.
         let open = self.file.lock().clone();
         let (file, access) = match open {
             Some(file) => (file, self.access),
             None => self.open_or_read_only()?,
         };
+        let mut current = self.map.lock();
+        if let Some(map) = &*current {
+            return Ok((Arc::clone(map), false));
+        }
         let map = file.map(access)?;
         *current = Some(Arc::clone(&map));
         Ok((map, true))
@@ -282,13 +294,11 @@ impl Segment {
         if let Some(copy) = self.moved_to.get() {
             return copy.file();
         }
-        let mut open = self.file.lock();
-        if let Some(file) = &*open {
+        if let Some(file) = &*self.file.lock() {
             return Ok(Arc::clone(file));
         }
         let file = self.open_file(self.access)?;
-        *open = Some(Arc::clone(&file));
-        Ok(file)
+        Ok(Arc::clone(self.file.lock().get_or_insert(file)))
     }
 
     /// Like [`Segment::file`], but opens the file read-only if its disk has become read-only.
@@ -325,6 +335,9 @@ impl Segment {
             Ok(None) => Error::new(ErrorKind::Offline, "the segment file does not exist")
                 .at(&self.path)
                 .with_range(self.base.get()..self.end().get()),
+            Err(offline) if offline.kind() == ErrorKind::Offline => {
+                offline.with_range(self.base.get()..self.end().get())
+            }
             _ => error,
         })?;
         if file.len_bytes() == self.len {
@@ -408,7 +421,12 @@ impl Segment {
         );
         let file = self.file()?;
         let map = self.map.lock().clone();
-        if self.has_sync_failed.load(Ordering::Acquire) {
+        let mut has_failed = self.has_sync_failed.lock();
+        if self.is_moved() {
+            // A flush that hung has resumed. It must not consume an error of the copy's file.
+            return Ok(());
+        }
+        if *has_failed {
             let text = "an earlier fsync of the segment file failed";
             return Err(Error::new(ErrorKind::Io, text).at(&self.path));
         }
@@ -416,7 +434,7 @@ impl Segment {
             Some(map) => file.sync_range(&map, range.start - self.base..range.end - self.base),
             None => file.sync(),
         };
-        flushed.inspect_err(|_| self.has_sync_failed.store(true, Ordering::Release))
+        flushed.inspect_err(|_| *has_failed = true)
     }
 
     /// Makes the file's name durable, unless it is known to be. After a failure, it can be called

@@ -119,6 +119,11 @@ pub fn blocks(path: &Path) -> io::Result<[u64; 4]> {
     Ok([found.f_bsize.into(), found.f_blocks, found.f_bfree, found.f_bavail])
 }
 
+/// Returns true if the file system that contains `path` is mounted read-only.
+pub fn is_read_only(path: &Path) -> bool {
+    fs::statvfs(path).is_ok_and(|found| found.f_flag.contains(fs::StatVfsMountFlags::RDONLY))
+}
+
 /// Returns the label of a directory, or `None` if it has none.
 pub fn label(dir: &File) -> io::Result<Option<Vec<u8>>> {
     let mut value = vec![0_u8; LABEL_BYTES];

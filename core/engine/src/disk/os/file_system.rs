@@ -63,6 +63,10 @@ impl Disk for OsDisk {
         calls::blocks(path).map(space_of).map_err(failed("read file system usage", path))
     }
 
+    fn is_read_only(&self, path: &Path) -> bool {
+        calls::is_read_only(path)
+    }
+
     fn label(&self, dir: &Path) -> Result<Option<String>> {
         let Some(bytes) = label::get(dir).map_err(failed("read directory label", dir))? else {
             return Ok(None);

@@ -1,0 +1,531 @@
+//! Access to one directory, whose disk may vanish, fail or hang at any time.
+//!
+//! Two promises are enforced here. Nothing is written to a path that no longer leads to the
+//! directory. And a caller can stop waiting for a disk that hangs, because another thread makes
+//! its call.
+//!
+//! A slow disk is not sick. If a call takes long, a *check* asks the file system for something that
+//! needs no I/O. Only if that hangs too, or if the call exceeds a generous limit, is the directory
+//! taken offline.
+//!
+//! With a manual clock, calls run in the calling thread, and the clock tells whether they hung.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use crate::base::sync::Mutex;
+use crate::directory::health::{Health, Sickness, Symptom};
+use crate::directory::registry::parse_label;
+use crate::disk::{Clock, Deadline, Disk, Pool, Space, ready};
+use crate::error::{Error, ErrorKind, Result};
+use crate::retention::Directory;
+
+/// Callers wait in slices and count them. If the whole process was stopped, only one has passed.
+pub(super) const SLICE: Duration = Duration::from_millis(100);
+
+/// The slices in which a disk has to answer a check, or to create a segment.
+pub(super) const ANSWER_SLICES: u32 = 3;
+
+/// A call that takes this long hangs, even if the disk answers checks.
+pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(20);
+
+/// The least time between two routine checks for a frozen disk, in milliseconds. A process cannot
+/// exit while one of its threads waits for a frozen disk, so a short-lived one makes none.
+const FREEZE_CHECK_MS: u64 = 1000;
+
+/// A name that no file has. Removing it changes nothing, but waits if the file system is frozen.
+const UNUSED_NAME: &str = ".spanlog-check";
+
+/// What the drives of one store or record queue share.
+#[derive(Debug)]
+pub(super) struct Machine {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) clock: Arc<Clock>,
+    pub(super) pool: Arc<Pool>,
+    /// The id of the store, as in the labels.
+    pub(super) store: u64,
+    pub(super) root: PathBuf,
+    pub(super) root_device: u64,
+    /// Whether the store was opened read-only.
+    pub(super) is_read_only: bool,
+}
+
+/// One directory of an open store, and its health. Thread-safe.
+#[derive(Debug)]
+pub(crate) struct Drive {
+    pub(super) machine: Arc<Machine>,
+    id: u64,
+    pub(super) path: PathBuf,
+    /// Never held during a call to the disk.
+    state: Mutex<State>,
+    /// Held while leftovers are removed. No thread waits for it.
+    tidying: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    health: Health,
+    /// The device and the inode of the directory. `None` if it was offline from the start.
+    identity: Option<(u64, u64)>,
+    /// Whether it was seen with its label.
+    is_labelled: bool,
+    /// Whether a check is waiting for the metadata of the directory.
+    is_identifying: bool,
+    /// Whether a flush has failed since the directory was last online.
+    has_failed_flush: bool,
+    /// When it was last checked for a freeze.
+    checked_ms: i64,
+    /// Calls for which nobody waits any more, each with the time at which it counts as hanging.
+    abandoned: Vec<(Weak<()>, Deadline)>,
+    /// Files that have to be removed before the directory takes segments.
+    leftovers: Vec<PathBuf>,
+}
+
+impl State {
+    fn has_abandoned_calls(&mut self) -> bool {
+        self.abandoned.retain(|(call, _)| call.strong_count() > 0);
+        !self.abandoned.is_empty()
+    }
+}
+
+/// How thoroughly a directory is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Depth {
+    /// Identifies and measures it.
+    Routine,
+    /// Also finds out now whether it is frozen.
+    Freeze,
+    /// Like `Routine`, but a sick directory gets a write test once its delay has passed.
+    Recover,
+    /// Like `Recover`, without the delay.
+    Revive,
+}
+
+/// A call that may still be running.
+#[derive(Debug)]
+pub(crate) struct Pending<T> {
+    drive: Arc<Drive>,
+    outcome: Receiver<Result<T>>,
+    /// Alive until the call has returned.
+    running: Weak<()>,
+    /// Whether the call was slow on a manual clock.
+    was_slow: bool,
+}
+
+impl Drive {
+    /// Creates the drive of a directory that was just found.
+    pub(super) fn new(machine: &Arc<Machine>, directory: &Directory) -> Arc<Self> {
+        let state = State {
+            health: Health::new(directory.offline.clone()),
+            identity: directory.is_online().then_some((directory.device, directory.inode)),
+            checked_ms: machine.clock.now_ms(),
+            ..State::default()
+        };
+        Arc::new(Self {
+            machine: Arc::clone(machine),
+            id: directory.id,
+            path: directory.path.clone(),
+            state: Mutex::new(state),
+            tidying: Mutex::new(()),
+        })
+    }
+
+    pub(super) fn sickness(&self) -> Option<Sickness> {
+        self.state.lock().health.sickness.clone()
+    }
+
+    /// Returns the device and the inode of the directory, unless it was never online.
+    pub(super) fn identity(&self) -> Option<(u64, u64)> {
+        self.state.lock().identity
+    }
+
+    /// Accepts another directory at the path, which has the same label and the same segments.
+    pub(super) fn set_identity(&self, identity: (u64, u64)) {
+        self.state.lock().identity = Some(identity);
+    }
+
+    /// Returns true if the directory is online, and no earlier call or file is in the way.
+    pub(crate) fn is_ready(&self) -> bool {
+        let mut state = self.state.lock();
+        state.health.sickness.is_none()
+            && state.leftovers.is_empty()
+            && !state.has_abandoned_calls()
+    }
+
+    /// Returns true if the directory is online.
+    pub(crate) fn is_online(&self) -> bool {
+        self.state.lock().health.sickness.is_none()
+    }
+
+    /// Returns true if a call is still running for which nobody waits.
+    pub(super) fn is_busy(&self) -> bool {
+        self.state.lock().has_abandoned_calls()
+    }
+
+    /// Returns true if the directory is offline, and a call to its disk has not returned.
+    pub(crate) fn hangs(&self) -> bool {
+        let mut state = self.state.lock();
+        state.health.sickness.is_some() && state.has_abandoned_calls()
+    }
+
+    /// Returns true if the store can work while this disk hangs: it is not that of the root.
+    pub(crate) fn is_separate(&self) -> bool {
+        self.identity().is_none_or(|(device, _)| device != self.machine.root_device)
+    }
+
+    pub(super) fn fall_sick(&self, sickness: Sickness) {
+        let now_ms = self.machine.clock.now_ms();
+        self.state.lock().health.fall_sick(&self.path, sickness, now_ms);
+    }
+
+    /// Takes the directory offline if `error`, of a write, shows that its disk fails.
+    pub(super) fn note_failure(&self, error: &Error) {
+        if let Some(sickness) = Sickness::of(Symptom::Failing, error)
+            && error.kind() == ErrorKind::Io
+            && self.is_online()
+        {
+            self.fall_sick(sickness);
+        }
+    }
+
+    /// Takes the directory offline because a segment has to leave it. Returns true if another one
+    /// had to since it was last online.
+    pub(super) fn note_failed_flush(&self, why: &Error) -> bool {
+        if self.is_online() {
+            self.fall_sick(Sickness::new(Symptom::Failing, format!("a flush failed: {why}")));
+        }
+        std::mem::replace(&mut self.state.lock().has_failed_flush, true)
+    }
+
+    /// Has `path` removed before the directory takes another segment.
+    pub(crate) fn remove_later(&self, path: &Path) {
+        self.state.lock().leftovers.push(path.to_owned());
+    }
+
+    /// Returns true if `path` waits for its removal.
+    pub(crate) fn is_leftover(&self, path: &Path) -> bool {
+        self.state.lock().leftovers.iter().any(|leftover| leftover == path)
+    }
+
+    /// Returns the error for a call that cannot be made now.
+    pub(crate) fn offline_error(&self) -> Error {
+        let why = self.sickness().map_or("its disk is too slow".into(), |sickness| sickness.text);
+        Error::new(ErrorKind::Offline, format!("the directory is offline: {why}")).at(&self.path)
+    }
+
+    /// Returns the reason why the directory is offline, if it is.
+    pub(crate) fn sickness_error(&self) -> Option<Error> {
+        (!self.is_online()).then(|| self.offline_error())
+    }
+
+    /// Checks that the path still leads to the directory, and takes it offline otherwise.
+    ///
+    /// # Errors
+    /// `Offline` if it does not, or an error of the disk.
+    pub(super) fn identify(&self) -> Result<()> {
+        let Some(identity) = self.identity() else { return Err(self.offline_error()) };
+        let text = match self.machine.disk.stat(&self.path)? {
+            Some(stat) if (stat.device, stat.inode) == identity => return Ok(()),
+            Some(_) => "another directory is at its path; its disk may not be mounted",
+            None => "it does not exist",
+        };
+        self.fall_sick(Sickness::new(Symptom::Absent, text));
+        Err(self.offline_error())
+    }
+
+    /// Starts `work` on another thread, unless the clock is manual.
+    pub(crate) fn spawn<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Pending<T> {
+        let clock = &self.machine.clock;
+        if clock.is_manual() {
+            let began_ms = clock.now_ms();
+            let pending = self.finished(work());
+            let elapsed = Duration::from_millis(clock.now_ms().abs_diff(began_ms));
+            return Pending { was_slow: elapsed >= SLICE * ANSWER_SLICES, ..pending };
+        }
+        let token = Arc::new(());
+        let running = Arc::downgrade(&token);
+        let outcome = self.machine.pool.run(move || {
+            let _token = token;
+            work()
+        });
+        Pending { drive: Arc::clone(self), outcome, running, was_slow: false }
+    }
+
+    /// Starts `work`, on another thread if the store can work without this disk.
+    pub(super) fn start<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Pending<T> {
+        if self.is_separate() { self.spawn(work) } else { self.finished(work()) }
+    }
+
+    fn finished<T>(self: &Arc<Self>, outcome: Result<T>) -> Pending<T> {
+        let drive = Arc::clone(self);
+        Pending { drive, outcome: ready(outcome), running: Weak::new(), was_slow: false }
+    }
+
+    /// Runs `work`, which calls the disk, and waits for it unless the disk hangs.
+    ///
+    /// # Errors
+    /// Those of `work`. `Offline` if the disk hangs: `work` may then still run at any later time.
+    pub(crate) fn call<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        if Pool::is_current() {
+            return work();
+        }
+        if self.hangs() {
+            return Err(self.offline_error());
+        }
+        self.start(work).wait(CALL_LIMIT, || true).unwrap_or_else(|| Err(self.offline_error()))
+    }
+
+    /// Checks the directory now. Returns true if its disk hangs.
+    pub(crate) fn is_found_hanging(self: &Arc<Self>) -> bool {
+        if let Some(check) = self.start_check(Depth::Freeze, true) {
+            check.finish_check(&mut 0);
+        }
+        self.hangs()
+    }
+
+    /// Starts a check, unless an earlier one hangs. It returns the space of the disk. `is_written`
+    /// is false if the role of the directory is read-only.
+    pub(super) fn start_check(
+        self: &Arc<Self>,
+        depth: Depth,
+        is_written: bool,
+    ) -> Option<Pending<Space>> {
+        let now_ms = self.machine.clock.now_ms();
+        let mut state = self.state.lock();
+        let is_busy = state.has_abandoned_calls();
+        if state.abandoned.iter().any(|(_, limit)| limit.remaining().is_zero()) {
+            state.health.fall_sick(&self.path, no_answer(Symptom::Frozen), now_ms);
+        }
+        let is_sick = state.health.sickness.is_some();
+        if state.identity.is_none() || (is_sick && (is_busy || depth == Depth::Routine)) {
+            return None;
+        }
+        let may_recover =
+            depth == Depth::Revive || (depth == Depth::Recover && state.health.is_due(now_ms));
+        let is_time = now_ms.abs_diff(state.checked_ms) >= FREEZE_CHECK_MS;
+        let checks_freeze = depth == Depth::Freeze || is_busy || is_time;
+        if checks_freeze {
+            state.checked_ms = now_ms;
+        }
+        drop(state);
+        let check = Check { is_written, checks_freeze, may_recover: is_sick && may_recover };
+        let drive = Arc::clone(self);
+        let pending = self.start(move || drive.check(check));
+        // A caller that has no other directory would have waited.
+        Some(Pending { was_slow: pending.was_slow && depth != Depth::Revive, ..pending })
+    }
+
+    /// Checks the directory, and changes its health accordingly.
+    fn check(&self, check: Check) -> Result<Space> {
+        let disk = self.machine.disk.as_ref();
+        self.state.lock().is_identifying = true;
+        let identified = self.identify().and_then(|()| self.check_label());
+        let space = identified.map(|()| disk.space(&self.path));
+        self.state.lock().is_identifying = false;
+        let space = space.inspect_err(|error| self.note(Symptom::Unreadable, error))?;
+        if check.is_written {
+            self.check_writes(check).inspect_err(|error| self.note(Symptom::Failing, error))?;
+        }
+        let mut state = self.state.lock();
+        if check.may_recover && (state.leftovers.is_empty() || !check.is_written) {
+            state.has_failed_flush = false;
+            state.health.recover(&self.path, self.machine.clock.now_ms());
+        }
+        space
+    }
+
+    /// Takes the directory offline because of an error of a check, unless it names its reason.
+    fn note(&self, symptom: Symptom, error: &Error) {
+        if error.kind() != ErrorKind::Offline
+            && let Some(sickness) = Sickness::of(symptom, error)
+        {
+            self.fall_sick(sickness);
+        }
+    }
+
+    /// Returns true if the directory at the path has the label of this one.
+    pub(super) fn has_label(&self) -> Result<bool> {
+        let label = self.machine.disk.label(&self.path)?;
+        Ok(label.as_deref().and_then(parse_label) == Some((self.machine.store, self.id)))
+    }
+
+    /// Inode numbers are reused, so only the label proves that a directory is still the same one.
+    fn check_label(&self) -> Result<()> {
+        let has_label = self.has_label()?;
+        let mut state = self.state.lock();
+        state.is_labelled |= has_label;
+        if has_label || !state.is_labelled {
+            return Ok(());
+        }
+        drop(state);
+        self.fall_sick(Sickness::new(Symptom::Absent, "it no longer has the label of the store"));
+        Err(self.offline_error())
+    }
+
+    fn check_writes(&self, check: Check) -> Result<()> {
+        let Machine { disk, root, is_read_only, .. } = &*self.machine;
+        // A store on a read-only medium is not sick.
+        if disk.is_read_only(&self.path) && !(*is_read_only && disk.is_read_only(root)) {
+            self.fall_sick(Sickness::new(Symptom::ReadOnly, "its file system is read-only"));
+            return Err(self.offline_error());
+        }
+        if *is_read_only {
+            return Ok(());
+        }
+        if check.checks_freeze && self.is_separate() && !self.machine.clock.is_manual() {
+            drop(disk.remove(&self.path.join(UNUSED_NAME)));
+        }
+        if check.may_recover {
+            self.test_write()?;
+        }
+        if check.may_recover || self.is_online() { self.remove_leftovers() } else { Ok(()) }
+    }
+
+    /// Writes and flushes a file without a name. A full disk passes: retention deals with that.
+    fn test_write(&self) -> Result<()> {
+        let written = self.machine.disk.create(&self.path, 1).and_then(|file| {
+            file.write_at(0, &[1])?;
+            file.sync()
+        });
+        written.or_else(|error| if error.kind() == ErrorKind::Full { Ok(()) } else { Err(error) })
+    }
+
+    fn remove_leftovers(&self) -> Result<()> {
+        let disk = &self.machine.disk;
+        let Some(_tidying) = self.tidying.try_lock() else { return Ok(()) };
+        let leftovers = self.state.lock().leftovers.clone();
+        // An abandoned call may still create one of them.
+        if leftovers.is_empty() || self.is_busy() {
+            return Ok(());
+        }
+        for path in &leftovers {
+            if disk.stat(path)?.is_some() {
+                disk.remove(path)?;
+            }
+        }
+        disk.sync_dir(&self.path)?;
+        self.identify()?;
+        self.state.lock().leftovers.drain(..leftovers.len());
+        Ok(())
+    }
+}
+
+/// What a check does besides identifying and measuring the directory.
+#[derive(Clone, Copy, Debug)]
+struct Check {
+    is_written: bool,
+    checks_freeze: bool,
+    may_recover: bool,
+}
+
+fn no_answer(symptom: Symptom) -> Sickness {
+    Sickness::new(symptom, "its disk does not answer")
+}
+
+impl<T> Pending<T> {
+    /// Waits for one slice. Returns the outcome if the call has returned.
+    fn poll(&self, time: Duration) -> Option<Result<T>> {
+        match self.outcome.recv_timeout(time) {
+            Ok(outcome) => Some(outcome),
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(RecvTimeoutError::Disconnected) => {
+                let error = Error::new(ErrorKind::Poisoned, "a call to the disk panicked");
+                Some(Err(error.at(&self.drive.path)))
+            }
+        }
+    }
+
+    /// Stops waiting. The directory takes no segments until the call has returned.
+    pub(super) fn abandon(&self) {
+        let call = (Weak::clone(&self.running), Deadline::after(CALL_LIMIT));
+        self.drive.state.lock().abandoned.push(call);
+    }
+
+    /// On a manual clock, checks the disk after a slow call, as a waiting caller would have done.
+    fn check_if_slow(&self) {
+        if self.was_slow && self.drive.is_online() {
+            self.drive.is_found_hanging();
+        }
+    }
+
+    /// Returns the outcome of the call, or `None` if the disk hangs and `may_give_up` agrees. A
+    /// call that takes longer than `limit` hangs.
+    pub(crate) fn wait(self, limit: Duration, may_give_up: impl Fn() -> bool) -> Option<Result<T>> {
+        self.check_if_slow();
+        let mut waited = Duration::ZERO;
+        loop {
+            if let Some(outcome) = self.poll(SLICE) {
+                return Some(outcome);
+            }
+            waited += SLICE;
+            if !self.drive.is_separate() {
+                continue;
+            }
+            if waited >= limit && self.drive.is_online() {
+                self.drive.fall_sick(no_answer(Symptom::Frozen));
+            }
+            if (waited >= limit || self.drive.is_found_hanging()) && may_give_up() {
+                let outcome = self.poll(Duration::ZERO);
+                if outcome.is_none() {
+                    self.abandon();
+                }
+                return outcome;
+            }
+        }
+    }
+
+    /// Returns the outcome of the call, or `None` if it is slow and `may_give_up` agrees.
+    pub(super) fn wait_briefly(self, may_give_up: impl Fn() -> bool) -> Option<Result<T>> {
+        self.check_if_slow();
+        if self.was_slow && may_give_up() {
+            return None;
+        }
+        let mut slices = 0;
+        while slices < ANSWER_SLICES || !may_give_up() {
+            if let Some(outcome) = self.poll(SLICE) {
+                return Some(outcome);
+            }
+            slices += 1;
+        }
+        self.abandon();
+        None
+    }
+}
+
+impl Pending<Space> {
+    /// Returns the result of a check, and takes the directory offline if there is none in time.
+    /// `slices` counts the time that has passed since the check began.
+    pub(super) fn finish_check(self, slices: &mut u32) -> Option<Space> {
+        let drive = &self.drive;
+        if self.was_slow {
+            drive.fall_sick(no_answer(Symptom::Frozen));
+        }
+        let mut outcome = self.poll(Duration::ZERO);
+        while outcome.is_none() && *slices < ANSWER_SLICES {
+            outcome = self.poll(SLICE);
+            *slices += u32::from(outcome.is_none());
+        }
+        let Some(outcome) = outcome else {
+            self.abandon();
+            let is_identifying = drive.state.lock().is_identifying;
+            // The write test of a sick directory may simply be slow.
+            if is_identifying || drive.is_online() {
+                let symptom = if is_identifying { Symptom::Unreadable } else { Symptom::Frozen };
+                drive.fall_sick(no_answer(symptom));
+            }
+            return None;
+        };
+        outcome.inspect_err(|error| log::debug!("cannot measure the disk usage: {error}")).ok()
+    }
+}

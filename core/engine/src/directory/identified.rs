@@ -1,0 +1,94 @@
+//! The disk as the segments of one directory see it.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::directory::drive::Drive;
+use crate::disk::{Access, Disk, Entry, File, Lock, Space, Stat};
+use crate::error::Result;
+
+/// Each call fails with `Offline` unless the path of the directory still leads to it. So no file is
+/// created below an empty mount point, and none of another disk is read or removed.
+impl Disk for Drive {
+    fn make_dir(&self, dir: &Path) -> Result<()> {
+        self.identified()?.make_dir(dir)
+    }
+
+    fn make_dir_unsynced(&self, dir: &Path) -> Result<()> {
+        self.identified()?.make_dir_unsynced(dir)
+    }
+
+    fn stat(&self, path: &Path) -> Result<Option<Stat>> {
+        self.identified()?.stat(path)
+    }
+
+    fn list(&self, dir: &Path) -> Result<Vec<Entry>> {
+        self.identified()?.list(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> Result<()> {
+        self.identified()?.sync_dir(dir)
+    }
+
+    fn space(&self, path: &Path) -> Result<Space> {
+        self.identified()?.space(path)
+    }
+
+    fn is_read_only(&self, path: &Path) -> bool {
+        self.identified().is_ok_and(|disk| disk.is_read_only(path))
+    }
+
+    fn label(&self, dir: &Path) -> Result<Option<String>> {
+        self.identified()?.label(dir)
+    }
+
+    fn set_label(&self, dir: &Path, label: Option<&str>) -> Result<()> {
+        self.identified()?.set_label(dir, label)
+    }
+
+    fn lock(&self, path: &Path) -> Result<Lock> {
+        self.identified()?.lock(path)
+    }
+
+    fn create(&self, dir: &Path, len: u64) -> Result<Arc<dyn File>> {
+        let file = self.identified()?.create(dir, len)?;
+        // The disk may have been unmounted in between. The file has no name, so nothing remains.
+        self.identify()?;
+        Ok(file)
+    }
+
+    fn open(&self, path: &Path, access: Access) -> Result<Arc<dyn File>> {
+        self.identified()?.open(path, access)
+    }
+
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>> {
+        self.identified()?.read(path)
+    }
+
+    fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
+        self.identified()?.replace(path, bytes)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> Result<()> {
+        self.identified()?.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> Result<()> {
+        self.identified()?.remove(path)
+    }
+}
+
+impl Drive {
+    /// Returns true if even reading the metadata of the directory would hang.
+    pub(super) fn is_unresponsive(&self) -> bool {
+        self.sickness().is_some_and(|sickness| !sickness.is_readable()) && self.hangs()
+    }
+
+    fn identified(&self) -> Result<&dyn Disk> {
+        if self.is_unresponsive() {
+            return Err(self.offline_error());
+        }
+        self.identify()?;
+        Ok(self.machine.disk.as_ref())
+    }
+}

@@ -1,0 +1,214 @@
+//! How a store works with sick directories: calls that can be given up, and the way back into use.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::directory::Directories;
+use crate::directory::drive::{Depth, Drive, SLICE};
+use crate::directory::health::Symptom;
+use crate::directory::root::check_ownership;
+use crate::disk::{Disk, Entry, Space, sleep};
+use crate::error::{Error, ErrorKind, Result};
+use crate::options::Role;
+use crate::retention::Directory;
+use crate::segment::Segment;
+
+impl Directories {
+    /// Returns the drive of directory `id`, unless it was removed.
+    pub(crate) fn drive(&self, id: u64) -> Option<Arc<Drive>> {
+        self.state.lock().drives.get(&id).cloned()
+    }
+
+    /// Returns the disk for the files of directory `id`. Its calls fail with `Offline` while the
+    /// path of the directory leads elsewhere.
+    #[must_use]
+    pub fn disk_of(&self, id: u64) -> Arc<dyn Disk> {
+        match self.drive(id).filter(|_| !self.is_read_only) {
+            Some(drive) => drive,
+            None => Arc::clone(&self.disk),
+        }
+    }
+
+    /// Runs `work`, which uses the disk of directory `id`, and waits for it unless that disk hangs.
+    /// A disk that is only slow is waited for.
+    ///
+    /// # Errors
+    /// Those of `work`. `Offline` if the disk hangs: `work` may then still run at any later time.
+    pub fn call<T: Send + 'static>(
+        &self,
+        id: u64,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        match self.drive(id) {
+            Some(drive) => drive.call(work),
+            None => work(),
+        }
+    }
+
+    /// Returns true if directory `id` can be written now, as far as is known.
+    #[must_use]
+    pub fn is_ready(&self, id: u64) -> bool {
+        self.drive(id).is_some_and(|drive| drive.is_ready())
+    }
+
+    /// Returns true if even reading the metadata of directory `id` would hang.
+    pub(super) fn is_unresponsive(&self, id: u64) -> bool {
+        self.drive(id).is_some_and(|drive| drive.is_unresponsive())
+    }
+
+    /// Removes the file of a segment durably.
+    ///
+    /// # Errors
+    /// `Offline` if its directory is missing or hangs, or an error of the disk.
+    pub(crate) fn remove_file(&self, segment: &Arc<Segment>) -> Result<()> {
+        let removed = Arc::clone(segment);
+        self.call(segment.directory(), move || removed.remove_durably())
+    }
+
+    /// Has the file at `path` removed once directory `id` allows it. Until then, the directory
+    /// takes no segments.
+    pub fn remove_later(&self, id: u64, path: &Path) {
+        if let Some(drive) = self.drive(id) {
+            drive.remove_later(path);
+        }
+    }
+
+    /// Takes a directory offline from which a segment has to be moved. Returns true if another one
+    /// had to since the directory was last online.
+    pub(crate) fn mark_failed(&self, id: u64, why: &Error) -> bool {
+        let had_failed = self.drive(id).is_some_and(|drive| drive.note_failed_flush(why));
+        self.probe();
+        had_failed
+    }
+
+    /// Returns the directories whose role lets them take segments, online or not.
+    fn writers(&self) -> Vec<(Directory, Arc<Drive>)> {
+        let state = self.state.lock();
+        let writers = state.registry.directories.iter().filter(|row| row.has_writing_role());
+        writers.filter_map(|row| Some((row.clone(), state.drives.get(&row.id)?.clone()))).collect()
+    }
+
+    /// Returns true if a directory other than `id` has room for a segment, and is ready for it.
+    pub(crate) fn has_other_than(&self, id: u64) -> bool {
+        let writers = self.writers();
+        writers.iter().any(|(row, drive)| row.id != id && row.has_space() && drive.is_ready())
+    }
+
+    /// Returns true if calls can run on other threads.
+    pub(crate) fn has_threads(&self) -> bool {
+        !self.machine.clock.is_manual()
+    }
+
+    /// Returns true if the store has several directories.
+    #[must_use]
+    pub fn has_several(&self) -> bool {
+        self.state.lock().drives.len() > 1
+    }
+
+    /// Returns the number of disks that receive segments in turn, as of the last probe.
+    pub(crate) fn writing_disks(&self) -> usize {
+        self.writing_disks.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if no directory is online for new segments, but one may work at the next try.
+    /// Appends are then not refused in advance.
+    pub(super) fn has_last_resort(&self) -> bool {
+        let writers = self.writers();
+        let is_present = |drive: &Drive| {
+            drive.sickness().is_some_and(|sickness| sickness.symptom != Symptom::Absent)
+        };
+        writers.iter().all(|(row, _)| !row.is_online())
+            && writers.iter().any(|(_, drive)| is_present(drive))
+    }
+
+    /// Makes sure that some directory is ready for a segment. If none is, tests the sick ones at
+    /// once, and waits for those that hang.
+    ///
+    /// # Errors
+    /// `Io` or `Offline` with the reason of each directory if all are sick, or `Closed`.
+    pub fn wait_for_directory(&self) -> Result<()> {
+        if self.state.lock().drives.values().all(|drive| drive.is_ready()) {
+            return Ok(());
+        }
+        let is_none_ready = || self.writers().iter().all(|(_, drive)| !drive.is_ready());
+        while is_none_ready() && !self.writers().is_empty() {
+            self.probe_to(Depth::Revive);
+            let writers = self.writers();
+            if !is_none_ready() {
+                break;
+            }
+            if self.state.lock().is_closed {
+                return Err(Error::new(ErrorKind::Closed, "the store was closed"));
+            }
+            if !writers.iter().any(|(_, drive)| drive.is_busy()) && is_none_ready() {
+                return Err(all_sick(&writers));
+            }
+            sleep(SLICE);
+        }
+        Ok(())
+    }
+
+    /// Checks all directories at the same time. Returns the space of those that answer.
+    pub(super) fn check_all(&self, depth: Depth) -> BTreeMap<u64, Space> {
+        let start = |row: Directory| {
+            let check = self.drive(row.id)?.start_check(depth, row.role != Role::ReadOnly)?;
+            Some((row.id, check))
+        };
+        let checks: Vec<_> = self.registry().directories.into_iter().filter_map(start).collect();
+        let mut slices = 0;
+        let finished = checks.into_iter().map(|(id, check)| (id, check.finish_check(&mut slices)));
+        finished.filter_map(|(id, space)| Some((id, space?))).collect()
+    }
+
+    /// Accepts directories that are back under another device or inode number, as a disk is after
+    /// it was attached again, and those that were offline when the store was opened. `is_complete`
+    /// receives the id and the entries of one, and tells whether they match the log.
+    pub fn adopt_returned(&self, is_complete: impl Fn(u64, &[Entry]) -> bool) {
+        let Some(mut locks) = self.locks.try_lock() else { return };
+        for row in self.registry().directories.iter().filter(|row| row.is_missing()) {
+            let Some(drive) = self.drive(row.id) else { continue };
+            let found = Arc::clone(&drive);
+            let Ok(Some((identity, entries))) = drive.call(move || found.find_returned()) else {
+                continue;
+            };
+            if self.state.lock().is_closed || !is_complete(row.id, &entries) {
+                continue;
+            }
+            if !self.is_read_only {
+                let owned = check_ownership(self.disk.as_ref(), &self.root, &row.path, false);
+                let Ok(lock) = owned.and_then(|()| self.disk.lock(&row.path)) else { continue };
+                locks.insert(row.id, lock);
+            }
+            drive.set_identity(identity);
+        }
+    }
+}
+
+/// The device and the inode of a directory, and its entries.
+type Returned = ((u64, u64), Vec<Entry>);
+
+impl Drive {
+    /// Returns the directory at the path if it has the label of this one, but another identity.
+    fn find_returned(&self) -> Result<Option<Returned>> {
+        let disk = &self.machine.disk;
+        let Some(stat) = disk.stat(&self.path)? else { return Ok(None) };
+        let identity = (stat.device, stat.inode);
+        if self.identity() == Some(identity) || !self.has_label()? {
+            return Ok(None);
+        }
+        Ok(Some((identity, disk.list(&self.path)?)))
+    }
+}
+
+fn all_sick(writers: &[(Directory, Arc<Drive>)]) -> Error {
+    let errors: Vec<_> =
+        writers.iter().map(|(_, drive)| drive.offline_error().to_string()).collect();
+    let is_absent = |drive: &Drive| {
+        drive.sickness().is_some_and(|sickness| sickness.symptom == Symptom::Absent)
+    };
+    let are_absent = writers.iter().all(|(_, drive)| is_absent(drive));
+    let kind = if are_absent { ErrorKind::Offline } else { ErrorKind::Io };
+    Error::new(kind, format!("cannot create a segment in any directory: {}", errors.join("; ")))
+}

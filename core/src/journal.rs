@@ -115,7 +115,7 @@ impl Journal {
             // durable yet.
             let number = number + i64::from(crc(&bytes));
             let end = start + bytes.len() as u64 / 2;
-            let is_compact = is_intact(&bytes);
+            let is_compact = is_intact(&bytes) && halves_agree(&bytes);
             state = State { values, number, start, end, written: 1, is_compact, ..state };
             state.file = Some(open_or_take_over(disk.as_ref(), path)?);
         }
@@ -432,6 +432,14 @@ pub fn is_intact(bytes: &[u8]) -> bool {
         && is_valid(first)
         && is_valid(second)
         && current(bytes).is_ok_and(|half| half.frames == 1)
+}
+
+/// Returns false if both halves are valid and have different values: a process was killed after a
+/// change that started a half.
+fn halves_agree(bytes: &[u8]) -> bool {
+    let (first, second) = bytes.split_at(bytes.len() / 2);
+    let values = |half| decode(half, 0).ok().flatten().map(|half| half.values);
+    values(first).zip(values(second)).is_none_or(|(first, second)| first == second)
 }
 
 /// Returns the values of a corrupt journal. If neither half is valid, they come from the intact

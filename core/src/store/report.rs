@@ -89,7 +89,7 @@ impl LocalStore {
             losses: self.known_losses()?,
             maps: self.engine.budget.in_use(),
             refused: self.engine.log.no_appends().map(str::to_owned).or(refused),
-            poisoned: self.engine.log.poison().cause().map(str::to_owned),
+            poisoned: self.poisoned(),
         })
     }
 
@@ -110,7 +110,7 @@ impl LocalStore {
             is_writer: !engine.options.read_only,
             is_full: engine.directories.check_accepting().is_err()
                 || engine.directories.space.needed().is_some(),
-            is_poisoned: engine.log.poison().cause().is_some(),
+            is_poisoned: self.poisoned().is_some(),
             appended_messages: ends.fold(0, u64::saturating_add),
             appended_bytes: engine.log.appended().get(),
             refused_appends: get(&counters.refused_appends),
@@ -132,6 +132,13 @@ impl LocalStore {
             cursors,
             directories,
         })
+    }
+
+    /// Returns why the store has to be reopened, if it has.
+    fn poisoned(&self) -> Option<String> {
+        let of_queues = || self.engine.queues.check_flushable().err();
+        let of_log = self.engine.log.poison().cause().map(str::to_owned);
+        of_log.or_else(|| of_queues().map(|error| error.message().to_owned()))
     }
 
     /// Returns the next offset of each queue, counting missing records too.

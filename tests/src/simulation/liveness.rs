@@ -49,6 +49,12 @@ pub fn check_everything_resumes(world: &mut World) -> Checked {
     check_appends_resume(world)?;
     Liveness.require("use all disks again", check_disks_recover(world))?;
     world.held.clear();
+    // Appends continue after a failed flush of a consume queue, but cleaning does not.
+    if world.owner().inspect()?.poisoned.is_some() {
+        ensure!(Liveness, world.may_fail(), "no fault explains why the store is poisoned");
+        world.close()?;
+        world.open()?;
+    }
     Liveness.require("deliver", check_deliveries(world))?;
     Liveness.require("finish the jobs", check_jobs(world))?;
     Liveness.require("clean", check_cleaning(world))?;

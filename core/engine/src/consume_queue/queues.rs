@@ -297,16 +297,22 @@ impl Queues {
         self.has_lost_file.load(Ordering::Acquire)
     }
 
+    /// Fails with `Poisoned` if a flush of a file has failed. Retention cannot continue then.
+    pub fn check_flushable(&self) -> Result<()> {
+        if self.failed.load(Ordering::Acquire) {
+            let text = "an earlier flush of the consume queues failed: reopen the store";
+            return Err(Error::new(ErrorKind::Poisoned, text).at(&self.dir));
+        }
+        Ok(())
+    }
+
     /// Makes all published entries durable, and then the names of new files.
     ///
     /// # Errors
     /// `Poisoned` if an earlier flush of a file failed. Such a file must not be flushed again: the
     /// entries are rebuilt when the store is reopened.
     pub(crate) fn sync(&self) -> Result<()> {
-        if self.failed.load(Ordering::Acquire) {
-            let text = "an earlier flush of the consume queues failed: reopen the store";
-            return Err(Error::new(ErrorKind::Poisoned, text).at(&self.dir));
-        }
+        self.check_flushable()?;
         let mut synced_dirs = self.synced_dirs.lock();
         let mut unsynced = std::mem::take(&mut *self.unsynced.lock());
         let sync = |queue: &Arc<ConsumeQueue>| self.isolate_inaccessible(queue.sync(&self.failed));

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The second part of the demo: a record queue that is much larger than the memory it uses.
+# The third part of the demo: a record queue that is much larger than the memory it uses.
 #
 # BUILD   the directory with the programs of examples/rust
 source "$(dirname "$0")/prepare.sh"

@@ -25,18 +25,19 @@ pub fn test(step: &Step) -> Result<()> {
     step.sh.set_var("SPANLOG", packages::command(step)?);
     step.sh.set_var("BUILD", packages::build(step)?);
     use_packages(step)?;
-    for part in ["disks", "queue", "languages"] {
+    for part in ["disks", "drain", "queue", "languages"] {
         step.check(part, cmd!(step.sh, "scripts/demo/{part}.sh"));
     }
     Ok(())
 }
 
-/// Shows a store on three disks, a record queue, and one store in four languages.
+/// Shows a store on three disks, a drain, a record queue, and one store in four languages.
 pub fn store(session: &Session) -> Result<()> {
     session.step("demo", |step| {
         let sh = &step.sh;
         use_command(step)?;
         step.run_in_terminal(cmd!(sh, "scripts/demo/disks.sh"))?;
+        step.run_in_terminal(cmd!(sh, "scripts/demo/drain.sh"))?;
 
         println!("\nThe next parts need the examples and the libraries.");
         sh.set_var("BUILD", packages::build(step)?);

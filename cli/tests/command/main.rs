@@ -7,6 +7,7 @@ mod disks;
 mod dump;
 mod failures;
 mod follow;
+mod guide;
 mod hints;
 mod hosting;
 mod http;

@@ -234,9 +234,10 @@ impl Mover {
         }
     }
 
-    /// Gives moved segments their final names, unless a step is running.
+    /// Gives moved segments their final names, as far as that is possible.
     pub fn finish_moves_now(&self) {
-        if let Some(_work) = self.work.try_lock() {
+        let _work = self.work.lock();
+        if !self.engine.is_closed() {
             self.finish_moves();
         }
     }
@@ -337,7 +338,7 @@ impl Mover {
             && all.iter().any(has_room)
         {
             self.engine.check_appendable()?;
-            log.end_segment_in(last.directory())?;
+            log.leave_directory(last.directory())?;
         }
         let snapshot = log.snapshot();
         let earlier = snapshot.segments().split_last().map_or(&[][..], |(_, earlier)| earlier);
@@ -385,13 +386,18 @@ impl Mover {
             if work.failed_targets.contains(&id) || !target.has_room(planned.len_bytes) {
                 continue;
             }
+            if !self.engine.directories.is_ready(id) {
+                let text = "the directory cannot take a segment now";
+                work.fail_target(id, Error::new(ErrorKind::Offline, text).at(&planned.to));
+                return true;
+            }
             // Recovery would prefer any other file of the segment to this one.
             if self.engine.log.saved.lock().has_failed(id, planned.base) {
                 let text = "the directory cannot take a segment whose flush failed there";
                 work.fail_target(id, Error::new(ErrorKind::Io, text).at(&planned.to));
                 return true;
             }
-            match SegmentCopy::new(self.engine.disk.as_ref(), source, target) {
+            match SegmentCopy::new(&self.engine.directories, source, target) {
                 Ok(copy) => work.copy = Some(copy),
                 Err(error) => work.fail_target(id, error),
             }
@@ -420,7 +426,7 @@ impl Mover {
             return 0;
         }
         let written = match copy.read(max_bytes) {
-            Ok(bytes) => copy.write(&bytes),
+            Ok(bytes) => copy.write(bytes),
             Err(error) if error.kind() == ErrorKind::Gone => return 0,
             Err(error) => {
                 work.fail_segment(planned.base, error);
@@ -444,7 +450,7 @@ impl Mover {
 
     fn complete_move(&self, copy: SegmentCopy, planned: &Move) -> Result<()> {
         let engine = &self.engine;
-        if engine.log.switch_to(engine.disk.as_ref(), &copy)? {
+        if engine.log.switch_to(&copy)? {
             let from = copy.source.path().display();
             log::info!("moved segment {from} to {}", planned.to.display());
             let mut schedule = self.schedule.lock();
@@ -462,7 +468,7 @@ impl Mover {
         let snapshot = self.engine.log.snapshot();
         for segment in self.finished(&snapshot).iter().filter(|segment| is_moving(segment.path())) {
             if let Err(error) = self.engine.log.finish_move(segment, None) {
-                return log::debug!("cannot complete the move of a segment yet: {error}");
+                log::debug!("cannot complete the move of a segment yet: {error}");
             }
         }
     }

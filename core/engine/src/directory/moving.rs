@@ -35,35 +35,38 @@ pub(crate) fn segment_paths(dir: &Path, base: Position) -> [PathBuf; 2] {
 }
 
 impl Directories {
-    /// Completes the move of the segment at `base` to `path`, and returns its final path. `source`
-    /// is the only other directory that may have a file of the segment, if that is known.
+    /// Completes the move of the segment at `base` to the directory `id`, and returns its final
+    /// path. `source` is the only other directory that may have a file of it, if that is known.
     ///
     /// # Errors
     /// `Offline` or `Invalid` if a directory cannot be checked or changed, or an error of the disk.
-    /// The segment keeps `path` then.
+    /// The segment keeps its temporary name then.
     pub(crate) fn finish_move(
         &self,
+        id: u64,
         base: Position,
-        path: &Path,
         source: Option<u64>,
     ) -> Result<PathBuf> {
-        assert!(is_moving(path), "the copy has its temporary name");
-        let dir = path.parent().expect("a segment file is in a directory");
         let mut directories = self.registry().directories;
-        directories.retain(|other| other.path == dir || source.is_none_or(|id| id == other.id));
-        let is_fixed = |other: &Directory| other.path == dir && other.role == Role::ReadOnly;
-        if directories.iter().any(is_fixed) {
-            return Err(Error::new(ErrorKind::Invalid, "the directory is read-only").at(dir));
+        directories.retain(|other| other.id == id || source.is_none_or(|id| id == other.id));
+        let target = directories.iter().find(|other| other.id == id);
+        // While it is not ready, an earlier attempt may still be about to rename the file.
+        let Some(target) = target.filter(|other| other.role != Role::ReadOnly && self.is_ready(id))
+        else {
+            return Err(Error::new(ErrorKind::Offline, "the new directory cannot be changed"));
+        };
+        let [moving, plain] = segment_paths(&target.path, base);
+        if !self.call_at(id, &moving, exists)? {
+            return Ok(plain);
         }
         // A killed process may have linked the copy without making its name durable.
-        self.disk.sync_dir(dir)?;
+        self.call_at(id, &target.path, |disk, dir| disk.sync_dir(dir))?;
         for directory in &directories {
-            self.remove_old_files(directory, base, path)?;
+            self.remove_old_files(directory, base, &moving)?;
         }
-        let plain = dir.join(segment_name(base));
-        self.disk.rename(path, &plain)?;
+        self.call_at(id, &moving, |disk, path| disk.rename(path, &path.with_extension("")))?;
         // After a crash, either name will do.
-        if let Err(error) = self.disk.sync_dir(dir) {
+        if let Err(error) = self.call_at(id, &target.path, |disk, dir| disk.sync_dir(dir)) {
             log::warn!("the new name of a moved segment may not be durable: {error}");
         }
         Ok(plain)
@@ -71,35 +74,53 @@ impl Directories {
 
     /// Durably deletes the files of the segment at `base` in a directory, except for `kept`.
     fn remove_old_files(&self, directory: &Directory, base: Position, kept: &Path) -> Result<()> {
-        let error = |kind, text| Err(Error::new(kind, text).at(&directory.path));
-        if !directory.is_online() {
-            return error(ErrorKind::Offline, "an offline directory may have the old file");
+        let Directory { id, path: dir, .. } = directory;
+        if directory.is_missing() {
+            let text = "an offline directory may have the old file";
+            return Err(Error::new(ErrorKind::Offline, text).at(dir));
         }
-        let is_read_only = directory.role == Role::ReadOnly;
-        for path in segment_paths(&directory.path, base).iter().filter(|path| *path != kept) {
-            if self.disk.stat(path)?.is_none() {
+        let is_writable = directory.is_online() && directory.role != Role::ReadOnly;
+        for path in segment_paths(dir, base).iter().filter(|path| *path != kept) {
+            if !self.call_at(*id, path, exists)? {
                 continue;
             }
-            if is_read_only {
-                return error(ErrorKind::Invalid, "a read-only directory has the old file");
+            if !is_writable {
+                let text = "the old file is in a directory that cannot be changed";
+                return Err(Error::new(ErrorKind::Invalid, text).at(path));
             }
-            self.disk.remove(path)?;
+            self.call_at(*id, path, |disk, path| disk.remove(path))?;
         }
         // Also if there was no file: an earlier attempt may have failed here.
-        if is_read_only { Ok(()) } else { self.disk.sync_dir(&directory.path) }
+        if is_writable { self.call_at(*id, dir, |disk, dir| disk.sync_dir(dir)) } else { Ok(()) }
+    }
+
+    /// Like [`Directories::call`], for a function of the directory's disk and of a path.
+    fn call_at<T: Send + 'static>(
+        &self,
+        id: u64,
+        path: &Path,
+        work: fn(&dyn Disk, &Path) -> Result<T>,
+    ) -> Result<T> {
+        let disk = self.disk_of(id);
+        let path = path.to_owned();
+        self.call(id, move || work(disk.as_ref(), &path))
     }
 
     /// Completes the moves that an earlier process began. Returns true if a file was renamed.
     pub(crate) fn finish_moves(&self, inventory: &Inventory) -> bool {
         let mut has_renamed = false;
         for found in inventory.segments.iter().filter(|found| is_moving(&found.path)) {
-            match self.finish_move(found.base, &found.path, None) {
+            match self.finish_move(found.directory, found.base, None) {
                 Ok(_) => has_renamed = true,
                 Err(error) => log::debug!("cannot complete the move of a segment yet: {error}"),
             }
         }
         has_renamed
     }
+}
+
+fn exists(disk: &dyn Disk, path: &Path) -> Result<bool> {
+    Ok(disk.stat(path)?.is_some())
 }
 
 /// Lists the segments of a store in which another process may be moving some. A listing misses a

@@ -244,11 +244,11 @@ impl Log {
         Ok(tail.end)
     }
 
-    /// Ends the last segment if it is in the directory `id`, so that it can be moved.
+    /// Ends the last segment if it is in the directory `id`.
     ///
     /// # Errors
     /// See [`Log::append`].
-    pub(crate) fn end_segment_in(&self, id: u64) -> Result<()> {
+    pub(super) fn end_segment_in(&self, id: u64) -> Result<()> {
         let mut tail = self.lock_tail()?;
         self.check_unfenced()?;
         if tail.open.is_none() {

@@ -105,7 +105,9 @@ impl Log {
     /// If no other directory can take the segment, with the reason. The log is poisoned then.
     fn replacement(&self, failed: &Segment, cause: &Error) -> Result<Arc<Segment>> {
         let directory = failed.directory();
-        let was_failing = self.directories.mark_failed(directory, cause);
+        // A follower also moves its last segment out of a draining directory, which is healthy.
+        let is_sick = cause.kind() != ErrorKind::NotLeader;
+        let was_failing = is_sick && self.directories.mark_failed(directory, cause);
         // Saved before the copy has a name, so that recovery knows which of two files with the same
         // base to use. Also before anything else can fail: until a copy exists, the next open must
         // not rely on the pages of this file.

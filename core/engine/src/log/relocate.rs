@@ -7,8 +7,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::directory::segment_paths;
-use crate::disk::{Disk, File};
+use crate::directory::{Directories, segment_paths};
+use crate::disk::File;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::retention::Directory;
@@ -18,6 +18,7 @@ use crate::segment::{Segment, SegmentLocation};
 /// A copy of a segment that is not complete yet.
 #[derive(Debug)]
 pub(crate) struct SegmentCopy {
+    directories: Arc<Directories>,
     pub(crate) source: Arc<Segment>,
     pub(crate) target: Directory,
     file: Arc<dyn File>,
@@ -27,10 +28,17 @@ pub(crate) struct SegmentCopy {
 
 impl SegmentCopy {
     /// Reserves the space for a copy of `source` in the directory `target`.
-    pub(crate) fn new(disk: &dyn Disk, source: Arc<Segment>, target: Directory) -> Result<Self> {
+    pub(crate) fn new(
+        directories: &Arc<Directories>,
+        source: Arc<Segment>,
+        target: Directory,
+    ) -> Result<Self> {
         assert_ne!(source.directory(), target.id, "a segment moves to another directory");
-        let file = disk.create_reserved(&target.path, source.len_bytes())?;
-        Ok(Self { source, target, file, copied: 0 })
+        let disk = directories.disk_of(target.id);
+        let dir = target.path.clone();
+        let len = source.len_bytes();
+        let file = directories.call(target.id, move || disk.create_reserved(&dir, len))?;
+        Ok(Self { directories: Arc::clone(directories), source, target, file, copied: 0 })
     }
 
     /// Returns true if all bytes are copied.
@@ -41,39 +49,77 @@ impl SegmentCopy {
     /// Returns the next bytes to copy, at most `max_bytes`.
     pub(crate) fn read(&self, max_bytes: u64) -> Result<Vec<u8>> {
         let len = max_bytes.min(self.source.len_bytes() - self.copied);
-        let mut bytes = vec![0; len as usize];
-        let file = self.source.file_to_read()?;
-        self.source.close_file();
-        file.read_at(self.copied, &mut bytes)?;
-        Ok(bytes)
+        let at = self.copied;
+        let source = Arc::clone(&self.source);
+        self.directories.call(source.directory(), move || {
+            let mut bytes = vec![0; len as usize];
+            let file = source.file_to_read()?;
+            source.close_file();
+            file.read_at(at, &mut bytes)?;
+            Ok(bytes)
+        })
     }
 
-    /// Adds `bytes` to the copy, flushes them, and compares them with what the device returns.
-    /// Returns the number of bytes that had to be written.
+    /// Adds `bytes` to the copy. Returns the number of bytes that had to be written.
     ///
     /// # Errors
-    /// `Corrupt` if the device returns other bytes, or an error of the disk.
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<u64> {
+    /// See [`write_verified`].
+    pub(crate) fn write(&mut self, bytes: Vec<u8>) -> Result<u64> {
         let at = self.copied;
         let end = at + bytes.len() as u64;
-        // The file contains zeros already, and a segment that ended early has little else.
-        let len = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
-        if len > 0 {
-            self.file.write_at(at, &bytes[..len])?;
-        }
-        self.file.sync()?;
-        self.file.drop_cache(at..end);
-        let mut stored = vec![0; bytes.len()];
-        self.file.read_at(at, &mut stored)?;
-        // The pages of an old segment would displace those that readers need.
-        self.file.drop_cache(at..end);
-        if stored != bytes {
-            let text = "the copy of the segment differs from the bytes that were written";
-            return Err(Error::new(ErrorKind::Corrupt, text).at(&self.target.path).with_offset(at));
-        }
+        let file = Arc::clone(&self.file);
+        let write = move || write_verified(file.as_ref(), at, &bytes);
+        let written = self.directories.call(self.target.id, write);
+        let written = written.map_err(|error| error.at(&self.target.path))?;
         self.copied = end;
-        Ok(len as u64)
+        Ok(written)
     }
+
+    /// Gives the complete copy its temporary name, durably, and returns its path.
+    fn link(&self) -> Result<PathBuf> {
+        assert!(self.is_complete(), "only a complete copy gets a name");
+        let id = self.target.id;
+        let dir = self.target.path.clone();
+        let [path, _] = segment_paths(&dir, self.source.base());
+        let disk = self.directories.disk_of(id);
+        let file = Arc::clone(&self.file);
+        let name = path.clone();
+        let linked = self.directories.call(id, move || {
+            // An earlier process may have left a copy.
+            if disk.stat(&name)?.is_some() {
+                disk.remove(&name)?;
+            }
+            file.link(&name)?;
+            disk.sync_dir(&dir)
+        });
+        linked.inspect_err(|_| self.directories.remove_later(id, &path))?;
+        Ok(path)
+    }
+}
+
+/// Writes `bytes` at offset `at` of a new file, flushes them, and compares them with what the
+/// device returns. Returns the number of bytes that had to be written.
+///
+/// # Errors
+/// `Corrupt` if the device returns other bytes, or an error of the disk.
+fn write_verified(file: &dyn File, at: u64, bytes: &[u8]) -> Result<u64> {
+    let range = at..at + bytes.len() as u64;
+    // The file contains zeros already, and a segment that ended early has little else.
+    let len = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+    if len > 0 {
+        file.write_at(at, &bytes[..len])?;
+    }
+    file.sync()?;
+    file.drop_cache(range.clone());
+    let mut stored = vec![0; bytes.len()];
+    file.read_at(at, &mut stored)?;
+    // The pages of an old segment would displace those that readers need.
+    file.drop_cache(range);
+    if stored != bytes {
+        let text = "the copy of the segment differs from the bytes that were written";
+        return Err(Error::new(ErrorKind::Corrupt, text).with_offset(at));
+    }
+    Ok(len as u64)
 }
 
 impl Log {
@@ -82,30 +128,45 @@ impl Log {
     ///
     /// # Errors
     /// An error of the target's disk. The segment stays where it is then.
-    pub(crate) fn switch_to(&self, disk: &dyn Disk, copy: &SegmentCopy) -> Result<bool> {
-        let SegmentCopy { source, target, file, .. } = copy;
-        assert!(copy.is_complete(), "only a complete copy gets a name");
+    pub(crate) fn switch_to(&self, copy: &SegmentCopy) -> Result<bool> {
+        let SegmentCopy { source, target, .. } = copy;
         assert!(source.end() <= self.flushed(), "failover moves segments that are not durable");
-        let [path, _] = segment_paths(&target.path, source.base());
-        // An earlier attempt may have left its copy.
-        if disk.stat(&path)?.is_some() {
-            disk.remove(&path)?;
-        }
-        file.link(&path)?;
-        disk.sync_dir(&target.path).inspect_err(|_| drop(disk.remove(&path)))?;
+        let path = copy.link()?;
         let Some(moved) = self.redirect(source, target.id, path) else { return Ok(false) };
         // A segment whose last move is not complete may have old files anywhere.
         let only_source = Some(source.directory()).filter(|_| !is_moving(source.path()));
         if let Err(error) = self.finish_move(&moved, only_source) {
-            log::warn!("{} keeps its temporary name for now: {error}", moved.path().display());
+            log::info!("{} keeps its temporary name for now: {error}", moved.path().display());
         }
         Ok(true)
+    }
+
+    /// Makes the log continue outside of the directory `id`, so that all its segments can move.
+    ///
+    /// # Errors
+    /// See [`Log::append`].
+    pub(crate) fn leave_directory(&self, id: u64) -> Result<()> {
+        let cause = match self.end_segment_in(id) {
+            Err(error) if error.kind() == ErrorKind::NotLeader => error,
+            outcome => return outcome,
+        };
+        // A follower must not add a padding. It copies the segment as after a failed flush.
+        let _flushing = self.flushing.lock();
+        self.check()?;
+        let snapshot = self.snapshot();
+        let Some(last) = snapshot.last().filter(|last| last.directory() == id) else {
+            return Ok(());
+        };
+        if self.try_move(last, self.flushed().max(last.base()), &[], cause) {
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::Io, "cannot move the last segment").at(last.path()))
     }
 
     /// Deletes the old files of a segment that was moved, and gives it its final name. See
     /// `Directories::finish_move`. Requires: no other thread moves segments.
     pub(crate) fn finish_move(&self, moved: &Arc<Segment>, source: Option<u64>) -> Result<()> {
-        let path = self.directories.finish_move(moved.base(), moved.path(), source)?;
+        let path = self.directories.finish_move(moved.directory(), moved.base(), source)?;
         self.redirect(moved, moved.directory(), path);
         Ok(())
     }
@@ -126,7 +187,8 @@ impl Log {
         }
         // Otherwise the range was abandoned, and this may be the only file that is left of it.
         if old.end() <= self.start()
-            && let Err(error) = self.save_watermarks(false).and_then(|()| new.remove_durably())
+            && let Err(error) =
+                self.save_watermarks(false).and_then(|()| self.directories.remove_file(&new))
         {
             log::warn!("cannot remove the copy of a deleted segment until the next open: {error}");
         }

@@ -30,6 +30,25 @@ fn a_follower_copies_the_log_and_refuses_appends() {
     check(&alone, 0..101);
 }
 
+/// The leader ends its last segment early. A follower must not, so it copies that one as it is.
+#[test]
+fn both_nodes_can_drain_the_directory_of_their_last_segment() {
+    let [leader, follower] = pair().map(|machine| {
+        Machine { options: machine.options.directory("/a").directory("/b"), ..machine }.open()
+    });
+    append(&leader, 0..50);
+    for store in [&follower, &leader] {
+        wait_for_copy(&follower, &leader);
+        let last = store.segments().unwrap().pop().unwrap().path;
+        store.drain(last.parent().unwrap()).unwrap();
+        assert!(store.disks().unwrap().iter().all(|directory| directory.offline.is_none()));
+        store.remove_directory(last.parent().unwrap()).unwrap();
+    }
+    append(&leader, 50..100);
+    wait_for_copy(&follower, &leader);
+    check(&follower, 0..100);
+}
+
 #[test]
 fn a_new_follower_takes_the_segment_length_and_the_start_of_the_leader() {
     let machines = pair();

@@ -62,7 +62,7 @@ test('durable', async () => {
 
 test('many_disks', async () => {
   const text = await run(path.join(HOME, 'many_disks.mjs'), folder());
-  assert.match(text, /shared: draining, \d+ % used, \d segments/);
+  assert.match(text, /shared: draining, \d+ % used, 0 segments/);
   assert.match(text, /segment 0: (?:kept|deleted)/);
   assert.match(text, /4 queues over \d segments/);
 });

@@ -20,8 +20,8 @@ for (let number = 0; number < 5000; number += 1) {
   store.append({ topic: 'metrics', queue: number % 4, body });
 }
 
-// A draining directory gets no new segments. Its messages are readable until they are deleted.
-await store.setRole(at('shared'), 'draining');
+// Moves its segments to the other directory. Appends and reads can continue meanwhile.
+await store.drain(at('shared'));
 for (const disk of store.disks()) {
   const used = disk.usedRatio === undefined ? '?' : `${Math.round(disk.usedRatio * 100)} %`;
   console.log(`${disk.path}: ${disk.role}, ${used} used, ${disk.segments} segments`);

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use spanlog::{DirectoryOptions, Message, Options, Placement, Result, Role, Store, Thresholds};
+use spanlog::{DirectoryOptions, Message, Options, Placement, Result, Store, Thresholds};
 
 fn main() -> Result<()> {
     let root = PathBuf::from(std::env::args().nth(1).unwrap_or_else(|| "many-disks-store".into()));
@@ -18,9 +18,8 @@ fn main() -> Result<()> {
     for number in 0..5000 {
         store.append(&Message::new("metrics", number % 4, &body))?;
     }
-    // New segments go to other directories from now on. Existing ones are readable until they
-    // expire.
-    store.set_role(root.join("shared"), Role::Draining)?;
+    // Moves its segments to the other directory. Other threads can append and read meanwhile.
+    store.drain(root.join("shared"))?;
     for disk in store.disks()? {
         let used = disk.used_ratio.map_or("?".into(), |ratio| format!("{:.0} %", ratio * 100.0));
         println!("{}: {}, {used} used, {} segments", disk.path.display(), disk.role, disk.segments);

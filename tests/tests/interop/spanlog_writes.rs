@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use spanlog::{Message, Options, Placement, Store, Task};
+use spanlog::{Message, Options, Placement, Role, Store, Task};
 use spanlog_tests::oracle::{Layout, Oracle, Version};
 
 use crate::contents::{check_same, comparable, count, read_contents};
@@ -28,6 +28,27 @@ fn rocketmq_reads_a_closed_store() {
             world.check_read(&oracle, version, &answer);
             check_same(&read_contents(&world.open(placement)), &answer);
         }
+    }
+}
+
+/// Draining twice leaves a segment that has only a padding, and an empty one after it.
+#[test]
+fn rocketmq_reads_a_store_whose_segments_were_moved() {
+    let Some(oracle) = Oracle::find() else { return };
+    let world = World::new();
+    let store = world.open(Placement::Rocketmq);
+    write(&store, 0..40);
+    for _ in 0..2 {
+        let last = store.segments().unwrap().pop().unwrap().path;
+        store.drain(last.parent().unwrap()).unwrap();
+        store.set_role(last.parent().unwrap(), Role::ReadWrite).unwrap();
+    }
+    store.rebalance().unwrap();
+    let answer = read_contents(&store);
+    store.close().expect("close failed");
+    for version in Version::ALL {
+        world.check_read(&oracle, version, &answer);
+        check_same(&read_contents(&world.open(Placement::Rocketmq)), &answer);
     }
 }
 

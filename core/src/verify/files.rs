@@ -103,8 +103,10 @@ fn unusable(file: &StoreFile, path: &Path, survey: &Survey, error: Error) -> Res
     let is_salvaged = matches!(file.kind, FileKind::Registry | FileKind::Cursors) && !is_unreadable;
     // A file of another user or of a later release is not corrupt.
     let is_corrupt = !is_denied(&error) && error.kind() != ErrorKind::Version;
-    let is_repairable = is_corrupt && (is_rebuilt || is_salvaged);
-    let error = if is_repairable { error } else { with_remedy(error) };
+    // Without its policy a store deletes nothing. The remedy says that the options must be set.
+    let is_policy = file.kind == FileKind::Policy;
+    let is_repairable = is_corrupt && (is_rebuilt || is_salvaged || is_policy);
+    let error = if is_repairable && !is_policy { error } else { with_remedy(error) };
     let cause = error.io_error().map_or(String::new(), |source| format!(": {source}"));
     let finding = Finding::new(kind, path, format!("{}{cause}", error.message()));
     Ok(vec![finding.repairable_if(is_repairable)])

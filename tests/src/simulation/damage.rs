@@ -12,6 +12,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::liveness;
 use super::maintenance::{repair, verify};
 use super::model::{Kind, State};
+use super::policy::giving;
 use super::world::{World, describe};
 use crate::fault_disk::Conditions;
 use crate::small_store::files;
@@ -274,8 +275,11 @@ fn check_bad_file_is_named(world: &mut World, path: &Path) -> Checked {
 
 /// Repairs the store. A file that cannot be repaired is removed, and its contents are lost.
 fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
-    let options = world.options_with_dirs();
+    let options = giving(&world.options_with_dirs(), false);
     world.snapshot = None;
+    if path.ends_with("policy") {
+        world.lose_options();
+    }
     if path.ends_with("progress") {
         world.model.doubt_acks();
     }
@@ -289,9 +293,7 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
         world.note("  the file is removed");
         world.mem.lose(path);
         world.backup = None;
-        if path.ends_with("policy") {
-            world.lose_options();
-        } else if path.ends_with("state") {
+        if path.ends_with("state") {
             world.model.state.values_mut().for_each(|values| *values = vec![None]);
         } else if path.ends_with("deleted") {
             let deleted =

@@ -84,6 +84,7 @@ impl World {
     /// Notes that the file of the options is lost. The store must then delete nothing.
     pub fn lose_options(&mut self) {
         let safe = Options::new().retention(Duration::MAX).forced_clean(false);
-        self.other_options.push(with_values(&self.options, &safe));
+        self.options = with_values(&self.options, &safe);
+        self.other_options.clear();
     }
 }

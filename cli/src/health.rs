@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 use spanlog::{DirectoryReport, ErrorKind, ReplicationState, Role};
 
 use crate::failure::{Cause, Failure};
+use crate::losses;
 use crate::output::counted;
 use crate::status::{Reports, Status};
 use crate::totals::Totals;
@@ -203,11 +204,14 @@ impl Health {
         let path = quoted(&directory.path);
         if let Some(why) = &directory.offline {
             self.add(Kind::Offline, format!("{name} is offline"), why);
-            self.advise("if the disk still works, mount it again at this path", "");
-            self.advise(
-                "if it is gone for good, see what is lost",
-                &format!("disks remove {path}"),
-            );
+            self.advise("repair or mount the disk, and the store uses it again", "");
+            let remove = format!("disks remove {path}");
+            if directory.is_readable && directory.segments > 0 {
+                self.advise("it can still be read; move its segments", &format!("drain {path}"));
+                self.advise("then take it out of the store", &remove);
+            } else {
+                self.advise("if it is gone for good, see what is lost", &remove);
+            }
         } else if directory.role == Role::Draining && directory.segments == 0 {
             self.add(Kind::Draining, format!("{name} is drained"), "");
             self.advise("take it out of the store", &format!("disks remove {path}"));
@@ -219,11 +223,23 @@ impl Health {
     }
 
     fn check_losses(&mut self, reports: &Reports) {
-        let missing = &reports.inspection.offline;
-        if let (Some(first), Some(last)) = (missing.first(), missing.last()) {
-            let ranges = counted(missing.len() as u64, "range");
-            let detail = format!("{ranges} between the positions {} and {}", first.start, last.end);
+        let inspection = &reports.inspection;
+        let summary = |is_offline| {
+            losses::summary(inspection.losses.iter().filter(|loss| loss.is_offline == is_offline))
+        };
+        if let Some(detail) = summary(true) {
             self.add(Kind::Loss, "messages are missing", detail);
+            // Otherwise the remedies of the offline directory apply.
+            if inspection.directories.iter().all(|directory| directory.offline.is_none()) {
+                self.advise(
+                    "put the files of their segments back, or see how to go without",
+                    "repair",
+                );
+            }
+        }
+        if let Some(detail) = summary(false) {
+            self.add(Kind::Abandoned, "messages were lost", detail);
+            self.advise("get them back from a backup", "restore BACKUP");
         }
     }
 

@@ -2,10 +2,12 @@
 
 import json
 import os
+import struct
 import subprocess
 import time
 import urllib.error
 import urllib.request
+import zlib
 
 import pytest
 
@@ -20,6 +22,28 @@ def wait_until(condition, explain=lambda: "the condition stayed false"):
     while not condition():
         assert time.monotonic() < deadline, explain()
         time.sleep(0.1)
+
+
+def write_segments(directories, count):
+    """Writes a log of 4096-byte segments with one record each, much faster than appends would."""
+    for directory in directories:
+        directory.mkdir()
+    body = b"tea"
+    now_ms = int(time.time() * 1000)
+    host = bytes([127, 0, 0, 1, 0, 0, 0, 0])
+    for number in range(count):
+        position = 4096 * number
+        # See FORMAT.md: magic, checksum, queue, flag, offset, position, system flag, and so on.
+        fields = struct.pack(
+            ">IIIIQQI", 0xDAA320A7, zlib.crc32(body) & 0x7FFFFFFF, 0, 0, number, position, 0
+        )
+        fields += struct.pack(">Q8sQ8sIQI", now_ms, host, now_ms, host, 0, 0, len(body))
+        fields += body + b"\x06orders\0\0"
+        data = struct.pack(">I", 4 + len(fields)) + fields
+        if number < count - 1:
+            data += struct.pack(">II", 4096 - len(data), 0xCBD43194)
+        path = directories[number % len(directories)] / f"{position:020}"
+        path.write_bytes(data.ljust(4096, b"\0"))
 
 
 class Machine:
@@ -47,10 +71,11 @@ class Machine:
         self.mounts.append(path)
         return path
 
-    def create(self, disks, size, *options):
+    def create(self, disks, size, *options, segments=0):
         """Creates the store on new disks, and returns its directories."""
         self.mount("store", "200m")
         paths = [self.mount(f"disk{number:02}", size) / "log" for number in range(1, disks + 1)]
+        write_segments(paths, segments)
         self.run("init", *[f"--directory={path}" for path in paths], *options)
         return paths
 

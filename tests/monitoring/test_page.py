@@ -38,10 +38,10 @@ def test_a_healthy_store_shows_lag_and_time_until_full(machine, browser):
 
 
 def test_a_sick_disk_is_the_most_conspicuous_thing_among_60000_segments(machine, browser):
-    directories = machine.create(12, "40m", "--segment-size=4096")
-    machine.append(60_000, 2100)
+    directories = machine.create(12, "40m", "--segment-size=4096", segments=60_000)
     machine.serve()
-    url = machine.watch()
+    # An unoptimized build is slow with so many files.
+    url = machine.watch("--timeout=3m")
     browser.open(url)
     assert "60,000 segments" in browser.text("#figures")
     sick = directories[6]

@@ -5,11 +5,13 @@ use std::path::{self, Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use spanlog::{DirectoryOptions, DirectoryReport, Error, ErrorKind, Role, Store};
+use spanlog::{DirectoryOptions, DirectoryReport, Error, ErrorKind, Loss, Role, Store};
 
+use super::show::print_losses;
 use crate::directory;
 use crate::failure::{Failure, Outcome};
 use crate::health::{command_line, quoted};
+use crate::losses;
 use crate::opening::Target;
 use crate::output::{Output, counted};
 use crate::status::{Reports, TimeoutArgs, Watchdog};
@@ -133,8 +135,15 @@ pub fn remove(
     let row = find(&reports.inspection.directories, &absolute(&args.directory)?)?;
     let root = target.root.clone();
     let path = quoted(&row.path);
-    if row.offline.is_some() {
-        print_losses(&reports, output)?;
+    // A disk that failed, and was drained since, has nothing to give up.
+    let is_drained = row.is_readable && row.segments == 0;
+    let gives_up = row.offline.is_some() && !is_drained;
+    if gives_up {
+        if row.is_readable {
+            let command = command_line(&format!("drain {path}"), &root);
+            log::warn!("the directory can still be read: `{command}` loses nothing");
+        }
+        print_cost(&reports, row, output)?;
         if !args.abandon {
             let command = command_line(&format!("disks remove {path} --abandon"), &root);
             let text = format!("nothing was changed; to give up these messages, run `{command}`");
@@ -146,28 +155,39 @@ pub fn remove(
         let text = format!("the directory still contains {left}; to move them, run `{command}`");
         return Err(Error::new(ErrorKind::Invalid, text).into());
     }
-    change(target, output, |store| store.remove_directory(&row.path))?;
+    let mut lost = change(target, output, |store| {
+        store.remove_directory(&row.path)?;
+        store.losses()
+    })?;
+    lost.retain(|loss| !loss.is_offline);
     if output.is_json() {
         let path = row.path.to_string_lossy();
-        return output.object(&json!({"removed": path, "abandoned": row.offline.is_some()}));
+        return output.object(&json!({"removed": path, "abandoned": gives_up, "losses": lost}));
     }
     output.line(format_args!("removed {}", row.path.display()))?;
-    if row.offline.is_some() {
+    if gives_up {
         let add = command_line("disks add DIR", &root);
-        let restore = command_line("restore BACKUP", &root);
         output.line(format_args!("to add a replacement: {add}"))?;
-        output.line(format_args!("to get the messages back from a backup: {restore}"))?;
+        // The store saves what it can still read, so this may be less than was announced.
+        let Some(summary) = losses::summary(&lost) else { return output.line("nothing was lost") };
+        let restore = command_line("restore BACKUP", &root);
+        output.line(format_args!("the store has lost {summary}"))?;
+        output.line(format_args!("to get them back from a backup: {restore}"))?;
     }
     Ok(())
 }
 
-fn print_losses(reports: &Reports, output: &mut Output) -> Outcome<()> {
-    let missing = &reports.inspection.offline;
+/// Prints what is lost if an offline directory is removed.
+fn print_cost(reports: &Reports, row: &DirectoryReport, output: &mut Output) -> Outcome<()> {
+    let mut losses = reports.inspection.losses.clone();
+    let may_be_here = |loss: &Loss| loss.directory.as_ref().is_none_or(|path| *path == row.path);
+    losses.retain(|loss| loss.is_offline && may_be_here(loss));
     if output.is_json() {
-        return output.object(&json!({"losses": missing}));
-    }
-    for range in missing {
-        output.line(format_args!("positions {} to {}", range.start, range.end))?;
+        output.object(&json!({"losses": losses}))?;
+    } else {
+        let what = losses::summary(&losses).unwrap_or("no messages that the store knows of".into());
+        output.line(format_args!("removing {} can lose {what}", row.path.display()))?;
+        print_losses(&losses, output)?;
     }
     output.flush()
 }

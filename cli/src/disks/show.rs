@@ -3,14 +3,18 @@
 use anstyle::{AnsiColor, Style};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
-use spanlog::{CleanPlan, DirectoryReport, Pressure};
+use spanlog::{CleanPlan, DirectoryReport, Loss, Pressure};
 
 use crate::failure::{Failure, Outcome};
 use crate::health::{Health, refusal};
+use crate::losses;
 use crate::output::{Output, counted};
 use crate::status::{Reports, Status};
 use crate::table::{Cell, Table};
 use crate::totals::{Totals, when_full};
+
+/// Maximum number of queues in a list of missing messages.
+const MAX_LOSS_ROWS: usize = 20;
 
 /// Prints the status, and fails if the store is unhealthy.
 pub fn run(status: &Status, output: &mut Output) -> Outcome<()> {
@@ -34,6 +38,7 @@ fn to_json(reports: &Reports, health: &Health) -> Value {
         "from_owner": reports.is_from_owner,
         "directories": inspection.directories,
         "totals": Totals::of(reports),
+        "losses": inspection.losses,
         "refused": refusal(reports),
         "retention_ms": u64::try_from(reports.policy.retention.as_millis()).unwrap_or(u64::MAX),
         "delete_hours": reports.policy.delete_hours.to_string(),
@@ -69,7 +74,25 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
         output.line(format_args!("moves      {segments} left ({bytes})"))?;
     }
     output.line(format_args!("health     {}", health.summary()))?;
-    print_problems(health, output)
+    print_problems(health, output)?;
+    print_losses(&reports.inspection.losses, output)
+}
+
+/// Lists the queues that miss messages, if there are any.
+pub fn print_losses(losses: &[Loss], output: &mut Output) -> Outcome<()> {
+    let rows = losses::rows(losses);
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let mut table = Table::new(&losses::HEADS);
+    rows.iter().take(MAX_LOSS_ROWS).for_each(|row| table.row(row.iter().map(Cell::from)));
+    output.line("")?;
+    table.write(output)?;
+    if rows.len() > MAX_LOSS_ROWS {
+        let more = counted((rows.len() - MAX_LOSS_ROWS) as u64, "more queue");
+        output.line(format_args!("  and {more}; --json lists all"))?;
+    }
+    Ok(())
 }
 
 fn print_plan(plan: &CleanPlan, output: &mut Output) -> Outcome<()> {

@@ -54,7 +54,7 @@ pub fn page(status: &Status, health: &Health, trend: Option<Trend>) -> String {
     out += &section("figures", "", &part(&|reports| figures(reports, trend)));
     out += &section("moves", "Moves", &part(&tables::moves));
     out += &section("disks", "Disks", &part(&directories::draw));
-    out += &section("losses", "Lost messages", &part(&tables::losses));
+    out += &section("losses", "Missing messages", &part(&tables::losses));
     out += &section("log", "Commit log", &part(&log_bar::draw));
     out += &section("cursors", "Cursors", &part(&tables::cursors));
     out += &section("replication", "Replication", &part(&tables::replication));

@@ -8,6 +8,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use spanlog::{CursorReport, FollowerReport, QueueReport};
 
 use super::html::{escape, table};
+use crate::losses;
 use crate::output::counted;
 use crate::replication::{lag_bytes, summary};
 use crate::status::Reports;
@@ -38,8 +39,8 @@ pub fn moves(reports: &Reports) -> String {
 }
 
 /// Lists the messages that are missing.
-pub fn losses(_reports: &Reports) -> String {
-    String::new()
+pub fn losses(reports: &Reports) -> String {
+    table(losses::HEADS, losses::rows(&reports.inspection.losses).into_iter())
 }
 
 /// Lists the cursors, those with the largest lag first.

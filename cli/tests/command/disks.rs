@@ -50,10 +50,12 @@ fn the_advice_leads_from_a_lost_disk_to_a_healthy_store() {
     let shown = String::from_utf8(cli.run("disks").stdout).unwrap();
     let asked = follow(&cli, &shown, "gone for good");
     assert_eq!((asked.code, roles(&cli).len()), (7, 2), "{asked:?}");
-    assert!(!asked.stdout.is_empty(), "the losses are listed first");
+    let listed = String::from_utf8_lossy(&asked.stdout);
+    assert!(listed.contains(" of web, stored") && listed.contains("offline  web"), "{listed}");
     assert_eq!(follow(&cli, &asked.stderr, "to give up").code, 0);
     cli.run("disks add @/b").text_with_warnings();
-    assert_eq!((report(&cli).0, roles(&cli).len()), (0, 2));
+    let (code, found) = report(&cli);
+    assert_eq!((code, found["problems"][0]["kind"].as_str()), (0, Some("abandoned")));
     cli.run("append --topic web more").text_with_warnings();
 }
 

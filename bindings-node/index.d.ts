@@ -844,9 +844,10 @@ export class Store {
   /**
    * Removes an empty directory or an offline one from the store.
    *
-   * Removing an offline directory abandons all missing segments: their messages are permanently
-   * lost. Reopen the store afterwards. Reads then skip the lost messages, appends are accepted
-   * again, and no position or queue offset is reused.
+   * Removing an offline directory abandons all missing segments: their messages are lost, unless
+   * they are restored. {@link Store.losses} shows them beforehand. Segments that can still be read
+   * are saved first. The store keeps running: reads report and skip the lost messages, appends are
+   * accepted, and no position or queue offset is reused.
    *
    * @param path Path of one of the store's directories.
    * @throws `SPANLOG_INVALID` if the store was opened read-only, has no such directory or no other
@@ -854,6 +855,23 @@ export class Store {
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
    */
   removeDirectory(path: string | URL): Promise<void>;
+  /**
+   * Puts lost messages back from a backup, durably, while the store is in use.
+   *
+   * They return to their queue offsets and positions, in any directories that take segments.
+   * Cursors that had to skip them deliver them after all. The result lists what the backup lacks;
+   * another backup may have it. Remove an offline directory first.
+   *
+   * @param backup The root of a copy of the store or of a follower, or a directory that contains
+   * copies of the segment files. It is only read, and may be in use.
+   * @throws `SPANLOG_INVALID` if there is no backup, or the store was opened read-only.
+   * @throws `SPANLOG_FOREIGN` if the backup belongs to another store.
+   * @throws `SPANLOG_OFFLINE` if the end of the log may be in an offline directory.
+   * @throws `SPANLOG_LOCKED` if another restore is running.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if a file cannot be read or written. The segments
+   * restored so far remain; call again to continue.
+   */
+  restore(backup: string | URL): Promise<Restoration>;
   /**
    * Moves all segments out of a directory, and returns when it is empty and can be removed.
    *
@@ -1217,7 +1235,7 @@ export class Cursor implements AsyncIterable<Message> {
   /**
    * Delivers the next message, or waits for one. Returns `undefined` if `timeoutMs` elapsed.
    *
-   * @throws `SPANLOG_GONE` if retention deleted messages that the cursor had not acknowledged. The
+   * @throws `SPANLOG_GONE` if messages were deleted or lost before the cursor acknowledged them. The
    * next call continues after them.
    * @throws The errors of {@link Cursor.poll}.
    */
@@ -1404,7 +1422,7 @@ export class Delivery implements Iterable<Message> {
   private constructor();
   /** Number of messages. */
   readonly length: number;
-  /** Ranges that retention deleted before the cursor acknowledged them. Each is reported once. */
+  /** Ranges that were deleted or lost before they were acknowledged. Each is reported once. */
   readonly missed: readonly MissedRange[];
   /**
    * Queues that could not be read, each with its error. The next poll tries them again. To continue
@@ -2061,6 +2079,8 @@ export type FindingKind =
   | 'segment'
   /** A directory that is offline, or a range of the log without a segment. */
   | 'missing'
+  /** Messages that were lost with their disk. This is not damage. */
+  | 'lost'
   /** A range that the device failed to read. */
   | 'unreadable'
   /** An index entry of a consume queue that is missing or does not match the log. */
@@ -2151,7 +2171,9 @@ export interface Loss {
   directory?: string;
   /** The positions in the log, from the first missing byte to the last. */
   positions: Range;
-  /** Number of missing bytes. */
+  /**
+   * Number of bytes of the missing segments. A segment that was restored in part does not count.
+   */
   bytes: number;
   /** Number of missing messages. */
   messages: number;
@@ -2535,6 +2557,21 @@ export type ReplicationState =
    * new store.
    */
   | 'behind';
+
+/** The result of a restore. */
+export interface Restoration {
+  /** Number of messages that can be read again. */
+  messages: number;
+  /** Number of restored segments. */
+  segments: number;
+  /** Total length of these segments, in bytes. */
+  bytes: number;
+  /**
+   * What is still lost, because the backup lacks it, and what is offline. Empty if the log is
+   * complete.
+   */
+  missing: Loss[];
+}
 
 /** How a directory is used. */
 export type Role =

@@ -1403,7 +1403,7 @@ typedef struct spanlog_delivered {
 } spanlog_delivered;
 
 /**
- * Messages that retention deleted before the cursor acknowledged them. The cursor continues after
+ * Messages that were deleted or lost before they were acknowledged. The cursor continues after
  * them.
  */
 typedef struct spanlog_missed_range {
@@ -1444,7 +1444,7 @@ SPANLOG_API const spanlog_delivered *spanlog_delivery_messages(
     const spanlog_delivery *delivery, size_t *count);
 
 /**
- * Returns the ranges that retention deleted before the cursor acknowledged them, like
+ * Returns the ranges that were deleted or lost before they were acknowledged, like
  * spanlog_delivery_messages(). Each is reported once.
  */
 SPANLOG_API const spanlog_missed_range *spanlog_delivery_missed(
@@ -1965,9 +1965,10 @@ SPANLOG_API spanlog_status spanlog_store_set_role(
 /**
  * Removes an empty directory or an offline one from the store.
  *
- * Removing an offline directory abandons all missing segments: their messages are permanently
- * lost. Reopen the store afterwards. Reads then skip the lost messages, appends are accepted
- * again, and no position or queue offset is reused.
+ * Removing an offline directory abandons all missing segments: their messages are lost, unless
+ * they are restored. spanlog_store_losses() shows them beforehand. Segments that can still be read
+ * are saved first. The store keeps running: reads report and skip the lost messages, appends are
+ * accepted, and no position or queue offset is reused.
  *
  * Arguments:
  * - `path`: path of one of the store's directories.
@@ -1979,6 +1980,29 @@ SPANLOG_API spanlog_status spanlog_store_set_role(
  */
 SPANLOG_API spanlog_status spanlog_store_remove_directory(
     spanlog_store *store, const char *path, spanlog_error **error);
+
+/**
+ * Puts lost messages back from a backup, durably, while the store is in use.
+ *
+ * They return to their queue offsets and positions, in any directories that take segments. Cursors
+ * that had to skip them deliver them after all. The result lists what the backup lacks; another
+ * backup may have it. Remove an offline directory first.
+ *
+ * Arguments:
+ * - `backup`: the root of a copy of the store or of a follower, or a directory that contains
+ *   copies of the segment files. It is only read, and may be in use.
+ * - `report`: receives the result. Its JSON text is an object of type Restoration.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: there is no backup, or the store was opened read-only.
+ * - SPANLOG_STATUS_FOREIGN: the backup belongs to another store.
+ * - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
+ * - SPANLOG_STATUS_LOCKED: another restore is running.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: a file cannot be read or written. The segments
+ *   restored so far remain; call again to continue.
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_restore(
+    spanlog_store *store, const char *backup, spanlog_report **report, spanlog_error **error);
 
 /**
  * Moves all segments out of a directory, and returns when it is empty and can be removed.

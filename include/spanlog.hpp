@@ -985,6 +985,13 @@ public:
             return spanlog_store_remove_directory(store_.get(), detail::without_nul(path), error);
         });
     }
+    /// Puts lost messages back from a backup, durably, while the store is in use. The result is
+    /// JSON text. See spanlog_store_restore().
+    std::string restore(const std::string &backup) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_restore(store_.get(), detail::without_nul(backup), report, error);
+        });
+    }
     /// Moves all segments out of a directory, and returns when it is empty and can be removed. See
     /// spanlog_store_drain().
     void drain(const std::string &path) {

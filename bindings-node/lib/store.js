@@ -381,6 +381,10 @@ class Store {
     await this.#callAsync('removeDirectory', { path: toPath('path', path) });
   }
 
+  async restore(backup) {
+    return this.#callAsync('restore', { backup: toPath('backup', backup) });
+  }
+
   async drain(path) {
     await this.#callAsync('drain', { path: toPath('path', path) });
   }

@@ -33,6 +33,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("deletedSegments", deleted_segments),
     ("setRole", set_role),
     ("removeDirectory", remove_directory),
+    ("restore", restore),
     ("drain", drain),
     ("planRebalance", plan_rebalance),
     ("rebalance", rebalance),
@@ -129,6 +130,11 @@ fn set_role(store: &Store, args: &Arguments) -> Result<Value> {
 fn remove_directory(store: &Store, args: &Arguments) -> Result<Value> {
     let path = args.required("path")?.text()?;
     Ok(json!(store.remove_directory(path)?))
+}
+
+fn restore(store: &Store, args: &Arguments) -> Result<Value> {
+    let backup = args.required("backup")?.text()?;
+    Ok(json!(store.restore(backup)?))
 }
 
 fn drain(store: &Store, args: &Arguments) -> Result<Value> {

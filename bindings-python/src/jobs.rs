@@ -65,7 +65,7 @@ impl Cursor {
     ///
     /// Raises:
     ///     ValueError: The timeout is negative.
-    ///     GoneError: Retention deleted messages that were not acknowledged. This is raised once;
+    ///     GoneError: Unacknowledged messages were deleted or lost. This is raised once;
     ///         the next call continues after them.
     ///     SpanlogError: Any error of Store.read, if a message or queue cannot be read.
     ///     ClosedError: The cursor or its store was closed.

@@ -15,7 +15,7 @@ use crate::watch::seconds;
 
 mod arguments {
     crate::arguments::arguments! {
-        before force key manual max_messages min_age name path prefix role topic
+        backup before force key manual max_messages min_age name path prefix role topic
     }
 }
 
@@ -311,9 +311,10 @@ impl Store {
 
     /// Removes an empty directory or an offline one from the store.
     ///
-    /// Removing an offline directory abandons all missing segments: their messages are permanently
-    /// lost. Reopen the store afterwards. Reads then skip the lost messages, appends are accepted
-    /// again, and no position or queue offset is reused.
+    /// Removing an offline directory abandons all missing segments: their messages are lost, unless
+    /// they are restored. losses shows them beforehand. Segments that can still be read are saved
+    /// first. The store keeps running: reads report and skip the lost messages, appends are
+    /// accepted, and no position or queue offset is reused.
     ///
     /// Args:
     ///     path: Path of one of the store's directories.
@@ -329,6 +330,35 @@ impl Store {
         #[pyo3(from_py_with = arguments::path)] path: PathBuf,
     ) -> PyResult<()> {
         self.detached(py, |store| store.remove_directory(path))
+    }
+
+    /// Puts lost messages back from a backup, durably, while the store is in use.
+    ///
+    /// They return to their queue offsets and positions, in any directories that take segments.
+    /// Cursors that had to skip them deliver them after all. The result lists what the backup
+    /// lacks; another backup may have it. Remove an offline directory first.
+    ///
+    /// Args:
+    ///     backup: The root of a copy of the store or of a follower, or a directory that contains
+    ///         copies of the segment files. It is only read, and may be in use.
+    ///
+    /// Returns:
+    ///     Restoration.
+    ///
+    /// Raises:
+    ///     InvalidError: There is no backup, or the store was opened read-only.
+    ///     ForeignError: The backup belongs to another store.
+    ///     OfflineError: The end of the log may be in an offline directory.
+    ///     LockedError: Another restore is running.
+    ///     StorageError, FullError: A file cannot be read or written. The segments restored so far
+    ///         remain; call again to continue.
+    ///     ClosedError: The store was closed.
+    fn restore<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = arguments::backup)] backup: PathBuf,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.restore(backup))?)
     }
 
     /// Moves all segments out of a directory, and returns when it is empty and can be removed.

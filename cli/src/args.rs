@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::{
     append, bench, clean, config, copy, cursors, delete, destroy, disks, dump, export, generate,
     groups, hand_over, import, inspect, map, metrics, moves, parked, query, queue, read, recover,
-    repair, replication, serve, tail, truncate, verify,
+    repair, replication, restore, serve, tail, truncate, verify,
 };
 
 const AFTER_HELP: &str = "\
@@ -135,6 +135,8 @@ pub enum Command {
     Import(import::ImportArgs),
     /// Copy the store, or update an earlier copy
     Copy(copy::CopyArgs),
+    /// Put the messages of a lost disk back from a backup
+    Restore(restore::RestoreArgs),
     /// Prepare the store for a RocketMQ broker, and print the lines for its configuration file
     HandOver(hand_over::HandOverArgs),
     /// Show the topics and consumer groups of a RocketMQ broker, with their lag

@@ -29,7 +29,7 @@ unacknowledged message. A new copy has an unlimited retention, so it keeps messa
 the source; `spanlog config` changes that.
 
 The source is opened read-only, so another process may write it at the same time. To copy a damaged
-store, use `--on-damage skip`.
+store, use `--on-damage skip`. To put the messages of a lost disk back, use `spanlog restore`.
 
 At the end the copy is verified. Exit code: 0 if it has no damage, 1 if it has.";
 

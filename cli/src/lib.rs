@@ -47,6 +47,7 @@ mod read;
 mod recover;
 mod repair;
 mod replication;
+mod restore;
 mod serve;
 mod status;
 mod table;
@@ -119,6 +120,7 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Export(args) => export::run(args, output),
         Command::Import(args) => import::run(args, output),
         Command::Copy(args) => copy::run(args, output),
+        Command::Restore(args) => restore::run(args, output),
         Command::HandOver(args) => hand_over::run(args, output),
         Command::Groups(args) => groups::run(args, output),
         Command::Destroy(args) => destroy::run(args, output),

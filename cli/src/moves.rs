@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanBytes;
@@ -11,14 +9,10 @@ use serde_json::json;
 use spanlog::{Move, Store};
 
 use crate::failure::{Failure, Outcome};
-use crate::interrupt::Interrupt;
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
-use crate::progress::{self, Unit};
+use crate::progress;
 use crate::table::Table;
-
-/// How often the progress is updated.
-const UPDATE_INTERVAL: Duration = Duration::from_millis(50);
 
 const DRAIN_HELP: &str = "\
 Examples:
@@ -165,29 +159,14 @@ fn run_and_close(
     output: &Output,
     work: impl FnOnce(&Store) -> spanlog::Result<()> + Send,
 ) -> Outcome<Moved> {
-    let interrupt = Interrupt::listen()?;
     let before = store.moves()?;
-    let bar = progress::bar(output.shows_progress(), Unit::Bytes, Some(0), text);
-    let outcome = thread::scope(|scope| {
-        let worker = scope.spawn(|| work(store));
-        while !worker.is_finished() && !interrupt.is_set() {
-            // An error ends the work too, which reports it.
-            if let Ok(now) = store.moves() {
-                // The counters start again if another process takes the store over.
-                let done = now.moved_bytes.saturating_sub(before.moved_bytes) + now.copied_bytes;
-                bar.set_length(done + now.remaining_bytes);
-                bar.set_position(done);
-            }
-            thread::sleep(UPDATE_INTERVAL);
-        }
-        if !worker.is_finished() {
-            store.close()?;
-            return Err(Failure::interrupted(format!("stopped {text}; run it again to finish")));
-        }
-        Ok(worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
-    });
-    bar.finish_and_clear();
-    outcome?;
+    let measure = || {
+        let now = store.moves()?;
+        // The counters start again if another process takes the store over.
+        let done = now.moved_bytes.saturating_sub(before.moved_bytes) + now.copied_bytes;
+        Ok((done, done + now.remaining_bytes))
+    };
+    progress::watch(store, text, output, measure, work)?;
     let after = store.moves()?;
     store.close()?;
     Ok(Moved {

@@ -24,6 +24,8 @@ pub enum FindingKind {
     Segment,
     /// A directory that is offline, or a range of the log without a segment.
     Missing,
+    /// Messages that were lost with their disk. This is not damage.
+    Lost,
     /// A range that the device failed to read.
     Unreadable,
     /// An index entry of a consume queue that is missing or does not match the log.
@@ -61,6 +63,7 @@ choices!(
     Leftover = "leftover",
     Segment = "segment",
     Missing = "missing",
+    Lost = "lost",
     Unreadable = "unreadable",
     IndexEntry = "index_entry",
     QueueFile = "queue_file",

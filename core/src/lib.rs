@@ -97,7 +97,7 @@ pub use spanlog_engine::error::{Error, ErrorKind, Result};
 pub use spanlog_engine::key_index::KeyKind;
 pub use spanlog_engine::layout::{FileKind, IfBad, StoreFile};
 pub use spanlog_engine::log::Damaged;
-pub use spanlog_engine::losses::{Loss, LostMessages};
+pub use spanlog_engine::losses::{Loss, LostMessages, Restoration};
 pub use spanlog_engine::mover::MoveReport;
 pub use spanlog_engine::options::{
     DeleteHours, DirectoryOptions, Durability, OnDamage, OptionInfo, OptionKind, OptionScope,

@@ -16,7 +16,7 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::directory::OptionChange;
-use spanlog_engine::losses::Loss;
+use spanlog_engine::losses::{Loss, Restoration};
 use spanlog_engine::mover::MoveReport;
 use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
@@ -410,9 +410,10 @@ table::operations! {
 
     /// Removes an empty directory or an offline one from the store.
     ///
-    /// Removing an offline directory abandons all missing segments: their messages are permanently
-    /// lost. Reopen the store afterwards. Reads then skip the lost messages, appends are accepted
-    /// again, and no position or queue offset is reused.
+    /// Removing an offline directory abandons all missing segments: their messages are lost, unless
+    /// they are [restored](Store::restore). [`Store::losses`] shows them beforehand. Segments that
+    /// can still be read are saved first. The store keeps running: reads report and skip the lost
+    /// messages, appends are accepted, and no position or queue offset is reused.
     ///
     /// # Arguments
     /// - `path`: path of one of the store's directories.
@@ -422,8 +423,31 @@ table::operations! {
     ///   directory still contains segments: drain it first.
     /// - `Io`, `Full`: the change cannot be saved.
     /// - `Closed`: the store was closed.
+    #[sharing(long)]
     #[bindings(blocking)]
     fn remove_directory(path: impl AsRef<Path> as &Path) -> ();
+
+    /// Puts lost messages back from a backup, durably, while the store is in use.
+    ///
+    /// They return to their queue offsets and positions, in any directories that take segments.
+    /// Cursors that had to skip them deliver them after all. The result lists what the backup
+    /// lacks; another backup may have it. Remove an offline directory first.
+    ///
+    /// # Arguments
+    /// - `backup`: the root of a copy of the store or of a follower, or a directory that contains
+    ///   copies of the segment files. It is only read, and may be in use.
+    ///
+    /// # Errors
+    /// - `Invalid`: there is no backup, or the store was opened read-only.
+    /// - `Foreign`: the backup belongs to another store.
+    /// - `Offline`: the end of the log may be in an offline directory.
+    /// - `Locked`: another restore is running.
+    /// - `Io`, `Full`: a file cannot be read or written. The segments restored so far remain; call
+    ///   again to continue.
+    /// - `Closed`: the store was closed.
+    #[sharing(long)]
+    #[bindings(blocking, must_use)]
+    fn restore(backup: impl AsRef<Path> as &Path) -> Restoration;
 
     // Moving segments
 

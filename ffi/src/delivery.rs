@@ -32,7 +32,7 @@ pub struct spanlog_delivered {
     pub reserved: i32,
 }
 
-/// Messages that retention deleted before the cursor acknowledged them. The cursor continues after
+/// Messages that were deleted or lost before they were acknowledged. The cursor continues after
 /// them.
 #[derive(Clone, Copy)]
 #[repr(C)]
@@ -162,7 +162,7 @@ pub extern "C" fn spanlog_delivery_messages(
     rows(delivery, count, |content| &content.messages)
 }
 
-/// Returns the ranges that retention deleted before the cursor acknowledged them, like
+/// Returns the ranges that were deleted or lost before they were acknowledged, like
 /// spanlog_delivery_messages(). Each is reported once.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_delivery_missed(

@@ -206,9 +206,10 @@ pub extern "C" fn spanlog_store_set_role(
 
 /// Removes an empty directory or an offline one from the store.
 ///
-/// Removing an offline directory abandons all missing segments: their messages are permanently
-/// lost. Reopen the store afterwards. Reads then skip the lost messages, appends are accepted
-/// again, and no position or queue offset is reused.
+/// Removing an offline directory abandons all missing segments: their messages are lost, unless
+/// they are restored. spanlog_store_losses() shows them beforehand. Segments that can still be read
+/// are saved first. The store keeps running: reads report and skip the lost messages, appends are
+/// accepted, and no position or queue offset is reused.
 ///
 /// Arguments:
 /// - `path`: path of one of the store's directories.
@@ -227,6 +228,40 @@ pub extern "C" fn spanlog_store_remove_directory(
         let open = self::store(store)?;
         let path = path.path("path")?;
         open.change(|store| store.remove_directory(path))
+    })
+}
+
+/// Puts lost messages back from a backup, durably, while the store is in use.
+///
+/// They return to their queue offsets and positions, in any directories that take segments. Cursors
+/// that had to skip them deliver them after all. The result lists what the backup lacks; another
+/// backup may have it. Remove an offline directory first.
+///
+/// Arguments:
+/// - `backup`: the root of a copy of the store or of a follower, or a directory that contains
+///   copies of the segment files. It is only read, and may be in use.
+/// - `report`: receives the result. Its JSON text is an object of type Restoration.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: there is no backup, or the store was opened read-only.
+/// - SPANLOG_STATUS_FOREIGN: the backup belongs to another store.
+/// - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
+/// - SPANLOG_STATUS_LOCKED: another restore is running.
+/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: a file cannot be read or written. The segments
+///   restored so far remain; call again to continue.
+#[must_use]
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_restore(
+    store: *mut spanlog_store,
+    backup: In<'_, c_char>,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        let backup = backup.path("backup")?;
+        write(report, &open.change(|store| store.restore(backup))?)
     })
 }
 

@@ -74,7 +74,7 @@ class Delivery:
 
     Attributes:
         messages: The messages, grouped by queue and in queue order.
-        missed: Ranges that retention deleted before the cursor acknowledged them. Each is reported
+        missed: Ranges that were deleted or lost before they were acknowledged. Each is reported
             once.
         failures: Queues that could not be read. The next poll tries them again. To continue after a
             corrupt message, use Cursor.seek.
@@ -282,6 +282,7 @@ FindingKind = Literal[
     "leftover",
     "segment",
     "missing",
+    "lost",
     "unreadable",
     "index_entry",
     "queue_file",
@@ -375,7 +376,8 @@ class Loss:
             lost if it is removed.
         directory: The offline directory that has the messages, if it is known.
         positions: The positions in the log, from the first missing byte to the last.
-        bytes: Number of missing bytes.
+        bytes: Number of bytes of the missing segments. A segment that was restored in part does not
+            count.
         messages: Number of missing messages.
         from_ms: Store time of a message just before the missing ones, in milliseconds since 1970,
             if there is one.
@@ -764,6 +766,24 @@ ReplicationState = Literal[
     "diverged",
     "behind",
 ]
+
+
+@dataclass(frozen=True, slots=True)
+class Restoration:
+    """The result of a restore.
+
+    Attributes:
+        messages: Number of messages that can be read again.
+        segments: Number of restored segments.
+        bytes: Total length of these segments, in bytes.
+        missing: What is still lost, because the backup lacks it, and what is offline. Empty if the
+            log is complete.
+    """
+
+    messages: int
+    segments: int
+    bytes: int
+    missing: list[Loss]
 
 
 # How a directory is used.

@@ -354,3 +354,20 @@ fn an_offline_end_of_the_log_needs_no_repair() {
     let text = cli.run("repair --allow-offline --apply").text_with_warnings();
     assert!(text.ends_with("nothing to repair: the store has no damage\n"), "{text}");
 }
+
+#[test]
+fn restore_puts_a_lost_disk_back_and_fails_while_messages_are_missing() {
+    let cli = Cli::filled(2000);
+    let before = bodies(&cli, "store");
+    cli.run("copy --to @/backup").text();
+    fs::remove_dir_all(cli.path("b")).unwrap();
+    assert_ne!(cli.run("restore @/backup").code, 0, "the directory was not removed yet");
+    cli.run("disks remove @/b --abandon").text_with_warnings();
+    let copied = cli.run("copy --root @/backup --to @/store");
+    assert!(copied.code != 0 && copied.stderr.contains("spanlog restore"), "{}", copied.stderr);
+    assert!(cli.run("verify").text().contains("messages are lost: web/0 offsets"));
+    let restored = cli.run("restore --from @/backup --json").object_with_warnings();
+    assert_eq!(restored["missing"], json!([]));
+    assert!(bodies(&cli, "store") == before);
+    assert!(cli.run("verify").text().starts_with("no problems found"));
+}

@@ -81,8 +81,8 @@
 //! | [`Engine`] | all these parts of one open store, and their lock order |
 //! | [`background`] | flushing, indexing and checkpoints as steps |
 //! | [`append`], [`read`], [`cleaner`], [`mover`], [`deletions`] | operations on an open store |
-//! | [`loss`] | describing, abandoning and restoring the segments of a lost disk |
 //! | [`recovery`] | opening a store |
+//! | [`loss`] | describing, abandoning and restoring the segments of a lost disk |
 //!
 //! # Hooks
 //!

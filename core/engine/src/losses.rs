@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::report::optional_path_text;
 use crate::base::sync::Mutex;
-use crate::checkpoint::MissingRange;
+use crate::checkpoint::{MissingRange, QueueName};
 
 /// Queues that the text of a loss names.
 const NAMED_QUEUES: usize = 5;
@@ -32,7 +32,7 @@ pub struct Loss {
     pub directory: Option<PathBuf>,
     /// The positions in the log, from the first missing byte to the last.
     pub positions: Range<Position>,
-    /// Number of missing bytes.
+    /// Number of bytes of the missing segments. A segment that was restored in part does not count.
     pub bytes: u64,
     /// Number of missing messages.
     pub messages: u64,
@@ -58,6 +58,52 @@ pub struct LostMessages {
     /// Number of missing messages. If it is less than the number of offsets, the others can be
     /// read.
     pub messages: u64,
+}
+
+/// The result of a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restoration {
+    /// Number of messages that can be read again.
+    pub messages: u64,
+    /// Number of restored segments.
+    pub segments: u64,
+    /// Total length of these segments, in bytes.
+    pub bytes: u64,
+    /// What is still lost, because the backup lacks it, and what is offline. Empty if the log is
+    /// complete.
+    pub missing: Vec<Loss>,
+}
+
+impl Loss {
+    /// Combines ranges, of which there is at least one, into a loss without times. It omits the
+    /// offsets of each queue below `deleted`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of(ranges: &[MissingRange], deleted: impl Fn(&QueueName) -> u64) -> Self {
+        let mut queues = BTreeMap::<&QueueName, LostMessages>::new();
+        for (name, offsets) in ranges.iter().flat_map(|range| &range.runs) {
+            let from = QueueOffset::new(offsets.start.max(deleted(name)));
+            let to = QueueOffset::new(offsets.end);
+            if from < to {
+                let topic = name.0.clone();
+                let first = LostMessages { topic, queue: name.1, offsets: from..to, messages: 0 };
+                let row = queues.entry(name).or_insert(first);
+                row.offsets = row.offsets.start.min(from)..row.offsets.end.max(to);
+                row.messages += to - from;
+            }
+        }
+        let end = ranges.iter().map(|range| range.positions.end).max();
+        Self {
+            is_offline: false,
+            directory: None,
+            positions: ranges[0].positions.start..end.expect("there is a range"),
+            bytes: ranges.iter().map(|range| range.bytes).sum(),
+            messages: queues.values().map(|queue| queue.messages).sum(),
+            from_ms: None,
+            to_ms: None,
+            queues: queues.into_values().collect(),
+        }
+    }
 }
 
 /// Names the counts, the first queues with their offsets, and the positions.
@@ -92,8 +138,10 @@ pub struct Losses {
     pub(crate) ranges: Mutex<Option<Arc<Vec<MissingRange>>>>,
     /// The last report, and what it was computed from.
     pub(crate) report: Mutex<Option<(ReportKey, Vec<Loss>)>>,
-    /// Counts the changes of `ranges`.
+    /// Counts the times that messages were lost or restored.
     pub(crate) changes: AtomicU64,
+    /// Held during a restore. No thread waits for it.
+    pub(crate) restoring: Mutex<()>,
 }
 
 /// Everything on which a report depends.
@@ -110,6 +158,11 @@ pub(crate) struct ReportKey {
 }
 
 impl Losses {
+    /// Notes that messages were lost or restored.
+    pub(crate) fn count_change(&self) {
+        self.changes.fetch_add(1, Ordering::AcqRel);
+    }
+
     /// Returns a number above 0 that changes when messages were lost or restored.
     #[must_use]
     pub fn version(&self) -> u64 {

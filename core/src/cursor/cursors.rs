@@ -17,7 +17,7 @@ use crate::cursor::counters::CursorCounters;
 use crate::cursor::entry::{Entry, Key};
 use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::saved::{SavedCursors, journal_path};
+use crate::cursor::saved::{SavedCursors, journal_path, truncate};
 use crate::cursor::state::CursorState;
 use crate::journal::Journal;
 
@@ -139,6 +139,20 @@ impl Cursors {
     /// disk. The call may be repeated.
     pub fn flush(&self) -> Result<()> {
         self.journal()?.flush()
+    }
+
+    /// Truncates the cursors to the ends of their queues, once the missing end of the log was
+    /// abandoned.
+    pub fn truncate(&self) -> Result<()> {
+        let Ok(journal) = self.journal() else { return Ok(()) };
+        truncate(self.all()?.iter(), journal, &self.engine.queues)
+    }
+
+    /// Wakes the consumers that wait, because messages that they have skipped may be back.
+    pub fn wake_all(&self) {
+        for entry in self.all().unwrap_or_default() {
+            self.engine.wake_topic(&entry.queues);
+        }
     }
 
     /// Changes the saved options of a cursor that are given, durably. It may be open.

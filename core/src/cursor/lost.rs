@@ -25,10 +25,6 @@ impl Member {
         delivery: &mut Delivery,
         min: QueueOffset,
     ) -> bool {
-        // A queue that was rebuilt starts after its lost messages too.
-        if progress.floor() < min.get() && self.engine.has_lost_ranges() {
-            progress.remember_lost(0..min.get());
-        }
         let Some(missed) = progress.skip_deleted(min.get()) else { return false };
         delivery.add_missed(queue, missed);
         true
@@ -96,10 +92,8 @@ impl Member {
             let batch = self.read_matching(name, from, ReadLimits::default())?;
             let end = if batch.next() > from { batch.next().get() } else { offsets.end };
             let read = offsets.start..end.min(offsets.end);
-            match batch.status() {
-                ReadStatus::Removed => still.add(read.clone()),
-                ReadStatus::TooSmall if self.engine.has_lost_ranges() => still.add(read.clone()),
-                _ => {}
+            if batch.status() == ReadStatus::Removed {
+                still.add(read.clone());
             }
             let found = batch.iter().map(|stored| stored.queue_offset().get());
             found.filter(|offset| read.contains(offset)).for_each(|at| progress.requeue(at));

@@ -48,8 +48,10 @@ impl SavedCursors {
             }
             Err(error) => return Err(error),
         };
-        if engine.log.no_appends().is_none() {
-            saved.truncate(&engine.queues)?;
+        if let Ok(journal) = &saved.journal
+            && engine.log.no_appends().is_none()
+        {
+            truncate(saved.entries.values(), journal, &engine.queues)?;
         }
         Ok(saved)
     }
@@ -68,29 +70,32 @@ impl SavedCursors {
         }
         Ok(Self { journal: Ok(journal), entries })
     }
+}
 
-    /// Truncates the progress of every cursor to the end of its queues, durably. Offsets lost in a
-    /// power loss are assigned to new messages, which must be delivered.
-    fn truncate(&self, queues: &Queues) -> Result<()> {
-        let Ok(journal) = &self.journal else { return Ok(()) };
-        let mut is_changed = false;
-        for entry in self.entries.values() {
-            let mut state = entry.state();
-            for (&id, progress) in &mut state.queues {
-                let end = queues.find(&entry.topic, id).map_or(0, |queue| queue.bounds().max.get());
-                if progress.truncate(end) {
-                    is_changed = true;
-                    log::warn!(
-                        "cursor {} of topic {}: truncated its progress to the end of queue {id}",
-                        entry.name,
-                        entry.topic
-                    );
-                }
+/// Truncates the progress of the cursors to the ends of their queues, durably. Offsets lost in a
+/// power loss are assigned to new messages, which must be delivered.
+pub(super) fn truncate<'a>(
+    entries: impl Iterator<Item = &'a Arc<Entry>>,
+    journal: &Journal,
+    queues: &Queues,
+) -> Result<()> {
+    let mut is_changed = false;
+    for entry in entries {
+        let mut state = entry.state();
+        for (&id, progress) in &mut state.queues {
+            let end = queues.find(&entry.topic, id).map_or(0, |queue| queue.bounds().max.get());
+            if progress.truncate(end) {
+                is_changed = true;
+                log::warn!(
+                    "cursor {} of topic {}: truncated its progress to the end of queue {id}",
+                    entry.name,
+                    entry.topic
+                );
             }
-            entry.save(&mut state)?;
         }
-        if is_changed { journal.flush() } else { Ok(()) }
+        entry.save(&mut state)?;
     }
+    if is_changed { journal.flush() } else { Ok(()) }
 }
 
 /// Returns the path of the journal in the store at `root`.

@@ -10,11 +10,14 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
 use spanlog_engine::cleaner::Hold;
 use spanlog_engine::error::Result;
+use spanlog_engine::losses::Loss;
 use spanlog_engine::record::Message;
 use spanlog_engine::retention::Holder;
 
 use crate::delay::append::write_delayed;
 use crate::delay::deliver::{deliver_step, move_before};
+use crate::delay::replay::remove_snapshot;
+use crate::delay::set::lane_of;
 use crate::delay::state::ParkingState;
 
 /// The delayed and prepared messages of an open store. Thread-safe.
@@ -59,6 +62,28 @@ impl Parking {
         self.engine.log.set_fenced(is_fenced);
         *state = ParkingState::new(&self.engine, self.may_deliver);
         self.notifier.notify_always();
+    }
+
+    /// Finds the parked messages again, and delivers them if the log accepts appends now.
+    pub fn restart(&self) {
+        *self.lock() = ParkingState::new(&self.engine, self.may_deliver);
+        self.notifier.notify_always();
+    }
+
+    /// Finds the parked messages in the whole log again, after `losses` were restored completely.
+    /// Those that were due while they were lost have left the set without a record.
+    pub fn find_restored(&self, losses: &[Loss]) -> Result<()> {
+        let mut queues = losses.iter().flat_map(|loss| &loss.queues);
+        if !queues.any(|lost| lane_of(&lost.topic, lost.queue).is_some()) {
+            return Ok(());
+        }
+        let mut state = self.lock();
+        // Checked under the lock, which closing the store takes.
+        self.engine.check_open()?;
+        remove_snapshot(&self.engine)?;
+        *state = ParkingState::new(&self.engine, self.may_deliver);
+        self.notifier.notify_always();
+        Ok(())
     }
 
     /// Returns the background step that delivers messages.

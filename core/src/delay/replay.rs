@@ -67,10 +67,14 @@ pub fn read_snapshot(engine: &Engine) -> Result<Option<ParkedSet>> {
 
 /// Removes a snapshot that is ahead of a truncated log, before appends make it look valid again.
 pub fn remove_stale_snapshot(engine: &Engine) -> Result<()> {
-    let disk = &engine.disk;
+    if read_snapshot(engine)?.is_none() { remove_snapshot(engine) } else { Ok(()) }
+}
+
+/// Removes the snapshot, if there is one.
+pub fn remove_snapshot(engine: &Engine) -> Result<()> {
     let path = snapshot_path(engine);
-    if disk.stat(&path)?.is_some() && read_snapshot(engine)?.is_none() {
-        discard(disk.as_ref(), &path)?;
+    if engine.disk.stat(&path)?.is_some() {
+        discard(engine.disk.as_ref(), &path)?;
     }
     Ok(())
 }

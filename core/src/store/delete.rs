@@ -2,7 +2,7 @@
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::record::{MessageView, check_topic, is_system_topic};
+use spanlog_engine::record::{check_topic, is_system_topic};
 
 use crate::store::LocalStore;
 
@@ -43,13 +43,5 @@ impl LocalStore {
             return Err(Error::new(ErrorKind::Offline, why));
         }
         Ok(())
-    }
-
-    /// Returns true if a record of `source` was copied to this store, and then deleted with its
-    /// topic in either store. Reads cannot show how far such records were copied.
-    pub(crate) fn has_deleted_copy(&self, source: &Self, view: &MessageView<'_>) -> bool {
-        let queue = self.engine.queues.find(view.topic(), view.queue());
-        queue.is_some_and(|queue| view.queue_offset() < queue.next())
-            && [source, self].iter().any(|store| store.engine.queues.is_deleted(view))
     }
 }

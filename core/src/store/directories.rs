@@ -1,12 +1,12 @@
 //! Changes of the directories of an open store.
 
-use std::ops::Range;
 use std::path::Path;
 
 use spanlog_engine::directory::Directories;
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::Result;
+use spanlog_engine::losses::Restoration;
 use spanlog_engine::options::{DirectoryOptions, Role};
-use spanlog_engine::retention::{Directory, Usage};
+use spanlog_engine::retention::Usage;
 
 use crate::store::LocalStore;
 
@@ -30,34 +30,37 @@ impl LocalStore {
     }
 
     pub(crate) fn remove_directory(&self, path: &Path) -> Result<()> {
-        self.writable_directories()?.remove(path, |directory: &Directory| {
-            self.engine.log.wait_for_running_flush();
-            self.engine.log.wait_for_appends();
-            let snapshot = self.engine.log.snapshot();
-            if snapshot.segments().iter().any(|segment| segment.directory() == directory.id) {
-                let text = "the directory still contains segments: drain it first";
-                return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
-            }
-            if !directory.is_missing() {
-                return Ok(None);
-            }
-            self.lost_ranges().map(Some)
-        })?;
+        self.engine.check_writable()?;
+        let was_waiting = self.engine.log.no_appends().is_some();
+        let resume = || self.cursors.truncate();
+        let outcome = self.engine.remove_directory(path, self.recovery.was_clean, resume);
+        if was_waiting && self.engine.log.no_appends().is_none() {
+            self.parking.restart();
+        }
         // Segments may have waited for their old files in this directory to be deleted.
         self.mover.finish_moves_now();
         self.mover.replan();
-        Ok(())
+        outcome
     }
 
     /// Abandons all missing segments. The next open continues without them.
     pub(crate) fn abandon_missing(&self) -> Result<()> {
-        self.writable_directories()?.abandon(&self.lost_ranges()?)
+        self.engine.check_writable()?;
+        self.engine.abandon_missing(self.recovery.was_clean)
     }
 
-    fn lost_ranges(&self) -> Result<Vec<Range<u64>>> {
-        let lost = self.missing_ranges()?;
-        log::warn!("abandoning ranges of the log: {lost:?}");
-        Ok(lost)
+    pub(crate) fn restore(&self, backup: &Path) -> Result<Restoration> {
+        self.engine.check_writable()?;
+        let before = self.losses()?;
+        let outcome = self.engine.restore(backup);
+        // Also after an error, which may follow some restored segments.
+        self.cursors.wake_all();
+        let restored = outcome?;
+        // What is still missing may have ended a parked message, which must not be published twice.
+        if restored.missing.is_empty() {
+            self.parking.find_restored(&before)?;
+        }
+        Ok(restored)
     }
 
     fn writable_directories(&self) -> Result<&Directories> {

@@ -108,6 +108,7 @@ impl LocalStore {
             store.engine.log.save_watermarks(false)?;
             store.engine.directories.refill_reserve();
         }
+        store.engine.announce_losses();
         Ok(store)
     }
 

@@ -1,9 +1,8 @@
 //! Collects the reports and the metrics of a store.
 
-use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use spanlog_engine::base::offsets::{NextOffsets, Position};
+use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::error::Result;
@@ -85,7 +84,7 @@ impl LocalStore {
             directories,
             segments: self.segments()?,
             queues: self.queues()?,
-            offline: self.recovery.offline.clone(),
+            offline: self.engine.offline_positions(),
             losses: self.known_losses()?,
             maps: self.engine.budget.in_use(),
             refused: self.engine.log.no_appends().map(str::to_owned).or(refused),
@@ -184,25 +183,5 @@ impl LocalStore {
             }
         };
         engine.directories.registry().directories.into_iter().map(report).collect()
-    }
-
-    /// Returns the ranges of the log that no directory holds. If the end may be missing, the last
-    /// range extends to the first segment in which no position was ever assigned.
-    pub(super) fn missing_ranges(&self) -> Result<Vec<Range<u64>>> {
-        let engine = &self.engine;
-        let mut end = engine.log.appended();
-        if engine.log.no_appends().is_some() {
-            let flushed = engine.log.saved.lock().flushed;
-            let len = engine.directories.segment_len();
-            let reached = end.max(flushed).max(engine.queues.records_end()?);
-            // A killed process may have appended records that are not in any queue yet.
-            let unindexed = if self.recovery.was_clean { 0 } else { len };
-            end = Position::new(reached.get().next_multiple_of(len) + unindexed);
-        }
-        let snapshot = engine.log.snapshot();
-        // Without segments, the next open cannot tell where the log began.
-        let start = if snapshot.last().is_some() { engine.log.start() } else { Position::ZERO };
-        let gaps = snapshot.gaps_in(start..end);
-        Ok(gaps.into_iter().map(|gap| gap.start.get()..gap.end.get()).collect())
     }
 }

@@ -4,14 +4,14 @@ use std::path::Path;
 
 use spanlog_engine::base::bytes::read_i64;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::checkpoint::decode_losses;
-use spanlog_engine::checkpoint::{Floors, OffsetTable};
+use spanlog_engine::checkpoint::{Floors, OffsetTable, QueueName, decode_losses};
 use spanlog_engine::deletions::decode_deletions;
 use spanlog_engine::directory::{Policy, SavedWatermarks, read_registry};
 use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
+use spanlog_engine::layout::{DELETIONS, FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
+use spanlog_engine::losses::Loss;
 use spanlog_engine::options::Options as EngineOptions;
 use spanlog_engine::recovery::Survey;
 
@@ -65,12 +65,7 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
                 decode_deletions(&bytes, path)?;
             }
         }
-        FileKind::Losses => {
-            if disk.read(path)?.is_some_and(|bytes| decode_losses(&bytes).is_none()) {
-                let text = "the list of lost messages is corrupt";
-                return Err(Error::new(ErrorKind::Corrupt, text).at(path));
-            }
-        }
+        FileKind::Losses => return losses(path, survey, log.end),
         // The key audit decodes the catalogue. The others only have to be readable.
         FileKind::Catalogue | FileKind::Label | FileKind::Lock => drop(disk.read(path)?),
         // These are compared with the log while it is read.
@@ -80,6 +75,28 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Saved | FileKind::QueueMeta | FileKind::Destroying => {}
     }
     Ok(Vec::new())
+}
+
+/// Names the messages that are lost. Like their abandoned ranges, they are not damage.
+fn losses(path: &Path, survey: &Survey, end: Position) -> Result<Vec<Finding>> {
+    let Some(bytes) = survey.disk.read(path)? else { return Ok(Vec::new()) };
+    let corrupt =
+        || Error::new(ErrorKind::Corrupt, "the list of lost messages is corrupt").at(path);
+    let mut ranges = decode_losses(&bytes).ok_or_else(corrupt)?;
+    let start = survey.start(end);
+    ranges.retain(|range| {
+        let is_missing = survey.snapshot.find(range.positions.start).is_none();
+        start < range.positions.end && (is_missing || range.is_partial())
+    });
+    let deletions = survey.disk.read(&path.with_file_name(DELETIONS))?;
+    let deletions = deletions.and_then(|bytes| OffsetTable::decode(&bytes));
+    let deleted = |name: &QueueName| {
+        let bounds = deletions.as_ref().and_then(|table| table.queues.get(&**name));
+        bounds.map_or(0, |bounds| bounds.max.get())
+    };
+    let losses = ranges.chunks(1).map(|range| Loss::of(range, deleted));
+    let finding = |loss: Loss| Finding::new(FindingKind::Lost, path, loss.to_string());
+    Ok(losses.filter(|loss| loss.messages > 0).map(|loss| finding(loss).damage_if(false)).collect())
 }
 
 /// Returns the finding about a file that cannot be used, or `error` if it is not the file's fault.

@@ -220,7 +220,7 @@ impl RepairPlan {
         let path = finding.path.clone();
         let range = finding.range.clone().unwrap_or_default();
         let action = match finding.kind {
-            FindingKind::Leftover => return,
+            FindingKind::Leftover | FindingKind::Lost => return,
             _ if !finding.is_repairable => return self.unrepairable.push(finding.clone()),
             FindingKind::Missing if survey.is_lost(&range) => return,
             FindingKind::Missing if survey.is_complete() && !range.is_empty() => {

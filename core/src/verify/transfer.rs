@@ -5,8 +5,10 @@ use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{FileKind, StoreFile};
 use spanlog_engine::log::{Scan, StopReason};
+use spanlog_engine::losses::LostMessages;
 use spanlog_engine::options::{OnDamage, OptionScope, Setting, Table};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
+use spanlog_engine::record::MessageView;
 
 use crate::handle::Store;
 use crate::options::Options;
@@ -65,6 +67,7 @@ impl<'a> StoreCopy<'a> {
     /// empty or an earlier copy of the source.
     ///
     /// # Errors
+    /// `Invalid` if the target needs [`Store::restore`]; `Offline` if an update would skip messages.
     /// `Invalid` if the target contains other messages or was opened read-only or shared, or if the
     /// source is a client of a shared store; or any error of reading the two stores.
     pub fn new(source: &'a Store, target: &'a Store) -> Result<Self> {
@@ -86,7 +89,9 @@ impl<'a> StoreCopy<'a> {
         if queues.bounds().values().any(|bounds| bounds.min > QueueOffset::ZERO) {
             target.local()?.prepare_for_later_offsets()?;
         }
+        check_needs_no_restore(source, target)?;
         let start = copied_end(source, target)?;
+        check_not_offline(source, target, start)?;
         let scan = Scan::new(snapshot, start).limited_to(limit);
         let end = source.watermarks()?.appended;
         Ok(Self {
@@ -114,8 +119,14 @@ impl<'a> StoreCopy<'a> {
         }
         let target = self.target.local()?;
         let records = &mut self.records;
+        // Reads cannot show how far an earlier copy got if its last messages were deleted or lost
+        // since, or if those that it had to skip were restored.
+        let has_passed = |view: &MessageView<'_>| {
+            let queue = target.engine.queues.find(view.topic(), view.queue());
+            view.has_index_entry() && queue.is_some_and(|queue| view.queue_offset() < queue.next())
+        };
         let stopped = self.scan.step(STEP_BYTES, &mut |view| {
-            if target.has_deleted_copy(self.source.local()?, &view) {
+            if has_passed(&view) {
                 return Ok(());
             }
             *records += 1;
@@ -207,17 +218,55 @@ impl<'a> StoreCopy<'a> {
     }
 }
 
+/// Fails if the source has messages that the target has lost: a copy only appends.
+fn check_needs_no_restore(source: &Store, target: &Store) -> Result<()> {
+    for lost in target.losses()?.iter().flat_map(|loss| &loss.queues) {
+        let bounds = source.bounds(&lost.topic, lost.queue)?.unwrap_or_default();
+        if bounds.min.max(lost.offsets.start) < bounds.max.min(lost.offsets.end) {
+            let text = format!(
+                "the target has lost messages of queue {}/{}, and a copy cannot put them back: \
+                 use `spanlog restore --root {} --from {}`",
+                lost.topic,
+                lost.queue,
+                target.root().display(),
+                source.root().display()
+            );
+            return Err(Error::new(ErrorKind::Invalid, text).at(target.root()));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if an update would skip messages from `start` on that are only offline. No later update
+/// could add them.
+fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<()> {
+    let offline = source.local()?.engine.offline_positions();
+    let skipped = offline.into_iter().find(|range| start.get() < range.end);
+    let Some(range) = skipped.filter(|_| target.queues().is_ok_and(|all| !all.is_empty())) else {
+        return Ok(());
+    };
+    let text = "cannot update the copy while new messages are offline: bring their directory \
+                back, or remove it";
+    Err(Error::new(ErrorKind::Offline, text).at(source.root()).with_range(range))
+}
+
 /// Returns the end of the part that an earlier copy contains. The last message of each queue of the
-/// target must be in the source too, unless the source has deleted it.
+/// target must be in the source too, unless the source has deleted or lost it.
 fn copied_end(source: &Store, target: &Store) -> Result<Position> {
     let mut end = source.watermarks()?.start;
+    let losses = source.losses()?;
     for queue in target.queues()?.into_iter().filter(|queue| queue.bounds.min < queue.bounds.max) {
         let last = QueueOffset::new(queue.bounds.max.get() - 1);
         let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
         let read = |store: &Store| store.read(&queue.topic, queue.queue, last, one);
         let copied = read(target)?;
         let original = read(source)?;
-        if original.status() == ReadStatus::TooSmall {
+        let is_lost = |lost: &LostMessages| {
+            (&lost.topic, lost.queue) == (&queue.topic, queue.queue) && lost.offsets.contains(&last)
+        };
+        let is_lost =
+            original.is_empty() && losses.iter().flat_map(|loss| &loss.queues).any(is_lost);
+        if is_lost || original.status() == ReadStatus::TooSmall {
             continue;
         }
         let identity = |batch: &Batch| {

@@ -17,7 +17,7 @@ use super::world::{MAX_DIRS, World, describe, dir_path};
 use super::{Fault, Postponed, operations};
 use crate::fault_disk::{Conditions, FaultDisk};
 
-const BACKUP_ROOT: &str = "/backup";
+pub const BACKUP_ROOT: &str = "/backup";
 
 /// As in `spanlog repair`: resizing a file can reveal corrupt records.
 const MAX_REPAIRS: usize = 3;
@@ -25,7 +25,7 @@ const MAX_REPAIRS: usize = 3;
 /// A backup on another machine.
 #[derive(Debug, Default)]
 pub struct Backup {
-    disk: Arc<MemDisk>,
+    pub disk: Arc<MemDisk>,
     /// The end of the source's log at the last update that succeeded.
     end: u64,
     /// The next offset of each queue at that time.

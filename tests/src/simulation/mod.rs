@@ -11,6 +11,7 @@
 //! | `world.rs` | the machine: disks, clock and processes |
 //! | `operations.rs`, `jobs.rs`, `maintenance.rs` | what programs and operators do |
 //! | `faults.rs`, `damage.rs` | what happens to a running store, and to the files of a closed one |
+//! | `loss.rs` | abandoning a disk while the store runs, and restoring its messages |
 //! | `view.rs`, `model.rs` | what a store contains, and what it may contain |
 //! | `guarantees.rs`, `liveness.rs` | the checks |
 //! | `coverage.rs` | how often each operation met each fault |
@@ -22,6 +23,7 @@ mod faults;
 mod guarantees;
 mod jobs;
 mod liveness;
+mod loss;
 mod maintenance;
 mod model;
 mod moves;

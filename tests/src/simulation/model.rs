@@ -295,6 +295,14 @@ impl Model {
         }
     }
 
+    /// Returns a copy in which a message may be both parked and stored: the record that ended it
+    /// may be lost for now.
+    pub fn with_unknown_parked(&self) -> Self {
+        let mut model = self.clone();
+        model.messages.iter_mut().for_each(|sent| sent.is_abandoned |= sent.kind != Kind::Plain);
+        model
+    }
+
     /// Continues with a copy of the store, in which everything is durable and has a new position.
     /// `next` has the lowest offset that each queue may assign.
     pub fn adopt(&mut self, view: &View, next: &[u64]) {

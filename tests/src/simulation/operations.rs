@@ -8,7 +8,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, STATE_KEYS, State, TOPICS};
 use super::view::LIMITS;
 use super::world::{HOUR_MS, World};
-use super::{Fault, jobs, listed, maintenance, moves, policy};
+use super::{Fault, jobs, listed, loss, maintenance, moves, policy};
 
 listed! {
     /// An operation.
@@ -53,6 +53,8 @@ listed! {
         Backup,
         /// Replaces the store by a copy of its backup.
         Restore,
+        /// Abandons a lost disk in the running store, and restores its messages from the backup.
+        LoseDisk,
         /// Verifies the open store.
         Verify,
         /// Stops the store and repairs it.
@@ -87,6 +89,7 @@ impl Operation {
             Self::Move => moves::move_segments(world),
             Self::Backup => maintenance::back_up(world),
             Self::Restore => maintenance::restore(world),
+            Self::LoseDisk => loss::lose_and_restore(world),
             Self::Verify => maintenance::verify_while_open(world),
             Self::Repair => maintenance::stop_and_repair(world),
             Self::Reopen => world.close().and_then(|_| world.open()),

@@ -11,6 +11,7 @@ mod full_disks;
 mod golden;
 mod looking;
 mod lookup;
+mod losses;
 mod missing_segments;
 mod moves;
 mod new_queues;

@@ -163,6 +163,10 @@ impl Engine {
         let keys = &self.keys;
         let limit = || STEP_RECORDS.max(QUEUE_RECORDS * queues.unpublished());
         while records < limit() && position < reader.end() {
+            if let Some(lost) = reader.lost_range(position) {
+                position = lost.end.min(reader.end());
+                continue;
+            }
             let chunk = match indexing.index_from_ring(ring, queues, keys, &reader, position) {
                 Some(chunk) => chunk,
                 None => indexing.index_from_log(&self.log, queues, keys, position)?,

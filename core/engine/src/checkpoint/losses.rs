@@ -22,8 +22,8 @@ pub type QueueName = Arc<(String, u32)>;
 pub struct MissingRange {
     /// The positions.
     pub positions: Range<Position>,
-    /// Number of missing bytes. It is less than the length of `positions` if the range was
-    /// restored in part, and has segments again.
+    /// Number of bytes without a segment: all of them, or 0 for the messages that are left after a
+    /// range was restored in part.
     pub bytes: u64,
     /// The offsets of the missing messages. Those of one queue are in order.
     pub runs: Vec<(QueueName, Range<u64>)>,

@@ -78,6 +78,12 @@ impl IndexEntry {
         self.size == Self::FILLER.size || self.tag_code == GAP_TAG
     }
 
+    /// Returns a filler that differs from this entry only in its tag code.
+    #[must_use]
+    pub(super) fn to_filler(self) -> Self {
+        if self.is_filler() { self } else { Self { tag_code: GAP_TAG, ..self } }
+    }
+
     /// Returns the position after the record.
     #[must_use]
     pub fn end(self) -> Position {

@@ -306,6 +306,35 @@ impl EntryFiles {
         Ok(changed)
     }
 
+    /// Overwrites entries from `offset` on, durably.
+    pub(super) fn overwrite(&self, offset: u64, entries: &[IndexEntry]) -> Result<()> {
+        let bytes: Vec<_> = entries.iter().flat_map(|entry| entry.encode()).collect();
+        for segment in self.write(offset, &bytes)? {
+            let synced = segment.sync();
+            segment.close_file();
+            synced?;
+        }
+        Ok(())
+    }
+
+    /// Creates the files from the one that contains `offset` up to the first one, durably and full
+    /// of `filler`. The last comes first, so that a crash leaves no hole between two files.
+    pub(super) fn extend_down_to(&self, offset: u64, filler: IndexEntry) -> Result<()> {
+        let QueueStorage { disk, budget, file_len, .. } = &self.storage;
+        while offset < self.covered().0 {
+            let base = Position::new(self.covered().0 * INDEX_ENTRY_BYTES - file_len);
+            let file = disk.create(&self.dir, *file_len)?;
+            write_fillers(file.as_ref(), 0..*file_len, filler)?;
+            file.sync()?;
+            let segment = Arc::new(Segment::created(disk, budget, self.location(base), file));
+            segment.link()?;
+            segment.close_file();
+            self.segments.write().insert(Arc::clone(&segment));
+            segment.sync_name()?;
+        }
+        Ok(())
+    }
+
     /// Overwrites the entries of a range with `filler` where files exist. Returns the changed
     /// files.
     pub(super) fn fill(&self, range: Range<u64>, filler: IndexEntry) -> Result<Vec<Arc<Segment>>> {

@@ -3,6 +3,7 @@
 mod delete;
 mod end;
 mod missing;
+mod restore;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -48,6 +49,11 @@ pub struct ConsumeQueue {
     max: AtomicU64,
     /// Messages below this offset were deleted with their topic.
     deleted_below: AtomicU64,
+    /// The first lost message, if it is before `min`: a rebuild finds no trace of it. Otherwise
+    /// `u64::MAX`.
+    lost_from: AtomicU64,
+    /// The end of the range of the log that had this message.
+    lost_until: AtomicU64,
     /// Offsets below this one are not assigned, even if the queue has no entries for them.
     reserved: AtomicU64,
     /// The offset of the next append. Changed under the log's append lock.
@@ -88,6 +94,8 @@ impl ConsumeQueue {
             min: AtomicU64::new(bounds.min.get()),
             max: AtomicU64::new(bounds.max.get()),
             deleted_below: AtomicU64::new(0),
+            lost_from: AtomicU64::new(u64::MAX),
+            lost_until: AtomicU64::new(0),
             reserved: AtomicU64::new(0),
             next: CachePadded(AtomicU64::new(bounds.max.get())),
             written: AtomicU64::new(bounds.max.get()),
@@ -122,11 +130,13 @@ impl ConsumeQueue {
     #[must_use]
     pub fn bounds(&self) -> Bounds {
         let Bounds { min, max } = self.entry_bounds();
+        let min = min.min(QueueOffset::new(self.lost_from.load(Ordering::Acquire)));
         Bounds { min: QueueOffset::new(self.deleted_below()).clamp(min, max), max }
     }
 
-    /// Like [`ConsumeQueue::bounds`], but includes messages that were deleted with their topic.
-    pub(super) fn entry_bounds(&self) -> Bounds {
+    /// Like [`ConsumeQueue::bounds`], but includes messages that were deleted with their topic, and
+    /// no lost ones before the first entry.
+    pub(crate) fn entry_bounds(&self) -> Bounds {
         let max = self.max.load(Ordering::Acquire);
         let min = self.min.load(Ordering::Acquire).min(max);
         Bounds { min: QueueOffset::new(min), max: QueueOffset::new(max) }
@@ -457,6 +467,9 @@ impl ConsumeQueue {
 
     /// Raises `min` to the first message at or after `start`, the start of the log.
     pub(super) fn raise_min(&self, start: Position) -> Result<()> {
+        if self.lost_until.load(Ordering::Acquire) <= start.get() {
+            self.lost_from.store(u64::MAX, Ordering::Release);
+        }
         let min = self.first_at(start)?;
         self.min.fetch_max(min, Ordering::AcqRel);
         Ok(())

@@ -140,15 +140,17 @@ impl Directories {
     /// Removes a directory.
     ///
     /// Calls `detach` once no new segments are placed there. It waits for appends and flushes that
-    /// may already have chosen the directory, and fails if the directory is still needed. If
-    /// segments were lost with the directory, it returns all missing ranges of the log.
+    /// may already have chosen the directory, and fails if the directory is still needed. It
+    /// returns the ranges of the log that are lost with the directory. `finish` is called once the
+    /// change is durable, and before any other one begins.
     ///
     /// # Errors
-    /// `Invalid` if the store has no such directory or no other one, or an error of `detach`.
-    pub fn remove(
+    /// `Invalid` if the store has no such directory or no other one, or an error of the callbacks.
+    pub(crate) fn remove(
         &self,
         path: &Path,
-        detach: impl FnOnce(&Directory) -> Result<Option<Vec<Range<u64>>>>,
+        detach: impl FnOnce(&Directory) -> Result<Vec<Range<u64>>>,
+        finish: impl FnOnce(&Directory) -> Result<()>,
     ) -> Result<()> {
         let mut locks = self.begin_change()?;
         let directory = self.find_path(path)?;
@@ -161,9 +163,7 @@ impl Directories {
         let removed = detach(&directory).and_then(|lost| {
             self.change(|registry| {
                 registry.directories.retain(|other| other.id != directory.id);
-                if let Some(lost) = &lost {
-                    registry.lost.clone_from(lost);
-                }
+                registry.add_lost(&lost);
             })
         });
         if let Err(error) = removed {
@@ -171,6 +171,7 @@ impl Directories {
             return Err(error);
         }
         locks.remove(&directory.id);
+        let finished = finish(&directory);
         let disk = self.disk_of(directory.id);
         let path = directory.path.clone();
         // The disk may be removed because it refuses writes.
@@ -180,13 +181,30 @@ impl Directories {
             log::warn!("the removed directory keeps its label: {error}");
         }
         self.state.lock().drives.remove(&directory.id);
-        Ok(())
+        finished
     }
 
     /// Abandons the missing ranges of the log. The next open continues without them.
     pub fn abandon(&self, lost: &[Range<u64>]) -> Result<()> {
         let _locks = self.begin_change()?;
-        self.change(|registry| registry.lost = lost.to_vec())
+        self.change(|registry| registry.add_lost(lost))
+    }
+
+    /// Adds ranges that were abandoned according to another file, to a new registry.
+    pub(crate) fn assume_lost(&self, lost: &[Range<u64>]) {
+        self.state.lock().registry.add_lost(lost);
+    }
+
+    /// Calls `change`, which changes the segments in the directories. Meanwhile, the directories
+    /// stay the same and the store is not closed.
+    pub(crate) fn exclusively<T>(&self, change: impl FnOnce() -> Result<T>) -> Result<T> {
+        let _locks = self.begin_change()?;
+        change()
+    }
+
+    /// Saves the lost ranges of the log. Requires: called by [`Directories::exclusively`].
+    pub(crate) fn change_lost(&self, change: impl Fn(&mut Registry)) -> Result<()> {
+        self.write_with_reserve(|| self.change(&change))
     }
 
     /// Discards the preallocated segment and refuses further changes of the directories. Waits for

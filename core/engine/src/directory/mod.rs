@@ -40,5 +40,5 @@ pub use watermarks::SavedWatermarks;
 pub(crate) use aside::files_aside;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use moving::segment_paths;
-pub(crate) use registry::{STORE_VERSION, is_lost};
+pub(crate) use registry::{STORE_VERSION, is_lost, parse_label};
 pub(crate) use root::refuse_dledger_root;

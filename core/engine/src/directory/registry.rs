@@ -58,6 +58,25 @@ impl Registry {
         self.directories.iter().find(|directory| directory.id == id)
     }
 
+    /// Adds lost ranges. The result is in order, and no two ranges touch.
+    pub(crate) fn add_lost(&mut self, lost: &[Range<u64>]) {
+        self.lost.extend_from_slice(lost);
+        self.lost.sort_by_key(|range| range.start);
+        self.lost.dedup_by(|next, range| {
+            let touches = next.start <= range.end;
+            range.end = if touches { range.end.max(next.end) } else { range.end };
+            touches
+        });
+    }
+
+    /// Returns the lost ranges, in order.
+    pub(crate) fn lost_positions(&self) -> Vec<Range<Position>> {
+        let positions = |lost: &Range<u64>| Position::new(lost.start)..Position::new(lost.end);
+        let mut lost: Vec<_> = self.lost.iter().map(positions).collect();
+        lost.sort_by_key(|range| range.start);
+        lost
+    }
+
     /// Returns the label that identifies directory `id` of this store.
     #[must_use]
     pub(crate) fn label(&self, id: u64) -> String {

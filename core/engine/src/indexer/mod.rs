@@ -55,6 +55,13 @@ impl Indexer {
         (self.indexed.load(), *last)
     }
 
+    /// Makes `last` the last record, unless there is one after its restored segment, which ends at
+    /// `end`.
+    pub(crate) fn restore_last(&self, end: Position, last: (Position, i64)) {
+        let mut current = self.last.lock();
+        *current = current.filter(|&(position, _)| position >= end).or(Some(last));
+    }
+
     /// Publishes that the log is indexed up to `position`, where `last` is the last record below
     /// it.
     ///

@@ -53,6 +53,8 @@ pub struct KeyIndex {
     synced: AtomicU64,
     /// A flush failed or the index is incomplete, so no more catalogues are written.
     failed: AtomicBool,
+    /// Records are being restored that the index lacks, so no catalogue is written for now.
+    is_stale: AtomicBool,
 }
 
 /// Where to look for records with a key.
@@ -129,6 +131,7 @@ impl KeyIndex {
             is_corrupt: AtomicBool::new(false),
             synced: AtomicU64::new(0),
             failed: AtomicBool::new(false),
+            is_stale: AtomicBool::new(false),
         }
     }
 
@@ -270,6 +273,7 @@ impl KeyIndex {
             || can_wait
             || indexed.get() == synced
             || self.failed.load(Ordering::Acquire)
+            || self.is_stale.load(Ordering::Acquire)
         {
             return None;
         }
@@ -332,6 +336,28 @@ impl KeyIndex {
     /// index continues from the last catalogue.
     pub(crate) fn mark_incomplete(&self) {
         self.failed.store(true, Ordering::Release);
+    }
+
+    /// Sets whether the index lacks records that are being restored. No catalogue is written then.
+    pub(crate) fn set_stale(&self, is_stale: bool) {
+        self.is_stale.store(is_stale, Ordering::Release);
+    }
+
+    /// Returns true if the index has an entry with this hash for the record at `position`.
+    pub(crate) fn contains(&self, hash: u32, position: Position) -> Result<bool> {
+        let covers = |file: &&Arc<IndexFile>| {
+            let Summary { begin, end, .. } = file.summary();
+            (begin..=end).contains(&position)
+        };
+        for file in self.files().iter().filter(covers) {
+            let Some(mut chain) = Self::chain(file, hash)? else { continue };
+            while let Some(found) = chain.next()?.filter(|found| *found >= position) {
+                if found == position {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Records that `catalogue` was written.

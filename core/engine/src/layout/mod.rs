@@ -73,7 +73,7 @@ pub const PARKED: &str = "parked";
 pub const STATE: &str = "state";
 
 /// The queue offsets at which topics were deleted, under `.spanlog/`.
-pub(crate) const DELETIONS: &str = "deleted";
+pub const DELETIONS: &str = "deleted";
 
 /// The role of a replicated store and the epochs of its log, under `.spanlog/`.
 pub const REPLICATION: &str = "replication";

@@ -24,7 +24,7 @@ use crate::segment::{Segment, SegmentList, resident_from};
 const TOPIC: &str = "SPANLOG_DAMAGED";
 
 /// Length in bytes of the shortest record that [`encode`] builds: topic and id of one byte each.
-const MIN_FILLER_BYTES: u64 = 103;
+pub(crate) const MIN_FILLER_BYTES: u64 = 103;
 
 /// Bytes that are copied at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -80,7 +80,7 @@ fn store_time_at(segment: &Arc<Segment>, from: u64) -> Result<Option<i64>> {
 }
 
 /// Builds a record of exactly `len` bytes that appears in no queue and no index.
-fn filler(len: u64, position: Position, store_ms: i64) -> Result<Vec<u8>> {
+pub(crate) fn filler(len: u64, position: Position, store_ms: i64) -> Result<Vec<u8>> {
     let stamped = Stamp { position: position.get(), queue_offset: 0, store_ms };
     let build = |topic: &str, record_checksum: bool, body: usize| {
         let encoding = Encoding {

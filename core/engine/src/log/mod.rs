@@ -11,6 +11,7 @@ mod evacuate;
 mod failover;
 mod fill;
 mod flush;
+mod lost;
 mod poison;
 mod raw;
 mod read;
@@ -32,6 +33,7 @@ pub use recover::{Damaged, Scan, StopReason};
 pub use salvage::{rewrite, written_after};
 pub use tail::erase;
 
+pub(crate) use fill::{MIN_FILLER_BYTES, filler};
 pub(crate) use relocate::SegmentCopy;
 pub(crate) use salvage::{Stuck, salvage, truncate_log, truncate_where_possible};
 pub(crate) use tail::WritePath;

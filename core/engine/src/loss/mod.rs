@@ -7,5 +7,10 @@
 //! The registry says which ranges were abandoned, and the consume queues which messages were in
 //! them. `ranges.rs` saves the latter, because a rebuild of the queues forgets it.
 
+mod abandon;
+mod backup;
+mod draft;
+mod install;
 mod ranges;
 mod report;
+mod restore;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::checkpoint::{MissingRange, QueueName, decode_losses, encode_losses};
-use crate::consume_queue::{ConsumeQueue, IndexEntry};
+use crate::consume_queue::ConsumeQueue;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::layout::{LOSSES, is_unreadable, private_dir, rebuilding_bad_files};
@@ -18,6 +18,13 @@ use crate::segment::SegmentList;
 pub(super) struct OffsetSet(BTreeMap<QueueName, BTreeMap<u64, u64>>);
 
 impl OffsetSet {
+    /// Returns true if the set has this offset of a queue.
+    pub(super) fn contains(&self, topic: &str, queue: u32, offset: u64) -> bool {
+        let runs = self.0.get(&(topic.to_owned(), queue));
+        runs.and_then(|runs| runs.range(..=offset).next_back())
+            .is_some_and(|(_, &end)| offset < end)
+    }
+
     /// Adds the offsets of `range`, and removes those from it that the set had before.
     pub(super) fn claim(&mut self, range: &mut MissingRange) {
         for (name, offsets) in std::mem::take(&mut range.runs) {
@@ -63,16 +70,13 @@ impl Engine {
         if self.log.gaps_are_lost() {
             return gaps;
         }
-        let lost = self.directories.registry().lost.into_iter();
-        let mut lost: Vec<_> =
-            lost.map(|lost| Position::new(lost.start)..Position::new(lost.end)).collect();
-        lost.sort_by_key(|lost| lost.start);
+        let lost = self.directories.registry().lost_positions();
         without(&gaps, &without(&gaps, &lost))
     }
 
     /// Returns true if the log has a lost range.
     #[must_use]
-    pub fn has_lost_ranges(&self) -> bool {
+    pub(super) fn has_lost_ranges(&self) -> bool {
         !self.lost_gaps(&self.log.snapshot()).is_empty()
     }
 
@@ -125,44 +129,73 @@ impl Engine {
         ranges.sort_by_key(|range| range.positions.start);
         let described: Vec<_> = ranges.iter().map(|range| range.positions.clone()).collect();
         let whole = ranges.len();
-        ranges.extend(self.describe(&without(gaps, &described))?);
-        let new = ranges.len();
         for range in others {
-            ranges.push(self.remainder(range, gaps)?);
+            ranges.extend(self.remainder(range)?);
         }
+        ranges.extend(self.describe(&without(gaps, &described))?);
         if whole < ranges.len() {
             let mut claimed = OffsetSet::default();
             ranges.iter_mut().for_each(|range| claimed.claim(range));
-            let remainders = ranges.split_off(new);
-            ranges.extend(remainders.into_iter().filter(|range| !range.runs.is_empty()));
             ranges.sort_by_key(|range| range.positions.start);
         }
         Ok(Arc::clone(current.insert(Arc::new(ranges))))
     }
 
-    /// Returns what is still missing of a range that has segments again.
-    fn remainder(&self, range: MissingRange, gaps: &[Range<Position>]) -> Result<MissingRange> {
-        let is_missing = |entry: IndexEntry| {
-            let at = gaps.partition_point(|gap| gap.end <= entry.position);
-            entry.is_filler() || gaps.get(at).is_some_and(|gap| gap.start <= entry.position)
-        };
+    /// Returns the messages of a range with segments that have no index entry, if there are any.
+    /// Those that have one are restored, or are found in the gaps that remain.
+    fn remainder(&self, range: MissingRange) -> Result<Option<MissingRange>> {
         let mut runs = Vec::new();
+        let mut positions = range.positions.end..range.positions.start;
         for (name, offsets) in &range.runs {
             let mut at = offsets.start;
+            let mut from = range.positions.start;
+            let mut add = |offsets: Range<u64>, between: Range<Position>| {
+                if !offsets.is_empty() {
+                    runs.push((Arc::clone(name), offsets));
+                    positions = positions.start.min(between.start)..positions.end.max(between.end);
+                }
+            };
             if let Some(queue) = self.queues.find(&name.0, name.1) {
-                let from = QueueOffset::new(offsets.start);
-                queue.visit(from, QueueOffset::new(offsets.end), &mut |offset, entry| {
-                    if entry.is_some_and(|entry| !is_missing(entry)) {
-                        runs.extend((at < offset.get()).then(|| (name.clone(), at..offset.get())));
-                        at = offset.get() + 1;
-                    }
+                let end = QueueOffset::new(offsets.end);
+                queue.visit(QueueOffset::new(at), end, &mut |offset, entry| {
+                    let Some(entry) = entry.filter(|entry| !entry.is_filler()) else { return };
+                    add(at..offset.get(), from..entry.position);
+                    at = offset.get() + 1;
+                    from = entry.end();
                 })?;
             }
-            runs.extend((at < offsets.end).then(|| (Arc::clone(name), at..offsets.end)));
+            add(at..offsets.end, from..range.positions.end);
         }
-        // The bytes of segments that are still missing count for the ranges of their gaps.
-        let bytes = if range.is_partial() { range.bytes } else { 0 };
-        Ok(MissingRange { runs, bytes, ..range })
+        let positions = if positions.is_empty() { range.positions } else { positions };
+        Ok((!runs.is_empty()).then_some(MissingRange { positions, bytes: 0, runs }))
+    }
+
+    /// Reads the lost ranges, and returns true if there are any.
+    pub(crate) fn load_losses(&self) -> Result<bool> {
+        let _reporting = self.losses.report.lock();
+        *self.losses.ranges.lock() = None;
+        let ranges = self.lost_ranges(&self.lost_gaps(&self.log.snapshot()))?;
+        self.extend_queues(&ranges)?;
+        self.losses.count_change();
+        Ok(!ranges.is_empty())
+    }
+
+    /// Lets the queues start at their first lost messages, as they do unless they are rebuilt.
+    pub(super) fn extend_queues(&self, ranges: &[MissingRange]) -> Result<()> {
+        let mut firsts = BTreeMap::new();
+        for range in ranges {
+            for (name, offsets) in &range.runs {
+                let first = (offsets.start, range.positions.end);
+                let known = firsts.entry((name.0.as_str(), name.1)).or_insert(first);
+                *known = first.min(*known);
+            }
+        }
+        for queue in self.queues.all() {
+            let first = firsts.get(&(queue.topic(), queue.id())).copied();
+            let is_first = first.map_or(Ok(false), |(offset, _)| queue.has_none_before(offset))?;
+            queue.set_first_lost(first.filter(|_| is_first));
+        }
+        Ok(())
     }
 
     fn read_losses(&self) -> Result<Vec<MissingRange>> {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use crate::base::offsets::{Position, QueueOffset};
+use crate::base::offsets::Position;
 use crate::checkpoint::{MissingRange, QueueName};
 use crate::engine::Engine;
 use crate::error::Result;
@@ -42,6 +42,14 @@ impl Engine {
         let losses = self.report(&key)?;
         *cached = Some((key, losses.clone()));
         Ok(losses)
+    }
+
+    /// Returns the ranges of the log that are offline, in order.
+    #[must_use]
+    pub fn offline_positions(&self) -> Vec<Range<u64>> {
+        let snapshot = self.log.snapshot();
+        let ranges = self.offline_ranges(&snapshot, &self.lost_gaps(&snapshot)).into_iter();
+        ranges.map(|(_, range)| range.start.get()..range.end.get()).collect()
     }
 
     /// Returns the offline ranges in order, each with its directory if that is known.
@@ -85,6 +93,17 @@ impl Engine {
             claimed.claim(&mut range);
             by_directory.entry(directory).or_default().push(range);
         }
+        // What is left of a restored range belongs to the gaps that are left of it.
+        lost.dedup_by(|next, range| {
+            let is_part = next.positions.start <= range.positions.end
+                && (range.is_partial() || next.is_partial());
+            if is_part {
+                range.positions.end = range.positions.end.max(next.positions.end);
+                range.bytes += next.bytes;
+                range.runs.append(&mut next.runs);
+            }
+            is_part
+        });
         let mut losses = self.summaries(&lost, &gaps);
         for (directory, ranges) in by_directory {
             let offline = |loss| Loss { is_offline: true, directory: directory.clone(), ..loss };
@@ -101,39 +120,18 @@ impl Engine {
         let summary = |group: &[MissingRange]| {
             let loss = self.summary(group, offline);
             // A restored range may lack only messages whose topics were deleted.
-            (loss.messages > 0 || !group.iter().all(MissingRange::is_partial)).then_some(loss)
+            (loss.messages > 0 || loss.bytes > 0).then_some(loss)
         };
         ranges.chunks(size).filter_map(summary).collect()
     }
 
     fn summary(&self, group: &[MissingRange], offline: &[Range<Position>]) -> Loss {
-        let mut queues = BTreeMap::<&QueueName, LostMessages>::new();
-        for (name, offsets) in group.iter().flat_map(|range| &range.runs) {
-            let deleted = self.queues.find(&name.0, name.1).map_or(0, |one| one.deleted_below());
-            let from = QueueOffset::new(offsets.start.max(deleted));
-            let to = QueueOffset::new(offsets.end);
-            if from < to {
-                let topic = name.0.clone();
-                let first = LostMessages { topic, queue: name.1, offsets: from..to, messages: 0 };
-                let row = queues.entry(name).or_insert(first);
-                row.offsets = row.offsets.start.min(from)..row.offsets.end.max(to);
-                row.messages += to - from;
-            }
-        }
-        let end = group.iter().map(|range| range.positions.end).max();
-        let positions = group[0].positions.start..end.expect("a group has a range");
-        let queues: Vec<_> = queues.into_values().collect();
-        let (from_ms, to_ms) = self.times_around(&positions, &queues, offline);
-        Loss {
-            is_offline: false,
-            directory: None,
-            bytes: group.iter().map(|range| range.bytes).sum(),
-            messages: queues.iter().map(|queue| queue.messages).sum(),
-            positions,
-            from_ms,
-            to_ms,
-            queues,
-        }
+        let deleted = |name: &QueueName| {
+            self.queues.find(&name.0, name.1).map_or(0, |queue| queue.deleted_below())
+        };
+        let loss = Loss::of(group, deleted);
+        let (from_ms, to_ms) = self.times_around(&loss.positions, &loss.queues, offline);
+        Loss { from_ms, to_ms, ..loss }
     }
 
     /// Returns the store times of the nearest records before and after a range, if there are any.

@@ -69,7 +69,12 @@ pub(super) fn read_with(
         _ => {
             let mut batch = Batch::empty(engine, ReadStatus::Found, from, bounds);
             batch.queue = Some(Arc::clone(queue));
-            match fill(&mut batch, queue).and_then(|status| batch.skip_lost(from, status)) {
+            // Lost messages may precede the first entry.
+            let first = queue.entry_bounds().min;
+            batch.has_met_loss = from < first && queue.bounds().min <= from;
+            let filled =
+                if batch.has_met_loss { Ok(ReadStatus::Removed) } else { fill(&mut batch, queue) };
+            match filled.and_then(|status| batch.skip_lost(from, status)) {
                 Ok(status) => {
                     debug_assert!(batch.len() <= limits.max_messages, "a batch keeps its limit");
                     debug_assert!(
@@ -255,7 +260,7 @@ impl Batch {
 
 /// Returns the first of the `offsets` whose message is not lost, or their end.
 pub fn end_of_lost(reader: &LogReader, queue: &ConsumeQueue, offsets: Range<u64>) -> Result<u64> {
-    let mut at = offsets.start;
+    let mut at = offsets.start.max(queue.entry_bounds().min.get());
     while let Some((offset, entry)) = queue.next_entry(at, offsets.end)? {
         let Some(lost) = reader.lost_range(entry.position) else { return Ok(offset) };
         at = queue.bracket(lost.end, offset + 1)?.0;

@@ -4,20 +4,22 @@
 //! known record, new segments by listing the directories, and deleted segments by the saved
 //! watermarks, which the writer updates before it deletes a file.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::background::{Next, Workers};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::directory::{Directories, SavedWatermarks, read_registry};
+use crate::directory::{Directories, SavedWatermarks, read_registry, registry_path};
 use crate::engine::Engine;
-use crate::error::{ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{WATERMARKS, private_dir};
 use crate::log::{Scan, StopReason};
-use crate::options::Options;
 use crate::record::MessageView;
-use crate::segment::{Segment, SegmentLocation};
+use crate::segment::{Segment, SegmentList, SegmentLocation};
 
 /// How often a store opened read-only polls the writer while a caller waits.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -58,6 +60,8 @@ pub struct ReadOnlyView {
     last_file: Mutex<(Position, u64)>,
     /// The content of the list of deleted topics when it was last loaded.
     deletions: Mutex<Option<Vec<u8>>>,
+    /// The inode and the length of the files that change when segments are lost or restored.
+    loss_files: Mutex<[Option<(u64, u64)>; 2]>,
     /// Polls the writer for callers that wait with a descriptor. Started when needed.
     worker: Mutex<Option<Workers>>,
 }
@@ -73,6 +77,7 @@ impl ReadOnlyView {
             scan: Mutex::new(scan),
             last_file: Mutex::default(),
             deletions: Mutex::default(),
+            loss_files: Mutex::default(),
             worker: Mutex::new(None),
         }
     }
@@ -82,6 +87,7 @@ impl ReadOnlyView {
         let mut scan = self.scan.lock();
         let before = self.extent();
         let has_deletions = self.engine.load_deletions(&mut self.deletions.lock())?;
+        retry_reading(|| self.follow_losses(&mut scan))?;
         retry_reading(|| self.catch_up(&mut scan))?;
         self.engine.notify_waiters();
         Ok(has_deletions || self.extent() != before)
@@ -119,8 +125,51 @@ impl ReadOnlyView {
         }
     }
 
-    fn extent(&self) -> (Position, Position) {
-        (self.engine.log.start(), self.engine.log.appended())
+    fn extent(&self) -> (Position, Position, u64) {
+        (self.engine.log.start(), self.engine.log.appended(), self.engine.losses.version())
+    }
+
+    /// Lists all segments again if the writer has abandoned or restored some.
+    fn follow_losses(&self, scan: &mut Scan) -> Result<()> {
+        let engine = &self.engine;
+        let disk = engine.disk.as_ref();
+        let stamp = |path: &Path| Ok::<_, Error>(disk.stat(path)?.map(|it| (it.inode, it.len)));
+        let Some(losses) = stamp(&engine.losses_path())? else { return Ok(()) };
+        let stamps = [Some(losses), stamp(&registry_path(&engine.root))?];
+        if *self.loss_files.lock() == stamps {
+            return Ok(());
+        }
+        let directories = self.directories()?;
+        let inventory = directories.inventory(self.saved_watermarks()?.as_ref())?;
+        let lost = directories.registry().lost_positions();
+        let end = past_lost(&lost, self.known_end(scan));
+        let is_kept = |old: &&Arc<Segment>| past_lost(&lost, old.base()) == old.base();
+        let old = engine.log.snapshot();
+        let kept = old.segments().iter().filter(is_kept);
+        let mut all: BTreeMap<_, _> = kept.map(|old| (old.base(), Arc::clone(old))).collect();
+        let range = engine.log.start()..end;
+        for found in inventory.segments.into_iter().filter(|found| range.contains(&found.base)) {
+            all.insert(found.base, directories.segment(found));
+        }
+        let segments = SegmentList::new(all.into_values().collect());
+        let is_lost = |gap: &Range<Position>| past_lost(&lost, gap.start) >= gap.end;
+        engine.log.set_gaps_are_lost(segments.gaps_in(range).iter().all(is_lost));
+        *engine.log.segments.write() = segments.clone();
+        *scan = Scan::new(segments, scan.position());
+        engine.load_losses()?;
+        *self.loss_files.lock() = stamps;
+        Ok(())
+    }
+
+    /// Reads the registry again: the writer may have added or removed a directory.
+    fn directories(&self) -> Result<Directories> {
+        let Engine { disk, clock, budget, root, options, .. } = &*self.engine;
+        let registry = read_registry(disk.as_ref(), root)?;
+        let mut options = options.clone().allow_offline(true);
+        if registry.as_ref().is_some_and(|known| !known.directories.is_empty()) {
+            options.directories.clear();
+        }
+        Directories::find(disk, clock, budget, root, &options, registry)
     }
 
     /// A reader that has fallen behind continues at the start of the log, which is also what the
@@ -205,27 +254,14 @@ impl ReadOnlyView {
     /// moved. Returns true if anything changed.
     fn find_segments(&self, scan: &mut Scan, start: Position) -> Result<bool> {
         let engine = &self.engine;
-        let disk = engine.disk.as_ref();
-        // Read the registry again: the writer may have added a directory.
-        let registry = read_registry(disk, &engine.root)?;
-        let budget = &engine.budget;
-        let find = |options: &Options| {
-            let Engine { disk, clock, root, .. } = &**engine;
-            Directories::find(disk, clock, budget, root, options, registry.clone())
-        };
-        // The directories that the caller gave may no longer be those of the store.
-        let directories = find(&engine.options).or_else(|error| match error.kind() {
-            ErrorKind::Invalid if registry.is_some() => {
-                find(&Options { directories: Vec::new(), ..engine.options.clone() })
-            }
-            _ => Err(error),
-        })?;
+        let directories = self.directories()?;
         let watermarks = self.saved_watermarks()?;
         let mut inventory = directories.inventory(watermarks.as_ref())?;
         inventory.check_files()?;
         let lacks_records = watermarks.is_some_and(|saved| saved.flushed > scan.position());
         let mut end = self.known_end(scan).max(start);
         let mut changed = false;
+        let lost = directories.registry().lost_positions();
         for found in inventory.segments {
             let old = if lacks_records && self.is_replaced(&found)? {
                 engine.log.snapshot().last().cloned()
@@ -237,7 +273,7 @@ impl ReadOnlyView {
                 engine.log.segments.write().replace(&copy);
                 old.set_moved(&copy);
                 changed = true;
-            } else if found.base <= end && end < found.base + found.len {
+            } else if found.base <= past_lost(&lost, end) && end < found.base + found.len {
                 end = found.base + found.len;
                 engine.log.segments.write().push(directories.segment(found));
                 changed = true;
@@ -297,6 +333,7 @@ impl ReadOnlyView {
     pub fn with_refresh<T>(&self, read: impl Fn() -> Result<T>) -> Result<T> {
         let mut start = self.engine.log.start();
         loop {
+            let version = self.engine.losses.version();
             match read() {
                 Err(error) if error.kind() == ErrorKind::Offline => {
                     self.refresh()?;
@@ -304,6 +341,7 @@ impl ReadOnlyView {
                     // The error names a file, unless a range of the log is missing.
                     let names_file = error.path().is_some();
                     if now == start
+                        && version == self.engine.losses.version()
                         && !(names_file && self.find_segments(&mut self.scan.lock(), now)?)
                     {
                         return Err(error);
@@ -314,6 +352,12 @@ impl ReadOnlyView {
             }
         }
     }
+}
+
+/// Returns the end of the lost range that contains `position`, or else `position`.
+fn past_lost(lost: &[Range<Position>], position: Position) -> Position {
+    let range = lost.get(lost.partition_point(|range| range.end <= position));
+    range.filter(|range| range.start <= position).map_or(position, |range| range.end)
 }
 
 fn end_of(view: &MessageView<'_>) -> Position {

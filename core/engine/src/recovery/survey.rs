@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use crate::base::offsets::Position;
-use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint};
+use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
 use crate::consume_queue::{QueueStorage, Queues};
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, default_directory, files_aside, is_lost,
@@ -15,7 +15,7 @@ use crate::directory::{
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
-    ABORT, BATCH_QUEUES, CATALOGUE, DESTROYING, FLOORS, KEYS, OFFSET_TABLE, QUEUES, SAVED,
+    ABORT, BATCH_QUEUES, CATALOGUE, DESTROYING, FLOORS, KEYS, LOSSES, OFFSET_TABLE, QUEUES, SAVED,
     WATERMARKS, ignoring_bad_files, private_dir,
 };
 use crate::options::{OptionScope, Options, Table};
@@ -104,6 +104,14 @@ fn read_watermarks(disk: &dyn Disk, root: &Path) -> Result<Option<SavedWatermark
     SavedWatermarks::read(disk, &private_dir(root).join(WATERMARKS))
 }
 
+/// Returns the abandoned ranges according to the list of lost messages.
+fn saved_losses(disk: &dyn Disk, root: &Path) -> Result<Vec<Range<u64>>> {
+    let bytes = disk.read(&private_dir(root).join(LOSSES))?;
+    let ranges = bytes.as_deref().and_then(decode_losses).into_iter().flatten();
+    let positions = ranges.filter(|range| !range.is_partial()).map(|range| range.positions);
+    Ok(positions.map(|range| range.start.get()..range.end.get()).collect())
+}
+
 /// Returns the topics whose consume queues have RocketMQ's format for batches.
 fn batch_topics(disk: &dyn Disk, root: &Path) -> Result<BTreeSet<String>> {
     let dir = root.join(BATCH_QUEUES);
@@ -129,8 +137,12 @@ impl Survey {
             Err(error) if error.kind() == ErrorKind::Corrupt && options.adopt => None,
             registry => registry?,
         };
+        let has_no_registry = registry.is_none();
         let budget = Budget::new(options.max_maps);
         let directories = Directories::find(disk, clock, &budget, root, options, registry)?;
+        if has_no_registry {
+            directories.assume_lost(&saved_losses(disk.as_ref(), root)?);
+        }
         let watermarks = read_watermarks(disk.as_ref(), root)?;
         let inventory = directories.inventory(watermarks.as_ref())?;
         directories.detect_file_lengths(&inventory, &root.join(QUEUES))?;
@@ -214,10 +226,13 @@ impl Survey {
     }
 
     /// Returns the start of the log: the first segment's, or the saved one if segments may be
-    /// offline. A log without segments starts at its `end`.
+    /// offline or were lost. A log without segments starts at its `end`.
     pub fn start(&self, end: Position) -> Position {
         let first = self.snapshot.segments().first().map_or(end, |first| first.base());
-        let saved = self.watermarks.as_ref().filter(|_| self.partial);
+        let is_missing = |saved: &&SavedWatermarks| {
+            self.partial || self.is_lost(&(saved.start.get()..first.get()))
+        };
+        let saved = self.watermarks.as_ref().filter(is_missing);
         saved.map_or(first, |saved| saved.start.min(first))
     }
 

@@ -29,6 +29,13 @@ impl SegmentList {
         assert_ordered(segments);
     }
 
+    /// Adds a segment in a gap.
+    pub(crate) fn insert(&mut self, segment: Arc<Segment>) {
+        let segments = Arc::make_mut(&mut self.0);
+        segments.insert(segments.partition_point(|other| other.base() < segment.base()), segment);
+        assert_ordered(segments);
+    }
+
     /// Replaces the segment that has the same base as `copy`. Returns false if there is none.
     pub(crate) fn replace(&mut self, copy: &Arc<Segment>) -> bool {
         let segments = Arc::make_mut(&mut self.0);

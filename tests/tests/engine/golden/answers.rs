@@ -75,15 +75,23 @@ fn check_text(view: &MessageView<'_>, row: &Value) {
 
 /// Returns the positions of up to `count` messages of a queue, starting at offset `from`.
 pub fn read(store: &Store, topic: &str, queue: u32, from: u64, count: usize) -> Vec<u64> {
-    let limits = ReadLimits { max_messages: count, max_bytes: u64::MAX };
-    let batch = store.read(topic, queue, QueueOffset::new(from), limits).expect("read failed");
     let check = |stored: Stored<'_>| {
         let view = stored.decode_verified().expect("invalid record");
         assert_eq!((view.topic(), view.queue()), (topic, queue));
         assert_eq!(view.queue_offset(), stored.queue_offset().get());
         stored.position().get()
     };
-    batch.iter().map(check).collect()
+    let mut positions = Vec::new();
+    let mut from = QueueOffset::new(from);
+    loop {
+        let limits = ReadLimits { max_messages: count - positions.len(), max_bytes: u64::MAX };
+        let batch = store.read(topic, queue, from, limits).expect("read failed");
+        positions.extend(batch.iter().map(check));
+        if !batch.has_met_loss() || positions.len() == count {
+            return positions;
+        }
+        from = batch.next();
+    }
 }
 
 fn check_queue(golden: &Golden, store: &Store, row: &Value) {

@@ -92,6 +92,7 @@ scenarios! {
     largest_and_empty,
     locked,
     lookups,
+    losses,
     metrics,
     moves,
     no_index,

@@ -35,6 +35,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("deleted_segments", deleted_segments),
     ("set_role", set_role),
     ("remove_directory", remove_directory),
+    ("restore", restore),
     ("drain", drain),
     ("plan_rebalance", plan_rebalance),
     ("rebalance", rebalance),
@@ -138,6 +139,11 @@ fn set_role(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
 fn remove_directory(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
     let path = folder.join(text(step, "path"));
     store.remove_directory(path).map(|response| json!(response))
+}
+
+fn restore(store: &Store, step: &Value, folder: &Path) -> Result<Value> {
+    let backup = folder.join(text(step, "backup"));
+    store.restore(backup).map(|response| json!(response))
 }
 
 fn drain(store: &Store, step: &Value, folder: &Path) -> Result<Value> {

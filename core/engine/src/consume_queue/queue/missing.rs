@@ -2,6 +2,7 @@
 //! searches, however many messages it has.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::consume_queue::{ConsumeQueue, IndexEntry};
@@ -43,6 +44,19 @@ impl ConsumeQueue {
             at = gaps.partition_point(|gap| gap.end <= entry.position).max(at + 1);
         }
         Ok(found)
+    }
+
+    /// Makes the queue start at a lost message until retention passes the given position, even if
+    /// its first entry is later. `None` ends this.
+    pub(crate) fn set_first_lost(&self, lost: Option<(u64, Position)>) {
+        let (offset, until) = lost.unwrap_or((u64::MAX, Position::ZERO));
+        self.lost_until.store(until.get(), Ordering::Release);
+        self.lost_from.store(offset, Ordering::Release);
+    }
+
+    /// Returns true if no message before `offset` has an entry in the part of the queue that is kept.
+    pub(crate) fn has_none_before(&self, offset: u64) -> Result<bool> {
+        Ok(self.next_entry(self.entry_bounds().min.get(), offset)?.is_none())
     }
 
     /// Returns the first offset that has an entry. A rebuild raises the start of the queue past its

@@ -1,0 +1,114 @@
+//! `spanlog restore`: puts the messages of a lost disk back from a backup.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+use indicatif::HumanBytes;
+use spanlog::{Error, ErrorKind, Loss, Restoration, Store};
+
+use crate::failure::{Failure, Outcome};
+use crate::message::time_text;
+use crate::opening::StoreArgs;
+use crate::output::{Output, counted};
+use crate::progress;
+
+const AFTER_HELP: &str = "\
+Examples:
+  spanlog disks remove /mnt/d2/log --root /data/log --abandon   # first give up the lost disk
+  spanlog disks add /mnt/d2/log --root /data/log                # optional: its replacement
+  spanlog restore --root /data/log --from /backup/log
+
+The backup is a store made by `spanlog copy`, a follower, or a directory with copies of the segment
+files, such as the old disk itself. It is only read. The messages return to their queue offsets and
+positions, in any directories that have room. Cursors that had to skip them deliver them after all.
+
+A program that has opened the store with `shared` continues to append and read. The command can be
+stopped or killed at any time, and repeated, also with another backup.
+
+Exit code: 0 if no message is missing afterwards. Otherwise the command lists what is, and exits
+with 6 if the backup lacks it, or with 7 if its directory is offline and has not been removed. A
+backup of another store is refused with 8.
+
+In JSON the output is one object: messages, segments, bytes, missing.";
+
+/// The arguments of `spanlog restore`.
+#[derive(Args, Debug)]
+#[command(after_help = AFTER_HELP, group(ArgGroup::new("source").required(true)))]
+pub struct RestoreArgs {
+    /// The same as --from
+    #[arg(value_name = "BACKUP", group = "source")]
+    backup: Option<PathBuf>,
+    /// Root directory of the backup, or a directory that contains copies of the segment files
+    #[arg(long, value_name = "BACKUP", group = "source")]
+    from: Option<PathBuf>,
+    #[command(flatten)]
+    pub store: StoreArgs,
+}
+
+/// Runs `spanlog restore`. Fails if messages are still missing.
+pub fn run(args: &RestoreArgs, output: &mut Output) -> Outcome<()> {
+    let backup = args.backup.as_ref().or(args.from.as_ref()).expect("one of them is required");
+    let mut target = args.store.target()?;
+    target.options.allow_offline = true;
+    target.options.shared = true;
+    let store = target.open_existing(output)?;
+    let lost_bytes = |store: &Store| {
+        let losses = store.losses()?.into_iter().filter(|loss| !loss.is_offline);
+        spanlog::Result::Ok(losses.map(|loss| loss.bytes).sum::<u64>())
+    };
+    let total = lost_bytes(&store)?;
+    let measure = || lost_bytes(&store).map(|left| (total.saturating_sub(left), total));
+    let restored =
+        progress::watch(&store, "restoring", output, measure, |store| store.restore(backup))?;
+    store.close()?;
+    print(&restored, output)?;
+    let (kind, text) = match restored.missing.as_slice() {
+        [] => return Ok(()),
+        missing if missing.iter().any(|loss| loss.is_offline) => (
+            ErrorKind::Offline,
+            "messages are offline: mount their disk, or give it up with `spanlog disks remove DIR \
+             --abandon` and restore again",
+        ),
+        _ => (ErrorKind::Gone, "the backup lacks the messages above; another backup may have them"),
+    };
+    Err(Failure::from(Error::new(kind, text)).without_hint())
+}
+
+fn print(restored: &Restoration, output: &mut Output) -> Outcome<()> {
+    if output.is_json() {
+        output.object(restored)?;
+        return output.flush();
+    }
+    let missing: u64 = restored.missing.iter().map(|loss| loss.messages).sum();
+    output.line(format_args!(
+        "restored {} in {} ({}); still missing: {}",
+        counted(restored.messages, "message"),
+        counted(restored.segments, "segment"),
+        HumanBytes(restored.bytes),
+        counted(missing, "message")
+    ))?;
+    restored.missing.iter().try_for_each(|loss| print_missing(loss, output))?;
+    output.flush()
+}
+
+fn print_missing(loss: &Loss, output: &mut Output) -> Outcome<()> {
+    let state = if loss.is_offline { "offline" } else { "lost" };
+    let from = loss.from_ms.map_or_else(|| "the start of the log".to_owned(), time_text);
+    let to = loss.to_ms.map_or_else(|| "its end".to_owned(), time_text);
+    let positions = &loss.positions;
+    output.line(format_args!(
+        "{state}: positions {}..{}, stored between {from} and {to}",
+        positions.start, positions.end
+    ))?;
+    for queue in &loss.queues {
+        output.line(format_args!(
+            "  {}/{} offsets {}..{} ({})",
+            queue.topic,
+            queue.queue,
+            queue.offsets.start,
+            queue.offsets.end,
+            counted(queue.messages, "message")
+        ))?;
+    }
+    Ok(())
+}

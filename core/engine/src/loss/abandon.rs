@@ -1,0 +1,274 @@
+//! Removes a directory, and abandons its segments if it is offline.
+//!
+//! The registry is saved first. From then on, the next open would continue the log without the
+//! segments. The running store then does the same.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::base::offsets::{NextOffsets, Position, QueueOffset};
+use crate::consume_queue::IndexEntry;
+use crate::disk::is_out_of_resources;
+use crate::engine::Engine;
+use crate::error::{Error, ErrorKind, Result};
+use crate::log::Scan;
+use crate::loss::draft::{Draft, link};
+use crate::retention::Directory;
+use crate::segment::{Segment, SegmentList};
+
+impl Engine {
+    /// Removes an empty directory, or an offline one with its segments.
+    ///
+    /// `was_clean` is [`Recovery::was_clean`](crate::recovery::Recovery::was_clean). If the end of
+    /// the log was offline, `resume` is called once the ends of the queues are known, and before
+    /// anything can be appended.
+    ///
+    /// # Errors
+    /// `Invalid` if the directory is online and has segments, or an error of a disk.
+    pub fn remove_directory(
+        &self,
+        path: &Path,
+        was_clean: bool,
+        resume: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        self.directories.probe();
+        let detach = |directory: &Directory| {
+            self.log.wait_for_running_flush();
+            self.log.wait_for_appends();
+            if !directory.is_online() {
+                self.rescue(directory)?;
+                return self.missing_ranges(Some(directory.id), was_clean);
+            }
+            if !self.segments_in(directory).is_empty() {
+                let text = "the directory still contains segments: drain it first";
+                return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
+            }
+            Ok(Vec::new())
+        };
+        let finish = |directory: &Directory| {
+            if directory.is_online() { Ok(()) } else { self.continue_without(directory, resume) }
+        };
+        self.directories.remove(path, detach, finish)
+    }
+
+    /// Abandons the ranges without a segment. The next open continues without them.
+    pub fn abandon_missing(&self, was_clean: bool) -> Result<()> {
+        self.directories.abandon(&self.missing_ranges(None, was_clean)?)
+    }
+
+    fn segments_in(&self, directory: &Directory) -> Vec<Arc<Segment>> {
+        let snapshot = self.log.snapshot();
+        let all = snapshot.segments().iter();
+        all.filter(|segment| segment.directory() == directory.id).cloned().collect()
+    }
+
+    /// Moves the end of the log out of an offline directory, and copies the segments that can still
+    /// be read, if only through a mapping.
+    fn rescue(&self, directory: &Directory) -> Result<()> {
+        self.log.evacuate_last();
+        let holds_end = || {
+            let last = self.log.snapshot().last().cloned();
+            last.is_some_and(|last| last.directory() == directory.id)
+        };
+        // The log of a follower must not get a padding that its leader does not have.
+        if self.log.no_appends().is_none() && holds_end() && self.log.check_unfenced().is_ok() {
+            match self.log.end_segment() {
+                Err(error) if error.kind() == ErrorKind::Full => return Err(error),
+                Err(error) => log::warn!("cannot end the last segment: {error}"),
+                Ok(_) => {}
+            }
+        }
+        let indexed = self.flush_and_index_to(self.log.appended());
+        if let Err(error) = indexed.and_then(|()| self.write_checkpoint(false)) {
+            log::warn!("cannot save the index entries of the last records: {error}");
+        }
+        for segment in self.segments_in(directory) {
+            self.check_open()?;
+            if !self.is_readable(directory, &segment)? {
+                continue;
+            }
+            match self.copy_segment(&segment) {
+                Ok(()) => log::info!("saved the segment {}", segment.path().display()),
+                // Its file remains, so nothing has to be lost.
+                Err(error) if !directory.is_missing() => {
+                    return Err(error.with_advice("add a directory for the readable segments"));
+                }
+                Err(error) => log::warn!("cannot save {}: {error}", segment.path().display()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if all records of a segment in an offline directory can be read.
+    fn is_readable(&self, directory: &Directory, segment: &Arc<Segment>) -> Result<bool> {
+        if segment.end() > self.log.flushed() {
+            return Ok(false);
+        }
+        let end = segment.end();
+        let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), segment.base());
+        let mut read = move || scan.run(&mut |_| Ok(())).map(|_| scan.position() == end);
+        // A disk that has failed may also hang.
+        let outcome =
+            if directory.is_missing() { self.directories.call(directory.id, read) } else { read() };
+        match outcome {
+            // This says nothing about the segment.
+            Err(error) if error.kind() == ErrorKind::Full || is_out_of_resources(&error) => {
+                Err(error)
+            }
+            outcome => Ok(outcome.unwrap_or(false)),
+        }
+    }
+
+    /// Replaces a readable segment by a copy in another directory.
+    fn copy_segment(&self, segment: &Arc<Segment>) -> Result<()> {
+        let mut draft = Draft::new(&self.directories, segment.base())?;
+        let mut scan = Scan::new(SegmentList::new(vec![Arc::clone(segment)]), segment.base());
+        scan.run(&mut |view| {
+            let position = Position::new(view.position());
+            if draft.has_room(position, view.size()) { draft.add(&view, position) } else { Ok(()) }
+        })?;
+        if scan.position() < segment.end() {
+            let text = "the segment can no longer be read";
+            return Err(Error::new(ErrorKind::Io, text).at(segment.path()));
+        }
+        let copy = draft.finish()?;
+        link(&copy)?;
+        // Retention may have deleted the segment meanwhile.
+        if self.log.insert(&copy, Some(segment)) { Ok(()) } else { copy.remove_durably() }
+    }
+
+    /// Returns the ranges of the log that have no segment outside of `directory`. If the end may be
+    /// missing, the last range extends to the first segment in which no position was ever assigned.
+    fn missing_ranges(&self, directory: Option<u64>, was_clean: bool) -> Result<Vec<Range<u64>>> {
+        let snapshot = self.log.snapshot();
+        let mut end = snapshot.last().map_or(Position::ZERO, |last| last.end());
+        end = end.max(self.log.appended());
+        if self.log.no_appends().is_some() {
+            let flushed = self.log.saved.lock().flushed;
+            let len = self.directories.segment_len();
+            let reached = self.log.appended().max(flushed).max(self.queues.records_end()?);
+            // A killed process may have appended records that are not in any queue yet.
+            let unindexed = if was_clean { 0 } else { len };
+            end = end.max(Position::new(reached.get().next_multiple_of(len) + unindexed));
+        }
+        let mut kept = snapshot.segments().to_vec();
+        kept.retain(|segment| Some(segment.directory()) != directory);
+        // Without segments, the next open cannot tell where the log began.
+        let start = if kept.is_empty() { Position::ZERO } else { self.log.start() };
+        let gaps = SegmentList::new(kept).gaps_in(start..end);
+        Ok(gaps.into_iter().map(|gap| gap.start.get()..gap.end.get()).collect())
+    }
+
+    /// Lets the running store continue without a directory that the registry no longer has.
+    fn continue_without(
+        &self,
+        directory: &Directory,
+        resume: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        // No report is computed from half of the change.
+        let reporting = self.losses.report.lock();
+        self.log.set_gaps_are_lost(true);
+        self.log.remove_lost(|segment| segment.directory() == directory.id);
+        self.log.forget_directory(directory.id);
+        self.losses.count_change();
+        let is_waiting = self.log.no_appends().is_some();
+        // Another offline directory may have the end of the log.
+        if !is_waiting || self.directories.offline().is_empty() {
+            self.continue_after_loss()?;
+            if is_waiting {
+                resume()?;
+                self.log.allow_appends();
+                self.recover_deletions()?;
+            }
+            if let Err(error) = self.log.ensure_last_segment() {
+                log::warn!("cannot create the next segment yet: {error}");
+            }
+        }
+        self.record_losses()?;
+        self.losses.count_change();
+        drop(reporting);
+        self.notify_waiters();
+        self.log_losses();
+        if let Err(error) = self.write_checkpoint(false) {
+            log::warn!("cannot write a checkpoint yet: {error}");
+        }
+        Ok(())
+    }
+
+    /// Moves the ends of the log and of the queues past everything that was lost.
+    fn continue_after_loss(&self) -> Result<()> {
+        let mut ends = NextOffsets::new();
+        for queue in self.queues.all() {
+            let end = self.assigned_end(&queue)?.max(QueueOffset::new(queue.next()));
+            ends.insert((queue.topic().to_owned(), queue.id()), end);
+        }
+        // The appends that were assigned these offsets.
+        self.log.wait_for_appends();
+        if let Some(lost) = self.directories.registry().lost_positions().last() {
+            self.log.continue_after(self.disk.as_ref(), lost)?;
+        }
+        self.flush_and_index_to(self.log.appended())?;
+        let is_lost = |(topic, id): &(String, u32), end: &mut QueueOffset| {
+            self.queues.find(topic, *id).is_some_and(|queue| queue.bounds().max < *end)
+        };
+        ends.retain(is_lost);
+        self.reserve_offsets(&ends)?;
+        if self.log.no_appends().is_some() {
+            let _indexing = self.indexer.lock();
+            for queue in self.queues.all() {
+                queue.trim(QueueOffset::ZERO, self.log.start())?;
+            }
+        }
+        self.fill_lost_offsets();
+        Ok(())
+    }
+
+    /// Adds fillers for lost messages at the ends of the queues, so that readers find them before
+    /// the next append.
+    pub fn fill_lost_offsets(&self) {
+        let position = self.log.appended();
+        let segment_len = self.options.segment_size;
+        if self.options.read_only || position.get() < segment_len {
+            return;
+        }
+        let _indexing = self.indexer.lock();
+        let next = IndexEntry { position, ..IndexEntry::FILLER };
+        self.queues.fill_reserved(IndexEntry::filler_before(next, segment_len));
+    }
+
+    /// Saves the lost messages, and reserves their offsets: a rebuild of the queues finds neither.
+    /// Requires: the lock of the report is held.
+    pub(super) fn record_losses(&self) -> Result<()> {
+        let ranges = self.lost_ranges(&self.lost_gaps(&self.log.snapshot()))?;
+        self.extend_queues(&ranges)?;
+        self.save_losses(&ranges)?;
+        let mut ends = NextOffsets::new();
+        for (name, offsets) in ranges.iter().flat_map(|range| &range.runs) {
+            let end = ends.entry((**name).clone()).or_default();
+            *end = QueueOffset::new(offsets.end).max(*end);
+        }
+        self.reserve_offsets(&ends)
+    }
+
+    /// Makes the losses of a store that was just opened visible to readers, and logs them.
+    pub fn announce_losses(&self) {
+        let is_writer = !self.options.read_only && self.log.no_appends().is_none();
+        if is_writer && self.log.gaps_are_lost() && self.has_lost_ranges() {
+            self.fill_lost_offsets();
+        }
+        let has_file = self.disk.stat(&self.losses_path()).is_ok_and(|stat| stat.is_some());
+        match if has_file || self.has_lost_ranges() { self.load_losses() } else { Ok(false) } {
+            Ok(true) if is_writer => self.log_losses(),
+            Ok(_) => {}
+            Err(error) => log::warn!("cannot list the lost messages: {error}"),
+        }
+    }
+
+    fn log_losses(&self) {
+        match self.losses() {
+            Ok(losses) => losses.iter().for_each(|loss| log::warn!("{loss}")),
+            Err(error) => log::warn!("cannot list the lost messages: {error}"),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The life cycle of a lost disk: it is abandoned while the store runs, consumers learn what they
+//! miss, and the backup restores it, despite crashes.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use spanlog::{CursorOptions, DirectoryOptions, Disk, Role, Store};
+
+use super::Guarantee::{Backup, Damage, Jobs, Liveness};
+use super::guarantees::{Checked, ensure};
+use super::maintenance::{BACKUP_ROOT, back_up, verify};
+use super::model::{JOBS, State};
+use super::view::{LIMITS, View};
+use super::world::{World, describe};
+use crate::small_store::files;
+
+/// A cursor that exists only during the operation.
+const AUDITOR: &str = "auditor";
+
+/// Messages by the number of their queue in the model, and by offset.
+type Messages = BTreeSet<(usize, u64)>;
+
+/// Destroys the disk of a directory, abandons it, replaces it, and restores its messages.
+pub fn lose_and_restore(world: &mut World) -> Checked {
+    world.end_faults();
+    world.close()?;
+    world.open()?;
+    if world.dirs.len() == 1 || !world.owner().losses()?.is_empty() {
+        return Ok(());
+    }
+    Backup.require("back up", back_up(world))?;
+    let Some(backup) = &world.backup else { return Ok(()) };
+    for (path, _) in files(backup.disk.as_ref(), Path::new(BACKUP_ROOT)) {
+        world.mem.write(&path, &backup.disk.read(&path)?.expect("the file was listed"));
+    }
+    let outcome = Liveness.require("lose and restore a disk", run(world));
+    world.mem.lose(Path::new(BACKUP_ROOT));
+    outcome
+}
+
+fn run(world: &mut World) -> Checked {
+    let before = readable(world, world.owner())?;
+    world.held.clear();
+    world.snapshot = None;
+    world.checkpoint = None;
+    abandon(world)?;
+    let left = readable(world, world.owner())?;
+    let lost: Messages = before.difference(&left).copied().collect();
+    check_report(world, &lost)?;
+    let (delivered, missed) = audit(world)?;
+    let is_job = |&(queue, _): &(usize, u64)| world.model.queues[queue].0 == JOBS;
+    let lost: Messages = lost.into_iter().filter(is_job).collect();
+    let is_told = lost.is_subset(&missed) && missed.is_disjoint(&delivered);
+    ensure!(Jobs, is_told, "{lost:?} are lost, but a cursor has missed {missed:?}");
+    restore(world)?;
+    let after = readable(world, world.owner())?;
+    ensure!(Backup, before.is_subset(&after), "{before:?} became {after:?} after a restore");
+    let (delivered, _) = audit(world)?;
+    ensure!(Jobs, lost.is_subset(&delivered), "{lost:?} were restored, {delivered:?} delivered");
+    world.owner().delete_cursor(JOBS, AUDITOR)?;
+    world.close()?;
+    let verification = verify(&world.healthy_disk(), &world.root, None)?;
+    let findings = verification.findings();
+    ensure!(Damage, verification.is_sound(), "damage after a restore: {findings:?}");
+    world.open()
+}
+
+/// Erases a directory before or after the store is opened, and replaces it while the store runs.
+fn abandon(world: &mut World) -> Checked {
+    let dir = world.dirs[world.rng.usize(..world.dirs.len())].clone();
+    let is_running = world.rng.bool();
+    world.note(format!("  {} is lost, while the store runs: {is_running}", dir.display()));
+    for other in world.dirs.clone() {
+        world.owner().set_role(other, Role::ReadWrite)?;
+    }
+    world.close()?;
+    if !is_running {
+        world.erase(&dir);
+    }
+    world.spawn(world.options.clone().allow_offline(true))?;
+    if is_running {
+        world.erase(&dir);
+    }
+    if world.options.shared {
+        world.spawn(world.options.clone().allow_offline(true))?;
+    }
+    let store = &world.processes.last().expect("spawned above").store;
+    store.remove_directory(&dir)?;
+    store.add_directory(&DirectoryOptions::new(&dir))?;
+    world.processes.truncate(1);
+    Ok(())
+}
+
+/// Restores the store. The first attempts may end in a crash.
+fn restore(world: &mut World) -> Checked {
+    while world.rng.bool() {
+        let nth = world.rng.u64(1..150);
+        world.processes[0].disk.fail_from(nth);
+        let outcome = world.owner().restore(BACKUP_ROOT).map(drop);
+        world.note(format!("  a restore ends at call {nth}: {}", describe(&outcome)));
+        let loses_power = world.rng.bool();
+        world.crash(loses_power);
+        world.spawn(world.options.clone())?;
+    }
+    let restored = world.owner().restore(BACKUP_ROOT)?;
+    // Messages that were destroyed earlier count as lost if they are next to a lost segment.
+    let is_complete = restored.missing.is_empty() || world.model.has_lost_records;
+    ensure!(Backup, is_complete, "a complete backup results in {restored:?}");
+    Ok(())
+}
+
+fn readable(world: &World, store: &Store) -> Checked<Messages> {
+    let mut messages = Messages::new();
+    let view = View::of(store, &world.model.with_unknown_parked())?;
+    for (sent, state) in world.model.messages.iter().zip(view.messages) {
+        if let State::Stored(place) = state {
+            messages.insert((sent.queue, place.offset));
+        }
+    }
+    Ok(messages)
+}
+
+/// Checks that the reports name the `lost` messages.
+fn check_report(world: &World, lost: &Messages) -> Checked {
+    let losses = world.owner().losses()?;
+    for &(index, offset) in lost {
+        let mut named = losses.iter().flat_map(|loss| &loss.queues);
+        let is_named = named.any(|row| {
+            (row.topic.as_str(), row.queue) == world.model.queues[index]
+                && (row.offsets.start.get()..row.offsets.end.get()).contains(&offset)
+        });
+        ensure!(Damage, is_named, "offset {offset} of queue {index} is not among {losses:?}");
+    }
+    Ok(())
+}
+
+/// Acknowledges all jobs with a cursor of its own. Returns the delivered and the missed ones.
+fn audit(world: &World) -> Checked<(Messages, Messages)> {
+    let cursor = world.owner().cursor(AUDITOR, JOBS, CursorOptions::default())?;
+    let index = |queue| world.model.queues.iter().position(|&name| name == (JOBS, queue));
+    let index = |queue| index(queue).expect("the model has all queues");
+    let mut delivered = Messages::new();
+    let mut missed = Messages::new();
+    loop {
+        let delivery = cursor.poll(LIMITS, Duration::ZERO)?;
+        for job in delivery.iter() {
+            delivered.insert((index(job.queue()), job.queue_offset().get()));
+            cursor.ack(job.queue(), job.queue_offset())?;
+        }
+        for range in delivery.missed() {
+            for offset in range.offsets.start.get()..range.offsets.end.get() {
+                let is_new = missed.insert((index(range.queue), offset));
+                ensure!(Jobs, is_new, "a cursor misses {range:?} twice");
+            }
+        }
+        if delivery.is_empty() && delivery.missed().is_empty() {
+            cursor.close()?;
+            return Ok((delivered, missed));
+        }
+    }
+}

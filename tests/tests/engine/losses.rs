@@ -1,0 +1,410 @@
+//! The life cycle of a lost disk in a running store: abandoning it, reporting its messages, and
+//! restoring them.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::{
+    Cursor, CursorOptions, ErrorKind, FindingKind, KeyQuery, Message, Options, Position,
+    QueueOffset, ReadLimits, ReadStatus, RepairPlan, Store, StoreCopy, Task, Verification,
+};
+use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::small_store::{
+    NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, open, open_at, options,
+    survivors,
+};
+
+/// They fill six segments: the first one is in `/d0`, and the last one in `/d2`.
+const MESSAGES: u32 = 80;
+
+const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
+
+fn append(store: &Store, numbers: Range<u32>) {
+    for number in numbers {
+        let body = body(number);
+        let key = number.to_string();
+        let keys = [key.as_str()];
+        store.append(&Message::new(TOPIC, number % QUEUES, body.as_bytes()).keys(&keys)).unwrap();
+    }
+}
+
+fn open_other(disk: &Arc<MemDisk>, root: &str, options: Options) -> Store {
+    Store::open_on(disk.clone(), Arc::new(Clock::manual(NOW_MS)), root, options).unwrap()
+}
+
+fn copy(source: &Store, target: &Store) -> spanlog::Result<()> {
+    let mut copy = StoreCopy::new(source, target)?;
+    while copy.step()?.is_some() {}
+    Ok(())
+}
+
+/// Creates or updates a backup, whose positions differ from those of the store.
+fn back_up(disk: &Arc<MemDisk>, store: &Store, root: &str) {
+    let backup = open_other(disk, root, bare_options().segment_size(10_000).deliver(false));
+    copy(store, &backup).and_then(|()| backup.close()).unwrap();
+}
+
+/// Returns a disk with a closed store and its backup, and the position of each message.
+fn create() -> (Arc<MemDisk>, Vec<Position>) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..MESSAGES / 2);
+    back_up(&disk, &store, "/old");
+    append(&store, MESSAGES / 2..MESSAGES);
+    back_up(&disk, &store, "/backup");
+    let positions = positions(&store);
+    store.close().unwrap();
+    (disk, positions)
+}
+
+fn positions(store: &Store) -> Vec<Position> {
+    let position = |number: u32| {
+        let found = store.query(TOPIC, &number.to_string(), &KeyQuery::default()).unwrap();
+        assert_eq!(found.len(), 1, "message {number}");
+        found.get(0).unwrap().position()
+    };
+    (0..MESSAGES).map(position).collect()
+}
+
+/// Loses a directory of the closed store, and returns the store that has abandoned it.
+fn abandon(disk: &Arc<MemDisk>, dir: &str) -> Store {
+    disk.lose(Path::new(dir));
+    let store = open(disk, bare_options().allow_offline(true)).unwrap();
+    store.remove_directory(dir).unwrap();
+    store
+}
+
+/// Returns the numbers of the messages that the reports name.
+fn reported(store: &Store) -> Vec<u32> {
+    let mut numbers = Vec::new();
+    for lost in store.losses().unwrap().iter().flat_map(|loss| &loss.queues) {
+        assert_eq!(lost.messages, lost.offsets.end - lost.offsets.start);
+        numbers.extend(numbers_in(lost.queue, &lost.offsets));
+    }
+    numbers.sort_unstable();
+    numbers
+}
+
+fn numbers_in(queue: u32, offsets: &Range<QueueOffset>) -> impl Iterator<Item = u32> {
+    (offsets.start.get()..offsets.end.get()).map(move |offset| offset as u32 * QUEUES + queue)
+}
+
+fn unreadable(store: &Store) -> Vec<u32> {
+    let found = survivors(store).numbers;
+    (0..MESSAGES).filter(|number| !found.contains(number)).collect()
+}
+
+/// Takes and acknowledges all jobs. Returns the delivered and the missed ones.
+fn work(cursor: &Cursor) -> (Vec<u32>, Vec<u32>) {
+    let mut delivered = Vec::new();
+    let mut missed = Vec::new();
+    loop {
+        let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+        for job in delivery.iter() {
+            delivered.push(job.queue_offset().get() as u32 * QUEUES + job.queue());
+            cursor.ack(job.queue(), job.queue_offset()).unwrap();
+        }
+        missed.extend(delivery.missed().iter().flat_map(|row| numbers_in(row.queue, &row.offsets)));
+        if delivery.is_empty() && delivery.missed().is_empty() {
+            delivered.sort_unstable();
+            missed.sort_unstable();
+            return (delivered, missed);
+        }
+    }
+}
+
+fn cursor(store: &Store) -> Cursor {
+    store.cursor("workers", TOPIC, CursorOptions::default()).unwrap()
+}
+
+fn verify(disk: &Arc<MemDisk>) -> Verification {
+    let mut verification = Verification::on(disk.clone(), ROOT, &bare_options()).unwrap();
+    verification.run().unwrap();
+    assert!(verification.is_sound(), "{:?}", verification.findings());
+    verification
+}
+
+fn delete_derived_files(disk: &MemDisk) {
+    for name in ["consumequeue", "index", ".spanlog/queues", ".spanlog/keys"] {
+        disk.lose(&Path::new(ROOT).join(name));
+    }
+}
+
+#[test]
+fn a_loss_is_reported_and_restored_without_reopening() {
+    for dir in DIRS {
+        let (disk, original) = create();
+        disk.lose(Path::new(dir));
+        let store = open(&disk, bare_options().allow_offline(true)).unwrap();
+        let lost = unreadable(&store);
+        assert!(!lost.is_empty() && store.losses().unwrap().iter().all(|loss| loss.is_offline));
+        assert_eq!(reported(&store), lost, "{dir}");
+        assert_eq!(store.metrics().unwrap().offline_messages, lost.len() as u64);
+
+        store.remove_directory(dir).unwrap();
+        append(&store, MESSAGES..MESSAGES + 6);
+        assert_eq!(reported(&store), lost, "{dir}");
+        assert_eq!(store.metrics().unwrap().lost_messages, lost.len() as u64);
+        let cursor = cursor(&store);
+        let (delivered, missed) = work(&cursor);
+        assert_eq!((delivered.len() + lost.len(), &missed), (MESSAGES as usize + 6, &lost));
+
+        store.add_directory(&dir.into()).unwrap();
+        let restored = store.restore("/backup").unwrap();
+        assert_eq!((restored.messages, restored.missing), (lost.len() as u64, Vec::new()));
+        check(&store, 0..MESSAGES + 6);
+        assert_eq!(positions(&store), original);
+        assert_eq!(work(&cursor), (lost, Vec::new()));
+        store.close().unwrap();
+        assert_eq!(verify(&disk).findings(), []);
+    }
+}
+
+/// Unless the store has read them, the segments of a deleted directory are lost.
+#[test]
+fn a_disk_that_vanishes_from_a_running_store_can_be_abandoned() {
+    for (dir, was_read) in DIRS.into_iter().flat_map(|dir| [(dir, false), (dir, true)]) {
+        println!("without {dir}, read: {was_read}");
+        let (disk, original) = create();
+        let store = open(&disk, bare_options()).unwrap();
+        if was_read {
+            check(&store, 0..MESSAGES);
+        }
+        disk.lose(Path::new(dir));
+        assert!(store.losses().unwrap().iter().any(|loss| loss.is_offline));
+        store.remove_directory(dir).unwrap();
+        append(&store, MESSAGES..MESSAGES + 3);
+        assert_eq!(reported(&store), unreadable(&store));
+        assert_eq!(reported(&store).is_empty(), was_read);
+        store.add_directory(&dir.into()).unwrap();
+        assert_eq!(store.restore("/backup").unwrap().missing, []);
+        check(&store, 0..MESSAGES + 3);
+        assert_eq!(positions(&store), original);
+        store.close().unwrap();
+        assert_eq!(verify(&disk).findings(), []);
+    }
+}
+
+#[test]
+fn a_loss_survives_a_rebuild_and_can_still_be_restored() {
+    for dir in DIRS {
+        let (disk, original) = create();
+        let store = abandon(&disk, dir);
+        let lost = reported(&store);
+        store.close().unwrap();
+        delete_derived_files(&disk);
+        let store = open(&disk, bare_options()).unwrap();
+        assert_eq!(reported(&store), lost, "{dir}");
+        assert_eq!(work(&cursor(&store)).1, lost, "{dir}");
+        store.close().unwrap();
+        assert!(verify(&disk).findings().iter().any(|found| found.kind == FindingKind::Lost));
+
+        let store = open(&disk, bare_options()).unwrap();
+        assert_eq!(store.restore("/backup").unwrap().missing, []);
+        assert_eq!(positions(&store), original);
+        assert_eq!(work(&cursor(&store)), (lost, Vec::new()), "{dir}");
+        store.close().unwrap();
+        assert_eq!(verify(&disk).findings(), []);
+        check(&open(&disk, bare_options()).unwrap(), 0..MESSAGES);
+    }
+}
+
+#[test]
+fn a_read_stops_at_lost_messages_and_reports_exactly_them() {
+    let store = abandon(&create().0, "/d1");
+    let loss = store.losses().unwrap().remove(0);
+    let offsets = &loss.queues[0].offsets;
+    let read = |from| store.read(TOPIC, 0, from, ReadLimits::default()).unwrap();
+    assert_eq!(read(QueueOffset::ZERO).next(), offsets.start);
+    let batch = read(offsets.start);
+    assert_eq!((batch.status(), batch.next()), (ReadStatus::Removed, offsets.end));
+    assert_eq!((loss.from_ms, loss.to_ms), (Some(NOW_MS), Some(NOW_MS)));
+
+    store.trim(loss.positions.end + 4096).unwrap();
+    assert!(store.losses().unwrap().iter().all(|later| later.positions.start > loss.positions.end));
+}
+
+/// The older backup ends in the middle of a segment.
+#[test]
+fn a_partial_restore_names_the_rest_which_another_backup_completes() {
+    for (dir, rebuilds) in DIRS.into_iter().flat_map(|dir| [(dir, false), (dir, true)]) {
+        println!("without {dir}, rebuilt: {rebuilds}");
+        let (disk, original) = create();
+        abandon(&disk, dir).close().unwrap();
+        if rebuilds {
+            delete_derived_files(&disk);
+        }
+        let store = open(&disk, bare_options()).unwrap();
+        let mut rest = reported(&store);
+        rest.retain(|&number| number >= MESSAGES / 2);
+        let missing = store.restore("/old").unwrap().missing;
+        assert_eq!(missing.iter().map(|loss| loss.messages).sum::<u64>(), rest.len() as u64);
+        store.close().unwrap();
+        verify(&disk);
+        let store = open(&disk, bare_options()).unwrap();
+        assert_eq!((reported(&store), unreadable(&store)), (rest.clone(), rest.clone()));
+        let restored = store.restore("/backup").unwrap();
+        assert_eq!((restored.messages, restored.missing), (rest.len() as u64, Vec::new()));
+        assert_eq!(positions(&store), original);
+        store.close().unwrap();
+        assert_eq!(verify(&disk).findings(), []);
+    }
+}
+
+#[test]
+fn a_backup_may_start_within_a_lost_segment() {
+    let (disk, _) = create();
+    let source = open_other(&disk, "/backup", Options::new().background(false));
+    source.trim(Position::new(10_000)).and_then(|_| source.close()).unwrap();
+    let store = abandon(&disk, "/d2");
+    let restored = store.restore("/backup").unwrap();
+    assert!(restored.messages > 0 && !restored.missing.is_empty(), "{restored:?}");
+    assert_eq!(reported(&store), unreadable(&store));
+    store.close().unwrap();
+    verify(&disk);
+}
+
+#[test]
+fn copies_of_the_segment_files_are_a_backup() {
+    let (disk, original) = create();
+    for (path, _) in files(disk.as_ref(), Path::new("/d1")) {
+        let copy = Path::new("/files/d1").join(path.file_name().unwrap());
+        disk.write(&copy, &disk.read(&path).unwrap().unwrap());
+    }
+    let store = abandon(&disk, "/d1");
+    assert_eq!(store.restore("/files").unwrap().missing, []);
+    assert_eq!(positions(&store), original);
+}
+
+#[test]
+fn a_backup_of_another_store_is_refused() {
+    let (disk, _) = create();
+    append(&open_other(&disk, "/other", bare_options()), 0..MESSAGES);
+    let store = abandon(&disk, "/d1");
+    let lost = reported(&store);
+    for (path, kind) in [("/other", ErrorKind::Foreign), ("/none", ErrorKind::Invalid)] {
+        assert_eq!(store.restore(path).unwrap_err().kind(), kind, "{path}");
+    }
+    assert_eq!(store.restore("/other/commitlog").unwrap_err().kind(), ErrorKind::Foreign);
+    assert_eq!(reported(&store), lost);
+}
+
+#[test]
+fn a_restore_can_crash_at_any_point() {
+    let (disk, original) = create();
+    abandon(&disk, "/d0").close().unwrap();
+    delete_derived_files(&disk);
+    open(&disk, bare_options()).unwrap().close().unwrap();
+    for nth in (1..).step_by(7) {
+        let copy = Arc::new(disk.kill());
+        let faults = Arc::new(FaultDisk::new(copy.clone()));
+        let store = open(&faults, bare_options()).unwrap();
+        faults.fail_from(nth);
+        let is_done = store.restore("/backup").is_ok_and(|restored| restored.missing.is_empty());
+        let copy = Arc::new(copy.kill());
+        verify(&copy);
+        let store = open(&copy, bare_options()).unwrap();
+        assert_eq!(reported(&store), unreadable(&store), "call {nth}");
+        assert_eq!(store.restore("/backup").unwrap().missing, [], "call {nth}");
+        assert_eq!(positions(&store), original, "call {nth}");
+        if is_done {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_reader_in_another_process_follows() {
+    let (disk, _) = create();
+    disk.lose(Path::new("/d0"));
+    let reader = open(&disk, bare_options().allow_offline(true).read_only(true)).unwrap();
+    let store = abandon(&disk, "/d0");
+    append(&store, MESSAGES..MESSAGES + 3);
+    store.wait_indexed().and_then(|()| reader.refresh()).unwrap();
+    let found = survivors(&reader);
+    assert_eq!((found.numbers, found.errors.len()), (survivors(&store).numbers, 0));
+    assert_eq!(reported(&reader), reported(&store));
+    store.restore("/backup").and_then(|_| reader.refresh()).unwrap();
+    check(&reader, 0..MESSAGES + 3);
+}
+
+#[test]
+fn a_backup_of_a_store_with_a_loss_can_be_updated_but_not_copied_back() {
+    for dir in DIRS {
+        let (disk, _) = create();
+        let store = abandon(&disk, dir);
+        for round in 0..3 {
+            append(&store, MESSAGES + 3 * round..MESSAGES + 3 * round + 3);
+            ["/backup", "/old"].iter().for_each(|root| back_up(&disk, &store, root));
+            let backup = open_other(&disk, "/backup", Options::new().read_only(true));
+            check(&backup, 0..MESSAGES + 3 * round + 3);
+            if round == 0 {
+                assert!(copy(&backup, &store).unwrap_err().message().contains("spanlog restore"));
+            } else {
+                store.restore("/backup").unwrap();
+            }
+        }
+    }
+}
+
+/// A batch that does not fit ends its segment early, and the backup has no such paddings.
+#[test]
+fn segments_that_ended_early_are_restored() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    for _ in 0..7 {
+        store.append_batch(&vec![Message::new("other", 0, &[7; 500]); 4]).unwrap();
+    }
+    back_up(&disk, &store, "/backup");
+    let log = |store: &Store| store.read_log(Position::new(4096), 4096).unwrap();
+    let original = log(&store);
+    store.close().unwrap();
+    let store = abandon(&disk, "/d1");
+    assert_eq!(store.restore("/backup").unwrap().missing, []);
+    assert_eq!(log(&store), original);
+}
+
+#[test]
+fn a_delayed_message_that_was_due_while_it_was_lost_is_delivered() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    store.append(&Message::new("later", 0, b"tea").delay(Duration::from_secs(5))).unwrap();
+    append(&store, 0..MESSAGES / 4);
+    back_up(&disk, &store, "/backup");
+    store.close().unwrap();
+    abandon(&disk, "/d0").close().unwrap();
+    let store = open_at(&disk, bare_options(), NOW_MS + 60_000).unwrap();
+    let delivered = || {
+        for _ in 0..3 {
+            store.run(Task::Deliver).unwrap();
+        }
+        store.bounds("later", 0).unwrap().map_or(0, |bounds| bounds.max.get())
+    };
+    assert_eq!(delivered(), 0);
+    assert_eq!(store.restore("/backup").unwrap().missing, []);
+    assert_eq!(delivered(), 1);
+}
+
+/// Regression test: without the registry, a repair could not abandon the same ranges again.
+#[test]
+fn a_store_with_a_loss_can_lose_its_registry() {
+    for dir in DIRS {
+        let (disk, _) = create();
+        let store = abandon(&disk, dir);
+        let lost = reported(&store);
+        store.close().unwrap();
+        disk.write(Path::new("/store/.spanlog/store"), b"corrupt");
+        let others = DIRS.into_iter().filter(|other| *other != dir);
+        let options = others.fold(bare_options().adopt(true), Options::directory);
+        for _ in 0..3 {
+            let mut verification = Verification::on(disk.clone(), ROOT, &options).unwrap();
+            verification.run().unwrap();
+            RepairPlan::of(&verification).unwrap().apply().unwrap();
+        }
+        verify(&disk);
+        assert_eq!(reported(&open(&disk, bare_options()).unwrap()), lost, "{dir}");
+    }
+}

@@ -1720,24 +1720,25 @@ export interface Directory {
 export interface Thresholds {
   /**
    * Used ratio above which expired segments are deleted at any hour, not only during `deleteHours`.
-   * Default: 0.75; range: 0.10 to 0.95.
+   * Default: 0.75; range: 0.10 to 1.
    */
   clean?: number;
   /**
    * Used ratio above which new segments go to other directories; if all disks are above it,
-   * segments are deleted before they expire. Default: 0.85; range: 0.30 to 0.85.
+   * segments are deleted before they expire. Default: 0.85; range: 0.30 to 1.
    */
   force?: number;
   /**
    * Used ratio above which the directory receives no new segments; if all disks are above it,
-   * appends are refused. Default: 0.90; range: 0.35 to 0.90.
+   * appends are refused. Default: 0.90; range: 0.35 to 1.
    */
   refuse?: number;
-  /**
-   * Free space to keep on the disk, in bytes; with less, the disk counts as above `force`. Default:
-   * 0 (no minimum).
-   */
-  floorBytes?: number;
+  /** Unless 0, replaces `clean`, which is then exceeded if fewer bytes are free. */
+  cleanFreeBytes?: number;
+  /** Unless 0, replaces `force`, which is then exceeded if fewer bytes are free. */
+  forceFreeBytes?: number;
+  /** Unless 0, replaces `refuse`, which is then exceeded if fewer bytes are free. */
+  refuseFreeBytes?: number;
   /**
    * How far usage must fall below a threshold before the threshold is no longer in effect, as a
    * ratio. Default: 0.01; range: 0 to 0.05.

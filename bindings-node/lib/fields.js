@@ -17,7 +17,8 @@ const POP = 'maxRecords maxBytes';
 const MESSAGE = 'queue tags keys properties flag sysFlag bornMs bornHost reconsumeTimes'
   + ' preparedPosition delayMs deliverAtMs';
 
-const THRESHOLDS = fields('clean force refuse floorBytes hysteresis');
+const THRESHOLDS = fields('clean force refuse cleanFreeBytes forceFreeBytes refuseFreeBytes'
+  + ' hysteresis');
 const DIRECTORY = fields('path role thresholds', { thresholds: THRESHOLDS });
 
 const STORE = [

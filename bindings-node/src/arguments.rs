@@ -325,7 +325,9 @@ fn thresholds(field: Field<'_>, mut thresholds: Thresholds) -> Result<Thresholds
             "force" => thresholds.force = ratio()?,
             "refuse" => thresholds.refuse = ratio()?,
             "hysteresis" => thresholds.hysteresis = ratio()?,
-            "floorBytes" => thresholds.floor_bytes = threshold.integer()?,
+            "cleanFreeBytes" => thresholds.clean_free_bytes = threshold.integer()?,
+            "forceFreeBytes" => thresholds.force_free_bytes = threshold.integer()?,
+            "refuseFreeBytes" => thresholds.refuse_free_bytes = threshold.integer()?,
             _ => return Err(invalid(format!("unknown threshold {name}"))),
         }
     }

@@ -298,7 +298,8 @@ test('invalid options are rejected', async () => {
 test('directories can have their own thresholds', async () => {
   const home = folder();
   const [a, b, c] = ['a', 'b', 'c'].map((name) => path.join(home, name));
-  const thresholds = { clean: 0.5, force: 0.6, refuse: 0.7, floorBytes: 4096, hysteresis: 0.02 };
+  const free = { cleanFreeBytes: 0, forceFreeBytes: 0, refuseFreeBytes: 0 };
+  const thresholds = { clean: 0.5, force: 0.6, refuse: 0.7, ...free, hysteresis: 0.02 };
   const store = open(pathToFileURL(path.join(home, 'root')), {
     ...SMALL,
     directories: [a, { path: pathToFileURL(b), thresholds }],

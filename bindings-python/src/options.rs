@@ -20,14 +20,23 @@ pub struct PyThresholds {
     clean: f64,
     force: f64,
     refuse: f64,
-    floor_bytes: u64,
+    clean_free_bytes: u64,
+    force_free_bytes: u64,
+    refuse_free_bytes: u64,
     hysteresis: f64,
 }
 
 impl From<PyThresholds> for Thresholds {
     fn from(thresholds: PyThresholds) -> Self {
-        let PyThresholds { clean, force, refuse, floor_bytes, hysteresis } = thresholds;
-        Self { clean, force, refuse, floor_bytes, hysteresis }
+        Self {
+            clean: thresholds.clean,
+            force: thresholds.force,
+            refuse: thresholds.refuse,
+            clean_free_bytes: thresholds.clean_free_bytes,
+            force_free_bytes: thresholds.force_free_bytes,
+            refuse_free_bytes: thresholds.refuse_free_bytes,
+            hysteresis: thresholds.hysteresis,
+        }
     }
 }
 

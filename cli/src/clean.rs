@@ -8,7 +8,7 @@ use anstyle::{AnsiColor, Style};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use spanlog::retention::{CleanPlan, SegmentDecision};
+use spanlog::retention::{CleanPlan, Reason, SegmentDecision};
 use spanlog::{Position, Store};
 
 use crate::failure::{Failure, Outcome};
@@ -25,8 +25,9 @@ Examples:
   spanlog clean --root /data/log --retention 0ms     # delete all but the last segment
 
 Expired segments are deleted at any hour, oldest first. Other segments are deleted only if all disks
-are above the threshold `force`. The last segment is never deleted. The command works while a
-program shares the store. --retention applies only to this command; `spanlog config` changes it.
+are above the threshold `force`. The last segment and unfinished jobs are never deleted, and delayed
+and prepared messages are moved to the end of the log. The command works while a program shares the
+store. --retention applies only to this command; `spanlog config` changes it.
 
 In JSON the output is one object: dry_run, deleted, bytes, start, decisions (each with base,
 len_bytes, last_store_ms, held, deletes, reason, text, path).";
@@ -81,7 +82,7 @@ fn dry_run(target: Target, retention: Option<Duration>, output: &Output) -> Outc
 
 fn clean(target: Target, retention: Option<Duration>, output: &Output) -> Outcome<Round> {
     let interrupt = Interrupt::listen()?;
-    let store = target.open_for_change(output)?;
+    let store = target.open_for_cleaning(output)?;
     let outcome = clean_round(&store, retention, &interrupt, output);
     let closed = store.close().map_err(Failure::from);
     let round = outcome?;
@@ -101,21 +102,30 @@ fn clean_round(
     interrupt: &Interrupt,
     output: &Output,
 ) -> Outcome<Round> {
-    let files = files(store)?;
-    let plan = store.clean(retention, 0)?;
+    let mut files = files(store)?;
+    let mut plan = store.clean(retention, 0)?;
+    let last = plan.decisions.last().map(|decision| decision.base);
     let shown = output.shows_progress();
     let bar =
         progress::bar(shown, Unit::Count, Some(plan.delete_count as u64), "deleting segments");
     let mut deleted = 0;
     while !interrupt.is_set() {
-        let count = store.clean(retention, STEP_SEGMENTS)?.delete_count;
+        let step = store.clean(retention, STEP_SEGMENTS)?;
+        let count = step.delete_count;
+        // The next step moves the messages. Those that were moved by this command stay.
+        let has_parked = step.obstacle() == Some(&Reason::KeptForParked) && step.start < last;
+        plan.decisions.truncate(deleted);
+        plan.decisions.extend(step.decisions);
+        plan.delete_count = deleted + count;
         deleted += count.min(STEP_SEGMENTS);
+        bar.set_length(plan.delete_count as u64);
         bar.set_position(deleted as u64);
-        if count <= STEP_SEGMENTS {
+        if count == 0 || (count <= STEP_SEGMENTS && !has_parked) {
             break;
         }
     }
     bar.finish_and_clear();
+    files.extend(self::files(store)?);
     Ok(Round { plan, files, deleted, start: store.watermarks()?.start })
 }
 
@@ -148,7 +158,15 @@ impl Round {
         let deleted = counted(self.deleted as u64, "segment");
         let verb = if is_dry { "would be deleted" } else { "deleted" };
         let then = if is_dry { "would start" } else { "starts" };
-        output.line(format_args!("\n{deleted} {verb} ({bytes}); the log {then} at {start}"))
+        output.line(format_args!("\n{deleted} {verb} ({bytes}); the log {then} at {start}"))?;
+        let hint = match self.plan.obstacle() {
+            Some(Reason::KeptForParked) if is_dry => {
+                Some("without --dry-run, the command moves these messages, and deletes more")
+            }
+            Some(Reason::KeptYoung { .. }) | None => None,
+            Some(reason) => reason.way_out(),
+        };
+        hint.map_or(Ok(()), |hint| output.line(format_args!("hint: {hint}")))
     }
 
     fn table(&self) -> Table {

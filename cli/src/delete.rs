@@ -13,7 +13,7 @@ Examples:
   spanlog trim --root /data/log --before 2147483648
 
 The last segment, segments in read-only directories and those that a cursor holds are kept, and so
-are all segments after them.
+are all segments after them. Delayed and prepared messages are moved to the end of the log.
 
 In JSON the output is one object: start.";
 
@@ -50,7 +50,7 @@ pub struct DeleteTopicArgs {
 
 /// Runs `spanlog trim`.
 pub fn trim(args: &TrimArgs, output: &mut Output) -> Outcome<()> {
-    let store = args.store.target()?.open_for_change(output)?;
+    let store = args.store.target()?.open_for_cleaning(output)?;
     let start = store.trim(Position::new(args.before))?;
     store.close()?;
     if output.is_json() {

@@ -25,8 +25,8 @@ pub struct StoreArgs<F: Flags = Usual> {
     /// Directory for commit log segments, or several separated by ':' or ','; the option can be
     /// repeated. A directory with these characters in its name must exist. SETTING is a role
     /// (read-write, draining, read-only) or a threshold of this directory (clean:75%, force:85%,
-    /// refuse:90%, floor:10GiB; `inherit` removes them). The store remembers all of this, so the
-    /// option is only needed to create a store, to change it, or to find the log of a broker
+    /// refuse:2GiB of free space; `inherit` removes them). The store remembers all of this, so
+    /// the option is only needed to create a store, to change it, or to find the log of a broker
     #[arg(long = "directory", value_name = "DIR[=SETTING,...]", requires = "root",
         value_parser = directory::parser())]
     pub paths: Vec<OsString>,
@@ -118,6 +118,12 @@ impl Target {
             _ if self.conf.is_some() => self.options.clone(),
             _ => Options::new().retention(Duration::MAX).forced_clean(false),
         }
+    }
+
+    /// Like [`Target::open_for_change`], but the store may move parked messages out of the segments
+    /// that it deletes.
+    pub fn open_for_cleaning(self, output: &Output) -> Outcome<Store> {
+        Self { options: self.options.deliver(true), ..self }.open_for_change(output)
     }
 
     /// Opens an existing store for one change. It has no background threads, so it deletes and

@@ -75,7 +75,6 @@ fn headroom(row: &DirectoryReport, deletes_early: bool) -> Option<u64> {
     let available = row.available_bytes?;
     let thresholds = row.thresholds;
     let ratio = if deletes_early { thresholds.force } else { thresholds.refuse };
-    let floor = if deletes_early { thresholds.floor_bytes } else { 0 };
     let limit = (ratio * used.saturating_add(available) as f64) as u64;
-    Some(limit.saturating_sub(used).min(available.saturating_sub(floor)))
+    Some(limit.saturating_sub(used).min(available))
 }

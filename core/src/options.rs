@@ -105,6 +105,7 @@ impl From<&Options> for EngineOptions {
             segment_size,
             key_index,
             durability,
+            capacity,
             thresholds,
             clean_on,
             force_on,

@@ -85,12 +85,13 @@ fn options_are_set_from_text() {
         ("index_slots", "16"),
         ("durability", "async=50ms,1MiB"),
         ("thresholds", "clean:50%"),
-        ("thresholds", "floor:1GiB"),
+        ("thresholds", "force:1GiB"),
         ("create", "false"),
     ] {
         options.set(name, value).unwrap();
     }
-    let thresholds = Thresholds { clean: 0.5, floor_bytes: 1 << 30, ..Thresholds::default() };
+    let thresholds =
+        Thresholds { clean: 0.5, force: 1.0, force_free_bytes: 1 << 30, ..Thresholds::default() };
     let expected = Options::new()
         .placement(Placement::Hash)
         .segment_size(64 << 20)
@@ -142,7 +143,7 @@ fn error_contains_option_value_and_range() {
 #[test]
 fn error_in_directory_thresholds_contains_the_path() {
     let strict = Thresholds { clean: 0.10, force: 0.30, refuse: 0.35, ..Thresholds::default() };
-    let wrong = Thresholds { force: 0.86, ..strict };
+    let wrong = Thresholds { force: 1.01, ..strict };
     let options = Options::new()
         .directory("/a")
         .directory(DirectoryOptions::new("/b").thresholds(strict).role(Role::Draining));
@@ -218,8 +219,13 @@ fn role_of_a_directory_is_optional() {
 
 #[test]
 fn thresholds_of_a_directory_default_to_those_of_the_store() {
-    let found = parsed("/a=draining,force:80%,floor:10GiB").unwrap();
-    let expected = Thresholds { force: 0.8, floor_bytes: 10 << 30, ..Thresholds::default() };
+    let found = parsed("/a=draining,force:80%,refuse:10GiB").unwrap();
+    let expected = Thresholds {
+        force: 0.8,
+        refuse: 1.0,
+        refuse_free_bytes: 10 << 30,
+        ..Thresholds::default()
+    };
     assert_eq!((found.role, found.thresholds), (Some(Role::Draining), Some(expected)));
     let found = parsed("/a=clean:0.5,refuse:88%").unwrap();
     let expected = Thresholds { clean: 0.5, refuse: 0.88, ..Thresholds::default() };

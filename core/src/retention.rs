@@ -4,6 +4,6 @@
 /// The options that the policy reads. They are converted from a store's with `From`.
 pub use spanlog_engine::options::Options as EngineOptions;
 pub use spanlog_engine::retention::{
-    CleanPlan, ClockJump, Directory, Evaluation, Holder, Move, Pressure, Reason, Round,
+    Capacity, CleanPlan, ClockJump, Directory, Evaluation, Holder, Move, Pressure, Reason, Round,
     SegmentDecision, SegmentInfo, Usage, evaluate, pressure, probe_delay_ms,
 };

@@ -21,13 +21,17 @@ class Thresholds:
 
     Attributes:
         clean: Used ratio above which expired segments are deleted at any hour, not only during
-            `delete_hours`. Default: 0.75; range: 0.10 to 0.95.
+            `delete_hours`. Default: 0.75; range: 0.10 to 1.
         force: Used ratio above which new segments go to other directories; if all disks are above
-            it, segments are deleted before they expire. Default: 0.85; range: 0.30 to 0.85.
+            it, segments are deleted before they expire. Default: 0.85; range: 0.30 to 1.
         refuse: Used ratio above which the directory receives no new segments; if all disks are
-            above it, appends are refused. Default: 0.90; range: 0.35 to 0.90.
-        floor_bytes: Free space to keep on the disk, in bytes; with less, the disk counts as above
-            `force`. Default: 0 (no minimum).
+            above it, appends are refused. Default: 0.90; range: 0.35 to 1.
+        clean_free_bytes: Unless 0, replaces `clean`, which is then exceeded if fewer bytes are
+            free.
+        force_free_bytes: Unless 0, replaces `force`, which is then exceeded if fewer bytes are
+            free.
+        refuse_free_bytes: Unless 0, replaces `refuse`, which is then exceeded if fewer bytes are
+            free.
         hysteresis: How far usage must fall below a threshold before the threshold is no longer in
             effect, as a ratio. Default: 0.01; range: 0 to 0.05.
     """
@@ -35,7 +39,9 @@ class Thresholds:
     clean: float = 0.75
     force: float = 0.85
     refuse: float = 0.90
-    floor_bytes: int = 0
+    clean_free_bytes: int = 0
+    force_free_bytes: int = 0
+    refuse_free_bytes: int = 0
     hysteresis: float = 0.01
 
 

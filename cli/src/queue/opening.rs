@@ -27,8 +27,8 @@ pub struct QueueArgs<F: Flags = Usual> {
 #[command(next_help_heading = "Queue options")]
 pub struct QueueOptionArgs<F: Flags> {
     /// Directory for segment files; repeat the option for each directory. SETTING is a role
-    /// (read-write, draining, read-only) or a threshold (force:85%, refuse:90%, floor:10GiB). The
-    /// queue remembers all of this
+    /// (read-write, draining, read-only) or a threshold (force:85%, refuse:2GiB of free space).
+    /// The queue remembers all of this
     #[arg(long = "directory", value_name = "DIR[=SETTING,...]",
         value_parser = directory::parser())]
     pub paths: Vec<OsString>,

@@ -181,11 +181,11 @@ fn path_option_sets_directory_role() {
 #[test]
 fn path_option_sets_directory_thresholds() {
     let cli = Cli::filled(10);
-    let line = "disks --directory @/a=force:80%,floor:1GiB --directory @/b --json";
+    let line = "disks --directory @/a=force:80%,refuse:1GiB --directory @/b --json";
     let found = cli.run(line).object()["directories"].clone();
     let thresholds = |at: usize| {
         let thresholds = &found[at]["thresholds"];
-        (thresholds["force"].clone(), thresholds["floor_bytes"].clone())
+        (thresholds["force"].clone(), thresholds["refuse_free_bytes"].clone())
     };
     assert_eq!(thresholds(0), (json!(0.8), json!(1 << 30)));
     assert_eq!(thresholds(1), (json!(0.85), json!(0)));

@@ -8,6 +8,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
+use std::slice;
 use std::sync::atomic::Ordering;
 
 use serde::{Deserialize, Serialize};
@@ -83,12 +84,40 @@ impl Engine {
     // wait until the record's bytes have left the processor's store buffer.
     #[inline]
     pub fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        let write = || {
-            self.check_appendable()?;
-            check_batch(messages)?;
-            self.write_accepted(messages, &self.encoding, durable)
+        self.check_appendable()?;
+        check_batch(messages)?;
+        self.write_accepted(messages, &self.encoding, durable)
+    }
+
+    /// Like [`Engine::write`], for a record after which the one at `ended` is no longer needed,
+    /// such as a dead letter or the delivery of a delayed message.
+    ///
+    /// Such records free space, so the threshold `refuse` does not apply. They leave room for one
+    /// segment, though, which only those may take that free the oldest segment. So that one can
+    /// always be emptied and deleted, in whatever order the others arrive.
+    pub fn write_ending(
+        &self,
+        message: &Message<'_>,
+        ended: Position,
+        durable: bool,
+    ) -> Result<Receipt> {
+        if let Some(why) = self.log.no_appends() {
+            return Err(Error::new(ErrorKind::Offline, why));
+        }
+        // The message may have been accepted with a higher limit.
+        let encoding = Encoding { max_body: u32::MAX, ..self.encoding };
+        let write = || self.write_accepted(slice::from_ref(message), &encoding, durable);
+        let may_exceed = || {
+            let snapshot = self.log.snapshot();
+            let frees_oldest = snapshot.segments().first().is_none_or(|first| ended < first.end());
+            frees_oldest || self.directories.has_spare_segment()
         };
-        write().inspect_err(|error| self.count_refusal(error))
+        match write() {
+            Err(error) if error.kind() == ErrorKind::Full && may_exceed() => {
+                self.directories.above_refuse(write)
+            }
+            outcome => outcome,
+        }
     }
 
     /// The second half of [`Engine::append`], for the records in `written`: flushes them if they
@@ -113,7 +142,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Completes calls of [`Engine::write_accepted`]: flushes if appends must, and wakes readers.
+    /// Completes calls of [`Engine::write_ending`]: flushes if appends must, and wakes readers.
     pub fn publish_appended(&self) -> Result<()> {
         if self.is_group_durable() {
             self.log.flush_to(self.log.appended())?;
@@ -124,7 +153,7 @@ impl Engine {
 
     /// Writes a valid batch to the log, regardless of disk usage.
     #[inline]
-    pub fn write_accepted(
+    fn write_accepted(
         &self,
         messages: &[Message<'_>],
         encoding: &Encoding,

@@ -3,7 +3,16 @@
 //! The probe step measures the disks, and [`retention`](crate::retention) decides which segments to
 //! delete. For each of them, the clean step flushes and indexes its records, advances `start`,
 //! saves the watermarks, and only then removes the file.
+//!
+//! **What frees space never waits for space or for a timer.** `rounds` starts cleaning when it can
+//! help, and [`Cleaner::with_room`] refuses a write only after a round has found nothing to delete.
+//! Records that free space are written by [`Engine::write_ending`], and metadata with the reserve.
 
+mod room;
+mod rounds;
+mod state;
+
+use std::cell::OnceCell;
 use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,10 +21,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::background::{Next, Step};
 use crate::base::offsets::Position;
 use crate::base::report::path_text;
 use crate::base::sync::Mutex;
+use crate::cleaner::state::{Progress, Schedule};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
@@ -27,12 +36,10 @@ use crate::retention::{
 };
 use crate::segment::{Segment, SegmentList, resident_from};
 
+pub use rounds::clean_step;
+
 /// Deleted segments that are kept for reports.
 const MAX_REMEMBERED: usize = 1000;
-
-/// Pause after each deleted segment, as in RocketMQ: deleting large files may delay other requests
-/// to the disk.
-const DELETE_PAUSE_MS: i64 = 100;
 
 /// A segment that cleaning deleted.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,14 +60,25 @@ pub trait Hold: Debug + Send + Sync {
     /// Returns the positions from which records are needed.
     fn holders(&self) -> Vec<Holder>;
 
-    /// Returns true if there are needed records that [`Hold::move_before`] can copy.
-    fn can_move(&self) -> bool {
+    /// Copies records that keep segments as [`Reason::KeptForParked`] to the end of the log. It may
+    /// stop early. Returns true if it has copied any.
+    fn vacate(&self, _request: VacateRequest) -> bool {
         false
     }
+}
 
-    /// Copies needed records before `end` to the end of the log, so that their segments can be
-    /// deleted. It may stop early: the remaining records keep their segments.
-    fn move_before(&self, _end: Position) {}
+/// The segments that a [`Hold`] is asked to move its records out of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VacateRequest {
+    /// The end of the segments that would be deleted now.
+    pub end: Position,
+    /// A caller has asked to delete the segments before this position. Records after it are only
+    /// moved if that frees enough space.
+    pub required: Position,
+    /// The end of the segments that may be deleted if those before `end` do not free enough.
+    pub limit: Position,
+    /// Whether appends are refused. Even a small gain is worth the copying then.
+    pub is_urgent: bool,
 }
 
 /// Selects and deletes the segments that retention no longer keeps.
@@ -71,7 +89,9 @@ pub struct Cleaner {
     /// A caller has requested a round of cleaning.
     is_requested: AtomicBool,
     /// Held while a segment is deleted: callers that trim the log do so in their own threads.
-    deleting: Mutex<()>,
+    deleting: Mutex<Schedule>,
+    /// What writers that need space wait for.
+    progress: Progress,
     /// Deleted segments that were still mapped by readers. Their space is free once the readers
     /// release them.
     in_use: Mutex<Vec<Arc<Segment>>>,
@@ -91,6 +111,7 @@ impl Cleaner {
             holds,
             is_requested: AtomicBool::new(false),
             deleting: Mutex::default(),
+            progress: Progress::default(),
             in_use: Mutex::default(),
             to_remove: Mutex::default(),
             deleted: Mutex::default(),
@@ -119,13 +140,14 @@ impl Cleaner {
     /// caller requested the round.
     #[must_use]
     pub fn plan(&self, now_ms: i64, manual: bool) -> CleanPlan {
-        self.plan_for(&self.engine.policy(), now_ms, manual, Position::ZERO, &self.holds)
+        self.plan_with_holds(&self.engine.policy(), now_ms, manual, Position::ZERO).0
     }
 
     /// Plans a requested round, and deletes up to `max_segments` of its segments. `retention`
-    /// replaces the option of that name for this round.
+    /// replaces the option of that name for this round. If records that can be moved keep the
+    /// oldest segment, moves them first.
     pub fn clean(&self, retention: Option<Duration>, max_segments: usize) -> Result<CleanPlan> {
-        let _deleting = self.deleting.lock();
+        let mut schedule = self.deleting.lock();
         let engine = &self.engine;
         // Checked under the lock: `close` waits for it.
         engine.check_open()?;
@@ -134,12 +156,20 @@ impl Cleaner {
         let policy = engine.policy();
         let retention = retention.unwrap_or(policy.retention);
         let options = Options::clone(&policy).retention(retention).forced_clean(policy.may_force());
+        let plan = || self.plan_with_holds(&options, now_ms, true, Position::ZERO);
         if max_segments == 0 {
-            return Ok(self.plan_for(&options, now_ms, true, Position::ZERO, &self.holds));
+            return Ok(plan().0);
         }
         self.remove_files()?;
-        self.move_needed_records(&options, now_ms, true, Position::ZERO);
-        let plan = self.plan_for(&options, now_ms, true, Position::ZERO, &self.holds);
+        schedule.restart();
+        let end = Some(engine.log.appended());
+        let plan = loop {
+            let (plan, holders) = plan();
+            let vacate = || self.vacate(self.vacate_request(&options, now_ms, end, &holders));
+            if !plan.awaits_moves() || !vacate() {
+                break plan;
+            }
+        };
         for decision in plan.deleted().iter().take(max_segments) {
             self.delete_first(decision, now_ms)?;
         }
@@ -149,18 +179,28 @@ impl Cleaner {
 
     /// Deletes the segments that end at or before `before`, unless a [`Hold`] keeps them.
     pub fn trim(&self, before: Position) -> Result<()> {
-        let _deleting = self.deleting.lock();
+        let mut schedule = self.deleting.lock();
         let now_ms = self.engine.clock.now_ms();
         // Checked under the lock: `close` waits for it.
         self.engine.check_open()?;
         // An earlier call may have failed to save the start.
         self.remove_files()?;
+        schedule.restart();
         let options = &self.engine.policy();
-        self.move_needed_records(options, now_ms, false, before);
-        let plan = self.plan_for(options, now_ms, false, before, &self.holds);
         let is_trimmed = |decision: &&SegmentDecision| decision.reason == Reason::Trimmed;
-        for decision in plan.deleted().iter().take_while(is_trimmed) {
-            self.delete_first(decision, now_ms)?;
+        let request =
+            VacateRequest { end: before, required: before, limit: before, is_urgent: false };
+        loop {
+            let (plan, holders) = self.plan_with_holds(options, now_ms, false, before);
+            for decision in plan.deleted().iter().take_while(is_trimmed) {
+                self.delete_first(decision, now_ms)?;
+            }
+            let start = self.engine.log.start();
+            let plan = self.plan_for(options, now_ms, false, before, &|| fixed(&holders));
+            let end = plan.deleted().iter().take_while(is_trimmed).last().map_or(start, end_of);
+            if end <= start || !self.vacate(VacateRequest { end, required: end, ..request }) {
+                break;
+            }
         }
         self.engine.probe();
         Ok(())
@@ -171,42 +211,82 @@ impl Cleaner {
         drop(self.deleting.lock());
     }
 
-    /// Lets each hold move its records out of the segments that only it keeps.
-    fn move_needed_records(&self, options: &Options, now_ms: i64, manual: bool, trim: Position) {
-        for hold in self.holds.iter().filter(|hold| hold.can_move()) {
-            let mut others = self.holds.clone();
-            others.retain(|other| !Arc::ptr_eq(other, hold));
-            if let Some(end) = self.plan_for(options, now_ms, manual, trim, &others).start {
-                hold.move_before(end);
-            }
+    /// Returns true if a hold has moved records.
+    fn vacate(&self, request: VacateRequest) -> bool {
+        self.holds.iter().any(|hold| hold.vacate(request))
+    }
+
+    /// Returns the request to move records out of the segments that only they keep. A caller has
+    /// asked for those that have expired before `manual_end`, if it is set.
+    fn vacate_request(
+        &self,
+        options: &Options,
+        now_ms: i64,
+        manual_end: Option<Position>,
+        holders: &[Holder],
+    ) -> VacateRequest {
+        let start = self.engine.log.start();
+        let manual = manual_end.is_some();
+        let plan = |trim| self.plan_for(options, now_ms, manual, trim, &|| fixed(holders));
+        let now = plan(Position::ZERO);
+        let end = now.start.unwrap_or(start);
+        let expired = now.deleted().iter().take_while(|decision| !is_forced(decision));
+        let expired_end = expired.last().map_or(start, end_of);
+        let limit = if expired_end < end { plan(Position::MAX_STORED).start } else { None };
+        VacateRequest {
+            end,
+            required: manual_end.map_or(start, |manual_end| manual_end.min(expired_end)),
+            limit: limit.unwrap_or(end),
+            is_urgent: self.engine.directories.check_accepting().is_err(),
         }
     }
 
+    /// Returns a plan, and the holders if they were needed for it.
+    fn plan_with_holds(
+        &self,
+        options: &Options,
+        now_ms: i64,
+        manual: bool,
+        trim: Position,
+    ) -> (CleanPlan, Vec<Holder>) {
+        let found = OnceCell::new();
+        let find = || found.get_or_init(|| holders(&self.holds)).clone();
+        let plan = self.plan_for(options, now_ms, manual, trim, &find);
+        (plan, found.into_inner().unwrap_or_default())
+    }
+
+    /// Returns a plan. Calls `holders` only if there is something to delete, because cursors flush
+    /// their progress for it.
     fn plan_for(
         &self,
         options: &Options,
         now_ms: i64,
         manual: bool,
         trim: Position,
-        holds: &[Arc<dyn Hold>],
+        holders: &dyn Fn() -> Vec<Holder>,
     ) -> CleanPlan {
         let engine = &self.engine;
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
         let infos = self.segment_infos(options, &snapshot, &directories, now_ms);
-        for segment in self.in_use.lock().iter() {
+        let can_wait = engine.directories.check_accepting().is_ok();
+        for segment in self.in_use.lock().iter().filter(|_| can_wait) {
             // This space becomes free once readers release it, so no further segments have to be
-            // deleted for it.
+            // deleted for it, unless a writer needs the space now.
             let index = directory_index(&directories, segment);
             if let Some(disk) = directories.get_mut(index) {
                 disk.usage = disk.usage.map(|usage| usage.freed(segment.len_bytes()));
             }
         }
-        let holders = &holders(holds);
         let local_hour = engine.clock.local_hour(now_ms);
         let jump = self.clock_jump(options, &infos, now_ms);
-        Round { now_ms, jump, local_hour, manual, trim, options, directories, holders }
-            .decide(&infos)
+        let round =
+            Round { now_ms, jump, local_hour, manual, trim, options, directories, holders: &[] };
+        let plan = round.clone().decide(&infos);
+        if plan.delete_count == 0 {
+            return plan;
+        }
+        Round { holders: &holders(), ..round }.decide(&infos)
     }
 
     fn segment_infos(
@@ -289,22 +369,11 @@ impl Cleaner {
         }
     }
 
-    /// Starts a round. Returns the segments to delete, in reverse order.
-    fn start_round(&self, now_ms: i64) -> Vec<SegmentDecision> {
-        let manual = self.is_requested.swap(false, Ordering::AcqRel);
-        if let Err(error) = self.remove_files() {
-            log::warn!("cannot remove the files of deleted segments: {error}");
-        }
-        self.in_use.lock().retain(|segment| !segment.unmap_if_unused());
-        self.move_needed_records(&self.engine.policy(), now_ms, manual, Position::ZERO);
-        self.plan(now_ms, manual).deleted().iter().rev().cloned().collect()
-    }
-
     /// Deletes the first segment. The start of the log moves first: a crash may leave queue entries
     /// and files below it, and readers ignore those.
     fn delete_first(&self, decision: &SegmentDecision, now_ms: i64) -> Result<()> {
         let engine = &self.engine;
-        let start = decision.base + decision.len_bytes;
+        let start = end_of(decision);
         if start > engine.log.appended() {
             return Ok(());
         }
@@ -380,36 +449,6 @@ impl Cleaner {
     }
 }
 
-/// Returns the step that deletes the segments of each round, with a pause after each one.
-pub fn clean_step(cleaner: Arc<Cleaner>) -> Step {
-    // Segments to delete in the current round, in reverse order.
-    let mut remaining = Vec::new();
-    let mut next_round_ms = i64::MIN;
-    let mut policy = cleaner.engine.policy();
-    Box::new(move |now_ms| {
-        let _deleting = cleaner.deleting.lock();
-        let current = cleaner.engine.policy();
-        if !Arc::ptr_eq(&policy, &current) {
-            // The options have changed: what the old ones would delete may have to be kept.
-            policy = current;
-            remaining.clear();
-            next_round_ms = i64::MIN;
-        }
-        let is_requested = cleaner.is_requested.load(Ordering::Acquire);
-        let interval = millis(cleaner.engine.policy().clean_interval);
-        let latest_ms = now_ms.saturating_add_unsigned(interval);
-        // A clock that was set back must not delay cleaning.
-        let is_due = now_ms >= next_round_ms || next_round_ms > latest_ms;
-        if remaining.is_empty() && (is_requested || is_due) {
-            remaining = cleaner.start_round(now_ms);
-            next_round_ms = latest_ms;
-        }
-        let Some(decision) = remaining.pop() else { return Ok(Next::At(next_round_ms)) };
-        cleaner.delete_first(&decision, now_ms)?;
-        Ok(Next::At(now_ms + DELETE_PAUSE_MS))
-    })
-}
-
 /// Makes an empty log begin at its second segment.
 ///
 /// # Errors
@@ -427,6 +466,19 @@ pub fn skip_first_segment(engine: &Engine) -> Result<()> {
 fn holders(holds: &[Arc<dyn Hold>]) -> Vec<Holder> {
     let lists: Vec<_> = holds.iter().map(|hold| hold.holders()).collect();
     lists.into_iter().rev().flatten().collect()
+}
+
+/// Returns the holders whose records cannot be moved.
+fn fixed(holders: &[Holder]) -> Vec<Holder> {
+    holders.iter().filter(|holder| holder.reason != Reason::KeptForParked).cloned().collect()
+}
+
+fn is_forced(decision: &SegmentDecision) -> bool {
+    matches!(decision.reason, Reason::Forced { .. })
+}
+
+fn end_of(decision: &SegmentDecision) -> Position {
+    decision.base + decision.len_bytes
 }
 
 /// Removes queue entries and index files below the start of the log.

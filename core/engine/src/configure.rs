@@ -16,6 +16,7 @@ impl Engine {
         let directories = &self.directories;
         let before = self.policy();
         let changed = directories.changed_options(&*before, changes)?;
+        changed.check_capacity(directories.segment_len())?;
         if changed.durability != Durability::Group {
             // Before any append returns without a flush.
             self.log.stop_staging()?;
@@ -26,8 +27,9 @@ impl Engine {
             self.flush_bytes.store(in_force.durability.flush_bytes(), Ordering::Release);
             directories.set_policy(in_force);
             self.probe();
+            directories.shortage.reconsider();
             let notifiers = &self.notifiers;
-            for notifier in [&notifiers.flush, &notifiers.probe, &notifiers.clean] {
+            for notifier in [&notifiers.flush, &notifiers.probe] {
                 notifier.notify_always();
             }
             self.notify_appended();

@@ -47,7 +47,7 @@ use crate::segment::Budget;
 /// 7. Directories: `policy_file`, `probing`, `preallocated`, `state`. They come after 5 because
 ///    appends create segments and flushes move them.
 /// 8. Other state: `Cleaner::deleted` before `Cleaner::in_use`, `Cleaner::to_remove`,
-///    `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of waiters.
+///    `Progress::state`, `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of waiters.
 /// 9. Consume queues: `synced_dirs`, `gap_limit`, `unpublished`, `unsynced`, then `state` of one
 ///    queue.
 /// 10. Segments: `Budget`, then `Segment::map` and `Segment::file`. `Log::segments` is always last.
@@ -107,7 +107,7 @@ pub struct Notifiers {
     pub checkpoint: Arc<Notifier>,
     /// Wakes the step that measures the disks.
     pub probe: Arc<Notifier>,
-    /// Notified when a caller requests a round of cleaning.
+    /// Notified when a caller requests a round of cleaning, or space is short.
     pub clean: Arc<Notifier>,
     /// Notified as the log grows, and when it begins a segment.
     pub prepare: Arc<Notifier>,

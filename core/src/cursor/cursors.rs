@@ -11,18 +11,20 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::cleaner::Hold;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::Message;
-use spanlog_engine::retention::Holder;
+use spanlog_engine::retention::{Holder, Reason};
 
 use crate::cursor::counters::CursorCounters;
 use crate::cursor::entry::{Entry, Key};
+use crate::cursor::hold::holder;
 use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::saved::{SavedCursors, journal_path, truncate};
+use crate::cursor::saved::{SavedCursors, journal_path, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::journal::Journal;
 
-/// Appends a message, and returns when it is as safe as the store can make it.
-pub type AppendDurable = Box<dyn Fn(&Message<'_>) -> Result<()> + Send + Sync>;
+/// Appends the copy of the message at a position, and returns when it is as safe as the store can
+/// make it.
+pub type AppendDeadLetter = Box<dyn Fn(&Message<'_>, Position) -> Result<()> + Send + Sync>;
 
 /// The cursors of an open store, by topic and name. One journal saves all of them. Thread-safe.
 pub struct Cursors {
@@ -34,18 +36,22 @@ pub struct Cursors {
     joined: AtomicU32,
     pub counters: CursorCounters,
     /// Appends dead letters.
-    pub(super) append_durable: AppendDurable,
+    pub(super) append_dead_letter: AppendDeadLetter,
 }
 
 impl Cursors {
-    pub fn new(engine: &Arc<Engine>, saved: SavedCursors, append_durable: AppendDurable) -> Self {
+    pub fn new(
+        engine: &Arc<Engine>,
+        saved: SavedCursors,
+        append_dead_letter: AppendDeadLetter,
+    ) -> Self {
         Self {
             engine: Arc::clone(engine),
             journal: saved.journal,
             entries: Mutex::new(saved.entries),
             joined: AtomicU32::new(0),
             counters: CursorCounters::default(),
-            append_durable,
+            append_dead_letter,
         }
     }
 
@@ -99,6 +105,7 @@ impl Cursors {
         drop(state);
         entries.insert(entry.key(), Arc::clone(&entry));
         entry.join();
+        self.engine.directories.shortage.reconsider();
         let member = self.joined.fetch_add(1, Ordering::Relaxed);
         Ok((entry, member))
     }
@@ -129,6 +136,7 @@ impl Cursors {
         entry.check_unused()?;
         entry.replace(&mut entry.state(), state)?;
         entries.insert(entry.key(), entry);
+        self.engine.directories.shortage.reconsider();
         Ok(())
     }
 
@@ -186,6 +194,7 @@ impl Cursors {
         new.updated_ms = state.updated_ms;
         new.is_ordered = state.is_ordered;
         entry.replace(&mut state, new)?;
+        self.engine.directories.shortage.reconsider();
         drop(state);
         drop(entries);
         log::info!("cursor {name} of topic {topic} changed from {old_options} to {new_options}");
@@ -229,6 +238,7 @@ impl Cursors {
         entry.erase()?;
         entries.remove(&entry.key());
         drop(entries);
+        self.engine.note_released();
         self.flush()
     }
 
@@ -252,24 +262,32 @@ impl Hold for Cursors {
     /// Returns the cursors that keep segments from being deleted, each with the first record that
     /// it has not acknowledged durably: a power failure sets it back to that record.
     fn holders(&self) -> Vec<Holder> {
+        let engine = &self.engine;
         // Otherwise the cursors would not hold messages that were just appended.
-        self.engine.index_appended();
-        let queues = &self.engine.queues;
-        let start = self.engine.log.start();
-        let Ok(journal) = &self.journal else { return Vec::new() };
+        engine.index_appended();
+        let unknown = || vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
+        if engine.options.read_only {
+            let saved = read_cursors(engine.disk.as_ref(), &journal_path(&engine.root));
+            let Ok(saved) = saved else { return unknown() };
+            let of = |((topic, name), state): (&(String, String), &CursorState)| {
+                holder(engine, topic, name, state)
+            };
+            return saved.iter().filter_map(of).collect();
+        }
+        let Ok(journal) = &self.journal else { return unknown() };
         let mut entries: Vec<_> = self.entries.lock().values().cloned().collect();
         entries.retain(|entry| entry.state().holds());
-        if entries.is_empty() {
-            return Vec::new();
-        }
-        let first: Vec<_> = entries.iter().map(|entry| entry.first_held(queues, start)).collect();
-        let flushed = journal.flush();
-        let holder = |(entry, first): (&Arc<Entry>, Result<Option<Position>>)| {
-            // If the progress cannot be saved, everything is kept.
-            let first = if flushed.is_ok() { first.unwrap_or(Some(start)) } else { Some(start) };
-            Some(entry.holder(first?))
+        let states: Vec<_> = entries.iter().map(|entry| entry.saved_state()).collect();
+        let is_durable = entries.is_empty() || journal.flush().is_ok();
+        let of = |(entry, state): (&Arc<Entry>, Result<CursorState>)| {
+            // If the progress cannot be saved, all messages are kept.
+            let state = state.ok().filter(|_| is_durable).unwrap_or_else(|| {
+                let state = entry.state();
+                CursorState { queues: BTreeMap::new(), fixed_queues: false, ..state.clone() }
+            });
+            holder(engine, &entry.topic, &entry.name, &state)
         };
-        entries.iter().zip(first).filter_map(holder).collect()
+        entries.iter().zip(states).filter_map(of).collect()
     }
 }
 

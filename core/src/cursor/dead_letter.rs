@@ -83,7 +83,7 @@ impl Member {
             ..view.to_message(&topic, 0)
         };
         // The acknowledgement must not become durable before the copy.
-        let append = |message| (self.cursors.append_durable)(&message);
+        let append = |message| (self.cursors.append_dead_letter)(&message, stored.position());
         append(message.clone()).or_else(|error| match error.kind() {
             // The properties have no room for the origin.
             ErrorKind::TooLarge => append(Message { properties: &kept, ..message }),

@@ -4,13 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use spanlog_engine::Engine;
-use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::{Mutex, MutexGuard, RwLock};
 use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
-use spanlog_engine::consume_queue::{ConsumeQueue, Queues};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
-use spanlog_engine::retention::Holder;
 
 use crate::cursor::progress::Progress;
 use crate::cursor::report::CursorReport;
@@ -192,32 +189,10 @@ impl Entry {
         self.journal.flush()
     }
 
-    pub fn holder(&self, from: Position) -> Holder {
-        let state = self.state();
-        let max_age_ms = state.hold_age_ms;
-        let max_bytes = state.hold_bytes;
-        let topic = Arc::clone(&self.topic);
-        let cursor = Arc::clone(&self.name);
-        Holder { topic, cursor, from, max_age_ms, max_bytes }
-    }
-
-    /// Saves the cursor. Returns the position of the first message that it has not acknowledged. If
-    /// a queue cannot be read, this is the start of the log.
-    pub fn first_held(&self, queues: &Queues, start: Position) -> Result<Option<Position>> {
-        // Copied, because looking up positions may read files and must not hold the lock.
-        let state = {
-            let mut state = self.state();
-            self.save(&mut state)?;
-            state.clone()
-        };
-        let first = |queue: &Arc<ConsumeQueue>| {
-            let floor = match state.queues.get(&queue.id()) {
-                Some(progress) => progress.floor(),
-                None if state.fixed_queues => return None,
-                None => 0,
-            };
-            queue.position_from(QueueOffset::new(floor)).unwrap_or(Some(start))
-        };
-        Ok(queues.of_topic(&self.topic).iter().filter_map(first).min())
+    /// Saves the cursor, and returns a copy of its state.
+    pub fn saved_state(&self) -> Result<CursorState> {
+        let mut state = self.state();
+        self.save(&mut state)?;
+        Ok(state.clone())
     }
 }

@@ -13,6 +13,7 @@ use spanlog_engine::record::check_topic;
 
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::Entry;
+use crate::cursor::hold::note_finished;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::Progress;
 use crate::cursor::report::CursorReport;
@@ -129,7 +130,9 @@ impl Member {
         let due_ms = progress.next_due_ms();
         let load = progress.load();
         let all_due_ms = progress.all_due_ms();
+        let floor = progress.floor();
         apply(progress)?;
+        let finished = floor..progress.floor();
         // Waiting polls sleep until the time that was the next one before.
         let is_sooner =
             progress.next_due_ms().is_some_and(|now| due_ms.is_none_or(|due| now < due));
@@ -139,6 +142,7 @@ impl Member {
             progress.all_due_ms() < all_due_ms && (state.is_ordered || state.settings.ordered());
         let outcome = self.entry.save(&mut state);
         drop(state);
+        note_finished(&self.engine, self.topic(), queue, finished);
         if is_sooner || has_room || is_unblocked {
             self.engine.wake_topic(&self.entry.queues);
         }
@@ -159,6 +163,7 @@ impl Member {
         }
         self.entry.save(&mut state)?;
         drop(state);
+        self.engine.directories.shortage.reconsider();
         self.engine.wake_topic(&self.entry.queues);
         Ok(())
     }

@@ -17,6 +17,7 @@ mod cursors;
 mod dead_letter;
 mod delivery;
 mod entry;
+mod hold;
 mod lost;
 mod member;
 mod name;
@@ -32,7 +33,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use cursors::{AppendDurable, Cursors};
+pub(crate) use cursors::{AppendDeadLetter, Cursors};
 pub use delivery::{Delivery, MissedRange};
 pub use member::Member;
 pub use name::check_name;

@@ -12,6 +12,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
 
 use crate::cursor::delivery::Delivery;
+use crate::cursor::hold::note_finished;
 use crate::cursor::member::Member;
 use crate::cursor::progress::Progress;
 
@@ -78,7 +79,10 @@ impl Member {
             let Some(goal) = delivery.next_goal(shares) else { break };
             let progress = state.queues.entry(queue.id()).or_default();
             let before = delivery.len();
+            let floor = progress.floor();
             let outcome = self.poll_queue(queue, progress, &mut delivery, goal, now_ms);
+            // Messages that do not match the filter need no acknowledgement.
+            note_finished(&self.engine, self.topic(), queue.id(), floor..progress.floor());
             if delivery.len() > before {
                 state.served = Some(queue.id());
             }

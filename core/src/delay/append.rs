@@ -18,7 +18,7 @@ const RESERVED: &str = "00000000000000000000000000000000000000000000000000000000
 /// due, all are parked, so that the batch is still appended atomically.
 pub fn write_delayed(engine: &Engine, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
     // First, because a message that is parked claims the spelling of its topic.
-    engine.check_appendable().inspect_err(|error| engine.count_refusal(error))?;
+    engine.check_appendable()?;
     check_batch(messages)?;
     let now_ms = engine.clock.precise_now_ms();
     let times = messages.iter().map(|message| due_ms(message, now_ms));
@@ -39,7 +39,7 @@ pub fn write_delayed(engine: &Engine, messages: &[Message<'_>], durable: bool) -
     engine.write(&parked, durable)
 }
 
-/// Appends a prepared message. Returns the id of its transaction, and where it is parked.
+/// Like [`Engine::write`], for a prepared message. Also returns the id of its transaction.
 pub fn prepare(engine: &Engine, message: &Message<'_>) -> Result<(String, Receipt)> {
     engine.check_writable()?;
     if message.has_delay() {
@@ -58,7 +58,7 @@ pub fn prepare(engine: &Engine, message: &Message<'_>) -> Result<(String, Receip
         ("PGROUP", given("PGROUP").unwrap_or("spanlog")),
     ];
     let properties = parked_properties(engine, message, HALF_TOPIC, &added)?;
-    let receipt = engine.append(&[parked(message, HALF_TOPIC, &properties)], false)?;
+    let receipt = engine.write(&[parked(message, HALF_TOPIC, &properties)], false)?;
     Ok((id.to_owned(), receipt))
 }
 

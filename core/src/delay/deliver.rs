@@ -1,19 +1,16 @@
-//! Background work: delivers messages that are due, and moves parked ones out of old segments.
+//! Background work: delivers messages that are due.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use spanlog_engine::Engine;
 use spanlog_engine::background::{Next, Step};
-use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{ErrorKind, Result};
-use spanlog_engine::record::MessageView;
 
-use crate::delay::record::{TIMER_TOPIC, parked_ms};
+use crate::delay::record::parked_ms;
 use crate::delay::replay::read_parked;
-use crate::delay::set::{HALF, TIMER};
-use crate::delay::state::{ParkingState, SAVE_BYTES, append_copy, append_moved, unparked};
+use crate::delay::set::HALF;
+use crate::delay::state::{ParkingState, SAVE_BYTES, append_delivered};
 
 /// Blocks that one step reads.
 const STEP_BLOCKS: usize = 16;
@@ -41,6 +38,7 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
         let before = engine.log.appended();
         if is_due {
             let outcome = (0..STEP_BLOCKS).try_for_each(|_| state.deliver_block(now_ms));
+            engine.note_released();
             engine.publish_appended().and(outcome)?;
         }
         let delivered = before..if is_due { engine.log.appended() } else { before };
@@ -59,86 +57,7 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
     })
 }
 
-/// Moves parked messages before `end` to the end of the log, so that retention can delete their
-/// segments. Stops after half a segment, because the copies need space before any is freed.
-pub fn move_before(state: &Mutex<ParkingState>, end: Position) -> Result<()> {
-    let mut left = state.lock().start_moving();
-    while left > 0 {
-        // Deliveries continue between two messages.
-        let mut state = state.lock();
-        left = match state.move_oldest(end, append_moved) {
-            Err(error) if error.kind() == ErrorKind::Full => {
-                state.vacate_segment()?;
-                0
-            }
-            moved => moved?.map_or(0, |len| left.saturating_sub(len.max(1))),
-        };
-    }
-    state.lock().finish_moving()
-}
-
 impl ParkingState {
-    /// Returns the number of bytes to move. If the log only has moved messages, moving them again
-    /// would free nothing.
-    fn start_moving(&mut self) -> u64 {
-        let engine = &self.engine;
-        let appended = self.engine.log.appended();
-        if self.moved.end != appended || self.next_run(engine.clock.now_ms()) == Next::Again {
-            self.moved = appended..appended;
-        }
-        if self.moved.start <= engine.log.start() { 0 } else { engine.options.segment_size / 2 }
-    }
-
-    fn finish_moving(&mut self) -> Result<()> {
-        let outcome = if self.delivers { self.mark_ended() } else { Ok(()) };
-        self.moved.end = self.engine.log.appended();
-        outcome.and(self.engine.publish_appended())
-    }
-
-    fn move_oldest(
-        &mut self,
-        end: Position,
-        append: fn(&Engine, &MessageView<'_>) -> Result<()>,
-    ) -> Result<Option<u64>> {
-        if !self.delivers || self.engine.is_closed() {
-            return Ok(None);
-        }
-        self.refresh()?;
-        let oldest = self.set.oldest(&self.engine)?.filter(|&(position, _)| position < end);
-        let first = oldest.and_then(|(_, lane)| self.set.ids(lane..=lane).next());
-        let Some(id @ (lane, offset)) = first else { return Ok(None) };
-        if lane >= TIMER {
-            return self.end(id, append).map(Some);
-        }
-        // Moving a message with a delay level would postpone it.
-        let mut is_due = true;
-        read_parked(&self.engine, lane, &[offset], |stored| {
-            is_due =
-                parked_ms(&stored.decode()?, self.levels()) <= Some(self.engine.clock.now_ms());
-            Ok(())
-        })?;
-        if !is_due {
-            return Ok(None);
-        }
-        self.end(id, append_delivered).map(Some)
-    }
-
-    /// Ends all parked messages of the oldest segment that has any, even if the copies need a new
-    /// segment above `refuse`. Retention then deletes the old one, so the log does not grow.
-    fn vacate_segment(&mut self) -> Result<()> {
-        let engine = Arc::clone(&self.engine);
-        let Some((first, _)) = self.set.oldest(&engine)? else { return Ok(()) };
-        let len = engine.options.segment_size;
-        let end = first + (len - first.get() % len);
-        let mut outcome = Ok(Some(0));
-        engine.directories.may_exceed_refuse.store(true, Ordering::Relaxed);
-        while let Ok(Some(_)) = outcome {
-            outcome = self.move_oldest(end, append_delivered_or_moved);
-        }
-        engine.directories.may_exceed_refuse.store(false, Ordering::Relaxed);
-        outcome.and(engine.publish_appended())
-    }
-
     fn needs_saving(&self) -> bool {
         let growth = self.engine.log.appended().since(self.set.position);
         if self.set.is_dirty {
@@ -212,17 +131,4 @@ impl ParkingState {
         due.sort_unstable();
         due
     }
-}
-
-/// A full store may have no other room for the delivery.
-fn append_delivered_or_moved(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
-    if parked.topic() == TIMER_TOPIC && parked_ms(parked, &[]) <= Some(engine.clock.now_ms()) {
-        append_delivered(engine, parked)
-    } else {
-        append_moved(engine, parked)
-    }
-}
-
-fn append_delivered(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
-    append_copy(engine, parked, unparked(parked), |_| true)
 }

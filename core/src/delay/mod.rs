@@ -5,8 +5,8 @@
 //! determines the parked messages after any crash (decision 41).
 //!
 //! [`Parking`] is what a store calls. It locks a [`ParkingState`], which keeps a [`ParkedSet`] in
-//! agreement with the log. `append` parks messages, `deliver` and `requests` end them, `replay`
-//! finds them after a restart, and `record` has RocketMQ's formats for all of this.
+//! agreement with the log. `append` parks messages, `deliver` and `requests` end them, `vacate`
+//! moves them, `replay` finds them after a restart, and `record` has RocketMQ's formats for this.
 //!
 //! # Lock order
 //!
@@ -15,6 +15,7 @@
 
 mod append;
 mod deliver;
+mod gain;
 mod hand_over;
 mod parking;
 pub mod record;
@@ -22,6 +23,7 @@ mod replay;
 mod requests;
 mod set;
 mod state;
+mod vacate;
 
 pub use append::prepare;
 pub use parking::Parking;

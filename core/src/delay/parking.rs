@@ -6,19 +6,19 @@ use spanlog_engine::Engine;
 use spanlog_engine::append::Receipt;
 use spanlog_engine::background::Step;
 use spanlog_engine::base::notifier::Notifier;
-use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
-use spanlog_engine::cleaner::Hold;
+use spanlog_engine::cleaner::{Hold, VacateRequest};
 use spanlog_engine::error::Result;
 use spanlog_engine::losses::Loss;
 use spanlog_engine::record::Message;
 use spanlog_engine::retention::Holder;
 
 use crate::delay::append::write_delayed;
-use crate::delay::deliver::{deliver_step, move_before};
+use crate::delay::deliver::deliver_step;
 use crate::delay::replay::remove_snapshot;
 use crate::delay::set::lane_of;
 use crate::delay::state::ParkingState;
+use crate::delay::vacate::vacate;
 
 /// The delayed and prepared messages of an open store. Thread-safe.
 #[derive(Debug)]
@@ -102,13 +102,10 @@ impl Hold for Parking {
         Vec::from_iter(self.lock().holder())
     }
 
-    fn can_move(&self) -> bool {
-        self.lock().holder().is_some()
-    }
-
-    fn move_before(&self, end: Position) {
-        if let Err(error) = move_before(&self.state, end) {
+    fn vacate(&self, request: VacateRequest) -> bool {
+        vacate(&self.state, request).unwrap_or_else(|error| {
             log::warn!("cannot move parked messages out of old segments: {error}");
-        }
+            false
+        })
     }
 }

@@ -89,17 +89,17 @@ impl ParkingState {
         Ok(found.into_values().collect())
     }
 
-    /// See [`Store::cancel`](crate::Store::cancel).
-    pub fn cancel(&mut self, topic: &str, key: &str) -> Result<usize> {
+    /// See [`Store::cancel`](crate::Store::cancel). Adds each canceled message to `count`.
+    pub fn cancel(&mut self, topic: &str, key: &str, count: &mut usize) -> Result<()> {
         let is_wanted = |message: &ParkedMessage| {
             let has_key = message.id == key || message.keys.iter().any(|other| other == key);
             message.topic == topic && has_key && !message.id.is_empty()
         };
-        let offsets = self.find(TIMER, key, is_wanted)?;
-        for &offset in &offsets {
+        for offset in self.find(TIMER, key, is_wanted)? {
             self.end((TIMER, offset), append_cancellation)?;
+            *count += 1;
         }
-        Ok(offsets.len())
+        Ok(())
     }
 
     /// See [`Store::commit`](crate::Store::commit).

@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::cleaner::VacateRequest;
+use spanlog_engine::error::Result;
 use spanlog_engine::layout::rebuilding_bad_files;
 use spanlog_engine::options::OnDamage;
-use spanlog_engine::record::{Encoding, Message, MessageView, property};
-use spanlog_engine::retention::Holder;
+use spanlog_engine::record::{Message, MessageView, property};
+use spanlog_engine::retention::{Holder, Reason};
 
 use crate::delay::record::{END_TOPIC, MOVES, destination, is_parked};
 use crate::delay::replay::{lanes, read_parked, read_snapshot, snapshot_path};
-use crate::delay::set::{ParkedSet, TIMER, UNMARKED, queue_of};
+use crate::delay::set::{ParkedSet, UNMARKED};
 
 /// Growth of the log after which an unchanged set is saved again, to shorten the next replay.
 pub(super) const SAVE_BYTES: u64 = 64 << 20;
@@ -31,11 +32,13 @@ pub struct ParkingState {
     /// `set` is only changed by replaying the log.
     pub(super) delivers: bool,
     /// No record after this position has ended a parked message.
-    changed_to: Position,
+    pub(super) changed_to: Position,
     /// The position of the snapshot from which the log was replayed, or that a replay wrote.
     replayed_from: Position,
     /// What the last rounds of moves appended, with no other records between the rounds.
     pub(super) moved: Range<Position>,
+    /// The last request for moves that would have freed too little, and `changed_to` at the time.
+    pub(super) futile: Option<(VacateRequest, Position)>,
     /// Length of the last snapshot that was written.
     pub(super) saved_bytes: u64,
 }
@@ -54,6 +57,7 @@ impl ParkingState {
             changed_to: Position::ZERO,
             replayed_from: Position::ZERO,
             moved: Range::default(),
+            futile: None,
             saved_bytes: 0,
         }
     }
@@ -139,22 +143,20 @@ impl ParkingState {
     /// Returns what keeps the parked messages from being deleted. If they are unknown, it keeps
     /// the whole log.
     pub fn holder(&mut self) -> Option<Holder> {
-        let (from, lane) = self.first_needed().unwrap_or_else(|error| {
+        let from = self.first_needed().unwrap_or_else(|error| {
             log::warn!("cannot determine the parked messages: {error}");
-            Some((Position::ZERO, TIMER))
+            Some(Position::ZERO)
         })?;
-        let topic = queue_of(lane).0.into();
-        let cursor = "parked".into();
-        Some(Holder { topic, cursor, from, max_age_ms: None, max_bytes: None })
+        Some(Holder::new(Reason::KeptForParked, from))
     }
 
-    fn first_needed(&mut self) -> Result<Option<(Position, u64)>> {
+    fn first_needed(&mut self) -> Result<Option<Position>> {
         self.refresh()?;
         // A record that parked a message is needed until the one that ended it is durable.
         if !self.engine.options.read_only && self.engine.log.flushed() < self.changed_to {
             self.engine.log.flush_to(self.changed_to)?;
         }
-        self.set.oldest(&self.engine)
+        Ok(self.set.oldest(&self.engine)?.map(|(position, _)| position))
     }
 
     /// Ends a parked message with the record that `append` creates from it. Returns the length of
@@ -187,7 +189,9 @@ impl ParkingState {
     /// Appends the end marker of a transaction, in the form that all releases of RocketMQ read.
     pub(super) fn mark(&mut self, offset: u64) -> Result<()> {
         let body = offset.to_string();
-        append(&self.engine, Message::new(END_TOPIC, 0, body.as_bytes()).tags("d"))?;
+        let marker = Message::new(END_TOPIC, 0, body.as_bytes()).tags("d");
+        // Markers are short, and moving the oldest messages needs them too.
+        self.engine.write_ending(&marker, Position::ZERO, false)?;
         self.changed_to = self.engine.log.appended();
         self.set.mark(offset);
         Ok(())
@@ -198,17 +202,6 @@ impl ParkingState {
         let unmarked: Vec<_> = self.set.ids(UNMARKED..=UNMARKED).collect();
         unmarked.into_iter().try_for_each(|(_, offset)| self.mark(offset))
     }
-}
-
-/// Appends a message without flushing it, so that an error means that it is not in the log. The
-/// threshold `refuse` does not apply: ending a parked message allows retention to free space.
-fn append(engine: &Engine, message: Message<'_>) -> Result<()> {
-    if let Some(why) = engine.log.no_appends() {
-        return Err(Error::new(ErrorKind::Offline, why));
-    }
-    // The message may have been accepted with a higher limit.
-    let encoding = Encoding { max_body: u32::MAX, ..engine.encoding };
-    engine.write_accepted(&[message], &encoding, false).map(drop)
 }
 
 /// Appends `message` with the keys of a parked record and those of its properties that it keeps.
@@ -222,7 +215,14 @@ pub fn append_copy(
     let kept = parked.properties().filter(|(name, _)| keeps(name) && !written.contains(name));
     let properties: Vec<_> = kept.chain(message.properties.iter().copied()).collect();
     let keys: Vec<_> = parked.keys().collect();
-    append(engine, message.keys(&keys).properties(&properties))
+    let copy = message.keys(&keys).properties(&properties);
+    // Not flushed, so that an error means that it is not in the log.
+    engine.write_ending(&copy, Position::new(parked.position()), false).map(drop)
+}
+
+/// Appends a delayed message to its own topic.
+pub fn append_delivered(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    append_copy(engine, parked, unparked(parked), |_| true)
 }
 
 /// Returns a parked message as it is appended to its own topic.

@@ -75,12 +75,16 @@ fn write_log(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.gauge("lost_bytes", "Bytes lost with their disks.", metrics.lost_bytes)?;
     out.gauge("offline_messages", "Messages in offline directories.", metrics.offline_messages)?;
     out.gauge("offline_bytes", "Bytes in offline directories.", metrics.offline_bytes)?;
+    out.gauge("store_bytes", "Space that the files of the store take.", metrics.store_bytes)?;
+    if let Some(capacity) = metrics.capacity_bytes {
+        out.gauge("capacity_bytes", "Maximum space for the files of the store.", capacity)?;
+    }
     out.gauge("unflushed_bytes", "Bytes that are not durable.", appended.since(flushed))?;
     out.gauge("unindexed_bytes", "Bytes that are not indexed.", appended.since(indexed))
 }
 
 fn write_counters(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
-    out.gauge("full", "1 if the disks are too full for appends.", metrics.is_full.into())?;
+    out.gauge("full", "1 if the store is too full for appends.", metrics.is_full.into())?;
     out.gauge("poisoned", "1 if the store must be reopened.", metrics.is_poisoned.into())?;
     out.counter("refused_appends", "Appends that found no space.", metrics.refused_appends)?;
     out.counter("read_messages", "Messages read or looked up.", metrics.read_messages)?;

@@ -37,7 +37,8 @@ pub struct DirectoryReport {
     pub role: Role,
     /// Id of its file system. Directories with the same id share their free space.
     pub device: u64,
-    /// Disk usage thresholds.
+    /// The thresholds that apply to its disk. Those in free bytes have their ratios too. If the
+    /// store has a capacity, they only keep the disk from running out of space.
     pub thresholds: Thresholds,
     /// Used space of the disk, from 0 to 1, if known.
     pub used_ratio: Option<f64>,
@@ -104,6 +105,10 @@ pub struct Inspection {
     pub watermarks: Watermarks,
     /// Length of each segment, in bytes.
     pub segment_size: u64,
+    /// Space that the files of the store take, in bytes. Segments count with their full length.
+    pub store_bytes: u64,
+    /// The option `capacity`, which limits `store_bytes`, if it is set.
+    pub capacity_bytes: Option<u64>,
     /// The directories.
     pub directories: Vec<DirectoryReport>,
     /// The segments, ordered by position. Deleted segments that are still in use come first.
@@ -129,10 +134,14 @@ pub struct Metrics {
     /// True if the metrics come from the writing process. A store opened read-only counts only its
     /// own reads.
     pub is_writer: bool,
-    /// True if appends are refused because the disks are full.
+    /// True if appends are refused because the disks or the capacity are full.
     pub is_full: bool,
     /// True if the store is poisoned. It must then be reopened.
     pub is_poisoned: bool,
+    /// Space that the files of the store take, in bytes. Segments count with their full length.
+    pub store_bytes: u64,
+    /// The option `capacity`, which limits `store_bytes`, if it is set.
+    pub capacity_bytes: Option<u64>,
     /// Number of messages that were ever appended to queues.
     pub appended_messages: u64,
     /// Number of bytes that were ever appended to the log, including the padding of segments.

@@ -157,7 +157,7 @@ impl LocalQueue {
         if queue.options.background {
             return Err(has_threads());
         }
-        let next_flush = queue.flush_if_due(queue.clock.now_ms())?;
+        let next_flush = queue.maintain(queue.clock.now_ms())?;
         match queue.prepare() {
             Next::Idle => Ok(next_flush),
             next => Ok(next),
@@ -175,7 +175,7 @@ impl LocalQueue {
         let prepare = Box::new(move |_| Ok(preparer.prepare()));
         workers.spawn("queue-prepare", &queue.prepare_notifier, prepare)?;
         let flusher = Arc::clone(queue);
-        let flush = Box::new(move |now_ms| flusher.flush_if_due(now_ms));
+        let flush = Box::new(move |now_ms| flusher.maintain(now_ms));
         workers.spawn("queue-flush", &queue.flush_notifier, flush)
     }
 
@@ -199,6 +199,9 @@ impl LocalQueue {
             queue.persist().and_then(|()| queue.sync_meta(true))
         };
         queue.meta.lock().close();
+        if let Err(error) = queue.shrink() {
+            log::warn!("cannot remove a free segment file: {error}");
+        }
         // If files that batches still use cannot be replaced by copies, the queue stays locked
         // until this process exits: another process would overwrite them.
         if let Err(error) = queue.ring.close() {
@@ -220,6 +223,17 @@ impl Drop for LocalQueue {
 }
 
 impl RecordQueue {
+    /// Flushes, and removes files that are not needed. Returns when to call this again.
+    fn maintain(&self, now_ms: i64) -> Result<Next> {
+        let next = self.flush_if_due(now_ms)?;
+        // A file that cannot be removed must not delay the next flush.
+        let has_more = self.shrink_if_due(now_ms).unwrap_or_else(|error| {
+            log::debug!("cannot remove a free segment file yet: {error}");
+            false
+        });
+        Ok(if has_more { Next::Again } else { next })
+    }
+
     fn corrupt_range(&self, from: Position, to: Position) -> Finding {
         let segment = self.ring.get(self.ring.number_of(from));
         let path = segment.as_ref().map_or(&*self.root, |segment| segment.path());

@@ -2,15 +2,17 @@
 //! same segments and disk interface as the commit log, with a record format of its own.
 //!
 //! Records are pushed at the end and popped by named readers, each with its own position. Once
-//! every reader has committed all records of a segment, its file is renamed and reused.
+//! every reader has committed all records of a segment, its file is renamed and reused, or removed
+//! if it is not needed.
 //!
-//! [`RecordQueue`] is the shared state. `open`, `push`, `preallocate`, `flush`, `read` and
-//! `readers` each add one activity to it. [`LocalQueue`], [`LocalReader`] and [`LeasingReader`] are
+//! [`RecordQueue`] is the shared state. `open`, `push`, `preallocate`, `flush`, `shrink`, `read`
+//! and `readers` each add one activity to it. [`LocalQueue`], [`LocalReader`] and [`LeasingReader`] are
 //! what the public handles and `sharing` call.
 //!
 //! # Lock order
 //!
-//! `LocalQueue::lock`, `LocalQueue::workers`, `Reader::leases`, `Reader::frames`, the turn of
+//! `LocalQueue::lock`, `LocalQueue::workers`, `free_sample`,
+//! `Reader::leases`, `Reader::frames`, the turn of
 //! `flushed`, `tail`, the turn of `allocated`, `flushing`, `preallocated`, `meta`, then the
 //! engine's locks of directories and segments. Unlike an append to the commit log, a push may flush
 //! while it holds `tail`.
@@ -36,6 +38,7 @@ mod readers;
 mod record_queue;
 mod report;
 mod ring;
+mod shrink;
 mod tail;
 #[cfg(test)]
 mod tests;

@@ -234,6 +234,7 @@ impl RecordQueue {
             probed_ms: AtomicI64::default(),
             limit: AtomicU64::default(),
             free_below: AtomicU64::default(),
+            free_sample: Mutex::default(),
             closed: AtomicBool::default(),
             readable,
             space: Waiters::default(),

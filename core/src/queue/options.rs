@@ -174,10 +174,11 @@ option_table! {
     /// `group` (before a push returns; concurrent pushes share a flush) or `each` (before a push
     /// returns, with its own flush).
     durability: QueueDurability = "interval";
-    /// Disk usage thresholds. A directory above `force` takes no new segment file while another one
-    /// can; once all are above `refuse`, pushes that need a new file fail. `floor` is free space to
-    /// keep on each disk.
-    thresholds: Thresholds = "clean:75%,force:85%,refuse:90%,floor:0B";
+    /// Disk usage thresholds, each a used ratio or free space as in `refuse:2GiB`. A directory
+    /// above `force` takes no new segment file while another one can; once all are above `refuse`,
+    /// pushes that need a new file fail. The default ones apply only without a `capacity`: with
+    /// one, a disk counts only when it is nearly out of space.
+    thresholds: Thresholds = "clean:75%,force:85%,refuse:90%";
     /// Whether several processes may have the queue open for writing. One of them serves the
     /// others, and another one takes over when it ends.
     shared: bool = "false" in Reopen;
@@ -245,7 +246,10 @@ impl QueueOptions {
 
     /// Returns the options of an engine that set up the directories and the disk policy.
     pub(super) fn engine_options(&self) -> EngineOptions {
+        // The queue enforces its capacity itself, so other thresholds can only mean its disks.
+        let capacity = if self.thresholds == Thresholds::default() { self.capacity } else { 0 };
         let mut options = EngineOptions::new()
+            .capacity(capacity)
             .placement(self.placement)
             .segment_size(self.segment_size)
             .queue_file_size(NO_QUEUE_FILES)

@@ -63,6 +63,8 @@ pub struct RecordQueue {
     /// Segments below this number can be reused: it is durable that all readers have committed
     /// them.
     pub free_below: AtomicU64,
+    /// An earlier value of `free_below`. Files below it that still exist were not needed since.
+    pub free_sample: Mutex<FreeSample>,
     pub closed: AtomicBool,
     /// The readers, which wait for new records.
     pub readable: Waiters<Reader>,
@@ -78,6 +80,14 @@ pub struct RecordQueue {
     /// Preallocated segments that no push has taken yet, in order.
     pub preallocated: Mutex<VecDeque<OpenSegment>>,
     pub meta: Mutex<Meta>,
+}
+
+/// The value of [`RecordQueue::free_below`] at some time.
+#[derive(Debug, Default)]
+pub struct FreeSample {
+    /// In milliseconds since 1970.
+    pub time_ms: i64,
+    pub free_below: u64,
 }
 
 impl RecordQueue {

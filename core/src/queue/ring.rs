@@ -119,6 +119,12 @@ impl Ring {
         self.files.lock().directories.len()
     }
 
+    /// Returns the number of files before `below`, but at most `max`.
+    #[must_use]
+    pub fn count_below(&self, below: u64, max: usize) -> usize {
+        self.files.lock().directories.range(..below).take(max).count()
+    }
+
     /// Returns true if the segment has a file.
     #[must_use]
     pub fn has(&self, number: u64) -> bool {

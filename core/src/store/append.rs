@@ -37,7 +37,8 @@ impl LocalStore {
     }
 
     pub(crate) fn prepare(&self, message: &Message<'_>) -> Result<String> {
-        let (id, receipt) = prepare(&self.engine, message)?;
+        let (id, receipt) = self.cleaner.with_room(|| prepare(&self.engine, message))?;
+        self.engine.complete(receipt.position..receipt.end, false)?;
         self.acks.confirm(receipt)?;
         Ok(id)
     }
@@ -56,16 +57,16 @@ impl LocalStore {
     #[inline]
     fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         if messages.iter().any(Message::has_delay) {
-            return self.parking.write(messages, durable);
+            return self.cleaner.with_room(|| self.parking.write(messages, durable));
         }
-        self.engine.write(messages, durable)
+        self.cleaner.with_room(|| self.engine.write(messages, durable))
     }
 
     /// Appends a record of another store. Only its position is changed; its queue continues after
     /// it. Requires: no other thread appends.
     pub(crate) fn append_raw_record(&self, view: &MessageView<'_>) -> Result<()> {
         let engine = &self.engine;
-        engine.check_appendable()?;
+        self.cleaner.with_room(|| engine.check_appendable())?;
         let queue = engine.queues.find_or_claim(view.topic(), view.queue())?;
         let queue_offset = view.queue_offset();
         let store_ms = view.store_ms();

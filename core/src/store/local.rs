@@ -1,8 +1,8 @@
 //! A store whose files this process has open: starts and stops its parts.
 
+use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
-use std::{fmt, slice};
+use std::sync::{Arc, Weak};
 
 use spanlog_engine::background::{
     Next, Step, Workers, checkpoint_step, flush_step, index_step, prepare_step, probe_step,
@@ -20,7 +20,7 @@ use spanlog_engine::read::ReadOnlyView;
 use spanlog_engine::recovery::{Opened, Recovery, Rewind};
 use spanlog_engine::{Engine, recovery};
 
-use crate::cursor::{AppendDurable, Cursors, SavedCursors};
+use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
 use crate::host::HostState;
 use crate::options::Options;
@@ -116,14 +116,19 @@ impl LocalStore {
         let Opened { engine, loaded: saved_cursors, recovery, lock } = opened;
         let acks = Arc::new(Acks::new(&engine, options));
         let parking = Arc::new(Parking::new(&engine, options.deliver));
-        let cursors =
-            Arc::new(Cursors::new(&engine, saved_cursors, append_durable(&engine, &acks)));
-        // In this order, a message that is delivered in between is held by one of the two.
-        let holds: Vec<Arc<dyn Hold>> = vec![parking.clone(), cursors.clone()];
+        let mut cursors = None;
+        // Dead letters need the cleaner, which needs the cursors.
+        let cleaner = Arc::new_cyclic(|cleaner| {
+            let append = append_dead_letter(&engine, &acks, cleaner);
+            let cursors = cursors.insert(Arc::new(Cursors::new(&engine, saved_cursors, append)));
+            // In this order, a message that is delivered in between is held by one of the two.
+            let holds: Vec<Arc<dyn Hold>> = vec![parking.clone(), cursors.clone()];
+            Cleaner::new(&engine, holds)
+        });
         let fenced = Arc::clone(&parking);
         let set_fenced = move |is_fenced| fenced.set_fenced(is_fenced);
         Self {
-            cleaner: Arc::new(Cleaner::new(&engine, holds)),
+            cleaner,
             mover: Arc::new(Mover::new(&engine)),
             replica: Replica::new(&engine, options, &acks, set_fenced),
             state: Mutex::default(),
@@ -135,7 +140,7 @@ impl LocalStore {
             recovery,
             acks,
             parking,
-            cursors,
+            cursors: cursors.expect("created with the cleaner"),
             engine,
         }
     }
@@ -181,7 +186,11 @@ impl LocalStore {
             Task::Probe => probe_step(engine),
             Task::Clean => clean_step(Arc::clone(&self.cleaner)),
             Task::Prepare => prepare_step(engine),
-            Task::Deliver => self.parking.step(),
+            Task::Deliver => {
+                let cleaner = Arc::clone(&self.cleaner);
+                let mut deliver = self.parking.step();
+                Box::new(move |now_ms| cleaner.with_room(|| deliver(now_ms)))
+            }
             Task::Move => move_step(Arc::clone(&self.mover)),
         }
     }
@@ -273,11 +282,20 @@ fn with_implied(options: &Options) -> Result<Options> {
 }
 
 /// Returns the function with which cursors append dead letters.
-fn append_durable(engine: &Arc<Engine>, acks: &Arc<Acks>) -> AppendDurable {
+fn append_dead_letter(
+    engine: &Arc<Engine>,
+    acks: &Arc<Acks>,
+    cleaner: &Weak<Cleaner>,
+) -> AppendDeadLetter {
     let engine = Arc::clone(engine);
     let acks = Arc::clone(acks);
-    Box::new(move |message| {
-        let receipt = engine.append(slice::from_ref(message), true)?;
+    let cleaner = Weak::clone(cleaner);
+    Box::new(move |message, original| {
+        let cleaner = cleaner.upgrade();
+        engine.check_open()?;
+        let cleaner = cleaner.expect("a store is closed before it is dropped");
+        let receipt = cleaner.with_room(|| engine.write_ending(message, original, true))?;
+        engine.complete(receipt.position..receipt.end, true)?;
         acks.confirm(receipt).map(drop)
     })
 }

@@ -19,7 +19,9 @@ impl LocalStore {
     }
 
     pub(crate) fn cancel(&self, topic: &str, key: &str) -> Result<usize> {
-        self.end_parked(|state| state.cancel(topic, key))
+        let mut count = 0;
+        self.end_parked(|state| state.cancel(topic, key, &mut count))?;
+        Ok(count)
     }
 
     pub(crate) fn commit(&self, id: &str) -> Result<()> {
@@ -41,13 +43,12 @@ impl LocalStore {
     }
 
     /// Calls `end`, which appends records, and publishes them.
-    fn end_parked<T>(&self, end: impl FnOnce(&mut ParkingState) -> Result<T>) -> Result<T> {
+    fn end_parked(&self, mut end: impl FnMut(&mut ParkingState) -> Result<()>) -> Result<()> {
         self.engine.log.check_unfenced()?;
-        let outcome = end(&mut self.parking.lock());
-        let ended = outcome.inspect_err(|error| self.engine.count_refusal(error))?;
+        self.cleaner.with_room(|| end(&mut self.parking.lock()))?;
         let end = self.engine.log.appended();
+        self.engine.note_released();
         self.engine.publish_appended()?;
-        self.acks.wait(end)?;
-        Ok(ended)
+        self.acks.wait(end)
     }
 }

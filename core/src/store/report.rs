@@ -74,13 +74,15 @@ impl LocalStore {
 
     pub(crate) fn inspect(&self) -> Result<Inspection> {
         let directories = self.disks()?;
-        let refused =
-            self.engine.directories.check_accepting().err().map(|error| error.to_string());
+        let refusal = self.engine.directories.check_accepting().err();
+        let refused = refusal.map(|error| self.cleaner.explain(error).to_string());
         Ok(Inspection {
             root: self.engine.root.clone(),
             was_clean: self.recovery.was_clean,
             watermarks: self.watermarks()?,
             segment_size: self.engine.directories.segment_len(),
+            store_bytes: self.engine.store_bytes(),
+            capacity_bytes: self.capacity_bytes(),
             directories,
             segments: self.segments()?,
             queues: self.queues()?,
@@ -110,6 +112,8 @@ impl LocalStore {
             is_full: engine.directories.check_accepting().is_err()
                 || engine.directories.space.needed().is_some(),
             is_poisoned: self.poisoned().is_some(),
+            store_bytes: engine.store_bytes(),
+            capacity_bytes: self.capacity_bytes(),
             appended_messages: ends.fold(0, u64::saturating_add),
             appended_bytes: engine.log.appended().get(),
             refused_appends: get(&counters.refused_appends),
@@ -138,6 +142,10 @@ impl LocalStore {
         let of_queues = || self.engine.queues.check_flushable().err();
         let of_log = self.engine.log.poison().cause().map(str::to_owned);
         of_log.or_else(|| of_queues().map(|error| error.message().to_owned()))
+    }
+
+    fn capacity_bytes(&self) -> Option<u64> {
+        Some(self.engine.policy().capacity).filter(|&capacity| capacity > 0)
     }
 
     /// Returns the next offset of each queue, counting missing records too.
@@ -169,12 +177,12 @@ impl LocalStore {
             DirectoryReport {
                 takes_segments: directory.takes_segments,
                 is_readable: !directory.is_missing(),
+                thresholds: directory.disk_thresholds(),
                 segments: held.clone().count(),
                 segment_bytes: held.map(|segment| segment.len_bytes()).sum(),
                 path: directory.path,
                 role: directory.role,
                 device: directory.device,
-                thresholds: directory.thresholds,
                 used_ratio: directory.usage.map(Usage::used_ratio),
                 used_bytes: directory.usage.map(Usage::used_bytes),
                 available_bytes: directory.usage.map(Usage::available_bytes),

@@ -15,7 +15,8 @@ pub enum Task {
     Checkpoint,
     /// Measures disk usage and compares it with the thresholds.
     Probe,
-    /// Deletes segments that retention no longer keeps, one per run.
+    /// Deletes segments that retention no longer keeps, one per run, and moves parked messages out
+    /// of them. An append that finds no space does this itself.
     Clean,
     /// Preallocates the next segment and prefaults the pages ahead of the writer.
     Prepare,

@@ -30,5 +30,6 @@ mod replication;
 mod reserved_offsets;
 mod simulation;
 mod slow_disks;
+mod space;
 mod unexpected_files;
 mod verify;

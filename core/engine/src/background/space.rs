@@ -7,8 +7,10 @@ use std::sync::Arc;
 use crate::background::{Next, Step};
 use crate::base::counters::count;
 use crate::base::offsets::Position;
+use crate::directory::Meter;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind};
+use crate::layout::private_dir;
 
 /// Returns the step that checks and measures the disks, and moves the end of the log off a sick
 /// one. It has a timer of its own, so that slow deletions do not delay it.
@@ -22,7 +24,35 @@ pub fn probe_step(engine: Arc<Engine>) -> Step {
     })
 }
 
+/// Space that a directory or the last part of a file takes.
+const BLOCK_BYTES: u64 = 4096;
+
+impl Meter for Engine {
+    fn store_bytes(&self) -> u64 {
+        Self::store_bytes(self)
+    }
+}
+
 impl Engine {
+    /// Returns the space that the files of the store take, in bytes. Segments count with their full
+    /// length, and indexes as far as they are written. Only the metadata is looked up on the disk.
+    #[must_use]
+    pub fn store_bytes(&self) -> u64 {
+        let segments = self.log.snapshot().segments().len() as u64 * self.options.segment_size;
+        // A queue has a directory, and so may its topic.
+        let queues = self.queues.file_bytes() + 3 * BLOCK_BYTES * u64::from(self.queues.count());
+        let files = self.disk.list(&private_dir(&self.root)).unwrap_or_default();
+        let metadata = files.iter().map(|file| file.len.saturating_add(BLOCK_BYTES));
+        metadata.fold(segments + queues + self.keys.file_bytes(), u64::saturating_add)
+    }
+
+    /// Called when a hold no longer needs some records. Starts cleaning if space is short.
+    pub fn note_released(&self) {
+        if self.directories.shortage.is_short() {
+            self.directories.shortage.request_round();
+        }
+    }
+
     /// Called with the error of an append.
     #[cold]
     pub fn count_refusal(&self, error: &Error) {
@@ -54,7 +84,8 @@ impl Engine {
         self.directories.adopt_returned(|id, entries| self.log.matches_directory(id, entries));
     }
 
-    fn segments_end(&self) -> Position {
+    /// Returns the end of the last segment.
+    pub(crate) fn segments_end(&self) -> Position {
         let end = self.log.snapshot().last().map_or(Position::ZERO, |last| last.end());
         end.max(self.log.appended())
     }

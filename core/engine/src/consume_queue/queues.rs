@@ -18,7 +18,7 @@ use rustc_hash::FxHasher;
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{Mutex, MutexGuard};
-use crate::consume_queue::entry::IndexEntry;
+use crate::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::consume_queue::files::{EntryFiles, QueueStorage};
 use crate::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
 use crate::consume_queue::queue::{Bounds, ConsumeQueue};
@@ -186,6 +186,15 @@ impl Queues {
     #[must_use]
     pub(crate) fn count(&self) -> u32 {
         *self.count.lock()
+    }
+
+    /// Returns the space that the entries of all queues take in their sparse files, in bytes.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        let entries = |queue: &Arc<ConsumeQueue>| {
+            let (first, end) = queue.files.covered();
+            queue.next().min(end).saturating_sub(first)
+        };
+        self.iter().map(entries).sum::<u64>() * INDEX_ENTRY_BYTES
     }
 
     /// Returns all queues, in no particular order.

@@ -219,7 +219,7 @@ impl Directories {
     /// Returns the directories that can take the segment at `base`, in order of preference.
     fn candidates(&self, base: Position) -> Vec<Directory> {
         let mut all = self.all();
-        let exceeds = self.may_exceed_refuse.load(Ordering::Relaxed)
+        let exceeds = self.writers_above_refuse.load(Ordering::Relaxed) > 0
             && !all.iter().any(|directory| directory.takes_segments);
         all.retain(|directory| directory.takes_segments || (exceeds && directory.is_writer()));
         all.retain(|directory| self.is_ready(directory.id));

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::sync::{Mutex, RwLock};
 use crate::directory::drive::{Drive, Machine};
@@ -13,7 +13,7 @@ use crate::directory::moving::{CurrentDirectories, list_while_moving};
 use crate::directory::policy::Policy;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label};
 use crate::directory::root::{check_ownership, default_directory, put_label, write_registry};
-use crate::directory::space::SpaceSignal;
+use crate::directory::space::{Meter, Shortage, SpaceSignal};
 use crate::directory::{
     Inventory, NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, SavedWatermarks, resolve,
     split_lists,
@@ -34,6 +34,12 @@ const MIN_SEGMENT_BYTES: u64 = 8 << 20;
 /// With this many segments on a disk, one fits between the default thresholds `force` and `refuse`.
 const SEGMENTS_PER_DISK: u64 = 32;
 
+/// With files of this share of the capacity, the expired entries of 200 queues take a tenth of it.
+const QUEUE_FILES_PER_CAPACITY: u64 = 2000;
+
+/// The shortest length that is a multiple of an index entry and of a page.
+const QUEUE_FILE_UNIT_BYTES: u64 = 20 * 1024;
+
 /// More bytes than a record needs for its header, topic and properties.
 const RECORD_OVERHEAD_BYTES: u64 = 128 << 10;
 
@@ -46,6 +52,8 @@ const RECORD_OVERHEAD_BYTES: u64 = 128 << 10;
 pub struct Directories {
     /// Signals that there is space again after a refused write.
     pub space: Arc<SpaceSignal>,
+    /// Starts cleaning when space is short.
+    pub shortage: Shortage,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) machine: Arc<Machine>,
     pub(super) budget: Arc<Budget>,
@@ -72,9 +80,11 @@ pub struct Directories {
     pub(super) refuses_appends: AtomicBool,
     /// The number of disks that took segments at the last probe.
     pub(super) writing_disks: AtomicUsize,
-    /// Set while retention needs a new segment to delete an old one. If no other directory can take
-    /// it, one above `refuse` does.
-    pub may_exceed_refuse: AtomicBool,
+    /// Number of threads that write records which free space. If no other directory can take their
+    /// segment, one above `refuse` does.
+    pub(super) writers_above_refuse: AtomicUsize,
+    /// Measures the files of the store, for its capacity.
+    pub(super) meter: OnceLock<Weak<dyn Meter>>,
     /// Whether all files of the reserve exist.
     pub(super) is_reserve_complete: AtomicBool,
 }
@@ -163,8 +173,7 @@ impl Directories {
             ..PolicyFile::default()
         };
         if registry.segment_len == 0 {
-            registry.segment_len =
-                default_segment_len(disk.as_ref(), root, &found, options.max_body)?;
+            registry.segment_len = default_segment_len(disk.as_ref(), root, &found, options)?;
         }
         let root = root_directory(disk.as_ref(), root, options)?;
         let machine = Arc::new(Machine {
@@ -204,7 +213,9 @@ impl Directories {
             preallocated: Mutex::default(),
             state: Mutex::new(state),
             space: Arc::default(),
-            may_exceed_refuse: AtomicBool::new(false),
+            shortage: Shortage::default(),
+            writers_above_refuse: AtomicUsize::new(0),
+            meter: OnceLock::new(),
             refuses_appends: AtomicBool::new(false),
             writing_disks: AtomicUsize::new(0),
             is_reserve_complete: AtomicBool::new(false),
@@ -420,7 +431,7 @@ fn default_segment_len(
     disk: &dyn Disk,
     root: &Path,
     directories: &[Directory],
-    max_body: u64,
+    options: &Options,
 ) -> Result<u64> {
     // A broker creates this file when it starts, before its first segment.
     if disk.stat(&root.join("checkpoint"))?.is_some() {
@@ -431,8 +442,24 @@ fn default_segment_len(
     let sizes = spaces.map(|space| space.used.saturating_add(space.available));
     let smallest = sizes.filter(|&size| size > 0).min().unwrap_or(u64::MAX);
     let share = 1 << (smallest / SEGMENTS_PER_DISK).max(MIN_SEGMENT_BYTES).ilog2();
-    let record = (max_body + RECORD_OVERHEAD_BYTES).next_power_of_two();
-    Ok(record.max(share).min(ROCKETMQ_SEGMENT_BYTES))
+    let record = (options.max_body + RECORD_OVERHEAD_BYTES).next_power_of_two();
+    let by_disks = record.max(share).min(ROCKETMQ_SEGMENT_BYTES);
+    if options.capacity == 0 {
+        return Ok(by_disks);
+    }
+    // Twice the usual share if the longest record needs it. A small capacity limits the records.
+    let share: u64 = 1 << (options.capacity / SEGMENTS_PER_DISK).ilog2();
+    Ok(record.clamp(share, 2 * share).min(by_disks))
+}
+
+/// Returns the length of the consume queue files of a new store. Each queue keeps up to one file
+/// of expired entries, so the default is too long for a small capacity.
+fn queue_file_len(options: &Options) -> u64 {
+    let len = options.queue_file_size;
+    if options.capacity == 0 || len != Options::new().queue_file_size {
+        return len;
+    }
+    len.min((options.capacity / QUEUE_FILES_PER_CAPACITY).next_multiple_of(QUEUE_FILE_UNIT_BYTES))
 }
 
 /// Returns the registry of a new store or record queue.
@@ -442,7 +469,7 @@ fn new_registry(options: &Options) -> Registry {
         version: if is_queue { QUEUE_VERSION } else { STORE_VERSION },
         store: random_number(),
         segment_len: options.segment_size,
-        queue_file_len: options.queue_file_size,
+        queue_file_len: queue_file_len(options),
         directories: Vec::new(),
         lost: Vec::new(),
     }

@@ -3,6 +3,7 @@
 
 mod allocate;
 mod aside;
+mod capacity;
 mod change;
 mod configure;
 mod directories;
@@ -34,11 +35,13 @@ pub use resolve::{current_directories, resolve, split_lists};
 pub use root::{
     check_ownership, default_directory, read_registry, refuse_segment_directory, registry_path,
 };
-pub use space::SpaceSignal;
+pub use space::{Shortage, SpaceSignal};
 pub use watermarks::SavedWatermarks;
 
 pub(crate) use aside::files_aside;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use moving::segment_paths;
 pub(crate) use registry::{STORE_VERSION, is_lost, parse_label};
+pub(crate) use reserve::with_reserve;
 pub(crate) use root::refuse_dledger_root;
+pub(crate) use space::Meter;

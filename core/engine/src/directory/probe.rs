@@ -37,8 +37,10 @@ impl Directories {
             .iter()
             .map(|row| (row.id, self.measure(row, spaces.get(&row.id).copied(), holder)))
             .collect();
+        let store_bytes = self.measure_store(&policy);
         let mut state = self.state.lock();
         let drives = state.drives.clone();
+        state.set_store_bytes(store_bytes, &policy);
         for directory in state.all() {
             if let Some(drive) = drives.get(&directory.id) {
                 copy_health(drive, directory);
@@ -54,11 +56,16 @@ impl Directories {
             directory.takes_segments = evaluation.writable.contains(&at);
             set_pressure(directory, evaluation.pressures[at]);
         }
+        if let Some(used) = &mut state.root.capacity {
+            used.pressure = evaluation.capacity_pressure;
+        }
         drop(state);
         let devices: BTreeSet<_> =
             evaluation.writable.iter().map(|&at| measured[at].device).collect();
         self.writing_disks.store(devices.len(), Ordering::Relaxed);
-        let refused = evaluation.refused.filter(|_| !self.has_last_resort());
+        self.shortage.update(evaluation.clean, evaluation.force);
+        let is_used_up = evaluation.capacity_pressure == Pressure::Refuse;
+        let refused = evaluation.refused.filter(|_| is_used_up || !self.has_last_resort());
         match (self.refuses_appends.swap(refused.is_some(), Ordering::AcqRel), refused) {
             (false, Some(refusal)) => log::warn!("{}", refusal.message()),
             (true, None) => log::info!("appends are accepted again"),
@@ -117,7 +124,11 @@ impl Directories {
         }
         let Err(refusal) = self.check_accepting() else { return Ok(()) };
         // Appends are also refused if no directory is writable.
-        if self.all().iter().all(|directory| directory.pressure != Pressure::Refuse) {
+        let is_full = |directory: &Directory| {
+            let of_capacity = directory.capacity.unwrap_or_default().pressure;
+            directory.pressure.max(of_capacity) == Pressure::Refuse
+        };
+        if !self.all().iter().any(is_full) {
             return Ok(());
         }
         let text = format!("reads are refused (option refuse_reads): {}", refusal.message());

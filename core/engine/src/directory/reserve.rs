@@ -1,11 +1,11 @@
 //! A small amount of space reserved on the disk of the root. Opening a store and deleting a segment
 //! have to write metadata first, and the reserve makes that possible on a full disk.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use crate::directory::{Directories, PRIVATE_DIR};
-use crate::disk::is_out_of_resources;
+use crate::disk::{Disk, is_out_of_resources};
 use crate::error::{ErrorKind, Result};
 use crate::layout::RESERVE;
 
@@ -26,7 +26,7 @@ impl Directories {
     }
 
     fn allocate_reserve(&self) -> Result<()> {
-        for path in self.reserve_paths() {
+        for path in reserve_paths(&self.root) {
             if self.disk.stat(&path)?.is_none() {
                 let dir = self.root.join(PRIVATE_DIR);
                 let file = self.disk.create_reserved(&dir, FILE_BYTES)?;
@@ -48,34 +48,50 @@ impl Directories {
     /// # Errors
     /// The last error of `write`.
     pub fn write_with_reserve(&self, mut write: impl FnMut() -> Result<()>) -> Result<()> {
-        loop {
-            match write() {
-                // The reserve does not help if the file size limit of the process is the reason.
-                Err(error)
-                    if error.kind() == ErrorKind::Full
-                        && !is_out_of_resources(&error)
-                        && self.release_one()? => {}
-                result => return result,
-            }
+        let mut attempts = 0;
+        let outcome = with_reserve(self.disk.as_ref(), &self.root, || {
+            attempts += 1;
+            write()
+        });
+        if attempts > 1 || outcome.is_err() {
+            self.is_reserve_complete.store(false, Ordering::Relaxed);
+        }
+        outcome
+    }
+}
+
+/// Like [`Directories::write_with_reserve`], for the store at `root` before it is open.
+pub(crate) fn with_reserve<T>(
+    disk: &dyn Disk,
+    root: &Path,
+    mut write: impl FnMut() -> Result<T>,
+) -> Result<T> {
+    loop {
+        match write() {
+            // The reserve does not help if the file size limit of the process is the reason.
+            Err(error)
+                if error.kind() == ErrorKind::Full
+                    && !is_out_of_resources(&error)
+                    && release_one(disk, root)? => {}
+            result => return result,
         }
     }
+}
 
-    /// Removes one file of the reserve. Returns false if there was none.
-    fn release_one(&self) -> Result<bool> {
-        self.is_reserve_complete.store(false, Ordering::Relaxed);
-        for path in self.reserve_paths() {
-            if self.disk.stat(&path)?.is_some() {
-                return match self.disk.remove(&path) {
-                    // Another thread has just released the same file.
-                    Err(_) if self.disk.stat(&path)?.is_none() => Ok(true),
-                    outcome => outcome.map(|()| true),
-                };
-            }
+/// Removes one file of the reserve. Returns false if there was none.
+fn release_one(disk: &dyn Disk, root: &Path) -> Result<bool> {
+    for path in reserve_paths(root) {
+        if disk.stat(&path)?.is_some() {
+            return match disk.remove(&path) {
+                // Another thread has just released the same file.
+                Err(_) if disk.stat(&path)?.is_none() => Ok(true),
+                outcome => outcome.map(|()| true),
+            };
         }
-        Ok(false)
     }
+    Ok(false)
+}
 
-    fn reserve_paths(&self) -> [PathBuf; 4] {
-        RESERVE.map(|name| self.root.join(PRIVATE_DIR).join(name))
-    }
+fn reserve_paths(root: &Path) -> [PathBuf; 4] {
+    RESERVE.map(|name| root.join(PRIVATE_DIR).join(name))
 }

@@ -1,14 +1,73 @@
-//! Signals that there is space again after an append or a push failed with `Full`.
+//! Signals about space: that it is short, and that there is some again after an append or a push
+//! failed with `Full`.
 
+use std::fmt::Debug;
 use std::os::fd::BorrowedFd;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::Waiters;
 use crate::disk::EventFd;
 use crate::error::Result;
+
+/// Measures the files of a store.
+pub(crate) trait Meter: Debug + Send + Sync {
+    /// Returns the space that the files take, in bytes.
+    fn store_bytes(&self) -> u64;
+}
+
+/// Starts cleaning as soon as it may free space that is needed.
+#[derive(Debug, Default)]
+pub struct Shortage {
+    /// Wakes the clean step.
+    pub(crate) notifier: Arc<Notifier>,
+    is_short: AtomicBool,
+    needs_round: AtomicBool,
+    is_plan_stale: AtomicBool,
+}
+
+impl Shortage {
+    /// Returns true if the last probe found `clean` or a higher threshold in effect.
+    #[must_use]
+    pub fn is_short(&self) -> bool {
+        self.is_short.load(Ordering::Acquire)
+    }
+
+    /// Records the result of a probe: whether `clean` and `force` are in effect.
+    pub(super) fn update(&self, clean: bool, force: bool) {
+        let was_short = self.is_short.swap(clean || force, Ordering::AcqRel);
+        if force || (clean && !was_short) {
+            self.request_round();
+        }
+    }
+
+    /// Starts a round of cleaning without waiting for `clean_interval`.
+    pub fn request_round(&self) {
+        self.needs_round.store(true, Ordering::Release);
+        self.notifier.notify_always();
+    }
+
+    /// Like [`Shortage::request_round`], and ends the current round. For changes of the policy or
+    /// of a hold, after which its decisions may be wrong.
+    pub fn reconsider(&self) {
+        self.is_plan_stale.store(true, Ordering::Release);
+        self.request_round();
+    }
+
+    /// Returns true if a round was requested since the last call.
+    pub(crate) fn take_request(&self) -> bool {
+        self.needs_round.swap(false, Ordering::AcqRel)
+    }
+
+    /// Returns true if [`Shortage::reconsider`] was called since the last call.
+    pub(crate) fn take_stale(&self) -> bool {
+        self.is_plan_stale.swap(false, Ordering::AcqRel)
+    }
+}
 
 /// A signal that is set except from a refused write until a background step has found space.
 #[derive(Debug, Default)]

@@ -20,7 +20,7 @@ const PAGE_BYTES: u64 = 4096;
 const SLOT_CHUNK_BYTES: u64 = 2 << 20;
 
 /// Bytes of entries that are prepared at once.
-const ENTRY_CHUNK_BYTES: u64 = 256 * 1024;
+pub(super) const ENTRY_CHUNK_BYTES: u64 = 256 * 1024;
 
 /// The file that entries are added to.
 #[derive(Debug)]

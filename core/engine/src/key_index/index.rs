@@ -9,7 +9,7 @@ use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, RwLock};
 use crate::disk::{Access, Disk, EntryKind, check_access, is_inaccessible};
 use crate::error::{ErrorKind, Result};
-use crate::key_index::active::Active;
+use crate::key_index::active::{Active, ENTRY_CHUNK_BYTES};
 use crate::key_index::chain::KeyChain;
 use crate::key_index::file::{IndexFile, KeyIndexStorage, Shape, Summary};
 use crate::key_index::hash::KeyKind;
@@ -176,6 +176,15 @@ impl KeyIndex {
     #[must_use]
     pub(crate) fn shape(&self) -> Shape {
         self.storage.shape
+    }
+
+    /// Returns the space that the sparse files take at most, in bytes.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        let bytes = |file: &Arc<IndexFile>| {
+            let written = file.shape.entry_at(file.count.load(Ordering::Relaxed));
+            (written + ENTRY_CHUNK_BYTES).min(file.shape.file_len())
+        };
+        self.files().iter().map(bytes).sum()
     }
 
     /// Returns true if keys are added to the index.

@@ -116,7 +116,7 @@ impl DirectoryOptions {
     #[doc(hidden)]
     pub fn set_thresholds(&mut self, text: &str, defaults: Thresholds) -> Result<()> {
         if self.thresholds.get_or_insert(defaults).change(text).is_none() {
-            let expected = "clean:RATIO, force:RATIO, refuse:RATIO or floor:SIZE";
+            let expected = "clean, force or refuse with a ratio or free space, as in force:5GiB";
             let message = format!("threshold is {text:?}: it must be {expected}");
             return Err(Error::new(ErrorKind::Invalid, message));
         }

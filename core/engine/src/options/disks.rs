@@ -95,39 +95,42 @@ choices!(
     Rocketmq = "rocketmq", FreeSpace = "free-space", Hash = "hash",
 );
 
-/// The disk usage thresholds of one directory, as ratios of used space.
+/// The three thresholds of a disk or a capacity, each as a ratio of used space or as free bytes.
 ///
 /// Usage is *above* a threshold if it is strictly greater: a disk that is exactly 90% full is not
-/// above 0.90. Likewise, free space is below `floor_bytes` if it is strictly less.
+/// above 0.90. Likewise, it is above a threshold in free bytes if strictly fewer are free.
 ///
 /// The thresholds may be in any order. Above `refuse`, the other two are in effect too, and so is
 /// `clean` above `force`.
 ///
 /// **Hysteresis:** once usage was above a threshold, the threshold remains in effect until usage is
-/// at or below the threshold minus `hysteresis`. For `floor_bytes`, free space must reach the floor
-/// plus the same share of the disk. This prevents the state from changing back and forth while
-/// usage is close to a threshold.
+/// at or below the threshold minus `hysteresis`. For a threshold in free bytes, this distance is at
+/// most a tenth of these bytes. This prevents the state from changing back and forth while usage is
+/// close to a threshold.
 ///
 /// ```
 /// use spanlog::Thresholds;
-/// let thresholds = Thresholds { refuse: 0.88, ..Thresholds::default() };
+/// let thresholds = Thresholds { refuse_free_bytes: 2 << 30, ..Thresholds::default() };
 /// assert!(thresholds.validate().is_ok());
-/// assert!(Thresholds { refuse: 0.99, ..thresholds }.validate().is_err());
+/// assert!(Thresholds { force: 85.0, ..thresholds }.validate().is_err());
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Thresholds {
     /// Used ratio above which expired segments are deleted at any hour, not only during
-    /// `delete_hours`. Default: 0.75; range: 0.10 to 0.95.
+    /// `delete_hours`. Default: 0.75; range: 0.10 to 1.
     pub clean: f64,
     /// Used ratio above which new segments go to other directories; if all disks are above it,
-    /// segments are deleted before they expire. Default: 0.85; range: 0.30 to 0.85.
+    /// segments are deleted before they expire. Default: 0.85; range: 0.30 to 1.
     pub force: f64,
     /// Used ratio above which the directory receives no new segments; if all disks are above it,
-    /// appends are refused. Default: 0.90; range: 0.35 to 0.90.
+    /// appends are refused. Default: 0.90; range: 0.35 to 1.
     pub refuse: f64,
-    /// Free space to keep on the disk, in bytes; with less, the disk counts as above `force`.
-    /// Default: 0 (no minimum); range: 0 to 2^64 - 1.
-    pub floor_bytes: u64,
+    /// Unless 0, replaces `clean`, which is then exceeded if fewer bytes are free. Default: 0.
+    pub clean_free_bytes: u64,
+    /// Unless 0, replaces `force`, which is then exceeded if fewer bytes are free. Default: 0.
+    pub force_free_bytes: u64,
+    /// Unless 0, replaces `refuse`, which is then exceeded if fewer bytes are free. Default: 0.
+    pub refuse_free_bytes: u64,
     /// How far usage must fall below a threshold before the threshold is no longer in effect, as a
     /// ratio. Default: 0.01; range: 0 to 0.05.
     pub hysteresis: f64,
@@ -135,7 +138,15 @@ pub struct Thresholds {
 
 impl Default for Thresholds {
     fn default() -> Self {
-        Self { clean: 0.75, force: 0.85, refuse: 0.90, floor_bytes: 0, hysteresis: 0.01 }
+        Self {
+            clean: 0.75,
+            force: 0.85,
+            refuse: 0.90,
+            clean_free_bytes: 0,
+            force_free_bytes: 0,
+            refuse_free_bytes: 0,
+            hysteresis: 0.01,
+        }
     }
 }
 
@@ -146,40 +157,47 @@ impl Thresholds {
     /// [`ErrorKind::Invalid`] for the first invalid value. The message contains its name, its value
     /// and what is valid.
     pub fn validate(&self) -> Result<()> {
-        check_range("clean", self.clean, 0.10..=0.95)?;
-        check_range("force", self.force, 0.30..=0.85)?;
-        check_range("refuse", self.refuse, 0.35..=0.90)?;
+        let lowest = [0.10, 0.30, 0.35];
+        for ((name, ratio, free_bytes), low) in self.rows().into_iter().zip(lowest) {
+            if free_bytes == 0 {
+                check_range(name, ratio, low..=1.0)?;
+            }
+            check_range(name, free_bytes, 0..=i64::MAX.unsigned_abs())?;
+        }
         check_range("hysteresis", self.hysteresis, 0.0..=0.05)
     }
 
-    /// Returns the stricter value of each threshold, for two directories on the same disk.
-    #[must_use]
-    pub fn strictest(self, other: Self) -> Self {
-        Self {
-            clean: self.clean.min(other.clean),
-            force: self.force.min(other.force),
-            refuse: self.refuse.min(other.refuse),
-            floor_bytes: self.floor_bytes.max(other.floor_bytes),
-            hysteresis: self.hysteresis.max(other.hysteresis),
-        }
+    /// Returns the name, the ratio and the free bytes of each threshold.
+    pub(super) fn rows(&self) -> [(&'static str, f64, u64); 3] {
+        [
+            ("clean", self.clean, self.clean_free_bytes),
+            ("force", self.force, self.force_free_bytes),
+            ("refuse", self.refuse, self.refuse_free_bytes),
+        ]
     }
 
     /// Changes the thresholds that `text` names. Returns `None` if it is invalid.
     pub(crate) fn change(&mut self, text: &str) -> Option<()> {
         for part in text.split(',') {
             let (name, value) = part.split_once(':')?;
-            let ratio = match name {
-                "clean" => &mut self.clean,
-                "force" => &mut self.force,
-                "refuse" => &mut self.refuse,
-                "hysteresis" => &mut self.hysteresis,
-                "floor" => {
-                    self.floor_bytes = parse_size_bytes(value).ok()?;
+            let (ratio, free_bytes) = match name {
+                "clean" => (&mut self.clean, &mut self.clean_free_bytes),
+                "force" => (&mut self.force, &mut self.force_free_bytes),
+                "refuse" => (&mut self.refuse, &mut self.refuse_free_bytes),
+                "hysteresis" => {
+                    self.hysteresis = parse_ratio(value).ok()?;
                     continue;
                 }
                 _ => return None,
             };
-            *ratio = parse_ratio(value).ok()?;
+            // A size needs its unit: `refuse:90` does not mean 90 bytes.
+            if value.trim_end().ends_with('B') {
+                *free_bytes = parse_size_bytes(value).ok()?;
+                *ratio = 1.0;
+            } else {
+                *free_bytes = 0;
+                *ratio = parse_ratio(value).ok()?;
+            }
         }
         Some(())
     }
@@ -188,9 +206,14 @@ impl Thresholds {
 impl Display for Thresholds {
     /// Formats the thresholds as the option `thresholds` accepts them.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { clean, force, refuse, floor_bytes, hysteresis } = self;
-        write!(f, "clean:{clean},force:{force},refuse:{refuse},floor:{floor_bytes}")?;
-        write!(f, ",hysteresis:{hysteresis}")
+        for (name, ratio, free_bytes) in self.rows() {
+            if free_bytes == 0 {
+                write!(f, "{name}:{ratio},")?;
+            } else {
+                write!(f, "{name}:{free_bytes}B,")?;
+            }
+        }
+        write!(f, "hysteresis:{}", self.hysteresis)
     }
 }
 

@@ -13,6 +13,12 @@ use crate::error::{Error, ErrorKind, Result};
 /// Length in bytes of an index entry in a consume queue (`FORMAT.md`, consume queues).
 const INDEX_ENTRY_BYTES: u64 = 20;
 
+/// The smallest capacity in bytes. The files of the cursors and the reserve take more than half.
+const MIN_CAPACITY_BYTES: u64 = 4 << 20;
+
+/// The smallest capacity in segments, of which three stay free.
+const MIN_SEGMENTS: u64 = 8;
+
 /// The longest interval: a larger value is probably in the wrong unit.
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -34,7 +40,7 @@ macro_rules! store_options {
     placement: Placement = "rocketmq";
     /// Length of the segment files of a new store; an existing store keeps its length. 0 selects
     /// it by the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB, which disks of 32 GiB
-    /// and more get.
+    /// and more get. It selects at most a sixteenth of the `capacity`.
     segment_size: u64 = "0B" from "4KiB" to "2147483647" in Creation;
     /// Whether to maintain an index of message keys in RocketMQ's format; without it, a search by
     /// key reads the whole log.
@@ -43,10 +49,15 @@ macro_rules! store_options {
     /// appends share a flush) or `async` (later: every 500 ms or 16 MiB, as in RocketMQ, or with
     /// other limits as in `async=50ms,1MiB`).
     durability: Durability = "async";
-    /// Disk usage thresholds of the root and of directories without their own: expired segments are
-    /// deleted above `clean`, other segments above `force`, and appends are refused above `refuse`.
-    /// `floor` is free space to keep on each disk.
-    thresholds: Thresholds = "clean:75%,force:85%,refuse:90%,floor:0B";
+    /// Maximum space for the files of the store; 0 selects no limit. With a capacity, the
+    /// thresholds apply to it instead of the disks: a disk then counts only when it is nearly out
+    /// of space, and never causes unexpired messages to be deleted.
+    capacity: u64 = "0B";
+    /// Usage thresholds of the capacity, or without one, of the disks of the root and of
+    /// directories without their own: expired segments are deleted above `clean`, other segments
+    /// above `force`, and appends are refused above `refuse`. Each is a used ratio, or free space
+    /// as in `refuse:2GiB`.
+    thresholds: Thresholds = "clean:75%,force:85%,refuse:90%";
     /// Whether `any` disk or `all` disks must be above `clean` for expired segments to be deleted
     /// outside `delete_hours`.
     clean_on: Quantifier = "any";
@@ -107,7 +118,8 @@ macro_rules! store_options {
     shared: bool = "false" in Reopen;
     $($rows)*
     /// Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
-    /// index entry); an existing store keeps its length.
+    /// index entry); an existing store keeps its length. A `capacity` below 12 GB reduces the
+    /// default.
     queue_file_size: u64 = "6MB" from "20B" to "2147483647" in Creation;
     /// Number of hash slots in each key index file; changing it rebuilds the index. `auto` selects
     /// that of the existing index, or 5,000,000 per GiB of segment length for a new one.
@@ -129,9 +141,10 @@ macro_rules! store_options {
     /// Time between two measurements of disk usage; near a threshold they are up to ten times as
     /// frequent.
     probe_interval: Duration = "10s" from "10ms" to "1d";
-    /// Time between the starts of two cleaning rounds.
+    /// Time between the starts of two cleaning rounds while there is enough space.
     clean_interval: Duration = "10s" from "10ms" to "1d";
-    /// Maximum number of segments deleted before they expire in one cleaning round.
+    /// Maximum number of segments deleted before they expire in one cleaning round; if more space
+    /// is needed, the next round starts at once.
     max_forced_per_round: u32 = "10" from "1" to "4294967295";
 } };
 }
@@ -152,6 +165,7 @@ impl Options {
         self.thresholds.validate()?;
         self.directories.iter().try_for_each(DirectoryOptions::validate)?;
         self.check_ranges()?;
+        self.check_capacity(self.segment_size)?;
         check_range("delay_levels.len", self.delay_levels.len(), 1..=MAX_DELAY_LEVELS)?;
         if let Durability::Async { interval_ms, bytes } = self.durability {
             check_range("durability.interval_ms", interval_ms, 1..=DAY_MS)?;
@@ -161,6 +175,31 @@ impl Options {
             return Err(multiple("queue_file_size", self.queue_file_size, INDEX_ENTRY_BYTES));
         }
         Ok(())
+    }
+
+    /// Checks that the capacity, if there is one, has room for segments of this length.
+    pub(crate) fn check_capacity(&self, segment_len: u64) -> Result<()> {
+        let capacity = self.capacity;
+        if capacity == 0 {
+            return Ok(());
+        }
+        let least = MIN_CAPACITY_BYTES.max(MIN_SEGMENTS * segment_len);
+        if capacity < least {
+            let text = format!(
+                "option capacity is {capacity}: it must be 0 or at least {least}, which is 4 MiB \
+                 or {MIN_SEGMENTS} segments, whichever is more"
+            );
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        let rows = self.thresholds.rows();
+        let Some((name, _, free_bytes)) = rows.into_iter().find(|row| row.2 >= capacity) else {
+            return Ok(());
+        };
+        let text = format!(
+            "threshold {name} is {free_bytes} free bytes: it must be less than the capacity of \
+             {capacity}, to which it applies"
+        );
+        Err(Error::new(ErrorKind::Invalid, text))
     }
 
     /// Returns true if segments may be deleted before they expire.

@@ -136,7 +136,7 @@ impl OptionInfo {
             OptionKind::Size => "a size such as 64MiB",
             OptionKind::Duration => "a duration with a unit, such as 72h",
             OptionKind::Choice(names) => &one_of(names),
-            OptionKind::Thresholds => "thresholds such as clean:75%,floor:1GiB",
+            OptionKind::Thresholds => "thresholds such as clean:75%,refuse:1GiB",
             OptionKind::Text(form) => form,
         };
         let range = self.range.map(|[low, high]| format!(", from {low} to {high}"));

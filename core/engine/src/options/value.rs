@@ -20,8 +20,8 @@ pub enum OptionKind {
     /// One of these names. In a name such as `block=DURATION`, the word in capitals stands for a
     /// value: DURATION, SIZE or NUMBER.
     Choice(&'static [&'static str]),
-    /// Disk usage thresholds, as in `clean:75%,force:85%,refuse:90%,floor:10GiB`. Those that are
-    /// not given keep their value.
+    /// Disk usage thresholds, as in `clean:75%,force:85%,refuse:10GiB`, where a size is free
+    /// space. Those that are not given keep their value.
     Thresholds,
     /// Text of this form.
     Text(&'static str),

@@ -13,7 +13,7 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::Waiters;
 use crate::checkpoint::{Checkpoints, Floors};
-use crate::directory::SavedWatermarks;
+use crate::directory::{SavedWatermarks, with_reserve};
 use crate::disk::slots::Slots;
 use crate::disk::{Clock, Disk, Lock, ReadOnlyDisk, Throttle, random_number};
 use crate::engine::{Engine, Notifiers};
@@ -61,14 +61,16 @@ pub fn open<T>(
     }
     let root = find_root(disk.as_ref(), root, options)?;
     // Lock first: a second process must not change anything.
-    let lock = disk.lock(&root.join(LOCK));
+    let lock = with_reserve(disk.as_ref(), &root, || disk.lock(&root.join(LOCK)));
     let lock = lock.map_err(|error| add_opener(disk.as_ref(), &root, error))?;
     if let Some(rewind) = rewind {
         Survey::checked(disk, clock, &root, &options.clone().allow_offline(false))?
             .rewind(rewind)?;
     }
     let mut is_whole = false;
-    let open = || Survey::checked(disk, clock, &root, options)?.recover(clock, &mut is_whole, load);
+    let mut recover = || Survey::checked(disk, clock, &root, options)?.recover(clock, &mut is_whole, load);
+    // Any file that is missing may have to be created, also on a full disk.
+    let open = || with_reserve(disk.as_ref(), &root, &mut recover);
     let opened = rebuilding_bad_files(disk.as_ref(), &root, open);
     if opened.is_err() && is_whole {
         // If the file cannot be removed, the next open only runs a recovery that it does not need.
@@ -114,6 +116,9 @@ impl Survey {
     ) -> Result<Self> {
         let mut survey = Self::new(disk, clock, root, options)?;
         survey.inventory.check_files()?;
+        if !options.read_only {
+            survey.options.check_capacity(survey.directories.segment_len())?;
+        }
         if !options.read_only && survey.directories.finish_moves(&survey.inventory) {
             // It has the old names, and the locks of the directories.
             drop(survey);
@@ -185,6 +190,7 @@ impl Survey {
         let indexer = Indexer::new(log.appended(), last);
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
+        engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
         let loaded = load(&engine)?;
         prepare(&engine, stuck)?;
         Ok(Opened { engine, loaded, recovery: report, lock: None })
@@ -207,6 +213,7 @@ impl Survey {
         };
         // The log wakes this step when it begins a segment.
         let prepare = Arc::clone(&log.prepare_notifier);
+        let clean = Arc::clone(&self.directories.shortage.notifier);
         Engine {
             encoding,
             ids: unique_ids(&options, clock),
@@ -222,7 +229,7 @@ impl Survey {
             unreadable: Mutex::default(),
             losses: Losses::default(),
             waiting: Waiters::default(),
-            notifiers: Notifiers { prepare, ..Notifiers::default() },
+            notifiers: Notifiers { clean, prepare, ..Notifiers::default() },
             closed: AtomicBool::new(false),
             root: self.root,
             disk: self.disk,

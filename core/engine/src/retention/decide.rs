@@ -1,7 +1,5 @@
 //! Selects the segments to delete, with a reason for every segment.
 
-use std::sync::Arc;
-
 use super::dates::dates;
 use super::directory::Directory;
 use super::evaluate::evaluate;
@@ -12,10 +10,8 @@ use crate::options::{Options, Role, millis};
 /// Something that needs records, and so prevents their segments from being deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The topic of the records.
-    pub topic: Arc<str>,
-    /// The name that the reason [`Reason::KeptForCursor`] reports.
-    pub cursor: Arc<str>,
+    /// The reason that is reported for the segments it keeps.
+    pub reason: Reason,
     /// Position of the first record that it needs.
     pub from: Position,
     /// Maximum age of the segments it keeps, in milliseconds.
@@ -25,6 +21,12 @@ pub struct Holder {
 }
 
 impl Holder {
+    /// Creates a holder that keeps all records from `from` on.
+    #[must_use]
+    pub fn new(reason: Reason, from: Position) -> Self {
+        Self { reason, from, max_age_ms: None, max_bytes: None }
+    }
+
     /// Returns true if the holder keeps `segment`, in a log that ends at `end`.
     fn keeps(&self, segment: &SegmentInfo, age_ms: Option<u64>, end: Position) -> bool {
         self.from < segment.base + segment.len
@@ -81,6 +83,9 @@ impl Round<'_> {
         let evaluation = evaluate(&self.directories, self.options);
         for (directory, pressure) in self.directories.iter_mut().zip(evaluation.pressures) {
             directory.pressure = pressure;
+            if let Some(used) = &mut directory.capacity {
+                used.pressure = evaluation.capacity_pressure;
+            }
         }
         let is_hour = self.options.delete_hours.contains(self.local_hour);
         let deletes_expired = self.manual || is_hour || evaluation.clean || evaluation.force;
@@ -136,9 +141,7 @@ impl Round<'_> {
         let age_ms = stored_ms.map(|stored_ms| self.age_ms(stored_ms));
         let mut holders = self.holders.iter();
         let holder = holders.find(|holder| holder.keeps(segment, age_ms, end))?;
-        let topic = Arc::clone(&holder.topic);
-        let cursor = Arc::clone(&holder.cursor);
-        Some(Reason::KeptForCursor { topic, cursor })
+        Some(holder.reason.clone())
     }
 
     /// Decides about a segment by its age and by disk usage. `forced` segments were already deleted
@@ -178,8 +181,11 @@ impl Round<'_> {
     }
 
     /// Counts the space of a deleted segment as free, unless a reader still uses it or its
-    /// directory is offline.
+    /// directory is offline. It leaves the capacity in any case.
     fn count_as_free(&mut self, segment: &SegmentInfo) {
+        for used in self.directories.iter_mut().filter_map(|row| row.capacity.as_mut()) {
+            used.used_bytes = used.used_bytes.saturating_sub(segment.len);
+        }
         let Some(directory) = self.directories.get(segment.directory) else { return };
         if segment.held {
             return;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use super::capacity::Capacity;
 use super::usage::{Pressure, Usage, pressure};
 use crate::options::{Role, Thresholds};
 
@@ -38,7 +39,21 @@ pub struct Directory {
     pub pressure: Pressure,
     /// Whether it can take the next segment, as of the last probe.
     pub takes_segments: bool,
+    /// Length of a segment in bytes, or 0 if it receives none. A disk without room for one counts
+    /// as above `force`, whatever its thresholds are.
+    pub segment_len: u64,
+    /// Whether its thresholds apply to the capacity of the store, and not to its disk.
+    pub has_capacity: bool,
+    /// The use of the store's capacity. Only the root has it, and only if there is a capacity.
+    pub capacity: Option<Capacity>,
 }
+
+/// With a capacity, a disk keeps this share of its size free in addition to a segment, for indexes
+/// and for other programs.
+const SPARE_SHARE: u128 = 64;
+
+/// The limit of that share, in bytes.
+const MAX_SPARE_BYTES: u128 = 64 << 20;
 
 impl Directory {
     /// Creates an online directory that was not probed yet, with the default thresholds.
@@ -58,6 +73,9 @@ impl Directory {
             usage_override: None,
             pressure: Pressure::None,
             takes_segments: false,
+            segment_len: 0,
+            has_capacity: false,
+            capacity: None,
         }
     }
 
@@ -98,13 +116,39 @@ impl Directory {
 
     /// Returns the pressure on its disk after `bytes` more were written.
     pub(crate) fn pressure_after(&self, bytes: u64) -> Pressure {
-        pressure(self.pressure, self.usage.map(|usage| usage.taken(bytes)), &self.thresholds)
+        self.pressure_at(self.usage.map(|usage| usage.taken(bytes)))
     }
 
     /// Returns true if its disk stays below `force` with `bytes` more.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
         self.usage.is_none_or(|usage| usage.available_bytes() >= bytes)
             && self.pressure_after(bytes) < Pressure::Force
+    }
+
+    /// Returns the thresholds that apply to its disk. Those in free bytes have their ratios too.
+    #[must_use]
+    pub fn disk_thresholds(&self) -> Thresholds {
+        let Some(usage) = self.usage else { return self.thresholds };
+        if !self.has_capacity {
+            return self.thresholds.with_ratios(usage);
+        }
+        let spare = (usage.total() / SPARE_SHARE).clamp(1, MAX_SPARE_BYTES) as u64;
+        let least = self.segment_len + spare;
+        let nearly_full = Thresholds {
+            clean_free_bytes: 3 * least,
+            force_free_bytes: least,
+            refuse_free_bytes: least,
+            hysteresis: 0.0,
+            ..self.thresholds
+        };
+        nearly_full.with_ratios(usage)
+    }
+
+    /// Returns the pressure that `usage` causes on its disk, after that of the last probe.
+    pub(super) fn pressure_at(&self, usage: Option<Usage>) -> Pressure {
+        let level = pressure(self.pressure, usage, &self.disk_thresholds());
+        let lacks_room = usage.is_some_and(|usage| usage.available_bytes() < self.segment_len);
+        if lacks_room { level.max(Pressure::Force) } else { level }
     }
 
     /// Returns true if the directory is online and retention deletes its segments.
@@ -123,22 +167,10 @@ impl fmt::Display for Directory {
                 write!(f, " is {}", self.role)
             }
             (.., None) => f.write_str(": usage unknown"),
-            (.., Some(usage)) => self.figures(usage, f),
+            (.., Some(usage)) => {
+                let is_refused = self.pressure == Pressure::Refuse;
+                write!(f, ": {}", self.disk_thresholds().figures(usage, is_refused))
+            }
         }
-    }
-}
-
-impl Directory {
-    /// Writes usage and threshold, and the usage at which appends are accepted again.
-    fn figures(&self, usage: Usage, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let used = usage.used_ratio() * 100.0;
-        let free = usage.available_bytes();
-        let refuse = self.thresholds.refuse * 100.0;
-        write!(f, ": {used:.2}% used, {free} bytes free, refuse above {refuse:.2}%")?;
-        if self.pressure == Pressure::Refuse {
-            let release = self.thresholds.release(Pressure::Refuse) * 100.0;
-            write!(f, ", accept again at {release:.2}%")?;
-        }
-        Ok(())
     }
 }

@@ -2,8 +2,9 @@
 //! needed, and whether appends are refused. A single function decides all three, so the results are
 //! consistent.
 
+use super::capacity::Capacity;
 use super::directory::Directory;
-use super::usage::{Pressure, Usage, pressure};
+use super::usage::{Pressure, Usage};
 use crate::error::{Error, ErrorKind};
 use crate::options::{Options, Role};
 
@@ -12,13 +13,16 @@ use crate::options::{Options, Role};
 pub struct Evaluation {
     /// The pressure on each directory's disk. The caller passes it in at the next probe.
     pub pressures: Vec<Pressure>,
+    /// The pressure on the capacity, if there is one. The caller passes it in at the next probe.
+    pub capacity_pressure: Pressure,
     /// Indexes of the directories that can receive the next segment: those below `force`, or if
     /// there are none, those below `refuse`.
     pub writable: Vec<usize>,
     /// Whether expired segments should be deleted at any hour.
     pub clean: bool,
     /// Whether segments should be deleted before they expire, if the options allow it: enough disks
-    /// are above `force`, or appends are refused because disks are full.
+    /// are above `force`, or appends are refused because disks are full. With a capacity, only the
+    /// capacity counts.
     pub force: bool,
     /// The error for refused appends, or `None` if they are accepted. With [`Quantifier::Any`] or a
     /// full root disk, appends can be refused although there are writable directories.
@@ -27,19 +31,16 @@ pub struct Evaluation {
     pub refused: Option<Error>,
 }
 
-/// Returns the directories with the usage, thresholds and pressure of their disks: the highest
-/// usage that any directory on the disk reports, and the strictest thresholds.
+/// Returns the directories with the usage and pressure of their disks: the highest usage that any
+/// directory on the disk reports, and the highest pressure that it causes in any of them.
 fn with_disks(directories: &[Directory]) -> Vec<Directory> {
     let with_disk = |directory: &Directory| {
-        let usage = directory.usage.filter(|_| directory.is_online());
-        let mut row = Directory { usage, ..directory.clone() };
-        for other in directories.iter().filter(|other| directory.shares_disk(other)) {
-            row.usage = fuller(row.usage, other.usage);
-            row.thresholds = row.thresholds.strictest(other.thresholds);
-            row.pressure = row.pressure.max(other.pressure);
-        }
-        row.pressure = pressure(row.pressure, row.usage, &row.thresholds);
-        row
+        let sharers = || directories.iter().filter(|other| directory.shares_disk(other));
+        let usage = sharers().map(|other| other.usage).fold(None, fuller);
+        let previous = sharers().map(|other| other.pressure).max().unwrap_or_default();
+        let on_disk = |other: &Directory| Directory { usage, pressure: previous, ..other.clone() };
+        let pressure = sharers().map(|other| on_disk(other).pressure_at(usage)).max();
+        Directory { pressure: pressure.unwrap_or_default(), ..on_disk(directory) }
     };
     directories.iter().map(with_disk).collect()
 }
@@ -67,9 +68,14 @@ fn above(level: Pressure) -> impl Fn(&&Directory) -> bool {
 ///   no usage is known, all of them are used and appends are accepted.
 /// * If the root's disk is full, expired segments are deleted, but never others: the consume queues
 ///   are small compared to the log, so deleting segments would hardly free space there.
+/// * With a capacity, appends are also refused if it is above `refuse`. Only the capacity causes
+///   unexpired segments to be deleted: a full disk may be the work of another program.
 #[must_use]
 pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     let rows = with_disks(directories);
+    let capacity = rows.iter().find_map(|row| row.capacity).filter(|_| options.capacity > 0);
+    let capacity_pressure = capacity.map_or(Pressure::None, |used| used.next_pressure(options));
+    let full_capacity = capacity.filter(|_| capacity_pressure == Pressure::Refuse);
     let has_known_writer = rows.iter().any(|row| row.is_writer() && row.usage.is_some());
     let is_candidate =
         |row: &&Directory| row.is_writer() && (row.usage.is_some() || !has_known_writer);
@@ -82,6 +88,7 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     let is_full = options.refuse_on.holds(&writers, above(Pressure::Refuse));
     let is_root_full = rows.iter().any(|row| row.is_root && row.pressure >= Pressure::Refuse);
     let force = has_known_writer && options.force_on.holds(&writers, above(Pressure::Force));
+    let force = capacity.map_or(force || is_full, |_| capacity_pressure >= Pressure::Force);
     let reason = if writers.is_empty() {
         Some("no directory is writable")
     } else if is_full {
@@ -95,10 +102,16 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     );
     Evaluation {
         pressures: rows.iter().map(|row| row.pressure).collect(),
-        writable: (0..rows.len()).filter(|&at| writable(&rows[at])).collect(),
-        clean: needs_cleaning(&rows, options),
-        force: force || is_full,
-        refused: reason.map(|reason| refusal(reason, &rows)),
+        writable: (0..rows.len())
+            .filter(|&at| full_capacity.is_none() && writable(&rows[at]))
+            .collect(),
+        capacity_pressure,
+        clean: capacity_pressure >= Pressure::Clean || needs_cleaning(&rows, options),
+        force,
+        refused: match full_capacity {
+            Some(used) => Some(capacity_refusal(used, options)),
+            None => reason.map(|reason| refusal(reason, &rows)),
+        },
     }
 }
 
@@ -110,6 +123,25 @@ fn needs_cleaning(rows: &[Directory], options: &Options) -> bool {
         || rows.iter().any(|row| row.is_root && row.pressure >= Pressure::Clean)
 }
 
+/// Returns the error for appends that are refused because of the capacity.
+fn capacity_refusal(used: Capacity, options: &Options) -> Error {
+    let figures = used.figures(options);
+    let message = format!("appends are refused because the capacity is used up: {figures}");
+    Error::new(ErrorKind::Full, message).with_advice("raise the option capacity")
+}
+
+/// Returns what to do about full disks, or about directories of which none is writable.
+fn way_out(rows: &[Directory]) -> &'static str {
+    match rows.iter().find(|row| row.pressure == Pressure::Refuse) {
+        None => "add a directory, or make one writable",
+        Some(full) if full.has_capacity => "free space, add a directory, or lower the capacity",
+        Some(_) => {
+            "free space or add a directory; on a disk that other programs use too, set the option \
+             capacity, or thresholds such as clean:4GiB,force:2GiB,refuse:1GiB"
+        }
+    }
+}
+
 /// Returns the error for refused appends: [`ErrorKind::Full`], with a path if a single directory is
 /// above its `refuse` threshold. The message contains the state of all segment directories, and of
 /// the root if its disk is above `refuse`.
@@ -119,7 +151,7 @@ fn refusal(reason: &str, rows: &[Directory]) -> Error {
     let states = states.collect::<Vec<_>>().join("; ");
     let separator = if states.is_empty() { "" } else { ": " };
     let message = format!("appends are refused because {reason}{separator}{states}");
-    let error = Error::new(ErrorKind::Full, message);
+    let error = Error::new(ErrorKind::Full, message).with_advice(way_out(rows));
     let mut full = rows.iter().filter(is_full);
     match (full.next(), full.next()) {
         (Some(only), None) => error.at(&only.path),
@@ -146,10 +178,11 @@ pub fn probe_delay_ms(directories: &[Directory], interval_ms: u64) -> u64 {
 fn is_near(row: &Directory) -> bool {
     let Some(usage) = row.usage else { return false };
     let near = |level| {
-        let threshold = row.thresholds.threshold(level);
+        let threshold = row.disk_thresholds().threshold(level, usage);
         (threshold - NEAR..=threshold).contains(&usage.used_ratio())
     };
     row.pressure >= Pressure::Force
+        || row.capacity.is_some_and(|used| used.pressure >= Pressure::Force)
         || [Pressure::Clean, Pressure::Force, Pressure::Refuse].into_iter().any(near)
 }
 

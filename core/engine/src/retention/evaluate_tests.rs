@@ -8,6 +8,10 @@ const NOT_WRITABLE: Option<&str> = Some("no directory is writable");
 const DISKS_FULL: Option<&str> = Some("disks exceeded the refuse threshold");
 const ROOT_FULL: Option<&str> = Some("the disk of the root exceeded the refuse threshold");
 
+const WAY_OUT: &str = " (free space or add a directory; on a disk that other programs use too, set \
+                       the option capacity, or thresholds such as \
+                       clean:4GiB,force:2GiB,refuse:1GiB)";
+
 /// Returns a writable directory on a disk of its own of 10,000 bytes, `percent` of which are used.
 fn disk(name: &str, percent: u64) -> Directory {
     Directory {
@@ -45,7 +49,11 @@ fn evaluation(directories: &[Directory]) -> Evaluation {
 /// Returns the reason why appends are refused, if they are.
 fn reason(evaluation: &Evaluation) -> Option<&str> {
     let message = evaluation.refused.as_ref()?.message();
-    message.strip_prefix("appends are refused because ")?.split(':').next()
+    message
+        .strip_prefix("appends are refused because ")?
+        .split([':', '('])
+        .next()
+        .map(str::trim_end)
 }
 
 /// Appends are refused only if all writable disks of known usage are full.
@@ -203,7 +211,7 @@ fn refuse_error_is_self_explaining() {
     assert_eq!(error.kind(), ErrorKind::Full);
     assert_eq!(error.path().unwrap().to_str(), Some("/data"));
     assert_eq!(
-        error.message(),
+        error.message().strip_suffix(WAY_OUT).unwrap(),
         "appends are refused because disks exceeded the refuse threshold: /data: 91.67% used, \
          20000000000 bytes free, refuse above 90.00%, accept again at 89.00%"
     );
@@ -218,7 +226,7 @@ fn refuse_error_is_self_explaining() {
     ];
     let error = evaluation(&others).refused.unwrap();
     assert_eq!(
-        error.message(),
+        error.message().strip_suffix(WAY_OUT).unwrap(),
         "appends are refused because disks exceeded the refuse threshold: \
          /data: 91.67% used, 20000000000 bytes free, refuse above 90.00%, accept again at 89.00%; \
          /b: 92.00% used, 800 bytes free, refuse above 90.00%, accept again at 89.00%; \
@@ -245,7 +253,8 @@ fn refusal_names_the_first_reason() {
     let error = evaluation(&[with_role(Role::ReadOnly, "a", 99)]).refused.unwrap();
     assert_eq!(
         error.message(),
-        "appends are refused because no directory is writable: /a is read-only"
+        "appends are refused because no directory is writable: /a is read-only (add a \
+         directory, or make one writable)"
     );
 }
 
@@ -299,4 +308,41 @@ fn probes_are_more_frequent_near_a_threshold() {
     assert_eq!(probe_delay_ms(&[disk("a", 86)], 500), 100);
     assert_eq!(probe_delay_ms(&[disk("a", 86)], 50), 50);
     assert_eq!(probe_delay_ms(&[unreadable("a"), offline("b")], 10_000), 10_000);
+}
+
+#[test]
+fn a_disk_without_room_for_a_segment_counts_as_above_force() {
+    for (segment_len, force) in [(3000, false), (3001, true)] {
+        let found = evaluation(&[Directory { segment_len, ..disk("a", 70) }]);
+        assert_eq!((found.force, reason(&found)), (force, None), "{segment_len}");
+    }
+}
+
+#[test]
+fn with_a_capacity_only_the_capacity_forces_deletions() {
+    const USED_UP: Option<&str> = Some("the capacity is used up");
+    let rows = [
+        // used bytes of 1000, segment length, usage of the disk, clean, force, refused
+        (100, 10, 93, false, false, None),
+        (100, 10, 97, true, false, None),
+        (100, 10, 99, true, false, DISKS_FULL),
+        (760, 10, 10, true, false, None),
+        (860, 10, 10, true, true, None),
+        (910, 10, 10, true, true, USED_UP),
+        (5000, 10, 10, true, true, USED_UP),
+        // Long segments reach the end of the capacity sooner.
+        (710, 100, 10, true, true, None),
+        (810, 100, 10, true, true, USED_UP),
+    ];
+    for (used_bytes, segment_len, percent, clean, force, refused) in rows {
+        let capacity = Some(Capacity { used_bytes, segment_len, pressure: Pressure::None });
+        let directories = [
+            Directory { has_capacity: true, segment_len, ..disk("a", percent) },
+            Directory { has_capacity: true, capacity, ..root(91) },
+        ];
+        let found = evaluate(&directories, &Options::new().capacity(1000));
+        let what = format!("{used_bytes} {segment_len} {percent}");
+        assert_eq!((found.clean, found.force, reason(&found)), (clean, force, refused), "{what}");
+        assert_eq!(found.writable.is_empty(), refused.is_some(), "{what}");
+    }
 }

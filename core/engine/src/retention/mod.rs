@@ -14,6 +14,7 @@
 //! therefore accepted again by the first probe after space was freed, and a reopened store starts
 //! with [`Pressure::None`] and is up to date after its first probe.
 
+mod capacity;
 mod dates;
 mod decide;
 mod directory;
@@ -24,6 +25,7 @@ mod plan;
 mod usage;
 
 pub use crate::base::offsets::ClockJump;
+pub use capacity::Capacity;
 pub(crate) use dates::{dates, is_jump};
 pub use decide::{Holder, Round};
 pub use directory::Directory;

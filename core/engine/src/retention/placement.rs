@@ -76,7 +76,7 @@ fn by_space(number: u64, mut sorted: Vec<usize>, candidates: &[Directory]) -> Ve
 fn usable_bytes(directory: &Directory, candidates: &[Directory]) -> u64 {
     let available = directory.usage.map_or(u64::MAX / 1024, Usage::available_bytes);
     let sharers = candidates.iter().filter(|other| directory.shares_disk(other)).count().max(1);
-    available.saturating_sub(directory.thresholds.floor_bytes) / sharers as u64
+    available.saturating_sub(directory.disk_thresholds().force_free_bytes) / sharers as u64
 }
 
 /// Returns multiples of the golden ratio modulo 2^64, which spread consecutive numbers evenly. The

@@ -201,12 +201,12 @@ fn hash_moves_segments_only_to_new_directory() {
     assert!(moved.abs_diff(1000) <= 120, "{moved} of 5000 moved to the fifth directory");
 }
 
-/// Directories on one disk share its free space, and `floor` is kept free.
+/// Directories on one disk share its free space, and that of `force` is kept free.
 #[test]
 fn free_space_counts_each_disk_once() {
     let mut candidates = sized(&[("/a", 1000), ("/b", 1000), ("/c", 2000)]);
     candidates[1].device = 0;
-    candidates[2].thresholds.floor_bytes = 1000;
+    candidates[2].thresholds.force_free_bytes = 1000;
     let shares = shares(Placement::FreeSpace, 400, &candidates);
     let is_close = |(share, expected): (&u64, u64)| share.abs_diff(expected) <= 2;
     assert!(shares.iter().zip([100, 100, 200]).all(is_close), "{shares:?}");

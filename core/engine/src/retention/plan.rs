@@ -33,7 +33,7 @@ pub enum Reason {
         /// Age of the segment.
         age_ms: u64,
     },
-    /// Deleted before it expired, because disks are full.
+    /// Deleted before it expired, because the disks or the capacity are full.
     Forced {
         /// Age of the segment, if known.
         age_ms: Option<u64>,
@@ -53,6 +53,11 @@ pub enum Reason {
         /// The cursor's name.
         cursor: Arc<str>,
     },
+    /// Kept: the file with the progress of the cursors cannot be read, so any record may be an
+    /// unfinished job.
+    KeptForUnreadableCursors,
+    /// Kept until its delayed or prepared messages have ended, or were moved to the end of the log.
+    KeptForParked,
     /// Kept: it has not expired.
     KeptYoung {
         /// Age of the segment, or 0 if its time is in the future.
@@ -95,6 +100,14 @@ impl Reason {
             Self::KeptForCursor { topic, cursor } => {
                 ("kept_for_cursor", format!("kept: held by cursor {cursor} of topic {topic}"))
             }
+            Self::KeptForUnreadableCursors => {
+                let text = "kept: the cursors cannot be read, so it may have unfinished jobs";
+                ("kept_for_unreadable_cursors", text.to_owned())
+            }
+            Self::KeptForParked => {
+                let text = "kept until its delayed or prepared messages are delivered or moved";
+                ("kept_for_parked", text.to_owned())
+            }
             &Self::KeptYoung { age_ms, left_ms, .. } => {
                 let text = format!("kept: {} old, expires in {}", age(age_ms), age(left_ms));
                 ("kept_young", text)
@@ -117,6 +130,24 @@ impl Reason {
         self.describe().0
     }
 
+    /// Returns what lets a full store delete a segment that is kept for this reason.
+    #[must_use]
+    pub fn way_out(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::KeptForCursor { .. } => {
+                "acknowledge its messages, delete the cursor, or open it with hold_bytes=0"
+            }
+            Self::KeptForUnreadableCursors => "repair the store",
+            Self::KeptForParked => {
+                "cancel or decide them; they are only moved with the option deliver, and if that \
+                 frees space"
+            }
+            Self::KeptReadOnly => "give the directory another role",
+            Self::KeptYoung { .. } | Self::KeptUndated => "trim the log, or lower the retention",
+            _ => return None,
+        })
+    }
+
     /// Returns true if the segment is deleted.
     #[must_use]
     pub fn deletes(&self) -> bool {
@@ -126,6 +157,8 @@ impl Reason {
             | Self::KeptNotOldest
             | Self::KeptReadOnly
             | Self::KeptForCursor { .. }
+            | Self::KeptForUnreadableCursors
+            | Self::KeptForParked
             | Self::KeptYoung { .. }
             | Self::KeptUndated
             | Self::KeptNoPressure { .. }
@@ -219,6 +252,17 @@ impl CleanPlan {
     #[must_use]
     pub fn deleted(&self) -> &[SegmentDecision] {
         &self.decisions[..self.delete_count]
+    }
+
+    /// Returns true if nothing can be deleted before parked messages are moved.
+    pub(crate) fn awaits_moves(&self) -> bool {
+        self.delete_count == 0 && self.obstacle() == Some(&Reason::KeptForParked)
+    }
+
+    /// Returns the reason why the oldest remaining segment is kept, unless the log has none.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<&Reason> {
+        self.decisions.get(self.delete_count).map(|decision| &decision.reason)
     }
 }
 

@@ -67,7 +67,7 @@ impl Usage {
     }
 
     /// Returns used + available. The sum of the two 64-bit values can exceed 64 bits.
-    fn total(self) -> u128 {
+    pub(super) fn total(self) -> u128 {
         u128::from(self.used_bytes) + u128::from(self.available_bytes)
     }
 }
@@ -76,37 +76,66 @@ impl Usage {
 const ROUNDING: f64 = 1e-12;
 
 impl Thresholds {
-    /// Returns the used ratio above which `pressure` begins, or 0 for [`Pressure::None`].
-    #[must_use]
-    pub fn threshold(&self, pressure: Pressure) -> f64 {
+    /// Returns the ratio and the free bytes that are given for a level.
+    fn given(&self, pressure: Pressure) -> (f64, u64) {
         match pressure {
-            Pressure::None => 0.0,
-            Pressure::Clean => self.clean,
-            Pressure::Force => self.force,
-            Pressure::Refuse => self.refuse,
+            Pressure::None => (0.0, 0),
+            Pressure::Clean => (self.clean, self.clean_free_bytes),
+            Pressure::Force => (self.force, self.force_free_bytes),
+            Pressure::Refuse => (self.refuse, self.refuse_free_bytes),
         }
     }
 
-    /// Returns the used ratio at or below which `pressure` ends.
-    #[must_use]
-    pub fn release(&self, pressure: Pressure) -> f64 {
-        (self.threshold(pressure) - self.hysteresis).max(0.0)
+    /// Returns the used ratio above which `pressure` begins, on a disk of the size of `usage`.
+    pub(super) fn threshold(&self, pressure: Pressure, usage: Usage) -> f64 {
+        match self.given(pressure) {
+            (ratio, 0) => ratio,
+            (_, free_bytes) => (1.0 - free_bytes as f64 / usage.total() as f64).max(0.0),
+        }
+    }
+
+    /// Returns the used ratio at or below which `pressure` ends, on a disk of the size of `usage`.
+    pub(super) fn release(&self, pressure: Pressure, usage: Usage) -> f64 {
+        let threshold = self.threshold(pressure, usage);
+        let distance = match self.given(pressure) {
+            (_, 0) => self.hysteresis,
+            // One percent of a large disk can be many times the free space that was asked for.
+            _ => self.hysteresis.min((1.0 - threshold) / 10.0),
+        };
+        (threshold - distance).max(0.0)
+    }
+
+    /// Returns these thresholds with the ratios that they amount to on a disk.
+    pub(super) fn with_ratios(self, usage: Usage) -> Self {
+        Self {
+            clean: self.threshold(Pressure::Clean, usage),
+            force: self.threshold(Pressure::Force, usage),
+            refuse: self.threshold(Pressure::Refuse, usage),
+            ..self
+        }
+    }
+
+    /// Describes `usage`, the threshold `refuse`, and the usage at which a refusal ends.
+    pub(super) fn figures(&self, usage: Usage, is_refused: bool) -> String {
+        let used = usage.used_ratio() * 100.0;
+        let free = usage.available_bytes();
+        let refuse = self.threshold(Pressure::Refuse, usage) * 100.0;
+        let text = format!("{used:.2}% used, {free} bytes free, refuse above {refuse:.2}%");
+        let release = self.release(Pressure::Refuse, usage) * 100.0;
+        if is_refused { format!("{text}, accept again at {release:.2}%") } else { text }
     }
 
     /// Returns true if `usage` is high enough for `pressure` to begin.
     fn begins(&self, pressure: Pressure, usage: Usage) -> bool {
-        let below_floor = usage.available_bytes() < self.floor_bytes;
-        usage.used_ratio() > self.threshold(pressure)
-            || (below_floor && pressure <= Pressure::Force)
+        match self.given(pressure) {
+            (ratio, 0) => usage.used_ratio() > ratio,
+            (_, free_bytes) => usage.available_bytes() < free_bytes,
+        }
     }
 
     /// Returns true if `usage` is high enough for `pressure` to continue once it has begun.
     fn continues(&self, pressure: Pressure, usage: Usage) -> bool {
-        let margin = self.hysteresis * usage.total() as f64;
-        let floor_bytes = self.floor_bytes as f64 + margin;
-        let below_floor = (usage.available_bytes() as f64) < floor_bytes;
-        usage.used_ratio() > self.release(pressure) + ROUNDING
-            || (below_floor && pressure <= Pressure::Force)
+        usage.used_ratio() > self.release(pressure, usage) + ROUNDING
     }
 }
 

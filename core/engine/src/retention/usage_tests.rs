@@ -60,21 +60,22 @@ fn threshold_validation_table() {
     let rows = [
         (0.75, 0.85, 0.90, None),
         (0.85, 0.85, 0.85, None),
+        (1.0, 1.0, 1.0, None),
         (0.10, 0.30, 0.35, None),
         (0.10, 0.35, 0.35, None),
         (0.95, 0.85, 0.90, None),
         (0.75, 0.30, 0.90, None),
         (0.75, 0.85, 0.35, None),
-        (0.0, 0.85, 0.90, Some("option clean is 0: it must be from 0.1 to 0.95")),
-        (0.96, 0.85, 0.90, Some("option clean is 0.96: it must be from 0.1 to 0.95")),
-        (0.75, 0.86, 0.90, Some("option force is 0.86: it must be from 0.3 to 0.85")),
-        (0.10, 0.29, 0.90, Some("option force is 0.29: it must be from 0.3 to 0.85")),
-        (0.75, 0.85, 1.01, Some("option refuse is 1.01: it must be from 0.35 to 0.9")),
-        (0.75, 0.85, 90.0, Some("option refuse is 90: it must be from 0.35 to 0.9")),
-        (-0.75, 0.85, 0.90, Some("option clean is -0.75: it must be from 0.1 to 0.95")),
-        (f64::NAN, 0.85, 0.90, Some("option clean is NaN: it must be from 0.1 to 0.95")),
-        (0.75, f64::NAN, 0.90, Some("option force is NaN: it must be from 0.3 to 0.85")),
-        (0.75, 0.85, f64::INFINITY, Some("option refuse is inf: it must be from 0.35 to 0.9")),
+        (0.0, 0.85, 0.90, Some("option clean is 0: it must be from 0.1 to 1")),
+        (1.01, 0.85, 0.90, Some("option clean is 1.01: it must be from 0.1 to 1")),
+        (0.75, 1.01, 0.90, Some("option force is 1.01: it must be from 0.3 to 1")),
+        (0.10, 0.29, 0.90, Some("option force is 0.29: it must be from 0.3 to 1")),
+        (0.75, 0.85, 1.01, Some("option refuse is 1.01: it must be from 0.35 to 1")),
+        (0.75, 0.85, 90.0, Some("option refuse is 90: it must be from 0.35 to 1")),
+        (-0.75, 0.85, 0.90, Some("option clean is -0.75: it must be from 0.1 to 1")),
+        (f64::NAN, 0.85, 0.90, Some("option clean is NaN: it must be from 0.1 to 1")),
+        (0.75, f64::NAN, 0.90, Some("option force is NaN: it must be from 0.3 to 1")),
+        (0.75, 0.85, f64::INFINITY, Some("option refuse is inf: it must be from 0.35 to 1")),
     ];
     for (clean, force, refuse, expected) in rows {
         let outcome = Thresholds { clean, force, refuse, ..Thresholds::default() }.validate();
@@ -139,7 +140,7 @@ fn rounding_does_not_shift_thresholds() {
 
 #[test]
 fn unknown_usage_triggers_nothing() {
-    let thresholds = Thresholds { floor_bytes: u64::MAX, ..Thresholds::default() };
+    let thresholds = Thresholds { force_free_bytes: u64::MAX, ..Thresholds::default() };
     for previous in [Pressure::None, Pressure::Clean, Pressure::Force, Pressure::Refuse] {
         assert_eq!(pressure(previous, None, &thresholds), Pressure::None);
     }
@@ -166,7 +167,7 @@ fn no_flapping() {
 /// Covers every previous pressure with many usages.
 #[test]
 fn pressure_does_not_latch() {
-    let thresholds = Thresholds { floor_bytes: 300, ..Thresholds::default() };
+    let thresholds = Thresholds { force_free_bytes: 300, ..Thresholds::default() };
     for previous in [Pressure::None, Pressure::Clean, Pressure::Force, Pressure::Refuse] {
         for bytes in (0..=10_000).step_by(50) {
             let found = pressure(previous, used(bytes), &thresholds);
@@ -178,34 +179,25 @@ fn pressure_does_not_latch() {
 }
 
 #[test]
-fn free_space_below_the_floor_counts_as_above_force() {
-    let thresholds = Thresholds { floor_bytes: 3000, ..Thresholds::default() };
+fn a_threshold_can_be_free_bytes() {
+    use Pressure::{Clean, Force, Refuse};
+    let thresholds =
+        Thresholds { force_free_bytes: 500, refuse_free_bytes: 100, ..Thresholds::default() };
     let rows = [
-        (Pressure::None, 7000, Pressure::None),
-        (Pressure::None, 7001, Pressure::Force),
-        (Pressure::None, 9000, Pressure::Force),
-        (Pressure::None, 9001, Pressure::Refuse),
-        (Pressure::Force, 7000, Pressure::Force),
-        (Pressure::Force, 6901, Pressure::Force),
-        (Pressure::Force, 6900, Pressure::None),
+        (Clean, 9500, Clean),
+        (Clean, 9501, Force),
+        (Force, 9900, Force),
+        (Force, 9901, Refuse),
+        // The hysteresis is a tenth of the free bytes.
+        (Refuse, 9891, Refuse),
+        (Refuse, 9890, Force),
+        (Force, 9451, Force),
+        (Force, 9450, Clean),
     ];
     for (previous, bytes, expected) in rows {
-        assert_eq!(
-            pressure(previous, used(bytes), &thresholds),
-            expected,
-            "{previous} then {bytes}"
-        );
+        let found = pressure(previous, used(bytes), &thresholds);
+        assert_eq!(found, expected, "{previous} then {bytes}");
     }
-    let unreachable = Thresholds { floor_bytes: u64::MAX, ..Thresholds::default() };
-    assert_eq!(pressure(Pressure::None, used(0), &unreachable), Pressure::Force);
-}
-
-#[test]
-fn strictest_thresholds_are_valid() {
-    let early = Thresholds { clean: 0.20, floor_bytes: 7, ..Thresholds::default() };
-    let low = Thresholds { clean: 0.50, force: 0.60, refuse: 0.70, ..Thresholds::default() };
-    let both = early.strictest(low);
-    assert_eq!((both.clean, both.force, both.refuse, both.floor_bytes), (0.20, 0.60, 0.70, 7));
-    assert_eq!(both, low.strictest(early));
-    both.validate().unwrap();
+    let unreachable = Thresholds { force_free_bytes: u64::MAX, ..Thresholds::default() };
+    assert_eq!(pressure(Pressure::None, used(0), &unreachable), Force);
 }

@@ -1,0 +1,77 @@
+//! The space that a store has: its capacity, and what is left above the threshold `refuse`.
+
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+
+use crate::directory::Directories;
+use crate::directory::directories::State;
+use crate::directory::space::Meter;
+use crate::options::Options;
+use crate::retention::{Capacity, Directory};
+
+impl Directories {
+    /// Sets what measures the files of the store. Without it, they take nothing of the capacity.
+    pub(crate) fn set_meter(&self, meter: Weak<dyn Meter>) {
+        assert!(self.meter.set(meter).is_ok(), "a store has one meter");
+    }
+
+    /// Returns the space that the files of the store take, if there is a capacity.
+    pub(super) fn measure_store(&self, policy: &Options) -> Option<u64> {
+        if policy.capacity == 0 {
+            return None;
+        }
+        Some(self.meter.get().and_then(Weak::upgrade).map_or(0, |meter| meter.store_bytes()))
+    }
+
+    /// Returns the free bytes of all disks, as of the last probe.
+    pub(crate) fn available_bytes(&self) -> u64 {
+        available_by_disk(&self.all()).fold(0, u64::saturating_add)
+    }
+
+    /// Returns true if a new segment fits into the capacity, and leaves room for another one on
+    /// the disks, as of the last probe.
+    pub(crate) fn has_spare_segment(&self) -> bool {
+        let policy = self.policy();
+        let len = self.segment_len();
+        let mut all = self.all();
+        let capacity = all.iter().find_map(|directory| directory.capacity);
+        all.retain(Directory::is_writer);
+        capacity.is_none_or(|used| used.available_bytes(&policy) >= len)
+            && available_by_disk(&all).map(|bytes| (bytes / len).min(2)).sum::<u64>() >= 2
+    }
+
+    /// Calls `write`, during which a directory above `refuse` takes a new segment if no other can.
+    pub(crate) fn above_refuse<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.writers_above_refuse.fetch_add(1, Ordering::Relaxed);
+        let outcome = write();
+        self.writers_above_refuse.fetch_sub(1, Ordering::Relaxed);
+        outcome
+    }
+}
+
+impl State {
+    /// Updates what the disk policy knows besides the usage of the disks. `store_bytes` is the
+    /// result of [`Directories::measure_store`].
+    pub(super) fn set_store_bytes(&mut self, store_bytes: Option<u64>, policy: &Options) {
+        let segment_len = self.registry.segment_len;
+        let pressure = self.root.capacity.unwrap_or_default().pressure;
+        self.root.capacity =
+            store_bytes.map(|used_bytes| Capacity { used_bytes, segment_len, pressure });
+        for directory in self.all() {
+            // A directory's own thresholds always apply to its disk.
+            directory.has_capacity =
+                store_bytes.is_some() && directory.thresholds == policy.thresholds;
+            // A usage that the caller has set need not be in bytes.
+            let is_measured = !directory.is_root && directory.usage_override.is_none();
+            directory.segment_len = if is_measured { segment_len } else { 0 };
+        }
+    }
+}
+
+/// Returns the free bytes of each disk whose usage is known.
+fn available_by_disk(directories: &[Directory]) -> impl Iterator<Item = u64> {
+    directories.iter().enumerate().filter_map(|(at, directory)| {
+        let is_counted = directories[..at].iter().any(|other| other.shares_disk(directory));
+        Some(directory.usage.filter(|_| !is_counted)?.available_bytes())
+    })
+}

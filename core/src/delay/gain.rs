@@ -1,0 +1,114 @@
+//! Decides whether moving parked messages frees enough space to be worth the copying. All functions
+//! are pure.
+
+use std::collections::BTreeMap;
+
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::cleaner::VacateRequest;
+use spanlog_engine::record::PADDING_BYTES;
+
+/// The parked messages in each segment that has any.
+#[derive(Debug)]
+pub struct Occupancy {
+    segment_len: u64,
+    /// By the number of the segment.
+    segments: BTreeMap<u64, Parked>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Parked {
+    /// The bytes that moving them appends.
+    bytes: u64,
+    /// Length of the first record of the segment if it is parked, otherwise 0.
+    first_len: u64,
+}
+
+impl Occupancy {
+    pub fn new(segment_len: u64) -> Self {
+        Self { segment_len, segments: BTreeMap::new() }
+    }
+
+    /// Adds a parked record whose move appends `bytes`.
+    pub fn add(&mut self, position: Position, bytes: u64) {
+        let parked = self.segments.entry(position.get() / self.segment_len).or_default();
+        parked.bytes += bytes;
+        if position.get().is_multiple_of(self.segment_len) {
+            parked.first_len = bytes;
+        }
+    }
+
+    /// Returns the bytes that moving the parked messages of a segment takes.
+    fn cost(&self, number: u64) -> u64 {
+        let bytes = self.segments.get(&number).map_or(0, |parked| parked.bytes);
+        let next_len = self.segments.get(&(number + 1)).map_or(0, |next| next.first_len);
+        // If the next one did not fit, the rest of the segment is padding, and would be again.
+        let is_padded = bytes + next_len + PADDING_BYTES > self.segment_len;
+        if is_padded { self.segment_len } else { bytes }
+    }
+
+    /// Returns the position before which parked messages should be moved.
+    ///
+    /// Segments are emptied in runs, each of which frees at least half as much as it copies, or
+    /// while appends are refused, at least one segment. So each copied byte is paid for by other
+    /// records, and a log that only has parked messages is never rewritten.
+    pub fn worthwhile_end(&self, request: VacateRequest) -> Position {
+        let len = self.segment_len;
+        let mut end = request.required;
+        let first = self.segments.keys().next().copied().unwrap_or(0).max(end.get() / len);
+        let mut cost = 0;
+        let mut gain = 0;
+        for number in first..request.limit.get() / len {
+            if end >= request.end {
+                break;
+            }
+            cost += self.cost(number);
+            gain += len - self.cost(number);
+            if gain >= cost / 2 || (request.is_urgent && gain >= len) {
+                end = Position::new((number + 1) * len);
+                cost = 0;
+                gain = 0;
+            }
+        }
+        end
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each segment of 1000 bytes starts with one parked record of the given length.
+    fn worthwhile(lens: &[u64], required: u64, is_urgent: bool) -> u64 {
+        let mut occupancy = Occupancy::new(1000);
+        for (number, &len) in (0..).zip(lens).filter(|&(_, &len)| len > 0) {
+            occupancy.add(Position::new(number * 1000), len);
+        }
+        // The last segment is never deleted.
+        let limit = Position::new(1000 * (lens.len() as u64 - 1));
+        let required = Position::new(required);
+        let request = VacateRequest { end: Position::new(1000), required, limit, is_urgent };
+        occupancy.worthwhile_end(request).get()
+    }
+
+    #[test]
+    fn messages_are_moved_only_if_that_frees_space() {
+        let rows: [(&[u64], u64, u64); 6] = [
+            (&[100, 100, 0], 1000, 1000),
+            (&[990, 990, 990], 0, 0),
+            (&[990, 990, 0, 0], 3000, 3000),
+            (&[990, 990, 990, 0, 0], 0, 4000),
+            // The rest of each segment is padding.
+            (&[510, 510, 510], 0, 0),
+            (&[100, 950, 100, 950, 100], 0, 0),
+        ];
+        for (lens, end, urgent_end) in rows {
+            let found = [false, true].map(|is_urgent| worthwhile(lens, 0, is_urgent));
+            assert_eq!(found, [end, urgent_end], "{lens:?}");
+        }
+    }
+
+    #[test]
+    fn a_request_of_the_caller_needs_no_gain() {
+        assert_eq!(worthwhile(&[990, 990, 990], 2000, false), 2000);
+    }
+}

@@ -1,0 +1,122 @@
+//! Moves parked messages out of old segments, so that retention can delete these.
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::cleaner::VacateRequest;
+use spanlog_engine::consume_queue::IndexEntry;
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::record::MessageView;
+
+use crate::delay::gain::Occupancy;
+use crate::delay::record::{TIMER_TOPIC, parked_ms};
+use crate::delay::replay::{lanes, read_parked};
+use crate::delay::set::{HALF, TIMER};
+use crate::delay::state::{ParkingState, append_delivered, append_moved};
+
+/// More bytes than the end marker has that follows the move of a prepared message.
+const MARKER_BYTES: u64 = 256;
+
+/// Moves parked messages to the end of the log, as far as that is worthwhile. Stops after half a
+/// segment, because the copies need space before any is freed. Returns true if any was moved.
+pub fn vacate(state: &Mutex<ParkingState>, request: VacateRequest) -> Result<bool> {
+    let Some(end) = state.lock().start_moving(request)? else { return Ok(false) };
+    let most = state.lock().engine.options.segment_size / 2;
+    let mut moved = 0;
+    while moved < most {
+        // Deliveries continue between two messages.
+        match state.lock().move_oldest(end) {
+            Ok(Some(len)) => moved += len.max(1),
+            Ok(None) => break,
+            // Deleting the segments that are empty by now makes room for more.
+            Err(error) if error.kind() == ErrorKind::Full && moved > 0 => break,
+            Err(error) => return Err(error),
+        }
+    }
+    state.lock().finish_moving()?;
+    Ok(moved > 0)
+}
+
+impl ParkingState {
+    /// Returns the position before which messages are moved, if any are.
+    fn start_moving(&mut self, request: VacateRequest) -> Result<Option<Position>> {
+        if !self.delivers {
+            return Ok(None);
+        }
+        self.refresh()?;
+        let start = self.engine.log.start();
+        let appended = self.engine.log.appended();
+        let now_ms = self.engine.clock.now_ms();
+        let is_due = self.set.by_time().next().is_some_and(|(due_ms, _)| due_ms <= now_ms);
+        if self.moved.end != appended || is_due {
+            self.moved = appended..appended;
+        }
+        // The log only has moved messages, or the answer is known.
+        let question = Some((request, self.changed_to));
+        if (self.moved.start <= start && request.required <= start) || self.futile == question {
+            return Ok(None);
+        }
+        let end = self.occupancy(request.limit)?.worthwhile_end(request);
+        self.futile = question.filter(|_| end <= start);
+        Ok(Some(end))
+    }
+
+    /// Returns where the parked messages are, up to the record at `limit`.
+    fn occupancy(&self, limit: Position) -> Result<Occupancy> {
+        let mut occupancy = Occupancy::new(self.engine.options.segment_size);
+        for (lane, queue) in lanes(&self.engine) {
+            let added = if lane == HALF { MARKER_BYTES } else { 0 };
+            let mut add = |offset: QueueOffset, entry: Option<IndexEntry>| {
+                if let Some(entry) = entry.filter(|_| self.set.contains((lane, offset.get()))) {
+                    occupancy.add(entry.position, u64::from(entry.size) + added);
+                }
+            };
+            let end = queue.first_at(limit + 1)?;
+            for (_, first) in self.set.blocks(lane..=lane).take_while(|block| block.1 < end) {
+                queue.visit(QueueOffset::new(first), QueueOffset::new(first + 64), &mut add)?;
+            }
+        }
+        Ok(occupancy)
+    }
+
+    fn finish_moving(&mut self) -> Result<()> {
+        let outcome = if self.delivers { self.mark_ended() } else { Ok(()) };
+        self.moved.end = self.engine.log.appended();
+        outcome.and(self.engine.publish_appended())
+    }
+
+    /// Ends the oldest parked message if it is before `end`, and returns its length.
+    fn move_oldest(&mut self, end: Position) -> Result<Option<u64>> {
+        if !self.delivers || self.engine.is_closed() {
+            return Ok(None);
+        }
+        self.refresh()?;
+        let oldest = self.set.oldest(&self.engine)?.filter(|&(position, _)| position < end);
+        let first = oldest.and_then(|(_, lane)| self.set.ids(lane..=lane).next());
+        let Some(id @ (lane, offset)) = first else { return Ok(None) };
+        if lane >= TIMER {
+            return self.end(id, append_delivered_or_moved).map(Some);
+        }
+        // Moving a message with a delay level would postpone it.
+        let mut is_due = true;
+        read_parked(&self.engine, lane, &[offset], |stored| {
+            is_due =
+                parked_ms(&stored.decode()?, self.levels()) <= Some(self.engine.clock.now_ms());
+            Ok(())
+        })?;
+        if !is_due {
+            return Ok(None);
+        }
+        self.end(id, append_delivered).map(Some)
+    }
+}
+
+/// A full store may have no other room for the delivery.
+fn append_delivered_or_moved(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+    let is_due = parked_ms(parked, &[]) <= Some(engine.clock.now_ms());
+    if parked.topic() == TIMER_TOPIC && is_due && engine.directories.check_accepting().is_err() {
+        append_delivered(engine, parked)
+    } else {
+        append_moved(engine, parked)
+    }
+}

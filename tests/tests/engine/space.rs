@@ -1,0 +1,268 @@
+//! Capacities, and the promise that what frees space never waits for space or for a timer. No test
+//! advances the clock or runs a task unless it says so.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::{
+    Cursor, CursorOptions, Error, ErrorKind, Message, Next, Options, Queue, QueueOffset,
+    QueueOptions, ReadLimits, Store, Task, Usage,
+};
+use spanlog_tests::small_store::{NOW_MS, ROOT, files, open};
+
+const SEGMENT: u64 = 128 << 10;
+const SMALL: u64 = 5 << 20;
+const BODY: &[u8] = &[7; 30_000];
+
+/// Number of messages that fill `SMALL` twice.
+const MANY: u64 = 2 * SMALL / BODY.len() as u64;
+
+fn options() -> Options {
+    Options::new().segment_size(SEGMENT).queue_file_size(4000).background(false)
+}
+
+fn disk(bytes: u64) -> Arc<MemDisk> {
+    let disk = Arc::new(MemDisk::new());
+    disk.set_capacity(Path::new("/"), bytes);
+    disk
+}
+
+fn used(disk: &MemDisk) -> u64 {
+    disk.space(Path::new("/")).unwrap().used
+}
+
+/// The two ways to have little space.
+fn small_stores() -> [(Arc<MemDisk>, Options); 2] {
+    [(disk(SMALL), options()), (disk(1 << 40), options().capacity(SMALL))]
+}
+
+fn put(store: &Store) -> Result<(), Error> {
+    store.append(&Message::new("jobs", 0, BODY)).map(drop)
+}
+
+/// Calls `append` until it is refused. Returns the number of messages and the error.
+fn fill(append: impl Fn() -> Result<(), Error>) -> (u64, Error) {
+    let refusal = (0..MANY).find_map(|count| Some((count, append().err()?)));
+    let (count, error) = refusal.expect("the store becomes full");
+    assert_eq!(error.kind(), ErrorKind::Full, "{error}");
+    (count, error)
+}
+
+/// Takes all jobs, and returns their offsets.
+fn take(cursor: &Cursor) -> Vec<QueueOffset> {
+    let all = ReadLimits { max_messages: 1000, max_bytes: 1 << 30 };
+    let delivery = cursor.poll(all, Duration::ZERO).unwrap();
+    assert!(delivery.missed().is_empty() && delivery.failures().is_empty());
+    delivery.iter().map(|stored| stored.queue_offset()).collect()
+}
+
+#[test]
+fn a_writer_is_not_refused_while_segments_may_be_deleted() {
+    for background in [false, true] {
+        let highest = "clean:100%,force:100%,refuse:100%";
+        for (disk, mut options) in small_stores() {
+            if background {
+                options.set("thresholds", highest).unwrap();
+            }
+            let store = open(&disk, options.background(background)).unwrap();
+            for _ in 0..MANY {
+                put(&store).unwrap();
+                assert!(used(&disk) <= SMALL);
+            }
+            let metrics = store.metrics().unwrap();
+            assert_eq!(metrics.refused_appends, 0);
+            assert!(metrics.store_bytes > SMALL / 2, "too much was deleted");
+        }
+    }
+}
+
+#[test]
+fn the_lengths_of_files_follow_the_capacity() {
+    for (capacity, segment_size) in [(8 << 20, 512 << 10), (1 << 30, 32 << 20)] {
+        let store = open(&disk(1 << 40), Options::new().capacity(capacity)).unwrap();
+        assert_eq!(store.options().segment_size, segment_size);
+        assert!(store.options().queue_file_size < capacity / 200);
+        assert_eq!(store.metrics().unwrap().capacity_bytes, Some(capacity));
+    }
+    let disk = disk(1 << 40);
+    let store = open(&disk, options().segment_size(1 << 20)).unwrap();
+    let too_small = Options::new().capacity(SMALL);
+    assert_eq!(store.configure(&too_small).unwrap_err().kind(), ErrorKind::Invalid);
+    drop(store);
+    assert_eq!(open(&disk, too_small).unwrap_err().kind(), ErrorKind::Invalid);
+}
+
+#[test]
+fn another_program_makes_a_store_with_a_capacity_delete_nothing() {
+    let disk = disk(100 << 20);
+    let store = open(&disk, options().capacity(SMALL)).unwrap();
+    let other = disk.create_reserved(Path::new("/"), 95 << 20).unwrap();
+    (0..20).try_for_each(|_| put(&store)).unwrap();
+    let more = disk.create_reserved(Path::new("/"), 3 << 20).unwrap();
+    fill(|| put(&store));
+    store.run(Task::Clean).unwrap();
+    assert_eq!(store.watermarks().unwrap().start.get(), 0);
+    drop((other, more));
+    put(&store).unwrap();
+}
+
+#[test]
+fn a_lower_capacity_takes_effect_at_once() {
+    let disk = disk(1 << 40);
+    let store = open(&disk, options()).unwrap();
+    (0..MANY).try_for_each(|_| put(&store)).unwrap();
+    store.run(Task::Clean).unwrap();
+    store.configure(&Options::new().capacity(SMALL)).unwrap();
+    while store.run(Task::Clean).unwrap() == Next::Again {}
+    assert!(used(&disk) <= SMALL);
+}
+
+#[test]
+fn space_that_does_not_come_back_stops_the_deletions() {
+    let store = open(&disk(1 << 40), options()).unwrap();
+    (0..MANY).try_for_each(|_| put(&store)).unwrap();
+    store.set_usage("/store/commitlog", Usage::new(95 << 30, 5 << 30)).unwrap();
+    for _ in 0..5 {
+        put(&store).unwrap_err();
+    }
+    assert_eq!(store.deleted_segments().unwrap().len(), 10, "only one round");
+}
+
+#[test]
+fn unfinished_jobs_are_kept_until_the_last_one_is_a_dead_letter() {
+    for (disk, options) in small_stores() {
+        let options = options.retention(Duration::ZERO);
+        let once = CursorOptions { max_attempts: Some(1), ..CursorOptions::default() };
+        // The producer is another process, which never opens the cursor.
+        let store = open(&disk, options.clone()).unwrap();
+        drop(store.cursor("workers", "jobs", once.clone()).unwrap());
+        drop(store.cursor("idle", "other", once.clone()).unwrap());
+        drop(store);
+        let store = open(&disk, options.clone()).unwrap();
+        let (count, error) = fill(|| put(&store));
+        assert!(error.message().contains("cursor workers of topic jobs"), "{error}");
+        let reader = open(&disk, options.read_only(true)).unwrap();
+        assert_eq!(reader.plan_clean(true).unwrap().delete_count, 0);
+        drop(reader);
+
+        let cursor = store.cursor("workers", "jobs", once).unwrap();
+        let offsets = take(&cursor);
+        assert_eq!(offsets.len() as u64, count);
+        // Enough to need new segments. The oldest job is the last one to fail.
+        for &offset in offsets[..8].iter().rev() {
+            cursor.dead_letter(0, offset).unwrap();
+        }
+        offsets[8..].iter().try_for_each(|&offset| cursor.ack(0, offset)).unwrap();
+        put(&store).unwrap();
+    }
+}
+
+#[test]
+fn an_acknowledgement_wakes_a_producer_that_waits_for_space() {
+    let hours = Duration::from_secs(10 * 3600);
+    let options = options().capacity(SMALL).clean_interval(hours).probe_interval(hours);
+    let store = open(&disk(1 << 40), options).unwrap();
+    let cursor = store.cursor("workers", "jobs", CursorOptions::default()).unwrap();
+    let (count, _) = fill(|| put(&store));
+    while store.run(Task::Clean).unwrap() == Next::Again {}
+    assert!(!store.wait_space(Duration::ZERO).unwrap());
+    take(&cursor);
+    cursor.ack_up_to(0, QueueOffset::new(count)).unwrap();
+    while store.run(Task::Clean).unwrap() == Next::Again {}
+    assert!(store.wait_space(Duration::ZERO).unwrap());
+}
+
+#[test]
+fn a_store_that_is_full_of_delayed_jobs_delivers_them_in_any_order() {
+    for (disk, options) in small_stores() {
+        let clock = Arc::new(Clock::manual(NOW_MS));
+        let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options).unwrap();
+        let cursor = store.cursor("workers", "jobs", CursorOptions::default()).unwrap();
+        let delay = || {
+            let delay_ms = 1 + store.watermarks()?.appended.get() * 7919 % 1000;
+            store.append(&Message { delay_ms, ..Message::new("jobs", 0, BODY) }).map(drop)
+        };
+        let (count, _) = fill(delay);
+        clock.advance(1000);
+        let mut done = 0;
+        for _ in 0..count {
+            // It fails while the delivered jobs keep the store full.
+            drop(store.run(Task::Deliver));
+            for offset in take(&cursor) {
+                cursor.ack(0, offset).unwrap();
+                done += 1;
+            }
+        }
+        assert_eq!(done, count);
+        put(&store).unwrap();
+    }
+}
+
+#[test]
+fn parked_messages_are_not_rewritten_for_nothing() {
+    let store = open(&disk(1 << 40), options()).unwrap();
+    let later = Message { delay_ms: 1 << 30, ..Message::new("jobs", 0, BODY) };
+    (0..20).try_for_each(|_| store.append(&later).map(drop)).unwrap();
+    store.set_usage("/store/commitlog", Usage::new(87 << 30, 13 << 30)).unwrap();
+    let before = store.watermarks().unwrap().appended;
+    for _ in 0..20 {
+        store.append(&Message::new("ticks", 0, b"x")).unwrap();
+        store.clean_now().unwrap();
+        store.run(Task::Clean).unwrap();
+    }
+    assert!(store.watermarks().unwrap().appended.since(before) < BODY.len() as u64);
+}
+
+#[test]
+fn a_store_without_any_one_file_can_be_cleaned_on_a_full_disk() {
+    let whole = disk(1 << 30);
+    let store = open(&whole, options()).unwrap();
+    (0..12).try_for_each(|_| put(&store)).unwrap();
+    store.append(&Message { delay_ms: 1 << 30, ..Message::new("jobs", 0, b"later") }).unwrap();
+    store.close().unwrap();
+    for (path, _) in files(whole.as_ref(), Path::new(ROOT)) {
+        // Without the registry, the store needs the option `adopt`.
+        if path.starts_with("/store/commitlog") || path.ends_with("registry") {
+            continue;
+        }
+        for left in [0, 4096] {
+            let disk = Arc::new(whole.kill());
+            disk.remove(&path).unwrap();
+            disk.set_capacity(Path::new("/"), used(&disk) + left);
+            let what = format!("{} with {left} bytes left", path.display());
+            let store = open(&disk, Options::new().background(false)).expect(&what);
+            assert!(store.clean(Some(Duration::ZERO), 9).expect(&what).delete_count > 0, "{what}");
+        }
+    }
+}
+
+#[test]
+fn a_record_queue_gives_back_the_space_of_a_backlog() {
+    for closes in [false, true] {
+        let disk = disk(1 << 30);
+        // More than a store would accept without a capacity.
+        let _other = disk.create_reserved(Path::new("/"), 950 << 20).unwrap();
+        let empty = used(&disk);
+        let clock = Arc::new(Clock::manual(NOW_MS));
+        let options = QueueOptions::new().segment_size(1 << 20).background(false);
+        let queue = Queue::open_on(disk.clone(), Arc::clone(&clock), "/queue", options).unwrap();
+        let readers = ["a", "b"].map(|name| queue.reader(name).unwrap());
+        (0..1200).try_for_each(|_| queue.push(BODY).map(drop)).unwrap();
+        let peak = used(&disk) - empty;
+        for (reader, is_last) in readers.iter().zip([false, true]) {
+            while let Some(record) = reader.pop(Duration::ZERO).unwrap() {
+                reader.commit(record.end()).unwrap();
+            }
+            if closes && is_last {
+                queue.close().unwrap();
+            }
+            for _ in 0..if closes { 0 } else { 3 } {
+                clock.advance(1000);
+                queue.run().unwrap();
+            }
+            assert_eq!(used(&disk) - empty < peak / 2, is_last);
+        }
+    }
+}

@@ -10,7 +10,7 @@ use crate::failure::{Cause, Failure};
 use crate::losses;
 use crate::output::counted;
 use crate::status::{Reports, Status};
-use crate::totals::Totals;
+use crate::totals::{Totals, deletes_when_full};
 
 /// The kinds of problems, the most serious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -253,15 +253,18 @@ impl Health {
             self.add(Kind::Refused, "appends are refused", why);
             // Otherwise the remedies of the offline directory apply.
             if reports.metrics.as_ref().is_none_or(|metrics| metrics.is_full) {
-                self.advise_on_space();
+                self.advise_on_space(reports);
             }
-        } else if Totals::of(reports).headroom_bytes == Some(0) && reports.deletes_early() {
+        } else if Totals::of(reports).headroom_bytes == Some(0) && deletes_when_full(reports) {
             self.add(Kind::Full, "the store is full", "segments are deleted before they expire");
-            self.advise_on_space();
+            self.advise_on_space(reports);
         }
     }
 
-    fn advise_on_space(&mut self) {
+    fn advise_on_space(&mut self, reports: &Reports) {
+        if reports.inspection.capacity_bytes.is_some() {
+            self.advise("change the capacity", "config --capacity SIZE");
+        }
         self.advise("add a disk", "disks add DIR");
         self.advise("see what keeps the oldest segments", "clean --dry-run");
         self.advise("keep messages for a shorter time", "config --retention DURATION");

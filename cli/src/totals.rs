@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
+use indicatif::HumanBytes;
 use serde::Serialize;
-use spanlog::{DirectoryReport, Role};
+use spanlog::{DirectoryReport, Role, Usage};
 
 use crate::status::Reports;
 
@@ -22,6 +23,10 @@ pub struct Totals {
     pub used_bytes: u64,
     /// Free space of the disks.
     pub available_bytes: u64,
+    /// Space that all files of the store take.
+    pub store_bytes: u64,
+    /// The limit of that space, if the store has one.
+    pub capacity_bytes: Option<u64>,
     /// How much the store can grow until it is full: until it deletes segments before they expire,
     /// or refuses appends if it may not do that. `None` if no disk could be measured.
     pub headroom_bytes: Option<u64>,
@@ -34,7 +39,10 @@ impl Totals {
         let online = || all.iter().filter(|row| row.offline.is_none());
         let writable = online().filter(|row| !matches!(row.role, Role::Draining | Role::ReadOnly));
         let headroom = sum_by_disk(writable, |row| headroom(row, reports.deletes_early()));
+        let headroom = capacity_headroom(reports).map_or(headroom, |bytes| bytes.min(headroom));
         Self {
+            store_bytes: reports.inspection.store_bytes,
+            capacity_bytes: reports.inspection.capacity_bytes,
             directories: all.len(),
             offline: all.len() - online().count(),
             segments: all.iter().map(|row| row.segments).sum(),
@@ -43,6 +51,14 @@ impl Totals {
             available_bytes: sum_by_disk(online(), |row| row.available_bytes),
             headroom_bytes: online().any(|row| row.used_bytes.is_some()).then_some(headroom),
         }
+    }
+
+    /// Describes the use of the capacity, if the store has one.
+    pub fn capacity_text(&self) -> Option<String> {
+        let capacity = self.capacity_bytes?;
+        let percent = 100.0 * self.store_bytes as f64 / capacity as f64;
+        let used = HumanBytes(self.store_bytes);
+        Some(format!("{used} of {} used ({percent:.1} %)", HumanBytes(capacity)))
     }
 
     /// Returns the used part of all disks, from 0 to 1, if any could be measured.
@@ -54,11 +70,25 @@ impl Totals {
 
 /// Says what a store does once its headroom is used up.
 pub fn when_full(reports: &Reports) -> &'static str {
-    if reports.deletes_early() {
+    if deletes_when_full(reports) {
         "segments are deleted before they expire"
     } else {
         "appends are refused"
     }
+}
+
+/// Returns true if the store deletes unexpired segments once its headroom is used up. With a
+/// capacity, it does not if the disks are the limit.
+pub fn deletes_when_full(reports: &Reports) -> bool {
+    let is_limit = |bytes| Some(bytes) == Totals::of(reports).headroom_bytes;
+    reports.deletes_early() && capacity_headroom(reports).is_none_or(is_limit)
+}
+
+fn capacity_headroom(reports: &Reports) -> Option<u64> {
+    let capacity = reports.inspection.capacity_bytes?;
+    let thresholds = reports.policy.thresholds.with_ratios(Usage::new(0, capacity)?);
+    let ratio = if reports.deletes_early() { thresholds.force } else { thresholds.refuse };
+    Some(((ratio * capacity as f64) as u64).saturating_sub(reports.inspection.store_bytes))
 }
 
 fn sum_by_disk<'a>(

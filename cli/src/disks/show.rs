@@ -55,6 +55,9 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
     output.line(format_args!("\nstore      {}", reports.source()))?;
     let appends = if refusal(reports).is_some() { "REFUSED" } else { "accepted" };
     output.line(format_args!("appends    {appends}"))?;
+    if let Some(text) = totals.capacity_text() {
+        output.line(format_args!("capacity   {text}"))?;
+    }
     if let Some(bytes) = totals.headroom_bytes {
         output.line(format_args!(
             "headroom   {} until {}",

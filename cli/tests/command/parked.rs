@@ -64,3 +64,15 @@ fn the_old_name_is_a_hidden_alias() {
     assert_eq!(cli.run("pending delayed --json").objects().len(), 1);
     assert!(!run_with(&["--help"], b"").text().contains(" pending"));
 }
+
+#[test]
+fn clean_and_trim_move_parked_messages_without_delivering_them() {
+    for line in ["clean --retention 0s --json", "trim --before 131072 --json"] {
+        let cli = filled();
+        let lines = "0123456789".repeat(1000) + "\n";
+        cli.run_with("append --topic other --lines", lines.repeat(15).as_bytes()).text();
+        assert!(cli.run("clean --retention 0s --dry-run").text().contains("hint: "));
+        assert_eq!(cli.run(line).object()["start"], 131_072, "{line}");
+        assert_eq!(cli.run("parked delayed --json").objects().len(), 1, "{line}");
+    }
+}

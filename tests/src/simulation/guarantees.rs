@@ -135,7 +135,8 @@ impl World {
         let now_ms = self.clock.now_ms();
         let true_ms = now_ms - self.skew_ms;
         let retention_ms = i64::try_from(self.options.retention.as_millis()).unwrap_or(i64::MAX);
-        let lacks_space = self.has(Fault::FullDisk) || self.has(Fault::FilledByOthers);
+        let lacks_space =
+            self.has_capacity || self.has(Fault::FullDisk) || self.has(Fault::FilledByOthers);
         let is_forced = lacks_space && self.options.forced_clean && retention_ms < i64::MAX;
         for message in &mut self.model.messages {
             message.was_due |= matches!(message.kind, Kind::Delayed(due_ms) if due_ms <= now_ms);

@@ -113,8 +113,8 @@ fn check_cleaning(world: &mut World) -> Checked {
     make_writable(world)?;
     let segments = world.owner().segments()?;
     let last = segments.last().map_or(0, |segment| segment.base.get());
-    // Each round moves up to half a segment of parked messages.
-    for _ in 0..4 * segments.len() {
+    // Each step deletes a segment, or moves up to half a segment of parked messages.
+    for _ in 0..6 * segments.len() {
         if world.owner().watermarks()?.start.get() < last {
             // Longer than any retention.
             world.wait(80 * HOUR_MS);

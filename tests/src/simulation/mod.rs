@@ -31,6 +31,7 @@ mod operations;
 mod policy;
 mod postponed;
 mod run;
+mod space;
 mod view;
 mod world;
 

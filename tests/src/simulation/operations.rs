@@ -8,7 +8,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, STATE_KEYS, State, TOPICS};
 use super::view::LIMITS;
 use super::world::{HOUR_MS, World};
-use super::{Fault, jobs, listed, loss, maintenance, moves, policy};
+use super::{Fault, jobs, listed, loss, maintenance, moves, policy, space};
 
 listed! {
     /// An operation.
@@ -41,6 +41,8 @@ listed! {
         Trim,
         /// Lets time pass and runs a round of cleaning.
         Clean,
+        /// Appends until a capacity is used up.
+        Overflow,
         /// Deletes a topic.
         DeleteTopic,
         /// Changes a saved option.
@@ -81,8 +83,9 @@ impl Operation {
             Self::Prepare => prepare(world),
             Self::Decide => decide(world),
             Self::SetState => set_state(world),
-            Self::Trim => trim(world),
-            Self::Clean => wait_and_clean(world),
+            Self::Trim => space::keeping_jobs(world, trim),
+            Self::Clean => space::keeping_jobs(world, wait_and_clean),
+            Self::Overflow => space::keeping_jobs(world, space::overflow),
             Self::DeleteTopic => delete_topic(world),
             Self::Configure => policy::configure(world),
             Self::Directories => maintenance::change_directories(world),

@@ -65,6 +65,8 @@ pub struct World {
     /// Other options that the store may have saved, because a change has failed.
     pub other_options: Vec<Options>,
     pub cursor_options: CursorOptions,
+    /// True while the store has a capacity that it reaches.
+    pub has_capacity: bool,
     /// The owner, then the clients. Empty while the store is closed.
     pub processes: Vec<Process>,
     /// The faults that are in effect.
@@ -109,6 +111,7 @@ impl World {
             options: giving(&random_options(&mut rng).shared(is_shared), false),
             other_options: Vec::new(),
             cursor_options: CursorOptions { max_attempts, hold_bytes, ..CursorOptions::default() },
+            has_capacity: false,
             processes: Vec::new(),
             faults: BTreeSet::new(),
             past_faults: BTreeSet::new(),

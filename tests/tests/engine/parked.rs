@@ -53,7 +53,8 @@ impl Machine {
 
     fn clean(&self) -> Result<()> {
         self.store.clean_now()?;
-        (0..self.store.segments().unwrap().len())
+        // A segment takes up to three steps: two that move messages, and one that deletes it.
+        (0..3 * self.store.segments().unwrap().len())
             .try_for_each(|_| self.store.run(Task::Clean).map(drop))
     }
 
@@ -225,17 +226,18 @@ fn full_store_recovers_despite_parked_messages() {
         let machine = Machine::new(bare_options());
         let names: Vec<_> = (0..40).map(|at| at.to_string()).collect();
         names.iter().try_for_each(|name| machine.delay(name, delay_ms).map(drop)).unwrap();
-        let end = machine.fill().unwrap().position;
+        // Other records, for which moving the parked ones is worthwhile.
+        let end = (0..3).map(|_| machine.fill().unwrap().position).last().unwrap();
         let count = machine.store.segments().unwrap().len();
         machine.store.set_usage("/store/commitlog", Usage::new(95 << 20, 5 << 20)).unwrap();
         machine.clock.advance(1);
-        while machine.store.watermarks().unwrap().start < end {
-            let before = machine.store.watermarks().unwrap().appended;
-            drop(machine.store.run(Task::Deliver));
-            machine.clean().unwrap();
-            assert!(machine.store.watermarks().unwrap().appended > before);
-            assert!(machine.store.segments().unwrap().len() <= count + 1);
+        for _ in 0..5 * count {
+            machine.store.run(Task::Deliver).unwrap();
+            machine.store.clean_now().unwrap();
+            machine.store.run(Task::Clean).unwrap();
         }
+        assert!(machine.store.watermarks().unwrap().start >= end);
+        assert!(machine.store.segments().unwrap().len() < count);
         let delivered = machine.store.bounds(TOPIC, 0).unwrap().unwrap_or_default().max.get();
         let expected = if delay_ms == 1 { (40, 0) } else { (0, 40) };
         assert_eq!((delivered, parked(&machine.store).len()), expected);
@@ -254,6 +256,7 @@ fn moves_stop_when_they_cannot_free_space() {
     };
     assert_eq!(end_after_rounds(), end_after_rounds());
     let other = machine.fill().unwrap();
+    (0..3).try_for_each(|_| machine.fill().map(drop)).unwrap();
     end_after_rounds();
     assert!(machine.store.watermarks().unwrap().start > other.position);
 }

@@ -253,7 +253,7 @@ fn a_record_queue_gives_back_the_space_of_a_backlog() {
         let peak = used(&disk) - empty;
         for (reader, is_last) in readers.iter().zip([false, true]) {
             while let Some(record) = reader.pop(Duration::ZERO).unwrap() {
-                reader.commit(record.end()).unwrap();
+                reader.commit(record.end).unwrap();
             }
             if closes && is_last {
                 queue.close().unwrap();

@@ -105,8 +105,9 @@ impl Thresholds {
         (threshold - distance).max(0.0)
     }
 
-    /// Returns these thresholds with the ratios that they amount to on a disk.
-    pub(super) fn with_ratios(self, usage: Usage) -> Self {
+    /// Returns these thresholds with the ratios that they amount to on a disk or a capacity.
+    #[must_use]
+    pub fn with_ratios(self, usage: Usage) -> Self {
         Self {
             clean: self.threshold(Pressure::Clean, usage),
             force: self.threshold(Pressure::Force, usage),

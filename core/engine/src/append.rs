@@ -107,14 +107,19 @@ impl Engine {
         // The message may have been accepted with a higher limit.
         let encoding = Encoding { max_body: u32::MAX, ..self.encoding };
         let write = || self.write_accepted(slice::from_ref(message), &encoding, durable);
-        let may_exceed = || {
-            let snapshot = self.log.snapshot();
-            let frees_oldest = snapshot.segments().first().is_none_or(|first| ended < first.end());
-            frees_oldest || self.directories.has_spare_segment()
-        };
+        let directories = &self.directories;
+        let oldest = self.log.snapshot().segments().first().map(|first| first.end());
+        let frees_oldest = oldest.is_none_or(|end| ended < end);
+        if !frees_oldest && directories.is_last_room_taken(oldest) {
+            let text = "the remaining space is needed to empty the oldest segment";
+            return Err(Error::new(ErrorKind::Full, text));
+        }
         match write() {
-            Err(error) if error.kind() == ErrorKind::Full && may_exceed() => {
-                self.directories.above_refuse(write)
+            Err(error) if error.kind() == ErrorKind::Full && directories.has_spare_segment() => {
+                directories.above_refuse(write)
+            }
+            Err(error) if error.kind() == ErrorKind::Full && frees_oldest => {
+                directories.above_refuse(write).inspect(|_| directories.take_last_room(oldest))
             }
             outcome => outcome,
         }

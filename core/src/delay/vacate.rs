@@ -65,10 +65,15 @@ impl ParkingState {
     fn occupancy(&self, limit: Position) -> Result<Occupancy> {
         let mut occupancy = Occupancy::new(self.engine.options.segment_size);
         for (lane, queue) in lanes(&self.engine) {
-            let added = if lane == HALF { MARKER_BYTES } else { 0 };
+            let cost = |entry: IndexEntry| match lane {
+                // Messages with a delay level are never moved, only delivered.
+                ..TIMER => 0,
+                HALF => u64::from(entry.size) + MARKER_BYTES,
+                _ => entry.size.into(),
+            };
             let mut add = |offset: QueueOffset, entry: Option<IndexEntry>| {
                 if let Some(entry) = entry.filter(|_| self.set.contains((lane, offset.get()))) {
-                    occupancy.add(entry.position, u64::from(entry.size) + added);
+                    occupancy.add(entry.position, cost(entry));
                 }
             };
             let end = queue.first_at(limit + 1)?;

@@ -224,7 +224,7 @@ fn a_store_without_any_one_file_can_be_cleaned_on_a_full_disk() {
     store.close().unwrap();
     for (path, _) in files(whole.as_ref(), Path::new(ROOT)) {
         // Without the registry, the store needs the option `adopt`.
-        if path.starts_with("/store/commitlog") || path.ends_with("registry") {
+        if path.starts_with("/store/commitlog") || path.ends_with(".spanlog/store") {
             continue;
         }
         for left in [0, 4096] {

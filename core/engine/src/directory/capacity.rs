@@ -3,6 +3,7 @@
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
 
+use crate::base::offsets::Position;
 use crate::directory::Directories;
 use crate::directory::directories::State;
 use crate::directory::space::Meter;
@@ -23,9 +24,9 @@ impl Directories {
         Some(self.meter.get().and_then(Weak::upgrade).map_or(0, |meter| meter.store_bytes()))
     }
 
-    /// Returns the free bytes of all disks, as of the last probe.
+    /// Returns the free bytes of all disks that have segments, as of the last probe.
     pub(crate) fn available_bytes(&self) -> u64 {
-        available_by_disk(&self.all()).fold(0, u64::saturating_add)
+        available_by_disk(&self.registry().directories).fold(0, u64::saturating_add)
     }
 
     /// Returns true if a new segment fits into the capacity, and leaves room for another one on
@@ -38,6 +39,17 @@ impl Directories {
         all.retain(Directory::is_writer);
         capacity.is_none_or(|used| used.available_bytes(&policy) >= len)
             && available_by_disk(&all).map(|bytes| (bytes / len).min(2)).sum::<u64>() >= 2
+    }
+
+    /// Records that the last room was taken to empty the oldest segment, which ends at `oldest`.
+    pub(crate) fn take_last_room(&self, oldest: Option<Position>) {
+        self.emptied_end.store(oldest.unwrap_or_default().get(), Ordering::Release);
+    }
+
+    /// Returns true if that segment is still the oldest, and there is no other room.
+    pub(crate) fn is_last_room_taken(&self, oldest: Option<Position>) -> bool {
+        oldest == Some(Position::new(self.emptied_end.load(Ordering::Acquire)))
+            && !self.has_spare_segment()
     }
 
     /// Calls `write`, during which a directory above `refuse` takes a new segment if no other can.

@@ -112,7 +112,9 @@ impl Log {
         // base to use. Also before anything else can fail: until a copy exists, the next open must
         // not rely on the pages of this file.
         let saved = self.save_failed(failed, was_failing);
-        let copy = saved.and_then(|()| self.directories.create_unnamed(failed.base()));
+        // The copy only replaces a file, so a store that is full still needs it.
+        let create = || self.directories.create_unnamed(failed.base());
+        let copy = saved.and_then(|()| self.directories.above_refuse(create));
         let copy = copy.inspect_err(|error| {
             if !is_out_of_resources(error) {
                 self.forget_failed(failed);

@@ -68,7 +68,8 @@ pub fn open<T>(
             .rewind(rewind)?;
     }
     let mut is_whole = false;
-    let mut recover = || Survey::checked(disk, clock, &root, options)?.recover(clock, &mut is_whole, load);
+    let mut recover =
+        || Survey::checked(disk, clock, &root, options)?.recover(clock, &mut is_whole, load);
     // Any file that is missing may have to be created, also on a full disk.
     let open = || with_reserve(disk.as_ref(), &root, &mut recover);
     let opened = rebuilding_bad_files(disk.as_ref(), &root, open);

@@ -67,7 +67,7 @@ impl ParkingState {
         for (lane, queue) in lanes(&self.engine) {
             let cost = |entry: IndexEntry| match lane {
                 // Messages with a delay level are never moved, only delivered.
-                ..TIMER => 0,
+                _ if lane < TIMER => 0,
                 HALF => u64::from(entry.size) + MARKER_BYTES,
                 _ => entry.size.into(),
             };

@@ -377,9 +377,11 @@ export interface QueueOptions {
    */
   durability?: 'none' | 'interval' | `interval=${Duration},${number}` | 'group' | 'each';
   /**
-   * Disk usage thresholds. A directory above `force` takes no new segment file while another one
-   * can; once all are above `refuse`, pushes that need a new file fail. `floor` is free space to
-   * keep on each disk. Default: as saved, or `clean:75%,force:85%,refuse:90%,floor:0B`.
+   * Disk usage thresholds, each a used ratio or free space as in `refuse:2GiB`. A directory above
+   * `force` takes no new segment file while another one can; once all are above `refuse`, pushes
+   * that need a new file fail. The default ones apply only without a `capacity`: with one, a disk
+   * counts only when it is nearly out of space. Default: as saved, or
+   * `clean:75%,force:85%,refuse:90%`.
    */
   thresholds?: Thresholds | string;
   /**
@@ -1456,7 +1458,8 @@ export interface Options {
   /**
    * Length of the segment files of a new store; an existing store keeps its length. 0 selects it by
    * the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB, which disks of 32 GiB and more
-   * get. Default: `0B`; range: `4KiB` to `2147483647`.
+   * get. It selects at most a sixteenth of the `capacity`. Default: `0B`; range: `4KiB` to
+   * `2147483647`.
    */
   segmentSize?: number | Size;
   /**
@@ -1471,10 +1474,16 @@ export interface Options {
    */
   durability?: 'group' | 'async' | `async=${Duration},${Size}`;
   /**
-   * Disk usage thresholds of the root and of directories without their own: expired segments are
-   * deleted above `clean`, other segments above `force`, and appends are refused above `refuse`.
-   * `floor` is free space to keep on each disk. Default: as saved, or
-   * `clean:75%,force:85%,refuse:90%,floor:0B`.
+   * Maximum space for the files of the store; 0 selects no limit. With a capacity, the thresholds
+   * apply to it instead of the disks: a disk then counts only when it is nearly out of space, and
+   * never causes unexpired messages to be deleted. Default: as saved, or `0B`.
+   */
+  capacity?: number | Size;
+  /**
+   * Usage thresholds of the capacity, or without one, of the disks of the root and of directories
+   * without their own: expired segments are deleted above `clean`, other segments above `force`,
+   * and appends are refused above `refuse`. Each is a used ratio, or free space as in
+   * `refuse:2GiB`. Default: as saved, or `clean:75%,force:85%,refuse:90%`.
    */
   thresholds?: Thresholds | string;
   /**
@@ -1648,7 +1657,8 @@ export interface Options {
   peerAllowPlain?: string;
   /**
    * Length of the consume queue files of a new store, a multiple of 20 bytes (the length of an
-   * index entry); an existing store keeps its length. Default: `6MB`; range: `20B` to `2147483647`.
+   * index entry); an existing store keeps its length. A `capacity` below 12 GB reduces the default.
+   * Default: `6MB`; range: `20B` to `2147483647`.
    */
   queueFileSize?: number | Size;
   /**
@@ -1689,13 +1699,13 @@ export interface Options {
    */
   probeInterval?: Duration;
   /**
-   * Time between the starts of two cleaning rounds. Default: as saved, or `10s`; range: `10ms` to
-   * `1d`.
+   * Time between the starts of two cleaning rounds while there is enough space. Default: as saved,
+   * or `10s`; range: `10ms` to `1d`.
    */
   cleanInterval?: Duration;
   /**
-   * Maximum number of segments deleted before they expire in one cleaning round. Default: as saved,
-   * or `10`; range: `1` to `4294967295`.
+   * Maximum number of segments deleted before they expire in one cleaning round; if more space is
+   * needed, the next round starts at once. Default: as saved, or `10`; range: `1` to `4294967295`.
    */
   maxForcedPerRound?: number;
   // End of the generated lines.
@@ -2018,7 +2028,10 @@ export interface DirectoryReport {
   role: Role;
   /** Id of its file system. Directories with the same id share their free space. */
   device: bigint;
-  /** Disk usage thresholds. */
+  /**
+   * The thresholds that apply to its disk. Those in free bytes have their ratios too. If the store
+   * has a capacity, they only keep the disk from running out of space.
+   */
   thresholds: Required<Thresholds>;
   /** Used space of the disk, from 0 to 1, if known. */
   usedRatio?: number;
@@ -2133,6 +2146,10 @@ export interface Inspection {
   watermarks: Watermarks;
   /** Length of each segment, in bytes. */
   segmentSize: number;
+  /** Space that the files of the store take, in bytes. Segments count with their full length. */
+  storeBytes: number;
+  /** The option `capacity`, which limits `storeBytes`, if it is set. */
+  capacityBytes?: number;
   /** The directories. */
   directories: DirectoryReport[];
   /** The segments, ordered by position. Deleted segments that are still in use come first. */
@@ -2216,10 +2233,14 @@ export interface Metrics {
    * reads.
    */
   isWriter: boolean;
-  /** True if appends are refused because the disks are full. */
+  /** True if appends are refused because the disks or the capacity are full. */
   isFull: boolean;
   /** True if the store is poisoned. It must then be reopened. */
   isPoisoned: boolean;
+  /** Space that the files of the store take, in bytes. Segments count with their full length. */
+  storeBytes: number;
+  /** The option `capacity`, which limits `storeBytes`, if it is set. */
+  capacityBytes?: number;
   /** Number of messages that were ever appended to queues. */
   appendedMessages: number;
   /** Number of bytes that were ever appended to the log, including the padding of segments. */
@@ -2440,7 +2461,7 @@ export interface ReaderStat {
 export type Reason =
   /** Deleted: it has expired. */
   | 'expired'
-  /** Deleted before it expired, because disks are full. */
+  /** Deleted before it expired, because the disks or the capacity are full. */
   | 'forced'
   /** Deleted: the caller has trimmed the log. */
   | 'trimmed'
@@ -2452,6 +2473,15 @@ export type Reason =
   | 'kept_read_only'
   /** Kept: a cursor with a hold has not acknowledged all of its records. */
   | 'kept_for_cursor'
+  /**
+   * Kept: the file with the progress of the cursors cannot be read, so any record may be an
+   * unfinished job.
+   */
+  | 'kept_for_unreadable_cursors'
+  /**
+   * Kept until its delayed or prepared messages have ended, or were moved to the end of the log.
+   */
+  | 'kept_for_parked'
   /** Kept: it has not expired. */
   | 'kept_young'
   /** Kept: its age is unknown, and so are the ages of all later segments. */

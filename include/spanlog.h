@@ -62,7 +62,8 @@
  *   segment_size=0B (4KiB to 2147483647)
  *   key_index=true
  *   durability=async (group, async, async=DURATION,SIZE)
- *   thresholds=clean:75%,force:85%,refuse:90%,floor:0B
+ *   capacity=0B
+ *   thresholds=clean:75%,force:85%,refuse:90%
  *   clean_on=any (any, all)
  *   force_on=all (any, all)
  *   refuse_on=all (any, all)
@@ -116,7 +117,7 @@
  *   max_maps=16 (4 to 60000)
  *   on_full=refuse (refuse, drop-oldest, block=DURATION)
  *   durability=interval (none, interval, interval=DURATION,NUMBER, group, each)
- *   thresholds=clean:75%,force:85%,refuse:90%,floor:0B
+ *   thresholds=clean:75%,force:85%,refuse:90%
  *   shared=false
  *   owner_timeout=20s (100ms to 1d)
  *   read_only=false

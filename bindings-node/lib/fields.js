@@ -24,13 +24,13 @@ const DIRECTORY = fields('path role thresholds', { thresholds: THRESHOLDS });
 const STORE = [
   'directories',
   // Generated from Options::LIST (fields):
-  'placement', 'segmentSize', 'keyIndex', 'durability', 'thresholds', 'cleanOn', 'forceOn',
-  'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'coldAfter', 'moveRate',
-  'recordChecksum', 'maxBody', 'storeHost', 'onDamage', 'allowOffline', 'adopt', 'readOnly',
-  'create', 'background', 'delayLevels', 'shared', 'ownerTimeout', 'deliver', 'peers', 'master',
-  'minFollowers', 'replicationTimeout', 'peerListen', 'peerTimeout', 'peerAllow', 'peerCert',
-  'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries', 'maxMaps',
-  'prefault', 'checkpointInterval', 'checkpointBytes', 'probeInterval', 'cleanInterval',
+  'placement', 'segmentSize', 'keyIndex', 'durability', 'capacity', 'thresholds', 'cleanOn',
+  'forceOn', 'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'coldAfter',
+  'moveRate', 'recordChecksum', 'maxBody', 'storeHost', 'onDamage', 'allowOffline', 'adopt',
+  'readOnly', 'create', 'background', 'delayLevels', 'shared', 'ownerTimeout', 'deliver', 'peers',
+  'master', 'minFollowers', 'replicationTimeout', 'peerListen', 'peerTimeout', 'peerAllow',
+  'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries',
+  'maxMaps', 'prefault', 'checkpointInterval', 'checkpointBytes', 'probeInterval', 'cleanInterval',
   'maxForcedPerRound',
   // End of the generated lines.
 ].join(' ');

@@ -28,16 +28,21 @@ use crate::store::Store;
 ///         saved, or "rocketmq".
 ///     segment_size: Length of the segment files of a new store; an existing store keeps its
 ///         length. 0 selects it by the size of the smallest disk: from 8 MiB to RocketMQ's 1 GiB,
-///         which disks of 32 GiB and more get. Default: "0B"; range: "4KiB" to "2147483647".
+///         which disks of 32 GiB and more get. It selects at most a sixteenth of the `capacity`.
+///         Default: "0B"; range: "4KiB" to "2147483647".
 ///     key_index: Whether to maintain an index of message keys in RocketMQ's format; without it, a
 ///         search by key reads the whole log. Default: as saved, or True.
 ///     durability: When appended records are flushed to disk: `group` (before an append returns;
 ///         concurrent appends share a flush) or `async` (later: every 500 ms or 16 MiB, as in
 ///         RocketMQ, or with other limits as in `async=50ms,1MiB`). Default: as saved, or "async".
-///     thresholds: Disk usage thresholds of the root and of directories without their own: expired
-///         segments are deleted above `clean`, other segments above `force`, and appends are
-///         refused above `refuse`. `floor` is free space to keep on each disk. Default: as saved,
-///         or "clean:75%,force:85%,refuse:90%,floor:0B".
+///     capacity: Maximum space for the files of the store; 0 selects no limit. With a capacity, the
+///         thresholds apply to it instead of the disks: a disk then counts only when it is nearly
+///         out of space, and never causes unexpired messages to be deleted. Default: as saved, or
+///         "0B".
+///     thresholds: Usage thresholds of the capacity, or without one, of the disks of the root and
+///         of directories without their own: expired segments are deleted above `clean`, other
+///         segments above `force`, and appends are refused above `refuse`. Each is a used ratio, or
+///         free space as in `refuse:2GiB`. Default: as saved, or "clean:75%,force:85%,refuse:90%".
 ///     clean_on: Whether `any` disk or `all` disks must be above `clean` for expired segments to be
 ///         deleted outside `delete_hours`. Default: as saved, or "any".
 ///     force_on: Whether `any` writable disk or `all` of them must be above `force` for segments to
@@ -110,8 +115,8 @@ use crate::store::Store;
 ///     peer_allow_plain: Those addresses of `peer_allow` from which a node with TLS also accepts
 ///         plain connections, for RocketMQ slaves. Default: "none".
 ///     queue_file_size: Length of the consume queue files of a new store, a multiple of 20 bytes
-///         (the length of an index entry); an existing store keeps its length. Default: "6MB";
-///         range: "20B" to "2147483647".
+///         (the length of an index entry); an existing store keeps its length. A `capacity` below
+///         12 GB reduces the default. Default: "6MB"; range: "20B" to "2147483647".
 ///     index_slots: Number of hash slots in each key index file; changing it rebuilds the index.
 ///         `auto` selects that of the existing index, or 5,000,000 per GiB of segment length for a
 ///         new one. Default: as saved, or "auto"; range: 1 to 536870811.
@@ -130,10 +135,11 @@ use crate::store::Store;
 ///         range: "0B" to "1GiB".
 ///     probe_interval: Time between two measurements of disk usage; near a threshold they are up to
 ///         ten times as frequent. Default: as saved, or "10s"; range: "10ms" to "1d".
-///     clean_interval: Time between the starts of two cleaning rounds. Default: as saved, or "10s";
-///         range: "10ms" to "1d".
+///     clean_interval: Time between the starts of two cleaning rounds while there is enough space.
+///         Default: as saved, or "10s"; range: "10ms" to "1d".
 ///     max_forced_per_round: Maximum number of segments deleted before they expire in one cleaning
-///         round. Default: as saved, or 10; range: 1 to 4294967295.
+///         round; if more space is needed, the next round starts at once. Default: as saved, or 10;
+///         range: 1 to 4294967295.
 // End of the generated lines.
 ///
 /// Returns:
@@ -153,16 +159,17 @@ use crate::store::Store;
     signature = (root, *, directories=None, **options),
     // Generated from Options::LIST (signature):
     text_signature = "(root, *, directories=None, placement=None, segment_size=None, \
-        key_index=None, durability=None, thresholds=None, clean_on=None, force_on=None, \
-        refuse_on=None, refuse_reads=None, retention=None, delete_hours=None, forced_clean=None, \
-        cold_after=None, move_rate=None, record_checksum=None, max_body=None, store_host=None, \
-        on_damage=None, allow_offline=None, adopt=None, read_only=None, create=None, \
-        background=None, delay_levels=None, shared=None, owner_timeout=None, deliver=None, \
-        peers=None, master=None, min_followers=None, replication_timeout=None, peer_listen=None, \
-        peer_timeout=None, peer_allow=None, peer_cert=None, peer_key=None, peer_ca=None, \
-        peer_allow_plain=None, queue_file_size=None, index_slots=None, index_entries=None, \
-        max_maps=None, prefault=None, checkpoint_interval=None, checkpoint_bytes=None, \
-        probe_interval=None, clean_interval=None, max_forced_per_round=None)"
+        key_index=None, durability=None, capacity=None, thresholds=None, clean_on=None, \
+        force_on=None, refuse_on=None, refuse_reads=None, retention=None, delete_hours=None, \
+        forced_clean=None, cold_after=None, move_rate=None, record_checksum=None, max_body=None, \
+        store_host=None, on_damage=None, allow_offline=None, adopt=None, read_only=None, \
+        create=None, background=None, delay_levels=None, shared=None, owner_timeout=None, \
+        deliver=None, peers=None, master=None, min_followers=None, replication_timeout=None, \
+        peer_listen=None, peer_timeout=None, peer_allow=None, peer_cert=None, peer_key=None, \
+        peer_ca=None, peer_allow_plain=None, queue_file_size=None, index_slots=None, \
+        index_entries=None, max_maps=None, prefault=None, checkpoint_interval=None, \
+        checkpoint_bytes=None, probe_interval=None, clean_interval=None, \
+        max_forced_per_round=None)"
     // End of the generated lines.
 )]
 pub fn open(

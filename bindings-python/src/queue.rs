@@ -50,10 +50,11 @@ use crate::reports;
 ///         decides), `interval` (every second or 10,000 records, or with other limits as in
 ///         `interval=50ms,100`), `group` (before a push returns; concurrent pushes share a flush)
 ///         or `each` (before a push returns, with its own flush). Default: as saved, or "interval".
-///     thresholds: Disk usage thresholds. A directory above `force` takes no new segment file while
-///         another one can; once all are above `refuse`, pushes that need a new file fail. `floor`
-///         is free space to keep on each disk. Default: as saved, or
-///         "clean:75%,force:85%,refuse:90%,floor:0B".
+///     thresholds: Disk usage thresholds, each a used ratio or free space as in `refuse:2GiB`. A
+///         directory above `force` takes no new segment file while another one can; once all are
+///         above `refuse`, pushes that need a new file fail. The default ones apply only without a
+///         `capacity`: with one, a disk counts only when it is nearly out of space. Default: as
+///         saved, or "clean:75%,force:85%,refuse:90%".
 ///     shared: Whether several processes may have the queue open for writing. One of them serves
 ///         the others, and another one takes over when it ends. Default: as saved, or False.
 ///     owner_timeout: Time after which a call fails with the error `unresponsive` if the owner of a

@@ -77,6 +77,7 @@ def open(
     segment_size: int | str | None = None,
     key_index: bool | None = None,
     durability: str | None = None,
+    capacity: int | str | None = None,
     thresholds: Thresholds | str | None = None,
     clean_on: Literal["any", "all"] | None = None,
     force_on: Literal["any", "all"] | None = None,

@@ -226,7 +226,8 @@ class DirectoryReport:
         path: Path of the directory.
         role: Role of the directory.
         device: Id of its file system. Directories with the same id share their free space.
-        thresholds: Disk usage thresholds.
+        thresholds: The thresholds that apply to its disk. Those in free bytes have their ratios
+            too. If the store has a capacity, they only keep the disk from running out of space.
         used_ratio: Used space of the disk, from 0 to 1, if known.
         used_bytes: Used space of the disk in bytes, if known.
         available_bytes: Free space of the disk in bytes, if known.
@@ -332,6 +333,9 @@ class Inspection:
         was_clean: True if the store had been closed cleanly when it was opened.
         watermarks: The watermarks.
         segment_size: Length of each segment, in bytes.
+        store_bytes: Space that the files of the store take, in bytes. Segments count with their
+            full length.
+        capacity_bytes: The option `capacity`, which limits `store_bytes`, if it is set.
         directories: The directories.
         segments: The segments, ordered by position. Deleted segments that are still in use come
             first.
@@ -347,6 +351,8 @@ class Inspection:
     was_clean: bool
     watermarks: Watermarks
     segment_size: int
+    store_bytes: int
+    capacity_bytes: int | None
     directories: list[DirectoryReport]
     segments: list[SegmentReport]
     queues: list[QueueReport]
@@ -428,8 +434,11 @@ class Metrics:
     Attributes:
         is_writer: True if the metrics come from the writing process. A store opened read-only
             counts only its own reads.
-        is_full: True if appends are refused because the disks are full.
+        is_full: True if appends are refused because the disks or the capacity are full.
         is_poisoned: True if the store is poisoned. It must then be reopened.
+        store_bytes: Space that the files of the store take, in bytes. Segments count with their
+            full length.
+        capacity_bytes: The option `capacity`, which limits `store_bytes`, if it is set.
         appended_messages: Number of messages that were ever appended to queues.
         appended_bytes: Number of bytes that were ever appended to the log, including the padding of
             segments.
@@ -459,6 +468,8 @@ class Metrics:
     is_writer: bool
     is_full: bool
     is_poisoned: bool
+    store_bytes: int
+    capacity_bytes: int | None
     appended_messages: int
     appended_bytes: int
     refused_appends: int
@@ -689,6 +700,8 @@ Reason = Literal[
     "kept_not_oldest",
     "kept_read_only",
     "kept_for_cursor",
+    "kept_for_unreadable_cursors",
+    "kept_for_parked",
     "kept_young",
     "kept_undated",
     "kept_no_pressure",

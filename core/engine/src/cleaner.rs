@@ -60,6 +60,10 @@ pub trait Hold: Debug + Send + Sync {
     /// Returns the positions from which records are needed.
     fn holders(&self) -> Vec<Holder>;
 
+    /// Called every `clean_interval`, also if there is nothing to delete. A hold that reads the log
+    /// to find its records catches up here, so that it never has to read much.
+    fn catch_up(&self) {}
+
     /// Copies records that keep segments as [`Reason::KeptForParked`] to the end of the log. It may
     /// stop early. Returns true if it has copied any.
     fn vacate(&self, _request: VacateRequest) -> bool {

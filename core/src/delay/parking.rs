@@ -102,6 +102,12 @@ impl Hold for Parking {
         Vec::from_iter(self.lock().holder())
     }
 
+    fn catch_up(&self) {
+        if let Err(error) = self.lock().refresh() {
+            log::debug!("cannot determine the parked messages yet: {error}");
+        }
+    }
+
     fn vacate(&self, request: VacateRequest) -> bool {
         vacate(&self.state, request).unwrap_or_else(|error| {
             log::warn!("cannot move parked messages out of old segments: {error}");

@@ -39,12 +39,16 @@ impl Cleaner {
 
     #[cold]
     fn make_room<T>(&self, error: Error, write: &mut dyn FnMut() -> Result<T>) -> Result<T> {
-        let mut outcome = Err(error);
-        let mut can_free = true;
-        let mut is_first = true;
+        let shortage = &self.engine.directories.shortage;
+        if lacks_space(&error) {
+            self.engine.probe();
+        }
+        // Another program may have freed space since the thresholds were exceeded. If the system
+        // has refused a write although space is not short, as for a quota, nothing can help.
+        let mut can_free = error.raw_os_error().is_none() || shortage.is_short();
+        let mut outcome = if can_free && lacks_space(&error) { write() } else { Err(error) };
         while can_free && outcome.as_ref().is_err_and(lacks_space) {
-            // At first only measure: another program may have freed space since the last probe.
-            can_free = std::mem::take(&mut is_first) || self.clean_once();
+            can_free = self.clean_once();
             self.engine.probe();
             outcome = write();
         }

@@ -84,6 +84,7 @@ impl Cleaner {
         if is_due || is_requested {
             schedule.next_round_ms = Some(latest_ms);
             schedule.awaited_room = None;
+            self.holds.iter().for_each(|hold| hold.catch_up());
         }
         schedule.manual_end.take_if(|end| !continues || *end <= self.engine.log.start());
         if is_requested {

@@ -105,7 +105,13 @@ fn load(queue: RecordQueue, lock: Option<Lock>) -> Result<Opened> {
     }
     queue.recover(&mut recovery)?;
     if !queue.options.read_only {
-        queue.directories.save_policy()?;
+        match queue.directories.save_policy() {
+            // A queue may have no reserve, and only opening it lets readers free space.
+            Err(error) if error.kind() == ErrorKind::Full && !found.segments.is_empty() => {
+                log::warn!("the options apply, but cannot be saved yet: {error}");
+            }
+            outcome => outcome?,
+        }
         // Record that the queue is open before anything is pushed.
         queue.sync_meta(false)?;
     }

@@ -109,6 +109,18 @@ fn unlimited_retention_refuses_appends_instead_of_deleting() {
 }
 
 #[test]
+fn shorter_retention_is_the_way_out_of_a_full_disk() {
+    let disk = filled(options().retention(Duration::MAX));
+    let store = open(&disk, bare_options()).unwrap();
+    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
+    store.configure(&parsed(&["retention=0s"])).unwrap();
+    assert_ne!(clean(&store), 0);
+    let crashed = Arc::new(disk.crash(&mut || false));
+    let reader = open(&crashed, bare_options().read_only(true)).unwrap();
+    assert_eq!(reader.options().retention, Duration::ZERO);
+}
+
+#[test]
 fn store_without_saved_options_deletes_nothing_until_it_is_told_to() {
     let disk = filled(options());
     disk.remove(Path::new("/store/.spanlog/policy")).unwrap();
@@ -234,6 +246,18 @@ fn queue_keeps_and_changes_its_options() {
     queue.close().unwrap();
     let found = open_queue(&disk, QueueOptions::new()).options();
     assert_eq!((found.capacity, found.on_full), (4 * 4096, OnFull::DropOldest));
+}
+
+#[test]
+fn queue_of_an_earlier_release_opens_on_a_full_disk_with_its_capacity() {
+    let disk = Arc::new(MemDisk::new());
+    let queue = open_queue(&disk, QueueOptions::new().segment_size(4096).capacity(4 * 4096));
+    queue.push(b"tea").and_then(|_| queue.close()).unwrap();
+    disk.remove(Path::new("/queue/.spanlog/policy")).unwrap();
+    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
+    let queue = open_queue(&disk, QueueOptions::new());
+    assert_eq!(queue.stat().unwrap().capacity_segments, 4);
+    assert_eq!(&*queue.pop(Duration::ZERO).unwrap().unwrap().payload, b"tea");
 }
 
 #[test]

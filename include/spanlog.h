@@ -1850,8 +1850,8 @@ SPANLOG_API spanlog_status spanlog_store_configure(
     spanlog_error **error);
 
 /**
- * Like spanlog_store_configure(), for a record queue. Its capacity cannot be less than the segments
- * in use, and it cannot get a new directory.
+ * Like spanlog_store_configure(), for a record queue. Its capacity cannot be less than the
+ * segments in use, and it cannot get a new directory.
  */
 SPANLOG_API spanlog_status spanlog_queue_configure(
     spanlog_queue *queue, const char *const *options, spanlog_report **report,

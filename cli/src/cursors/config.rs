@@ -39,7 +39,8 @@ pub struct ConfigArgs {
         value_parser = |text: &str| if text == UNLIMITED { Ok(u32::MAX) } else { text.parse() })]
     max_attempts: Option<u32>,
     /// Age up to which unacknowledged messages are kept from deletion, or `unlimited`
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| limit(text, parse_duration_ms))]
+    #[arg(long, value_name = "DURATION",
+        value_parser = |text: &str| limit(text, parse_duration_ms))]
     hold_age: Option<u64>,
     /// Distance from the end of the log up to which they are kept, or `unlimited`; 0 keeps none
     #[arg(long, value_name = "SIZE", value_parser = |text: &str| limit(text, parse_size_bytes))]

@@ -4,7 +4,7 @@ use spanlog_engine::base::bytes::array;
 
 use crate::cursor::progress::MAX_PENDING;
 
-/// Each value is `None` unless it was given. [`CursorOptions`](crate::CursorOptions) documents them.
+/// A value is `None` unless it was given. [`CursorOptions`](crate::CursorOptions) documents them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub visibility_ms: Option<u64>,

@@ -63,8 +63,8 @@ impl Directories {
         Ok(())
     }
 
-    /// Gives the directories in `list` their roles and thresholds, one after the other, and logs and
-    /// returns the changes. Calls `add` for those that are new, and `set_role` for other roles.
+    /// Gives the directories in `list` their roles and thresholds, one after the other, and logs
+    /// and returns the changes. Calls `add` for those that are new, and `set_role` for other roles.
     pub fn configure(
         &self,
         list: &[DirectoryOptions],

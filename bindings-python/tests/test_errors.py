@@ -186,7 +186,9 @@ def test_every_method_names_an_argument_of_the_wrong_type(store: spanlog.Store, 
                 for name, parameter in parameters.items()
                 if parameter.default is inspect.Parameter.empty and name in valid
             }
-            for name in parameters:
+            for key, parameter in parameters.items():
+                # configure takes the keywords of opening.
+                name = "durability" if parameter.kind is parameter.VAR_KEYWORD else key
                 with pytest.raises(TypeError) as caught:
                     call(**{**needed, name: wrong})
                 assert str(caught.value).startswith(f"{name} is <object object at 0x"), call

@@ -135,6 +135,8 @@ CALLS: dict[str, Callable[[spanlog.Queue], object]] = {
     "remove_reader": lambda queue: queue.remove_reader("default"),
     "run": lambda queue: queue.run(),
     "stat": lambda queue: queue.stat(),
+    "configure": lambda queue: queue.configure(),
+    "options": lambda queue: queue.options(),
     "metrics_text": lambda queue: queue.metrics_text(),
     "wait_space": lambda queue: queue.wait_space(),
     "space_fd": lambda queue: queue.space_fd(),

@@ -513,13 +513,13 @@ class Move:
     Attributes:
         base: Position of the first byte of the segment.
         len_bytes: Length of the segment in bytes.
-        from: The directory that has the segment.
+        from_: The directory that has the segment.
         to: The directory that receives it.
     """
 
     base: int
     len_bytes: int
-    from: str
+    from_: str
     to: str
 
 
@@ -900,7 +900,7 @@ class Watermarks:
 
 # The classes of reports by the names of their fields.
 _CLASSES: dict[tuple[str, ...], Any] = {
-    tuple(field.name for field in fields(kind)): kind
+    tuple(field.name.rstrip("_") for field in fields(kind)): kind
     for kind in list(globals().values())
     if is_dataclass(kind)
 }

@@ -193,6 +193,12 @@ fn python_type(kind: &Type) -> String {
     }
 }
 
+/// Returns the name of a field, with an underscore after it if it is a keyword of Python.
+fn python_name(field: &Field) -> String {
+    let is_keyword = ["class", "from", "global", "import", "is", "pass"].contains(&&*field.name);
+    format!("{}{}", field.name, if is_keyword { "_" } else { "" })
+}
+
 fn python(rows: &Rows<'_>) -> String {
     let row = |&(name, definition): &(&String, &Definition)| {
         let Definition { about, fields, is_enum } = definition;
@@ -203,11 +209,12 @@ fn python(rows: &Rows<'_>) -> String {
             return format!("{about}{name} = Literal[\n{names}]\n\n\n");
         }
         let documentation = |field: &Field| {
-            let text = format!("{}: {}", field.name, field.about);
+            let text = format!("{}: {}", python_name(field), field.about);
             wrapped(&text, "        ", "            ", "")
         };
         let kind = |field: &Field| {
-            format!("    {}: {}\n", field.name, field.kind.as_ref().map_or("".into(), python_type))
+            let kind = field.kind.as_ref().map_or("".into(), python_type);
+            format!("    {}: {kind}\n", python_name(field))
         };
         format!(
             "@dataclass(frozen=True, slots=True)\nclass {name}:\n{}\n    Attributes:\n{}    \

@@ -2016,6 +2016,8 @@ export interface DeletedSegment {
   path: string;
   /** When it was deleted, in milliseconds since 1970. */
   atMs: number;
+  /** True if it was deleted before it expired, because the store was full. */
+  isForced: boolean;
   /** Why it was deleted, for people. */
   reason: string;
 }

@@ -47,7 +47,7 @@ tests:
     interval: 1m
     input_series:
       - {series: spanlog_headroom_bytes, values: 600-10x60 0 10 0 10x60}
-      - {series: 'spanlog_problems{kind="full"}', values: 0x60 1 0 1 0x60}
+      - {series: 'spanlog_problems{kind="full"}', values: 0x60 1x60}
     promql_expr_test:
       - expr: *firing
         eval_time: 45m

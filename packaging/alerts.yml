@@ -68,9 +68,8 @@ groups:
           summary: The store on {{ $labels.instance }} will be full within a day
           description: It then deletes segments before they expire, or refuses appends. Add a disk.
 
-      # Each deletion ends the problem for a while, but should not end the alert.
       - alert: SpanlogFull
-        expr: max_over_time(spanlog_problems{kind="full"}[1h]) > 0
+        expr: spanlog_problems{kind="full"} > 0
         labels: {severity: warning}
         annotations:
           summary: The store on {{ $labels.instance }} deletes segments before they expire

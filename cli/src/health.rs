@@ -4,13 +4,17 @@
 use std::path::{Path, PathBuf};
 
 use serde::{Serialize, Serializer};
-use spanlog::{DirectoryReport, ErrorKind, ReplicationState, Role};
+use spanlog::{DirectoryReport, ErrorKind, Loss, ReplicationState, Role};
 
 use crate::failure::{Cause, Failure};
 use crate::losses;
 use crate::output::counted;
 use crate::status::{Reports, Status};
 use crate::totals::{Totals, deletes_when_full};
+
+/// How long a forced deletion is reported. A full store frees space at once, so a look would rarely
+/// find it without any.
+const FULL_WARNING_MS: i64 = 3_600_000;
 
 /// The kinds of problems, the most serious first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,7 +141,7 @@ impl Health {
                     health.check_directory(directory, reports);
                 }
                 health.check_losses(reports);
-                health.check_appends(reports);
+                health.check_appends(reports, status.time_ms);
                 health.check_features(reports);
                 if let Some(error) = &reports.failure {
                     health.add_failure(Kind::Incomplete, "a report is incomplete", error);
@@ -224,10 +228,18 @@ impl Health {
 
     fn check_losses(&mut self, reports: &Reports) {
         let inspection = &reports.inspection;
-        let summary = |is_offline| {
-            losses::summary(inspection.losses.iter().filter(|loss| loss.is_offline == is_offline))
+        // The messages of a disk that only refuses writes are not missing.
+        let is_readable = |loss: &Loss| {
+            let has_it = |row: &DirectoryReport| loss.directory.as_ref() == Some(&row.path);
+            inspection
+                .directories
+                .iter()
+                .any(|row| row.is_readable && row.offline.is_some() && has_it(row))
         };
-        if let Some(detail) = summary(true) {
+        let (offline, lost): (Vec<_>, Vec<_>) =
+            inspection.losses.iter().partition(|loss| loss.is_offline);
+        if let Some(detail) = losses::summary(offline.into_iter().filter(|loss| !is_readable(loss)))
+        {
             self.add(Kind::Loss, "messages are missing", detail);
             // Otherwise the remedies of the offline directory apply.
             if inspection.directories.iter().all(|directory| directory.offline.is_none()) {
@@ -237,24 +249,30 @@ impl Health {
                 );
             }
         }
-        if let Some(detail) = summary(false) {
+        if let Some(detail) = losses::summary(lost) {
             self.add(Kind::Abandoned, "messages were lost", detail);
             self.advise("get them back from a backup", "restore BACKUP");
         }
     }
 
-    fn check_appends(&mut self, reports: &Reports) {
+    fn check_appends(&mut self, reports: &Reports, now_ms: i64) {
         let inspection = &reports.inspection;
         if let Some(why) = &inspection.poisoned {
             self.add(Kind::Poisoned, "the store is poisoned", why);
             self.advise("repair the disk, and restart the program", "");
         }
+        let last_forced = reports.deleted.iter().rfind(|segment| segment.is_forced);
+        let was_full = last_forced.is_some_and(|segment| segment.at_ms > now_ms - FULL_WARNING_MS);
         if let Some(why) = refusal(reports) {
             self.add(Kind::Refused, "appends are refused", why);
             // Otherwise the remedies of the offline directory apply.
             if reports.metrics.as_ref().is_none_or(|metrics| metrics.is_full) {
                 self.advise_on_space(reports);
             }
+        } else if was_full {
+            let detail = "it has deleted segments before they expired within the last hour";
+            self.add(Kind::Full, "the store was full", detail);
+            self.advise_on_space(reports);
         } else if Totals::of(reports).headroom_bytes == Some(0) && deletes_when_full(reports) {
             self.add(Kind::Full, "the store is full", "segments are deleted before they expire");
             self.advise_on_space(reports);

@@ -10,7 +10,7 @@ use crate::output::counted;
 
 /// The headings of [`rows`]. Those that start with `>` are aligned to the right.
 pub const HEADS: [&str; 7] =
-    ["state", "topic", ">queue", ">messages", "between the offsets", "stored after", "before"];
+    ["state", "topic", ">queue", ">messages", "between the offsets", "stored from", "until"];
 
 /// Topics that a summary names.
 const NAMED_TOPICS: usize = 4;
@@ -32,12 +32,13 @@ pub fn summary<'a>(losses: impl IntoIterator<Item = &'a Loss>) -> Option<String>
         1..=NAMED_TOPICS => text += &format!(" of {}", topics.join(", ")),
         count => text += &format!(" of {count} topics"),
     }
-    for (word, time_ms) in [("after", from_ms), ("before", to_ms)] {
-        if let Some(time_ms) = time_ms {
-            text += &format!(", stored {word} {}", time_text(time_ms));
-        }
-    }
-    Some(text)
+    let times = match (from_ms.map(time_text), to_ms.map(time_text)) {
+        (Some(from), Some(to)) => format!(", stored between {from} and {to}"),
+        (Some(from), None) => format!(", stored after {from}"),
+        (None, Some(to)) => format!(", stored until {to}"),
+        (None, None) => String::new(),
+    };
+    Some(text + &times)
 }
 
 /// Returns a row for each queue that misses messages. Requires: `losses` are ordered by position.

@@ -10,8 +10,8 @@ use clap::Args;
 use humantime::{format_duration, parse_duration};
 use indicatif::HumanBytes;
 use spanlog::{
-    CleanPlan, CursorReport, Error, ErrorKind, Inspection, Metrics, MoveReport, Observer, Options,
-    Replication, Role,
+    CleanPlan, CursorReport, DeletedSegment, Error, ErrorKind, Inspection, Metrics, MoveReport,
+    Observer, Options, Replication, Role,
 };
 
 use crate::failure::{Cause, Failure, Outcome};
@@ -56,6 +56,8 @@ pub struct Reports {
     pub metrics: Option<Metrics>,
     /// What retention does next.
     pub plan: Option<CleanPlan>,
+    /// The latest segments that the owner has deleted.
+    pub deleted: Vec<DeletedSegment>,
     /// Role and followers.
     pub replication: Option<Replication>,
     /// True if the reports come from the owner of a shared store instead of the files.
@@ -91,6 +93,7 @@ impl Reports {
             policy: target.policy(),
             metrics: observer.metrics().map_err(&mut note).ok(),
             plan: observer.plan_clean().map_err(&mut note).ok(),
+            deleted: observer.deleted_segments().map_err(&mut note).unwrap_or_default(),
             replication: observer.replication().map_err(&mut note).ok(),
             is_from_owner,
             failure,

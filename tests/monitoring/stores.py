@@ -62,10 +62,14 @@ class Machine:
         for path in self.mounts:
             subprocess.run(["umount", "--lazy", path], capture_output=True, check=False)
 
-    def mount(self, name, size):
+    def mount(self, name, size, can_freeze=False):
         path = self.top / name
         path.mkdir()
         command = ["mount", "-t", "tmpfs", "-o", f"size={size}", "none", path]
+        if can_freeze:
+            image = path.with_suffix(".image")
+            subprocess.run(["mkfs.ext4", "-q", image, size], check=True)
+            command = ["mount", "-o", "loop", image, path]
         if subprocess.run(command, check=False).returncode != 0:
             pytest.skip("no permission to mount a file system")
         self.mounts.append(path)

@@ -281,7 +281,7 @@ fn cluster(step: &Step) -> Result<()> {
 }
 
 fn monitoring(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::CHROMIUM, tools::SYSTEMD])?;
+    tools::system(step, &[tools::CHROMIUM, tools::FILE_SYSTEMS, tools::SYSTEMD])?;
     let path = format!("{}:{}", tools::promtool(step)?.display(), step.sh.var("PATH")?);
     step.sh.set_var("PATH", path);
     step.sh.set_var("SPANLOG", packages::command(step)?);

@@ -209,12 +209,14 @@ class DeletedSegment:
         base: Position of its first byte.
         path: Path of its file.
         at_ms: When it was deleted, in milliseconds since 1970.
+        is_forced: True if it was deleted before it expired, because the store was full.
         reason: Why it was deleted, for people.
     """
 
     base: int
     path: str
     at_ms: int
+    is_forced: bool
     reason: str
 
 

@@ -87,8 +87,15 @@ pub struct RoleArgs {
 /// Runs `spanlog disks add`.
 pub fn add(args: &AddArgs, target: Target, output: &mut Output) -> Outcome<()> {
     let options = DirectoryOptions::parse(&args.new_directory, target.options.thresholds)?;
+    let path = absolute(&options.path)?;
+    let remove = command_line(&format!("disks remove {}", quoted(&path)), &target.root);
     let next = command_line("rebalance", &target.root);
     let rows = change(target, output, |store| {
+        if store.disks()?.iter().any(|row| row.path == path && row.offline.is_some()) {
+            let text =
+                format!("an offline directory has this path; to replace it, first run `{remove}`");
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
         store.add_directory(&options)?;
         store.disks()
     })?;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::path::Path;
 
 use indicatif::{HumanBytes, HumanCount};
-use spanlog::{DirectoryReport, Position, Pressure, Role, SegmentReport, Thresholds};
+use spanlog::{DirectoryReport, Position, Pressure, Role, SegmentReport, Thresholds, Usage};
 
 use super::html::escape;
 use crate::message::time_text;
@@ -42,7 +42,7 @@ pub fn draw(reports: &Reports) -> String {
         per_block: most.div_ceil(MAX_BLOCKS),
         expiring: expiring.map(|decision| decision.base).collect(),
     };
-    let mut out = "<div class=\"directories\">\n".to_owned();
+    let mut out = capacity(reports).unwrap_or_default() + "<div class=\"directories\">\n";
     let mut directories: Vec<_> = inspection.directories.iter().collect();
     directories.sort_by_key(|directory| directory.offline.is_none());
     for directory in directories {
@@ -50,6 +50,23 @@ pub fn draw(reports: &Reports) -> String {
         drawing.directory(directory, &contained, &mut out);
     }
     out + "</div>\n" + &drawing.legend()
+}
+
+/// Draws the use of the store's capacity, if it has one.
+fn capacity(reports: &Reports) -> Option<String> {
+    let capacity = reports.inspection.capacity_bytes?;
+    let used = reports.inspection.store_bytes;
+    let available = capacity.saturating_sub(used);
+    let usage = Usage::new(used, available)?;
+    let thresholds = reports.policy.thresholds.with_ratios(usage);
+    let is_high = usage.used_ratio() > thresholds.force;
+    let pressure = if is_high { Pressure::Force } else { Pressure::None };
+    Some(format!(
+        "<div class=\"card\"><p><b>capacity: {}</b></p>{}<p class=\"note\">The store's thresholds \
+         apply to this. A disk only counts when it is nearly out of space.</p></div>\n",
+        HumanBytes(capacity),
+        gauge(used, available, &thresholds, pressure)
+    ))
 }
 
 impl Drawing<'_> {
@@ -83,7 +100,11 @@ impl Drawing<'_> {
         }
         if row.offline.is_none() || !segments.is_empty() {
             let count = counted(row.segments as u64, "segment");
-            let takes = if row.takes_segments { "" } else { "; takes no new ones" };
+            let takes = if row.takes_segments || row.offline.is_some() {
+                ""
+            } else {
+                "; takes no new ones"
+            };
             let _ = writeln!(out, "<p>{count}, {}{takes}</p>", HumanBytes(row.segment_bytes));
         }
         *out += "<div class=\"blocks\">";
@@ -126,7 +147,7 @@ impl Drawing<'_> {
 }
 
 /// Draws the usage of a disk or of a capacity with the three thresholds.
-pub fn gauge(used: u64, available: u64, thresholds: &Thresholds, pressure: Pressure) -> String {
+fn gauge(used: u64, available: u64, thresholds: &Thresholds, pressure: Pressure) -> String {
     let percent = 100.0 * used as f64 / used.saturating_add(available).max(1) as f64;
     let marks = [thresholds.clean, thresholds.force, thresholds.refuse].map(|ratio| 100.0 * ratio);
     let [clean, force, refuse] = marks;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::ops::Range;
 
 use indicatif::{HumanBytes, HumanCount};
-use spanlog::CursorReport;
+use spanlog::{CursorReport, Position, Watermarks};
 
 use super::html::escape;
 use crate::output::counted;
@@ -23,9 +23,6 @@ const MAX_ROWS: usize = 8;
 
 /// Approximate width of a character in a label.
 const CHARACTER_WIDTH: f64 = 6.6;
-
-/// Limit on the offline ranges that are drawn separately. A lost disk can leave thousands.
-const MAX_RANGES: u64 = 200;
 
 /// Maximum number of cursors. Those with the largest lag are drawn.
 const MAX_CURSORS: usize = 24;
@@ -195,46 +192,36 @@ fn name(label: &Label, y: f64, class: &str, out: &mut String) {
     );
 }
 
-/// Draws the bar: flushed and unflushed ranges, then offline ranges on top.
+/// Draws the bar: flushed and unflushed ranges, then missing ranges on top.
 fn bar(reports: &Reports, scale: &Scale, y: f64, out: &mut String) {
-    let watermarks = reports.inspection.watermarks;
-    let mut draw_range = |from: u64, to: u64, class: &str, name: &str| {
+    let mut draw_range = |range: Range<Position>, bytes: u64, class: &str, name: &str| {
+        let from = range.start.get();
+        let to = range.end.get();
+        if from >= to {
+            return;
+        }
         let left = scale.x(from);
-        let right = scale.x(to);
-        if from < to {
-            let _ = writeln!(
-                out,
-                "<rect class=\"{class}\" x=\"{left:.1}\" y=\"{y:.1}\" width=\"{:.1}\" \
-                 height=\"{BAR}\"><title>{name}: {}, positions {} to {}</title></rect>",
-                (right - left).max(1.0),
-                HumanBytes(to - from),
-                HumanCount(from),
-                HumanCount(to)
-            );
-        }
+        // A loss can combine many ranges. It is paler the more of it can still be read.
+        let opacity = (bytes as f64 / (to - from) as f64).clamp(0.5, 1.0);
+        let _ = writeln!(
+            out,
+            "<rect class=\"{class}\" x=\"{left:.1}\" y=\"{y:.1}\" width=\"{:.1}\" \
+             height=\"{BAR}\" opacity=\"{opacity:.2}\"><title>{name}: {}, positions {} to {}\
+             </title></rect>",
+            (scale.x(to) - left).max(1.0),
+            HumanBytes(bytes),
+            HumanCount(from),
+            HumanCount(to)
+        );
     };
-    let start = watermarks.start.get();
-    let flushed = watermarks.flushed.get();
-    draw_range(start, flushed.max(start), "flushed", "flushed");
-    draw_range(flushed.max(start), watermarks.appended.get(), "unflushed", "not yet flushed");
-    let resolution = (scale.end - scale.start) / MAX_RANGES;
-    for range in joined(&reports.inspection.offline, resolution) {
-        draw_range(range.start, range.end, "offline", "offline");
+    let Watermarks { start, flushed, appended, .. } = reports.inspection.watermarks;
+    let flushed = flushed.max(start);
+    draw_range(start..flushed, flushed.since(start), "flushed", "flushed");
+    draw_range(flushed..appended, appended.since(flushed), "unflushed", "not yet flushed");
+    for loss in &reports.inspection.losses {
+        let state = if loss.is_offline { "offline" } else { "lost" };
+        draw_range(loss.positions.clone(), loss.bytes, state, state);
     }
-}
-
-/// Joins ordered ranges whose distance is at most `resolution`.
-fn joined(ranges: &[Range<u64>], resolution: u64) -> Vec<Range<u64>> {
-    let mut joined: Vec<Range<u64>> = Vec::new();
-    for range in ranges {
-        match joined.last_mut() {
-            Some(last) if range.start.saturating_sub(last.end) <= resolution => {
-                last.end = range.end
-            }
-            _ => joined.push(range.clone()),
-        }
-    }
-    joined
 }
 
 /// Draws positions below the bar, at quarters of its length.

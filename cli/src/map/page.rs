@@ -103,9 +103,6 @@ fn figures(reports: &Reports, trend: Option<Trend>) -> String {
     let segments = counted(totals.segments as u64, "segment");
     let note = format!("{segments} of {}", bytes(inspection.segment_size));
     figure("size", &bytes(totals.segment_bytes), &note, "");
-    if let Some(capacity) = totals.capacity_bytes {
-        figure("capacity", &bytes(capacity), &format!("{} used", bytes(totals.store_bytes)), "");
-    }
     let is_full = totals.headroom_bytes == Some(0);
     let headroom = totals.headroom_bytes.map_or("unknown".into(), bytes);
     let note = format!("until {}", when_full(reports));

@@ -1,6 +1,7 @@
 //! Tests of the health that `disks` reports, and of `disks add`, `remove` and `role`.
 
 use std::fs;
+use std::process::Command;
 
 use serde_json::Value;
 use spanlog::{Message, Options, Store, Usage};
@@ -47,6 +48,9 @@ fn the_advice_leads_from_a_lost_disk_to_a_healthy_store() {
     let (code, found) = report(&cli);
     assert_eq!((code, found["problems"][0]["kind"].as_str()), (7, Some("offline")));
 
+    let early = cli.run("disks add @/b");
+    assert_eq!(follow(&cli, &early.stderr, "to replace it").code, 7);
+
     let shown = String::from_utf8(cli.run("disks").stdout).unwrap();
     let asked = follow(&cli, &shown, "gone for good");
     assert_eq!((asked.code, roles(&cli).len()), (7, 2), "{asked:?}");
@@ -57,6 +61,15 @@ fn the_advice_leads_from_a_lost_disk_to_a_healthy_store() {
     let (code, found) = report(&cli);
     assert_eq!((code, found["problems"][0]["kind"].as_str()), (0, Some("abandoned")));
     cli.run("append --topic web more").text_with_warnings();
+}
+
+#[test]
+fn the_command_answers_although_a_system_call_hangs() {
+    let cli = Cli::new();
+    // Opening a pipe without a writer never returns.
+    assert!(Command::new("mkfifo").arg(cli.path("pipe")).status().unwrap().success());
+    let error = cli.run("disks --conf @/pipe --timeout 100ms --json").error(17);
+    assert_eq!(error["kind"], "unresponsive");
 }
 
 #[test]
@@ -85,6 +98,20 @@ fn directories_of_a_stopped_and_of_a_running_store_are_changed() {
             program.or_else(|| Store::open(cli.path("store"), Options::new().shared(true)).ok());
     }
     assert_eq!(program.unwrap().disks().unwrap().len(), 2);
+}
+
+#[test]
+fn a_store_that_has_deleted_early_warns_although_it_has_space_again() {
+    let cli = Cli::new();
+    let options = Options::new().segment_size(1 << 18).capacity(8 << 20).shared(true);
+    let store = Store::open(cli.path("store"), options).unwrap();
+    while store.deleted_segments().unwrap().is_empty() {
+        store.append(&Message::new("web", 0, &[7; 50_000])).unwrap();
+    }
+    cli.run("config --capacity 64MiB").text();
+    let (code, found) = report(&cli);
+    assert_eq!((code, found["problems"][0]["kind"].as_str()), (0, Some("full")));
+    assert_ne!(found["totals"]["headroom_bytes"], 0);
 }
 
 #[test]

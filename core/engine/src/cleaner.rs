@@ -51,6 +51,8 @@ pub struct DeletedSegment {
     pub path: PathBuf,
     /// When it was deleted, in milliseconds since 1970.
     pub at_ms: i64,
+    /// True if it was deleted before it expired, because the store was full.
+    pub is_forced: bool,
     /// Why it was deleted, for people.
     pub reason: String,
 }
@@ -366,6 +368,7 @@ impl Cleaner {
             base: segment.base(),
             path: segment.path().to_owned(),
             at_ms: now_ms,
+            is_forced: matches!(decision.reason, Reason::Forced { .. }),
             reason: decision.text.clone(),
         });
         if segment.is_held() {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::error::Result;
 use spanlog_engine::retention::CleanPlan;
 
@@ -66,6 +67,14 @@ impl Observer {
     /// Those of that method, of a call to the owner, and of [`Store::open`].
     pub fn plan_clean(&mut self) -> Result<CleanPlan> {
         self.report("plan_clean", &(false,), |store| store.plan_clean(false))
+    }
+
+    /// Returns the result of [`Store::deleted_segments`]. It is empty unless there is an owner.
+    ///
+    /// # Errors
+    /// Those of that method, of a call to the owner, and of [`Store::open`].
+    pub fn deleted_segments(&mut self) -> Result<Vec<DeletedSegment>> {
+        self.report("deleted_segments", &(), Store::deleted_segments)
     }
 
     /// Returns the result of [`Store::replication`].

@@ -43,6 +43,13 @@ fn fill(store: &Store, bytes: u64, body: &[u8]) -> Outcome<()> {
     Ok(())
 }
 
+/// Formats the number of a device as `major:minor`.
+pub fn device_number(device: u64) -> String {
+    let major = device >> 8 & 0xFFF;
+    let minor = device & 0xFF | device >> 12 & 0xFFF00;
+    format!("{major}:{minor}")
+}
+
 /// The source of the number of written bytes.
 enum Counter {
     /// The statistics of the block device.
@@ -53,10 +60,8 @@ enum Counter {
 
 impl Counter {
     fn for_dir(dir: &Path) -> Outcome<Self> {
-        let device = fs::metadata(dir)?.st_dev();
-        let major = device >> 8 & 0xFFF;
-        let minor = device & 0xFF | device >> 12 & 0xFFF00;
-        let path = PathBuf::from(format!("/sys/dev/block/{major}:{minor}/stat"));
+        let number = device_number(fs::metadata(dir)?.st_dev());
+        let path = PathBuf::from(format!("/sys/dev/block/{number}/stat"));
         Ok(if path.exists() { Self::Device(path) } else { Self::Process })
     }
 

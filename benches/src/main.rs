@@ -13,6 +13,7 @@ mod append;
 mod c;
 mod child;
 mod device;
+mod disks;
 mod harness;
 mod instructions;
 mod jobs;
@@ -36,7 +37,7 @@ use std::process::ExitCode;
 use harness::{Figure, Outcome, Row, Setup, report, write_json};
 
 /// The benchmarks, in the order of the table.
-const ROWS: [Row; 48] = [
+const ROWS: [Row; 50] = [
     Row { name: "encode_128", unit: "ns" },
     Row { name: "append_128", unit: "msgs/s" },
     Row { name: "append_128_no_keys", unit: "msgs/s" },
@@ -54,6 +55,8 @@ const ROWS: [Row; 48] = [
     Row { name: "device_bytes_per_durable_1k", unit: "bytes" },
     Row { name: "wake", unit: "us" },
     Row { name: "c_append_128", unit: "ns" },
+    Row { name: "disks_4_async", unit: "B/s" },
+    Row { name: "disks_4_group", unit: "B/s" },
     Row { name: "tag_filter", unit: "entries/s" },
     Row { name: "key_lookup", unit: "us" },
     Row { name: "time_lookup", unit: "us" },
@@ -90,7 +93,7 @@ const ROWS: [Row; 48] = [
 /// Measures one or more rows.
 type Measure = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const GROUPS: [(&[&str], Measure); 32] = [
+const GROUPS: [(&[&str], Measure); 33] = [
     (&["encode_128"], append::encodings),
     (&["append_128", "append_128_no_keys"], append::small),
     (&["append_1k", "append_1k_no_keys"], append::large),
@@ -103,6 +106,7 @@ const GROUPS: [(&[&str], Measure); 32] = [
     (&["device_bytes_per_durable_1k"], device::measure),
     (&["wake"], wake::measure),
     (&["c_append_128"], c::measure),
+    (&disks::NAMES, disks::measure),
     (&["tag_filter"], lookup::tags),
     (&["key_lookup", "time_lookup"], lookup::keys_and_times),
     (&["append_1k_two_keys"], append::two_keys),

@@ -32,6 +32,9 @@ const READING: [&str; 7] = [
 /// Needs the shared library, which may not be built.
 const FROM_C: [&str; 1] = ["c_append_128"];
 
+/// Need root and cgroup v1.
+const DISKS: [&str; 2] = ["disks_4_async", "disks_4_group"];
+
 const LOOKING_UP: [&str; 6] =
     ["tag_filter", "key_lookup", "time_lookup", "append_1k_two_keys", "rebuild_4g", "verify"];
 
@@ -170,7 +173,7 @@ fn an_unknown_benchmark_is_refused() {
     let output = run(&dir, &["append_129"]);
     assert!(!output.status.success());
     // The error lists all benchmarks. Each must be in one of the tests above.
-    let all = [&APPENDING[..], &READING, &FROM_C, &LOOKING_UP, &PARKED, &JOBS, &QUEUES]
+    let all = [&APPENDING[..], &READING, &FROM_C, &DISKS, &LOOKING_UP, &PARKED, &JOBS, &QUEUES]
         .concat()
         .join(", ");
     let text = String::from_utf8_lossy(&output.stderr);

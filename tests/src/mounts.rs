@@ -18,6 +18,18 @@ pub struct Mount {
     mounted: bool,
 }
 
+/// A frozen file system, thawed when this is dropped.
+#[derive(Debug)]
+pub struct Frozen<'a>(&'a Mount);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = run("fsfreeze", &["-u", utf8(&self.0.dir)]) {
+            eprintln!("{error}");
+        }
+    }
+}
+
 /// The file system on a loop device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -71,6 +83,20 @@ impl Mount {
         }
         run("mount", &["-o", "loop", utf8(&image), utf8(dir)])?;
         Ok(Self { dir: dir.to_owned(), mounted: true })
+    }
+
+    /// Creates the directory `dir` and mounts this file system there too.
+    pub fn bind(&self, dir: &Path) -> Result<Self, String> {
+        fs::create_dir_all(dir).map_err(|error| error.to_string())?;
+        run("mount", &["--bind", utf8(&self.dir), utf8(dir)])?;
+        Ok(Self { dir: dir.to_owned(), mounted: true })
+    }
+
+    /// Makes all writes to the file system wait until the result is dropped.
+    #[must_use]
+    pub fn freeze(&self) -> Frozen<'_> {
+        run("fsfreeze", &["-f", utf8(&self.dir)]).expect("cannot freeze the file system");
+        Frozen(self)
     }
 
     /// Copies the device of a mounted image atomically. Requires: the image is on btrfs.

@@ -28,6 +28,7 @@ mod reopening;
 mod repair;
 mod replication;
 mod reserved_offsets;
+mod sick_disks;
 mod simulation;
 mod slow_disks;
 mod space;

@@ -24,5 +24,6 @@ mod power_loss;
 mod record_queue;
 mod scenarios;
 mod shared;
+mod sick_disks;
 mod thread_limit;
 mod untrusted;

@@ -83,19 +83,9 @@ impl Directories {
         self.release(segment);
     }
 
-    /// Closes a segment without a name. That frees its blocks, so it waits for a frozen disk.
     fn release(&self, segment: Option<Arc<Segment>>) {
-        let Some(drive) = segment.as_ref().and_then(|segment| self.drive(segment.directory()))
-        else {
-            return;
-        };
-        let was_busy = drive.is_busy();
-        let closing = drive.start(move || {
-            drop(segment);
-            Ok(())
-        });
-        if !was_busy {
-            closing.wait_briefly(|| true);
+        if let Some(segment) = segment {
+            self.close_unnamed(segment.directory(), segment);
         }
     }
 

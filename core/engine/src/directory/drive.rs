@@ -71,6 +71,8 @@ struct State {
     identity: Option<(u64, u64)>,
     /// Whether it was seen with its label.
     is_labelled: bool,
+    /// Whether its role allowed changes at the last check.
+    is_written: bool,
     /// Whether a check is waiting for the metadata of the directory.
     is_identifying: bool,
     /// Whether a flush has failed since the directory was last online.
@@ -215,9 +217,16 @@ impl Drive {
         Error::new(ErrorKind::Offline, format!("the directory is offline: {why}")).at(&self.path)
     }
 
-    /// Returns the reason why the directory is offline, if it is.
-    pub(crate) fn sickness_error(&self) -> Option<Error> {
-        (!self.is_online()).then(|| self.offline_error())
+    /// Returns true if the active segment should leave the directory now. A disk that was frozen
+    /// only for a moment is not worth the copy, and one that answers no reads cannot be copied.
+    pub(crate) fn should_be_left(&self) -> bool {
+        let mut state = self.state.lock();
+        let hangs = state.has_abandoned_calls();
+        match state.health.symptom() {
+            None => false,
+            Some(Symptom::Frozen) => hangs && state.health.is_due(self.machine.clock.now_ms()),
+            Some(_) => !hangs,
+        }
     }
 
     /// Checks that the path still leads to the directory, and takes it offline otherwise.
@@ -288,7 +297,8 @@ impl Drive {
 
     /// Checks the directory now. Returns true if its disk hangs.
     pub(crate) fn is_found_hanging(self: &Arc<Self>) -> bool {
-        if let Some(check) = self.start_check(Depth::Freeze, true) {
+        let is_written = self.state.lock().is_written;
+        if let Some(check) = self.start_check(Depth::Freeze, is_written) {
             check.finish_check(&mut 0);
         }
         self.hangs()
@@ -303,6 +313,7 @@ impl Drive {
     ) -> Option<Pending<Space>> {
         let now_ms = self.machine.clock.now_ms();
         let mut state = self.state.lock();
+        state.is_written = is_written;
         let is_busy = state.has_abandoned_calls();
         if state.abandoned.iter().any(|(_, limit)| limit.remaining().is_zero()) {
             state.health.fall_sick(&self.path, no_answer(Symptom::Frozen), now_ms);

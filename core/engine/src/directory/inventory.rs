@@ -67,6 +67,9 @@ impl Inventory {
         if let Some(saved) = saved {
             inventory.remove_deleted(saved.start);
             inventory.remove_replaced(saved);
+            if !directories.iter().any(Directory::is_missing) {
+                inventory.remove_truncated(saved);
+            }
         }
         inventory.remove_moved(segment_len);
         inventory.remove_empty_files(segment_len);
@@ -160,6 +163,22 @@ impl Inventory {
         let copies: BTreeMap<_, _> = moving.map(|found| (found.base, found.path.clone())).collect();
         self.segments
             .retain(|found| copies.get(&found.base).is_none_or(|copy| *copy == found.path));
+    }
+
+    /// Removes files from the list that recovery cut off the log but could not delete. They are
+    /// marked as failed, and follow a gap after all durable records.
+    fn remove_truncated(&mut self, saved: &SavedWatermarks) {
+        let is_marked = |found: &&SegmentLocation| {
+            saved.flushed < found.base && saved.has_failed(found.directory, found.base)
+        };
+        let count = self.segments.len();
+        let marked = self.segments.iter().rev().take_while(is_marked).count();
+        let follows_gap = |&at: &usize| {
+            self.segments[at - 1].base + self.segments[at - 1].len < self.segments[at].base
+        };
+        if let Some(at) = ((count - marked).max(1)..count).find(follows_gap) {
+            self.failed_segments.extend(self.segments.drain(at..));
+        }
     }
 
     /// Removes empty files from the list. A crash leaves them between the creation and the

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::directory::Directories;
-use crate::directory::drive::{Depth, Drive, SLICE};
+use crate::directory::drive::{CALL_LIMIT, Depth, Drive, SLICE};
 use crate::directory::health::Symptom;
 use crate::directory::root::check_ownership;
-use crate::disk::{Disk, Entry, Space, sleep};
+use crate::disk::{Deadline, Disk, Entry, Space, sleep};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Role;
 use crate::retention::Directory;
@@ -47,6 +47,22 @@ impl Directories {
         }
     }
 
+    /// Like [`Directories::call`], for `work` that only reads. A frozen disk still serves it.
+    pub(crate) fn call_to_read<T: Send + 'static>(
+        &self,
+        id: u64,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let Some(drive) = self.drive(id) else { return work() };
+        if drive.is_unresponsive() {
+            return Err(drive.offline_error());
+        }
+        let limit = Deadline::after(CALL_LIMIT);
+        let may_give_up = || drive.is_unresponsive() || limit.remaining().is_zero();
+        let outcome = drive.start(work).wait(CALL_LIMIT, may_give_up);
+        outcome.unwrap_or_else(|| Err(drive.offline_error()))
+    }
+
     /// Returns true if directory `id` can be written now, as far as is known.
     #[must_use]
     pub fn is_ready(&self, id: u64) -> bool {
@@ -56,6 +72,20 @@ impl Directories {
     /// Returns true if even reading the metadata of directory `id` would hang.
     pub(super) fn is_unresponsive(&self, id: u64) -> bool {
         self.drive(id).is_some_and(|drive| drive.is_unresponsive())
+    }
+
+    /// Drops `file`, which has no name and is in directory `id`. That frees its blocks, and so would
+    /// wait for a frozen disk.
+    pub(crate) fn close_unnamed(&self, id: u64, file: impl Send + 'static) {
+        let Some(drive) = self.drive(id) else { return };
+        let was_busy = drive.is_busy();
+        let closing = drive.start(move || {
+            drop(file);
+            Ok(())
+        });
+        if !was_busy {
+            closing.wait_briefly(|| true);
+        }
     }
 
     /// Removes the file of a segment durably.

@@ -16,10 +16,12 @@ impl Log {
     /// # Errors
     /// If bytes remain after the end of the log, and no other directory can take the segment.
     pub(crate) fn leave_sick_disks(&self, stuck: Stuck) -> Result<()> {
-        for later in &stuck.later {
-            // The segment that the log creates there takes precedence.
-            self.save_failed(later, false)?;
-            self.remove_failed_later(later);
+        for later in stuck.later.iter().rev() {
+            if ok_unless_exhausted(self.directories.remove_file(later))?.is_none() {
+                // The segment that the log creates there takes precedence.
+                self.save_failed(later, false)?;
+                self.remove_failed_later(later);
+            }
         }
         let snapshot = self.snapshot();
         let Some(last) = snapshot.last().filter(|last| self.appended() < last.end()) else {
@@ -37,8 +39,7 @@ impl Log {
         Ok(())
     }
 
-    /// Moves the last segment if its directory is offline, or its file has vanished. A disk that
-    /// hangs is left to the flush, which knows whether it is still needed.
+    /// Moves the last segment if its directory is offline, or its file has vanished.
     pub(crate) fn evacuate_last(&self) {
         let snapshot = self.snapshot();
         let Some(last) = snapshot.last().filter(|last| self.flushed() < last.end()) else { return };
@@ -47,10 +48,12 @@ impl Log {
             return;
         }
         let checked = Arc::clone(last);
-        let cause = match drive.sickness_error() {
-            Some(_) if drive.hangs() => return,
-            Some(error) => Some(error),
-            None => drive.call(move || Ok(unreachable(&checked))).unwrap_or_default(),
+        let cause = if drive.is_online() {
+            drive.call(move || Ok(unreachable(&checked))).unwrap_or_default()
+        } else {
+            // An appender that waits for the disk holds the lock, and cannot be interrupted.
+            let is_stuck = drive.hangs() && self.tail.try_lock().is_none();
+            (drive.should_be_left() && !is_stuck).then(|| drive.offline_error())
         };
         let Some(cause) = cause else { return };
         // The next probe tries again. A running flush may wait for a disk.

@@ -21,7 +21,8 @@ pub(crate) struct SegmentCopy {
     directories: Arc<Directories>,
     pub(crate) source: Arc<Segment>,
     pub(crate) target: Directory,
-    file: Arc<dyn File>,
+    /// `None` only while the copy is dropped.
+    file: Option<Arc<dyn File>>,
     /// Number of bytes that are copied, durable and verified.
     pub(crate) copied: u64,
 }
@@ -38,7 +39,17 @@ impl SegmentCopy {
         let dir = target.path.clone();
         let len = source.len_bytes();
         let file = directories.call(target.id, move || disk.create_reserved(&dir, len))?;
-        Ok(Self { directories: Arc::clone(directories), source, target, file, copied: 0 })
+        Ok(Self {
+            directories: Arc::clone(directories),
+            source,
+            target,
+            file: Some(file),
+            copied: 0,
+        })
+    }
+
+    fn file(&self) -> Arc<dyn File> {
+        self.file.clone().expect("the file is open until the copy is dropped")
     }
 
     /// Returns true if all bytes are copied.
@@ -51,7 +62,7 @@ impl SegmentCopy {
         let len = max_bytes.min(self.source.len_bytes() - self.copied);
         let at = self.copied;
         let source = Arc::clone(&self.source);
-        self.directories.call(source.directory(), move || {
+        self.directories.call_to_read(source.directory(), move || {
             let mut bytes = vec![0; len as usize];
             let file = source.file_to_read()?;
             source.close_file();
@@ -67,7 +78,7 @@ impl SegmentCopy {
     pub(crate) fn write(&mut self, bytes: Vec<u8>) -> Result<u64> {
         let at = self.copied;
         let end = at + bytes.len() as u64;
-        let file = Arc::clone(&self.file);
+        let file = self.file();
         let write = move || write_verified(file.as_ref(), at, &bytes);
         let written = self.directories.call(self.target.id, write);
         let written = written.map_err(|error| error.at(&self.target.path))?;
@@ -82,7 +93,7 @@ impl SegmentCopy {
         let dir = self.target.path.clone();
         let [path, _] = segment_paths(&dir, self.source.base());
         let disk = self.directories.disk_of(id);
-        let file = Arc::clone(&self.file);
+        let file = self.file();
         let name = path.clone();
         let linked = self.directories.call(id, move || {
             // An earlier process may have left a copy.
@@ -94,6 +105,12 @@ impl SegmentCopy {
         });
         linked.inspect_err(|_| self.directories.remove_later(id, &path))?;
         Ok(path)
+    }
+}
+
+impl Drop for SegmentCopy {
+    fn drop(&mut self) {
+        self.directories.close_unnamed(self.target.id, self.file.take());
     }
 }
 

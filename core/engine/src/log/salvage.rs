@@ -115,7 +115,7 @@ pub(crate) fn truncate_log(segments: &mut SegmentList, end: Position) -> Result<
 /// The segments that could not be truncated because their disks are sick.
 #[derive(Debug, Default)]
 pub(crate) struct Stuck {
-    /// Those after the end of the log. They are no longer a part of it.
+    /// Those after the end of the log, if one of them cannot be removed.
     pub(super) later: Vec<Arc<Segment>>,
     /// Why the segment that contains the end of the log still has bytes after it.
     pub(super) last: Option<Error>,
@@ -135,8 +135,9 @@ pub(crate) fn truncate_where_possible(
         };
         match segments.segments() {
             [_, .., last] if end <= last.base() => {
-                let base = last.base();
-                stuck.later.append(&mut segments.remove_after(base));
+                // Removing the others now would leave a gap that nothing explains.
+                let first_end = segments.segments()[0].end();
+                stuck.later = segments.remove_after(end.max(first_end));
             }
             _ => {
                 stuck.last = Some(error);

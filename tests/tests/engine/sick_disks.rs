@@ -1,0 +1,232 @@
+//! Disks that vanish, become read-only or are slow while a store is open, and their way back into
+//! use. Every directory and the root have their own disk.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use spanlog::disk::{Disk, MemDisk};
+use spanlog::{
+    Clock, DirectoryReport, Durability, Options, Position, Queue, QueueOptions, Store, Task,
+};
+use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
+use spanlog_tests::small_store::{self, NOW_MS, ROOT, append, check, files, open};
+
+const DIRS: [&str; 3] = ["/d0", "/d1", "/d2"];
+
+struct Machine {
+    mem: Arc<MemDisk>,
+    disk: Arc<FaultDisk>,
+    clock: Arc<Clock>,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let mem = Arc::new(MemDisk::new());
+        for mount in DIRS.into_iter().chain([ROOT]) {
+            mem.set_capacity(Path::new(mount), 1 << 30);
+        }
+        let disk = Arc::new(FaultDisk::new(mem.clone()));
+        Self { mem, disk, clock: Arc::new(Clock::manual(NOW_MS)) }
+    }
+
+    fn open(&self, options: Options) -> Store {
+        Store::open_on(self.disk.clone(), Arc::clone(&self.clock), ROOT, options).unwrap()
+    }
+
+    fn set_unmounted(&self, dir: Option<&Path>) {
+        let unmounted = dir.map(Path::to_owned);
+        self.disk.set_conditions(Conditions { unmounted, ..Conditions::default() });
+    }
+
+    fn probe_after(&self, store: &Store, time_ms: i64) {
+        self.clock.advance(time_ms);
+        store.run(Task::Probe).unwrap();
+    }
+
+    fn segment_files(&self) -> usize {
+        DIRS.iter().map(|dir| files(self.mem.as_ref(), Path::new(dir)).len()).sum()
+    }
+}
+
+fn active(store: &Store) -> PathBuf {
+    store.segments().unwrap().last().unwrap().path.parent().unwrap().to_owned()
+}
+
+fn report_of(store: &Store, dir: &Path) -> DirectoryReport {
+    store.disks().unwrap().into_iter().find(|row| row.path == dir).unwrap()
+}
+
+#[test]
+fn the_active_segment_leaves_an_unmounted_disk_which_is_used_again_later() {
+    for durability in [Durability::default(), Durability::Group] {
+        // Either the probe or the next flush notices.
+        for is_probed in [true, false] {
+            let machine = Machine::new();
+            let store = machine.open(small_store::options().durability(durability));
+            append(&store, 0..50);
+            store.flush().unwrap();
+            let gone = active(&store);
+            machine.set_unmounted(Some(&gone));
+            if is_probed {
+                machine.probe_after(&store, 0);
+                assert_ne!(active(&store), gone);
+            }
+            append(&store, 50..51);
+            store.flush().unwrap();
+            assert_ne!(active(&store), gone);
+            append(&store, 51..200);
+            let report = report_of(&store, &gone);
+            assert!(report.offline.is_some() && !report.is_readable && !report.takes_segments);
+            assert_eq!(machine.disk.below_mount_point(), None);
+
+            machine.set_unmounted(None);
+            machine.probe_after(&store, 1000);
+            assert!(report_of(&store, &gone).takes_segments);
+            assert_eq!(machine.segment_files(), store.segments().unwrap().len());
+            append(&store, 200..260);
+            store.close().unwrap();
+            check(&open(&machine.mem, small_store::options()).unwrap(), 0..260);
+        }
+    }
+}
+
+#[test]
+fn the_active_segment_survives_the_deletion_of_its_file() {
+    let machine = Machine::new();
+    let store = machine.open(small_store::options());
+    append(&store, 0..5);
+    machine.mem.lose(&store.segments().unwrap()[0].path);
+    store.flush().unwrap();
+    let crashed = Arc::new(machine.mem.crash(&mut || false));
+    check(&open(&crashed, small_store::options()).unwrap(), 0..5);
+}
+
+#[test]
+fn a_disk_that_fails_again_and_again_never_stops_the_store() {
+    let machine = Machine::new();
+    let store = machine.open(small_store::options());
+    // More failovers than the saved watermarks have room for.
+    for number in 0..200 {
+        append(&store, number..number + 1);
+        let failing = active(&store);
+        machine.mem.set_read_only(&failing, true);
+        store.flush().unwrap();
+        let report = report_of(&store, &failing);
+        assert!(report.offline.is_some() && report.is_readable);
+        machine.mem.set_read_only(&failing, false);
+        machine.probe_after(&store, 32_000);
+    }
+    check(&store, 0..200);
+    assert_eq!(machine.segment_files(), store.segments().unwrap().len());
+}
+
+#[test]
+fn deleted_segments_are_removed_once_their_directory_is_back() {
+    let machine = Machine::new();
+    let store = machine.open(small_store::options());
+    append(&store, 0..50);
+    let first = store.segments().unwrap()[0].path.clone();
+    store.flush().unwrap();
+    store.wait_indexed().unwrap();
+    machine.set_unmounted(first.parent());
+    assert_eq!(store.trim(Position::new(4096)).unwrap(), Position::new(4096));
+    assert!(machine.mem.stat(&first).unwrap().is_some());
+    machine.set_unmounted(None);
+    store.run(Task::Clean).unwrap();
+    assert!(machine.mem.stat(&first).unwrap().is_none());
+}
+
+#[test]
+fn a_directory_that_was_offline_at_opening_is_used_when_it_returns() {
+    let machine = Machine::new();
+    append(&machine.open(small_store::options()), 0..5);
+    let late = Path::new(DIRS[2]);
+    machine.set_unmounted(Some(late));
+    let store = machine.open(small_store::options().allow_offline(true));
+    assert!(report_of(&store, late).offline.is_some());
+    machine.set_unmounted(None);
+    machine.probe_after(&store, 1000);
+    append(&store, 5..99);
+    assert!(report_of(&store, late).segments > 0);
+}
+
+/// Recovery has to erase what follows a torn write, but cannot change a read-only disk.
+#[test]
+fn a_store_opens_with_a_torn_tail_on_any_read_only_disk() {
+    for read_only in DIRS.map(Path::new) {
+        let machine = Machine::new();
+        let store = machine.open(small_store::options());
+        append(&store, 0..5);
+        store.flush().unwrap();
+        let end = store.watermarks().unwrap().appended.get();
+        let first = store.segments().unwrap()[0].path.clone();
+        append(&store, 5..40);
+        let killed = Arc::new(machine.mem.kill());
+        killed.corrupt(&first, end, &[0; 8]).unwrap();
+        killed.set_read_only(read_only, true);
+        let store = open(&killed, small_store::options()).unwrap();
+        check(&store, 0..5);
+        append(&store, 5..8);
+        store.close().unwrap();
+        // The old records after the end must not return, even if the disk does.
+        for is_read_only in [true, false] {
+            let disk = Arc::new(killed.kill());
+            disk.set_read_only(read_only, is_read_only);
+            let store = open(&disk, small_store::options()).unwrap();
+            check(&store, 0..8);
+            append(&store, 8..99);
+            store.flush().unwrap();
+            let crashed = Arc::new(disk.crash(&mut || false));
+            check(&open(&crashed, small_store::options()).unwrap(), 0..99);
+        }
+    }
+}
+
+#[test]
+fn full_segments_are_flushed_while_the_disk_of_an_earlier_one_is_busy() {
+    let machine = Machine { clock: Arc::new(Clock::system()), ..Machine::new() };
+    let store = machine.open(small_store::options());
+    let syncs = || machine.disk.count(Operation::Sync);
+    let before = syncs();
+    let first = machine.disk.pause(Operation::Sync);
+    let mut end = 0;
+    while store.segments().unwrap().len() < 4 {
+        append(&store, end..end + 1);
+        end += 1;
+    }
+    first.wait();
+    while syncs() < before + 3 {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    assert_eq!(store.watermarks().unwrap().flushed, Position::ZERO);
+    first.wait();
+    store.flush().unwrap();
+    check(
+        &open(&Arc::new(machine.mem.crash(&mut || false)), small_store::options()).unwrap(),
+        0..end,
+    );
+}
+
+#[test]
+fn a_record_queue_avoids_an_unmounted_directory() {
+    let machine = Machine::new();
+    let options = QueueOptions::new().segment_size(4096).background(false);
+    let options = DIRS.iter().fold(options, |options, dir| options.directory(dir));
+    let clock = Arc::clone(&machine.clock);
+    let queue = Queue::open_on(machine.disk.clone(), clock, ROOT, options).unwrap();
+    let pass = |count| {
+        for _ in 0..count {
+            let end = queue.push(&[7; 1000]).unwrap();
+            queue.pop(Duration::ZERO).unwrap().unwrap();
+            queue.commit(end).unwrap();
+        }
+        queue.flush().unwrap();
+    };
+    // The queue stays in the first directory until the second one is gone.
+    pass(1);
+    machine.set_unmounted(Some(Path::new(DIRS[1])));
+    pass(60);
+    assert_eq!(machine.disk.below_mount_point(), None);
+    assert_eq!(files(machine.mem.as_ref(), Path::new(DIRS[1])), []);
+}

@@ -16,7 +16,9 @@ const SICK_PROBE_MS: u64 = 1000;
 impl Directories {
     /// Like [`Directories::probe`], and tests whether offline directories work again.
     pub fn probe_and_recover(&self) -> u64 {
-        self.probe_to(Depth::Recover)
+        // While appends are refused, even a directory that keeps failing is better than none.
+        let is_refused = self.refuses_appends.load(Ordering::Acquire);
+        self.probe_to(if is_refused { Depth::Revive } else { Depth::Recover })
     }
 
     /// Identifies and measures all disks, and applies the disk policy. Returns the delay in

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use spanlog::{Options, Position, Store, StoreCopy, Verification, quantity};
+use spanlog::{ErrorKind, Options, Position, Store, StoreCopy, Verification, quantity};
 
 use crate::directory;
 use crate::failure::{Failure, Outcome};
@@ -55,7 +55,12 @@ pub struct CopyArgs {
 /// Runs `spanlog copy`. Fails with [`Failure::damaged`] if the verification of the copy fails.
 pub fn run(args: &CopyArgs, output: &mut Output) -> Outcome<()> {
     let source = args.store.target()?.open_read_only(output)?;
-    let target = Store::open(&args.to, args.options(&source.options())?.deliver(false))?;
+    let target = Store::open(&args.to, args.options(&source.options())?.deliver(false));
+    let target = target.inspect_err(|error| {
+        if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Offline) {
+            log::warn!("to put the messages of a lost disk back, use `spanlog restore`");
+        }
+    })?;
     let segment_size = target.options().segment_size;
     let is_new = target.watermarks()?.appended == Position::ZERO;
     let records = copy(&source, &target, output)?;

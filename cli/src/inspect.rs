@@ -7,6 +7,7 @@ use spanlog::Inspection;
 
 use crate::disks::directory_table;
 use crate::failure::Outcome;
+use crate::losses;
 use crate::message::time_text;
 use crate::opening::StoreArgs;
 use crate::output::Output;
@@ -18,7 +19,7 @@ Examples:
   spanlog inspect --conf /etc/rocketmq/broker.conf --json | jq '.queues[]'
 
 In JSON the output is one object: root, was_clean, watermarks (start, flushed, indexed, appended),
-segment_size, directories, segments, queues, offline, refused, poisoned, maps.
+segment_size, directories, segments, queues, offline, losses, refused, poisoned, maps.
 
 The store is opened read-only, so another process may write it at the same time.";
 
@@ -44,6 +45,10 @@ pub fn run(args: &InspectArgs, output: &mut Output) -> Outcome<()> {
     segments(&inspection).write(output)?;
     output.heading("\nConsume queues")?;
     queues(&inspection).write(output)?;
+    if !inspection.losses.is_empty() {
+        output.heading("\nMissing messages")?;
+        losses::table(&inspection.losses).write(output)?;
+    }
     problems(&inspection, output)
 }
 

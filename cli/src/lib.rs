@@ -30,6 +30,7 @@ mod inspect;
 mod interrupt;
 mod lines;
 mod logger;
+mod long_call;
 mod losses;
 mod map;
 mod message;

@@ -7,6 +7,7 @@ use spanlog::Loss;
 
 use crate::message::time_text;
 use crate::output::counted;
+use crate::table::{Cell, Table};
 
 /// The headings of [`rows`]. Those that start with `>` are aligned to the right.
 pub const HEADS: [&str; 7] =
@@ -39,6 +40,15 @@ pub fn summary<'a>(losses: impl IntoIterator<Item = &'a Loss>) -> Option<String>
         (None, None) => String::new(),
     };
     Some(text + &times)
+}
+
+/// Returns a table with the [`rows`] of losses.
+pub fn table<'a>(losses: impl IntoIterator<Item = &'a Loss>) -> Table {
+    let mut table = Table::new(&HEADS);
+    for row in rows(losses) {
+        table.row(row.iter().map(Cell::from));
+    }
+    table
 }
 
 /// Returns a row for each queue that misses messages. Requires: `losses` are ordered by position.

@@ -9,9 +9,9 @@ use serde_json::json;
 use spanlog::{Move, Store};
 
 use crate::failure::{Failure, Outcome};
+use crate::long_call;
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
-use crate::progress;
 use crate::table::Table;
 
 const DRAIN_HELP: &str = "\
@@ -166,7 +166,7 @@ fn run_and_close(
         let done = now.moved_bytes.saturating_sub(before.moved_bytes) + now.copied_bytes;
         Ok((done, done + now.remaining_bytes))
     };
-    progress::watch(store, text, output, measure, work)?;
+    long_call::run(store, text, output, measure, work)?;
     let after = store.moves()?;
     store.close()?;
     Ok(Moved {

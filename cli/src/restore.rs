@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use indicatif::HumanBytes;
-use spanlog::{Error, ErrorKind, Loss, Restoration, Store};
+use spanlog::{Error, ErrorKind, Restoration, Store};
 
 use crate::failure::{Failure, Outcome};
-use crate::message::time_text;
+use crate::long_call;
+use crate::losses;
 use crate::opening::StoreArgs;
 use crate::output::{Output, counted};
-use crate::progress;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -59,7 +59,7 @@ pub fn run(args: &RestoreArgs, output: &mut Output) -> Outcome<()> {
     let total = lost_bytes(&store)?;
     let measure = || lost_bytes(&store).map(|left| (total.saturating_sub(left), total));
     let restored =
-        progress::watch(&store, "restoring", output, measure, |store| store.restore(backup))?;
+        long_call::run(&store, "restoring", output, measure, |store| store.restore(backup))?;
     store.close()?;
     print(&restored, output)?;
     let (kind, text) = match restored.missing.as_slice() {
@@ -87,28 +87,8 @@ fn print(restored: &Restoration, output: &mut Output) -> Outcome<()> {
         HumanBytes(restored.bytes),
         counted(missing, "message")
     ))?;
-    restored.missing.iter().try_for_each(|loss| print_missing(loss, output))?;
-    output.flush()
-}
-
-fn print_missing(loss: &Loss, output: &mut Output) -> Outcome<()> {
-    let state = if loss.is_offline { "offline" } else { "lost" };
-    let from = loss.from_ms.map_or_else(|| "the start of the log".to_owned(), time_text);
-    let to = loss.to_ms.map_or_else(|| "its end".to_owned(), time_text);
-    let positions = &loss.positions;
-    output.line(format_args!(
-        "{state}: positions {}..{}, stored between {from} and {to}",
-        positions.start, positions.end
-    ))?;
-    for queue in &loss.queues {
-        output.line(format_args!(
-            "  {}/{} offsets {}..{} ({})",
-            queue.topic,
-            queue.queue,
-            queue.offsets.start,
-            queue.offsets.end,
-            counted(queue.messages, "message")
-        ))?;
+    if missing > 0 {
+        losses::table(&restored.missing).write(output)?;
     }
-    Ok(())
+    output.flush()
 }

@@ -411,7 +411,7 @@ table::operations! {
     /// Removes an empty directory or an offline one from the store.
     ///
     /// Removing an offline directory abandons all missing segments: their messages are lost, unless
-    /// they are [restored](Store::restore). [`Store::losses`] shows them beforehand. Segments that
+    /// they are [restored](Store::restore). The report of losses shows them first. Segments that
     /// can still be read are saved first. The store keeps running: reads report and skip the lost
     /// messages, appends are accepted, and no position or queue offset is reused.
     ///

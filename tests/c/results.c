@@ -187,7 +187,8 @@ spanlog_status report(spanlog_store *store, const char *op, cJSON *result, spanl
     static const char *const names[][2] = {
         {"metrics", "metrics"},     {"replication", "replication"},
         {"queues", "inspection"},   {"segments", "inspection"},   {"disks", "inspection"},
-        {"recovery", "recovery"},   {"plan_clean", "clean_plan"}, {"cursors", "cursors"}};
+        {"recovery", "recovery"},   {"plan_clean", "clean_plan"}, {"cursors", "cursors"},
+        {"losses", "losses"}};
     if (strcmp(op, "watermarks") == 0) return watermarks(store, result, error);
     for (size_t at = 0; at < sizeof(names) / sizeof(*names); at++) {
         if (strcmp(op, names[at][0]) != 0) continue;

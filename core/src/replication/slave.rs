@@ -29,7 +29,8 @@ pub fn serve_slave(node: &Arc<Node>, mut stream: Stream, end: Position) -> Resul
     log.check_unfenced()?;
     let epoch = node.state.lock().member.promised;
     // An empty slave accepts the start of any segment.
-    let next = if end == Position::ZERO { log.start() } else { end };
+    let first = log.snapshot().segments().first().map_or(log.start(), |first| first.base());
+    let next = if end == Position::ZERO { first } else { end };
     let boundary = find_boundary(node, next)?;
     let leader = Arc::clone(node);
     let mut writer = stream.try_clone()?;

@@ -5,7 +5,7 @@ use spanlog_engine::base::offsets::{NextOffsets, Position, QueueOffset};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{FileKind, StoreFile};
 use spanlog_engine::log::{Scan, StopReason};
-use spanlog_engine::losses::LostMessages;
+use spanlog_engine::losses::{Loss, LostMessages};
 use spanlog_engine::options::{OnDamage, OptionScope, Setting, Table};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 use spanlog_engine::record::MessageView;
@@ -86,12 +86,19 @@ impl<'a> StoreCopy<'a> {
         let queue_ends = source.local()?.queue_ends()?;
         let limit = log.visible();
         let snapshot = log.snapshot();
-        if queues.bounds().values().any(|bounds| bounds.min > QueueOffset::ZERO) {
+        let losses = source.losses()?;
+        let mut lost = losses.iter().flat_map(|loss| &loss.queues);
+        if queues.bounds().values().any(|bounds| bounds.min > QueueOffset::ZERO)
+            || lost.any(|lost| lost.offsets.start == QueueOffset::ZERO)
+        {
             target.local()?.prepare_for_later_offsets()?;
         }
         check_needs_no_restore(source, target)?;
-        let start = copied_end(source, target)?;
+        let start = copied_end(source, target, &losses)?;
         check_not_offline(source, target, start)?;
+        for loss in losses.iter().filter(|loss| !loss.is_offline && start < loss.positions.end) {
+            log::warn!("the copy may lack what its source does: {loss}");
+        }
         let scan = Scan::new(snapshot, start).limited_to(limit);
         let end = source.watermarks()?.appended;
         Ok(Self {
@@ -252,9 +259,8 @@ fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<
 
 /// Returns the end of the part that an earlier copy contains. The last message of each queue of the
 /// target must be in the source too, unless the source has deleted or lost it.
-fn copied_end(source: &Store, target: &Store) -> Result<Position> {
+fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<Position> {
     let mut end = source.watermarks()?.start;
-    let losses = source.losses()?;
     for queue in target.queues()?.into_iter().filter(|queue| queue.bounds.min < queue.bounds.max) {
         let last = QueueOffset::new(queue.bounds.max.get() - 1);
         let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };

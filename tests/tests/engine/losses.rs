@@ -212,6 +212,27 @@ fn a_loss_survives_a_rebuild_and_can_still_be_restored() {
     }
 }
 
+/// Without a checkpoint, the queues are rebuilt while the directory is offline.
+#[test]
+fn a_killed_store_continues_without_a_disk_and_is_restored() {
+    for dir in DIRS {
+        let disk = Arc::new(MemDisk::new());
+        let killed = open(&disk, options()).unwrap();
+        append(&killed, 0..MESSAGES);
+        back_up(&disk, &killed, "/backup");
+        let original = positions(&killed);
+        let disk = Arc::new(disk.kill());
+        let store = abandon(&disk, dir);
+        assert_eq!(reported(&store), unreadable(&store), "{dir}");
+        append(&store, MESSAGES..MESSAGES + 3);
+        assert_eq!(store.restore("/backup").unwrap().missing, [], "{dir}");
+        check(&store, 0..MESSAGES + 3);
+        assert_eq!(positions(&store), original);
+        store.close().unwrap();
+        assert_eq!(verify(&disk).findings(), []);
+    }
+}
+
 #[test]
 fn a_read_stops_at_lost_messages_and_reports_exactly_them() {
     let store = abandon(&create().0, "/d1");

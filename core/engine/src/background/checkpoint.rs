@@ -51,7 +51,7 @@ impl Engine {
         debug_assert!(position <= self.log.flushed(), "a checkpoint covers only durable records");
         // An offset table without a last record matches no log, so the next open rebuilds the
         // queues. See `Checkpoints::built_with_gaps`.
-        let known = last.filter(|_| !checkpoints.built_with_gaps && !self.queues.has_lost_file());
+        let known = last.filter(|_| !checkpoints.built_with_gaps() && !self.queues.has_lost_file());
         let offset_table = OffsetTable { position, last: known, queues, times }.encode();
         // The start of the log goes first: the offset table, whose minimum offsets follow from it,
         // must not be ahead of it.
@@ -107,7 +107,7 @@ impl Engine {
     fn write_catalogue(&self, catalogue: &Catalogue) -> Option<i64> {
         let write = || -> Result<()> {
             self.keys.sync()?;
-            if !self.checkpoints.built_with_gaps {
+            if !self.checkpoints.built_with_gaps() {
                 let path = private_dir(&self.root).join(CATALOGUE);
                 self.disk.replace(&path, &encode_catalogue(catalogue))?;
             }
@@ -202,7 +202,7 @@ impl Engine {
     /// Writes fillers for reserved offsets, so that a RocketMQ broker does not assign them: it
     /// only reads the consume queues.
     pub fn fill_reserved_offsets(&self) -> Result<()> {
-        let is_complete = self.log.no_appends().is_none() && !self.checkpoints.built_with_gaps;
+        let is_complete = self.log.no_appends().is_none() && !self.checkpoints.built_with_gaps();
         if self.options.read_only || !is_complete || !self.queues.lack_last_entries() {
             return Ok(());
         }

@@ -1,6 +1,6 @@
 //! What an open store remembers about its checkpoints.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::base::sync::Mutex;
 use crate::checkpoint::floors::Floors;
@@ -19,13 +19,25 @@ pub struct Checkpoints {
     pub(crate) offset_table: AtomicU64,
     /// The consume queues were rebuilt while a part of the log was offline. The next open that
     /// finds the log complete rebuilds them again.
-    pub(crate) built_with_gaps: bool,
+    built_with_gaps: AtomicBool,
 }
 
 impl Checkpoints {
     /// Creates the state of an open store. `floors` is `None` if it is read-only.
     #[must_use]
     pub(crate) fn new(floors: Option<Floors>, built_with_gaps: bool) -> Self {
+        let built_with_gaps = AtomicBool::new(built_with_gaps);
         Self { floors: Mutex::new(floors), offset_table: AtomicU64::new(0), built_with_gaps }
+    }
+
+    /// Returns true if the consume queues lack the messages of a part of the log that may return.
+    #[must_use]
+    pub(crate) fn built_with_gaps(&self) -> bool {
+        self.built_with_gaps.load(Ordering::Acquire)
+    }
+
+    /// Notes that this part was abandoned, so that a rebuild would not complete the queues.
+    pub(crate) fn accept_gaps(&self) {
+        self.built_with_gaps.store(false, Ordering::Release);
     }
 }

@@ -133,7 +133,7 @@ impl Engine {
             return Err(Error::new(ErrorKind::Io, text).at(segment.path()));
         }
         let copy = draft.finish()?;
-        link(&copy)?;
+        link(&self.directories, &copy)?;
         // Retention may have deleted the segment meanwhile.
         if self.log.insert(&copy, Some(segment)) { Ok(()) } else { copy.remove_durably() }
     }
@@ -186,6 +186,9 @@ impl Engine {
             }
         }
         self.record_losses()?;
+        if self.directories.offline().is_empty() {
+            self.checkpoints.accept_gaps();
+        }
         self.losses.count_change();
         drop(reporting);
         self.notify_waiters();

@@ -113,10 +113,13 @@ impl Draft {
     }
 }
 
-/// Gives a finished draft its name, durably.
-pub(super) fn link(segment: &Segment) -> Result<()> {
-    segment.link()?;
-    segment.sync_name().inspect_err(|_| drop(segment.remove()))?;
-    segment.close_file();
-    Ok(())
+/// Gives a finished draft its name, durably. Gives up if its disk hangs, because reports may wait.
+pub(super) fn link(directories: &Directories, segment: &Arc<Segment>) -> Result<()> {
+    let segment = Arc::clone(segment);
+    directories.call(segment.directory(), move || {
+        segment.link()?;
+        segment.sync_name().inspect_err(|_| drop(segment.remove()))?;
+        segment.close_file();
+        Ok(())
+    })
 }

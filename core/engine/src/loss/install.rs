@@ -147,7 +147,7 @@ impl Engine {
             self.queues.raise_min(self.log.start())?;
             self.write_checkpoint(false)?;
         }
-        link(segment)?;
+        link(&self.directories, segment)?;
         let is_inserted = self.log.insert(segment, None);
         if !is_inserted {
             // Retention has passed it.

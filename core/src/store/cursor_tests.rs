@@ -991,10 +991,9 @@ fn shortened_time_wakes_the_other_handles() {
 fn acknowledgement_wakes_handles_with_a_smaller_window() {
     let world = World::new();
     world.append(0, 3);
-    let wide = CursorOptions { visibility_ms: Some(1 << 40), ..CursorOptions::default() };
-    let narrow = CursorOptions { max_pending: Some(1), ..wide.clone() };
-    let wide = world.cursor(wide);
-    let narrow = world.cursor(narrow);
+    let patient = CursorOptions { visibility_ms: Some(1 << 40), ..CursorOptions::default() };
+    let wide = world.cursor(CursorOptions { max_pending: Some(1024), ..patient.clone() });
+    let narrow = world.cursor(CursorOptions { max_pending: Some(1), ..patient });
     assert_eq!(poll(&wide, 2).len(), 2);
     let acknowledge = || [0, 1].into_iter().for_each(|offset| ack(&wide, 0, offset).unwrap());
     assert_eq!(poll_during(&world, &narrow, acknowledge), [(0, 2, 1)]);

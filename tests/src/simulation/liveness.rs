@@ -111,6 +111,7 @@ fn check_jobs(world: &mut World) -> Checked {
 /// Checks that all segments but the last one are deleted once they have expired.
 fn check_cleaning(world: &mut World) -> Checked {
     make_writable(world)?;
+    world.limit_retention()?;
     let segments = world.owner().segments()?;
     let last = segments.last().map_or(0, |segment| segment.base.get());
     // Each step deletes a segment, or moves up to half a segment of parked messages.

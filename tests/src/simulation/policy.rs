@@ -81,6 +81,17 @@ impl World {
         Ok(())
     }
 
+    /// Replaces an unlimited retention by the default one. Requires: no fault is in effect.
+    pub fn limit_retention(&mut self) -> Checked {
+        if self.options.retention == Duration::MAX {
+            let retention = Options::new().retention;
+            self.owner().configure(&Options::new().retention(retention))?;
+            self.options.retention = retention;
+            self.other_options.clear();
+        }
+        Ok(())
+    }
+
     /// Notes that the file of the options is lost. The store must then delete nothing.
     pub fn lose_options(&mut self) {
         let safe = Options::new().retention(Duration::MAX).forced_clean(false);

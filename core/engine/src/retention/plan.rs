@@ -108,6 +108,9 @@ impl Reason {
                 let text = "kept until its delayed or prepared messages are delivered or moved";
                 ("kept_for_parked", text.to_owned())
             }
+            &Self::KeptYoung { age_ms, until_ms: i64::MAX, .. } => {
+                ("kept_young", format!("kept: {} old, and the retention is unlimited", age(age_ms)))
+            }
             &Self::KeptYoung { age_ms, left_ms, .. } => {
                 let text = format!("kept: {} old, expires in {}", age(age_ms), age(left_ms));
                 ("kept_young", text)

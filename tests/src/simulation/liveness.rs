@@ -124,8 +124,9 @@ fn check_cleaning(world: &mut World) -> Checked {
         }
     }
     world.check_guarantees()?;
-    let start = world.model.start;
     let plan = world.owner().plan_clean(true)?;
+    // A lost range before the last segment stays in the log, so that it can be restored.
+    let start = plan.decisions.first().map_or(world.model.start, |decision| decision.base.get());
     let first = plan.decisions.first().map(|decision| &decision.text);
     ensure!(Liveness, start >= last, "the log starts at {start}, expected {last}: {first:?}");
     Ok(())

@@ -39,7 +39,8 @@ use crate::segment::Budget;
 ///    In a read-only store, `ReadOnlyView::scan`.
 /// 2. The caller's locks that a [`Hold`](crate::cleaner::Hold) takes, or that are held during an
 ///    append or a read.
-/// 3. `Losses::report`, then `Losses::ranges`. Checkpoints: `Checkpoints::floors`.
+/// 3. `Losses::report`, then `Losses::ranges`.
+///    Checkpoints: `Checkpoints::floors`.
 /// 4. Indexing: turn of `indexed`, `Indexer::state`, `KeyIndex::active`, `IndexFile::storing`.
 /// 5. Flushing: turn of `flushed`, `Log::flushing`, `Log::tail` (the append lock). Never flush
 ///    while you hold `tail`.

@@ -67,8 +67,8 @@ impl<'a> StoreCopy<'a> {
     /// empty or an earlier copy of the source.
     ///
     /// # Errors
-    /// `Invalid` if the target needs [`Store::restore`]; `Offline` if an update would skip messages.
-    /// `Invalid` if the target contains other messages or was opened read-only or shared, or if the
+    /// `Offline` if an update would skip messages. `Invalid` if the target needs a restore, or
+    /// if the target contains other messages or was opened read-only or shared, or if the
     /// source is a client of a shared store; or any error of reading the two stores.
     pub fn new(source: &'a Store, target: &'a Store) -> Result<Self> {
         if target.options().read_only || target.options().shared {

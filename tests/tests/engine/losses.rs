@@ -234,6 +234,20 @@ fn a_killed_store_continues_without_a_disk_and_is_restored() {
 }
 
 #[test]
+fn the_queues_describe_a_loss_if_its_file_is_corrupt() {
+    let (disk, _) = create();
+    let store = abandon(&disk, "/d0");
+    let lost = reported(&store);
+    store.close().unwrap();
+    disk.write(Path::new("/store/.spanlog/losses"), b"corrupt");
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(reported(&store), lost);
+    assert_eq!(store.restore("/backup").unwrap().missing, []);
+    store.close().unwrap();
+    assert_eq!(verify(&disk).findings(), []);
+}
+
+#[test]
 fn a_read_stops_at_lost_messages_and_reports_exactly_them() {
     let store = abandon(&create().0, "/d1");
     let loss = store.losses().unwrap().remove(0);

@@ -54,7 +54,7 @@ impl ConsumeQueue {
         self.lost_from.store(offset, Ordering::Release);
     }
 
-    /// Returns true if no message before `offset` has an entry in the part of the queue that is kept.
+    /// Returns true if the queue keeps no entry of a message before `offset`.
     pub(crate) fn has_none_before(&self, offset: u64) -> Result<bool> {
         Ok(self.next_entry(self.entry_bounds().min.get(), offset)?.is_none())
     }

@@ -215,6 +215,7 @@ fn a_repaired_store_stays_valid_when_the_gap_expires() {
     disk.flip(&first, original.records[4].start + 90, 1).unwrap();
     repair(&disk, "a record of the first segment");
     let store = open(&disk, options()).unwrap();
+    store.delete_cursor("orders", "billing").unwrap();
     assert_eq!(store.trim(Position::new(4096)).unwrap().get(), 4096);
     store.close().unwrap();
     assert_eq!(plan(&disk).unwrap().0.findings(), []);

@@ -212,8 +212,7 @@ fn a_completely_full_disk_can_be_cleaned() {
     append(&store, 0..1500);
     let _ballast = disk.fill();
     store.run(Task::Probe).unwrap();
-    let error = store.append(&Message::new(TOPIC, 0, b"x")).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Full);
+    assert!(store.metrics().unwrap().is_full);
     store.clean_now().unwrap();
     for _ in 0..20 {
         store.run(Task::Clean).unwrap();

@@ -201,14 +201,13 @@ fn bar(reports: &Reports, scale: &Scale, y: f64, out: &mut String) {
             return;
         }
         let left = scale.x(from);
-        // A loss can combine many ranges. It is paler the more of it can still be read.
-        let opacity = (bytes as f64 / (to - from) as f64).clamp(0.5, 1.0);
+        // A loss can combine many ranges. Its stripe is only as wide as what is missing.
+        let right = scale.x(from.saturating_add(bytes));
         let _ = writeln!(
             out,
             "<rect class=\"{class}\" x=\"{left:.1}\" y=\"{y:.1}\" width=\"{:.1}\" \
-             height=\"{BAR}\" opacity=\"{opacity:.2}\"><title>{name}: {}, positions {} to {}\
-             </title></rect>",
-            (scale.x(to) - left).max(1.0),
+             height=\"{BAR}\"><title>{name}: {}, positions {} to {}</title></rect>",
+            (right - left).max(1.0),
             HumanBytes(bytes),
             HumanCount(from),
             HumanCount(to)

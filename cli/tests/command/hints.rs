@@ -41,7 +41,9 @@ fn hints_for_corrupt_store_work() {
     let left = String::from_utf8(read.stdout).unwrap().lines().count();
     assert!((1990..2000).contains(&left), "{left} messages are left");
     assert_eq!(cli.run("repair --apply").code, 0);
-    assert_eq!(cli.run("read --json").objects().len(), left);
+    let read = cli.run("read --json");
+    assert_eq!(read.text_with_warnings().lines().count(), left);
+    assert!(read.stderr.contains("skipping the lost messages"), "{}", read.stderr);
     assert_eq!(cli.run("append --topic web another").code, 0);
 }
 

@@ -23,6 +23,7 @@ const LOOKING: &[&str] = &[
     "cursors export",
     "inspect",
     "disks",
+    "rebalance",
     "metrics",
     "clean --dry-run --retention 1ms",
     "verify",
@@ -46,7 +47,7 @@ const OTHERS: &str = "init, append, trim, delete-topic, recover, serve, promote,
     hand-over, bench, dump, completions, man, parked cancel, parked deliver, parked commit, \
     parked rollback, parked hand-over, cursors config, cursors reset, cursors copy, cursors delete, \
     cursors import, queue init, queue push, queue bench, queue import, disks add, disks remove, \
-    disks role";
+    disks role, drain, restore";
 
 /// Returns the commands that the help of `parent` lists, down to the last level.
 fn commands(parent: &str) -> Vec<String> {

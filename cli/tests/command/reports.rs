@@ -189,7 +189,7 @@ fn path_option_sets_directory_thresholds() {
     };
     assert_eq!(thresholds(0), (json!(0.8), json!(1 << 30)));
     assert_eq!(thresholds(1), (json!(0.85), json!(0)));
-    let wrong = cli.run("disks --directory @/a=clean:96% --directory @/b --json").error(3);
+    let wrong = cli.run("disks --directory @/a=clean:5% --directory @/b --json").error(3);
     assert_eq!((&wrong["kind"], &wrong["path"]), (&json!("invalid"), &json!(cli.text("a"))));
 }
 

@@ -847,8 +847,8 @@ export class Store {
    * Removes an empty directory or an offline one from the store.
    *
    * Removing an offline directory abandons all missing segments: their messages are lost, unless
-   * they are restored. {@link Store.losses} shows them beforehand. Segments that can still be read
-   * are saved first. The store keeps running: reads report and skip the lost messages, appends are
+   * they are restored. The report of losses shows them first. Segments that can still be read are
+   * saved first. The store keeps running: reads report and skip the lost messages, appends are
    * accepted, and no position or queue offset is reused.
    *
    * @param path Path of one of the store's directories.

@@ -12,7 +12,7 @@ tests:
       - {series: 'spanlog_problems{kind="draining"}', values: 1x180}
       - {series: spanlog_headroom_bytes, values: 9000-1x59 9000-1x59 9000-1x60}
       - {series: spanlog_refused_appends_total, values: 7x90 0x90}
-      - {series: spanlog_lost_bytes, values: 0x180}
+      - {series: spanlog_lost_messages, values: 0x180}
       - {series: 'spanlog_lag_seconds{cursor="c"}', values: 4000x5 3000x175}
       - {series: spanlog_replication_lag_bytes, values: 1e6x180}
     promql_expr_test:
@@ -24,7 +24,7 @@ tests:
       - {series: 'spanlog_directory_online{directory="/a"}', values: 1x20}
       - {series: 'spanlog_directory_online{directory="/b",instance="h"}', values: 1 0x9 stale}
       - {series: 'spanlog_problems{kind="loss"}', values: 0 1x9 0x10}
-      - {series: spanlog_lost_bytes, values: 0x10 4096x10}
+      - {series: spanlog_lost_messages, values: 0x10 4096x10}
     alert_rule_test:
       - eval_time: 3m
         alertname: SpanlogDiskOffline

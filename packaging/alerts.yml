@@ -36,10 +36,10 @@ groups:
           description: Mount their disk again, or give them up with `spanlog disks remove DIR --abandon`.
 
       - alert: SpanlogMessagesLost
-        expr: spanlog_lost_bytes > 0
+        expr: spanlog_lost_messages > 0
         labels: {severity: warning}
         annotations:
-          summary: The store on {{ $labels.instance }} has lost {{ $value | humanize1024 }}B of messages
+          summary: The store on {{ $labels.instance }} has lost {{ $value | humanize }} messages
           description: "`spanlog disks` lists them, and `spanlog restore` gets them back from a backup."
 
       - alert: SpanlogAppendsRefused

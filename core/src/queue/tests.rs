@@ -489,7 +489,9 @@ fn pop_blocked_during_close_returns_closed() {
 /// them again, if the meta page records the failure.
 #[test]
 fn failed_flush_is_recorded_immediately() {
-    let (disk, queue) = new();
+    let disk = Arc::new(MemDisk::new());
+    disk.set_capacity(Path::new("/queue/segments"), 1 << 30);
+    let queue = open(&disk);
     queue.push(b"one").unwrap();
     let is_recorded = || {
         let page = Slots::read(&disk.kill(), Path::new("/queue/.spanlog/queue")).unwrap();

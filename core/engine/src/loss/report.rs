@@ -59,7 +59,8 @@ impl Engine {
         lost: &[Range<Position>],
     ) -> Vec<(Option<PathBuf>, Range<Position>)> {
         let mut offline = self.directories.registry().directories;
-        offline.retain(|directory| !directory.is_online());
+        // A disk that is only read-only or frozen still serves its messages.
+        offline.retain(|directory| directory.is_missing());
         let mut ranges: Vec<(_, Range<Position>)> = Vec::new();
         for segment in if offline.is_empty() { &[] } else { snapshot.segments() } {
             let found = offline.iter().find(|directory| directory.id == segment.directory());

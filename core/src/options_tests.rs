@@ -152,9 +152,9 @@ fn error_in_directory_thresholds_contains_the_path() {
     assert_eq!(options.directories[1].thresholds, Some(strict));
     let message =
         validation_error(&options.directory(DirectoryOptions::new("/c").thresholds(wrong)));
-    assert!(message.contains("force is 0.86") && message.contains("/c"), "{message}");
+    assert!(message.contains("force is 1.01") && message.contains("/c"), "{message}");
     let message = validation_error(&Options::new().thresholds(wrong));
-    assert!(message.contains("from 0.3 to 0.85"), "{message}");
+    assert!(message.contains("from 0.3 to 1"), "{message}");
     assert!(validation_error(&Options::new().directory("")).contains("empty"));
 }
 

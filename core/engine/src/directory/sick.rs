@@ -74,8 +74,8 @@ impl Directories {
         self.drive(id).is_some_and(|drive| drive.is_unresponsive())
     }
 
-    /// Drops `file`, which has no name and is in directory `id`. That frees its blocks, and so would
-    /// wait for a frozen disk.
+    /// Drops `file`, which has no name and is in directory `id`. That frees its blocks, and so
+    /// would wait for a frozen disk.
     pub(crate) fn close_unnamed(&self, id: u64, file: impl Send + 'static) {
         let Some(drive) = self.drive(id) else { return };
         let was_busy = drive.is_busy();

@@ -280,7 +280,7 @@ test('invalid options are rejected', async () => {
     [{ maxMaps: 2 ** 40 }, SpanlogError],
     [{ durability: 'never' }, SpanlogError],
     [{ durability: 'async=0ms,1' }, SpanlogError],
-    [{ thresholds: { refuse: 0.99 } }, SpanlogError],
+    [{ thresholds: { refuse: 1.01 } }, SpanlogError],
     [{ storeHost: 'here' }, SpanlogError],
     [{ readOnly: 'yes' }, SpanlogError],
     [{ readOnly: () => true }, TypeError],

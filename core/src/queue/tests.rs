@@ -813,7 +813,8 @@ fn flushed_position_and_number_are_saved_together() {
 fn disk_above_refuse_threshold_reuses_files_only() {
     let disk = Arc::new(MemDisk::new());
     disk.set_capacity(Path::new("/queue"), 100 * 4096);
-    let queue = open_with(&disk, options().capacity(1000 * 4096)).unwrap();
+    // With a capacity, the thresholds would not apply to the disk.
+    let queue = open_with(&disk, options().capacity(0)).unwrap();
     let (count, full) = fill(&queue);
     assert_eq!(full.kind(), ErrorKind::Full);
     assert!(full.to_string().contains("refuse above 90.00%"), "{full}");

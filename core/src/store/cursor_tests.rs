@@ -648,7 +648,7 @@ fn open_cursor_cannot_be_replaced() {
 fn seek_accepts_only_kept_offsets() {
     let world = World::new();
     world.append(0, 100);
-    let cursor = world.cursor(quick());
+    let cursor = world.cursor(without_hold());
     poll(&cursor, 5);
     world.clean(2);
     let bounds = world.store.bounds("orders", 0).unwrap().unwrap();

@@ -132,7 +132,8 @@ fn capacity_refusal(used: Capacity, options: &Options) -> Error {
 
 /// Returns what to do about full disks, or about directories of which none is writable.
 fn way_out(rows: &[Directory]) -> &'static str {
-    match rows.iter().find(|row| row.pressure == Pressure::Refuse) {
+    let is_needed = |row: &&Directory| row.is_root || row.is_writer();
+    match rows.iter().filter(is_needed).find(|row| row.pressure == Pressure::Refuse) {
         None => "add a directory, or make one writable",
         Some(full) if full.has_capacity => "free space, add a directory, or lower the capacity",
         Some(_) => {

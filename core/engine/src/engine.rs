@@ -48,7 +48,8 @@ use crate::segment::Budget;
 /// 7. Directories: `policy_file`, `probing`, `preallocated`, `state`. They come after 5 because
 ///    appends create segments and flushes move them.
 /// 8. Other state: `Cleaner::deleted` before `Cleaner::in_use`, `Cleaner::to_remove`,
-///    `Progress::state`, `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of waiters.
+///    `Progress::state`, `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of
+///    waiters.
 /// 9. Consume queues: `synced_dirs`, `gap_limit`, `unpublished`, `unsynced`, then `state` of one
 ///    queue.
 /// 10. Segments: `Budget`, then `Segment::map` and `Segment::file`. `Log::segments` is always last.

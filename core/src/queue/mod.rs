@@ -6,16 +6,15 @@
 //! if it is not needed.
 //!
 //! [`RecordQueue`] is the shared state. `open`, `push`, `preallocate`, `flush`, `shrink`, `read`
-//! and `readers` each add one activity to it. [`LocalQueue`], [`LocalReader`] and [`LeasingReader`] are
-//! what the public handles and `sharing` call.
+//! and `readers` each add one activity to it. [`LocalQueue`], [`LocalReader`] and [`LeasingReader`]
+//! are what the public handles and `sharing` call.
 //!
 //! # Lock order
 //!
-//! `LocalQueue::lock`, `LocalQueue::workers`, `free_sample`,
-//! `Reader::leases`, `Reader::frames`, the turn of
-//! `flushed`, `tail`, the turn of `allocated`, `flushing`, `preallocated`, `meta`, then the
-//! engine's locks of directories and segments. Unlike an append to the commit log, a push may flush
-//! while it holds `tail`.
+//! `LocalQueue::lock`, `LocalQueue::workers`, `free_sample`, `Reader::leases`, `Reader::frames`,
+//! the turn of `flushed`, `tail`, the turn of `allocated`, `flushing`, `preallocated`, `meta`, then
+//! the engine's locks of directories and segments. Unlike an append to the commit log, a push may
+//! flush while it holds `tail`.
 
 mod batch;
 mod configure;

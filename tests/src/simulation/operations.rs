@@ -149,7 +149,11 @@ pub fn append(world: &mut World, is_durable: bool) -> Checked {
         if is_durable { store.append_batch_durable(messages) } else { store.append_batch(messages) }
     });
     let flushes = is_durable || world.options.durability == Durability::Group;
-    check_stalls(world, world.processes[0].disk.stalls() - stalls, watermarks.flushed)?;
+    // Making room tests and cleans every disk. Only with threads does it skip one that hangs.
+    let has_cleaned = outcome.is_err() || world.owner().watermarks()?.start > watermarks.start;
+    if !has_cleaned {
+        check_stalls(world, world.processes[0].disk.stalls() - stalls, watermarks.flushed)?;
+    }
     match outcome {
         Ok(receipt) => check_receipt(world, first, &receipt, flushes),
         Err(Stop::Failed(error)) => {

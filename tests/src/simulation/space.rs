@@ -67,6 +67,7 @@ pub fn overflow(world: &mut World) -> Checked {
 
 fn append_or_be_refused(world: &mut World) -> Checked {
     world.update_deadlines();
+    let began_ms = world.clock.now_ms();
     let error = match append(world, false) {
         Err(Stop::Failed(error)) => error,
         outcome => return outcome,
@@ -74,6 +75,8 @@ fn append_or_be_refused(world: &mut World) -> Checked {
     world.note(format!("  {error}"));
     ensure!(FullDisk, error.kind() == ErrorKind::Full, "a capacity caused {error}");
     let count = world.owner().plan_clean(false)?.delete_count;
-    ensure!(Liveness, count == 0, "{count} segments may be deleted, but: {error}");
+    // A segment may expire while calls wait for a frozen disk.
+    let has_waited = world.clock.now_ms() > began_ms;
+    ensure!(Liveness, count == 0 || has_waited, "{count} segments may be deleted, but: {error}");
     Ok(())
 }

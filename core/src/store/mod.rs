@@ -7,9 +7,9 @@
 //! Locks are taken in this order, outermost first. In a shared store, those of `sharing` come
 //! before all of them.
 //!
-//! 1. `LocalStore::lock`, `workers`, `steps`, `Mover::work`, then `Directories::locks`. `close` joins the
-//!    background threads while it holds the first two, so no step may take them. A change of the
-//!    directories holds the last one while it waits for appends and flushes.
+//! 1. `LocalStore::lock`, `workers`, `steps`, `Mover::work`, then `Directories::locks`. `close`
+//!    joins the background threads while it holds the first two, so no step may take them. A change
+//!    of the directories holds the last one while it waits for appends and flushes.
 //! 2. In a read-only store, the scan of its view. In others, `LocalStore::state` or
 //!    `Cleaner::deleting`, never both.
 //! 3. `Node::state` of replication, then the lock of `Parking`.

@@ -9,11 +9,11 @@ use std::sync::{Arc, OnceLock, Weak};
 use crate::base::sync::{Mutex, RwLock};
 use crate::directory::drive::{Drive, Machine};
 use crate::directory::inventory::remove_unnamed_files;
-use crate::directory::moving::{CurrentDirectories, list_while_moving};
 use crate::directory::policy::Policy;
 use crate::directory::registry::{is_lost, is_queue_file_len, parse_label};
 use crate::directory::root::{check_ownership, default_directory, put_label, write_registry};
 use crate::directory::space::{Meter, Shortage, SpaceSignal};
+use crate::directory::watching::{CurrentDirectories, list_while_moving};
 use crate::directory::{
     Inventory, NO_QUEUE_FILES, QUEUE_VERSION, Registry, STORE_VERSION, SavedWatermarks, resolve,
     split_lists,

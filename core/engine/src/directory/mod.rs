@@ -22,6 +22,7 @@ mod sick;
 mod space;
 #[cfg(test)]
 mod tests;
+mod watching;
 mod watermarks;
 
 pub use crate::disk::PRIVATE_DIR;
@@ -40,7 +41,6 @@ pub use watermarks::SavedWatermarks;
 
 pub(crate) use aside::files_aside;
 pub(crate) use drive::{CALL_LIMIT, Pending};
-pub(crate) use moving::segment_paths;
 pub(crate) use registry::{STORE_VERSION, is_lost, parse_label};
 pub(crate) use reserve::with_reserve;
 pub(crate) use root::refuse_dledger_root;

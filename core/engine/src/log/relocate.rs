@@ -7,12 +7,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::directory::{Directories, segment_paths};
+use crate::directory::Directories;
 use crate::disk::File;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::retention::Directory;
-use crate::segment::name::is_moving;
+use crate::segment::name::{is_moving, segment_paths};
 use crate::segment::{Segment, SegmentLocation};
 
 /// A copy of a segment that is not complete yet.

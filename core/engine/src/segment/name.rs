@@ -1,6 +1,6 @@
 //! Segment file names: the first byte's position as 20 decimal digits (`FORMAT.md`, section 2).
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::base::offsets::Position;
 
@@ -11,11 +11,18 @@ const NAME_DIGITS: usize = 20;
 const MAX_POSITION: u64 = i64::MAX.unsigned_abs();
 
 /// The extension of a segment file that was moved, while its old file may still exist.
-pub(crate) const MOVING: &str = "moving";
+const MOVING: &str = "moving";
 
 /// Returns true if `path` has the extension of a segment that is being moved.
 pub(crate) fn is_moving(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == MOVING)
+}
+
+/// Returns the two paths that the segment at `base` can have in `dir`, in the order in which a move
+/// uses them.
+pub(crate) fn segment_paths(dir: &Path, base: Position) -> [PathBuf; 2] {
+    let plain = dir.join(segment_name(base));
+    [plain.with_extension(MOVING), plain]
 }
 
 /// Like [`parse_segment_name`], but also accepts the name of a segment that is being moved.

@@ -2,20 +2,12 @@
 // Options are saved with a store or queue, and can be changed while it is open.
 
 const assert = require('node:assert/strict');
-const fs = require('node:fs');
-const os = require('node:os');
-const path = require('node:path');
 const { test } = require('node:test');
-const spanlog = require('..');
+const spanlog = require('spanlog');
+const { folder } = require('./folder');
 
-function folder(t) {
-  const root = fs.mkdtempSync(path.join(os.tmpdir(), 'spanlog-policy-'));
-  t.after(() => fs.rmSync(root, { recursive: true }));
-  return root;
-}
-
-test('only the options and thresholds that are given change', async (t) => {
-  const root = folder(t);
+test('only the options and thresholds that are given change', async () => {
+  const root = folder();
   const first = { segmentSize: '64KiB', retention: '30d', thresholds: { clean: 0.6 } };
   await spanlog.open(root, first).close();
   const store = spanlog.open(root);
@@ -30,8 +22,8 @@ test('only the options and thresholds that are given change', async (t) => {
   await store.close();
 });
 
-test('a queue keeps and changes its options', async (t) => {
-  const root = folder(t);
+test('a queue keeps and changes its options', async () => {
+  const root = folder();
   await spanlog.openQueue(root, { segmentSize: '4KiB', capacity: '16KiB' }).close();
   const queue = spanlog.openQueue(root);
   assert.equal(queue.options().capacity, '16KiB');

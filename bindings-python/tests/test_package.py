@@ -66,7 +66,7 @@ def undocumented_arguments(name: str, function: Callable[..., object], title: st
     for argument in inspect.signature(function).parameters:
         unit = next((UNITS[end] for end in UNITS if argument.endswith(end)), "")
         unit = "" if argument in QUANTITIES else unit
-        text = described.get(argument)
+        text = described.get(argument) or described.get(f"**{argument}")
         if argument != "self" and (text is None or unit not in text):
             missing.append(f"{name}: {argument} {unit}".rstrip())
     return missing

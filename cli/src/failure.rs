@@ -101,8 +101,9 @@ impl Cause {
                  messages, `spanlog repair` repairs the store",
             ),
             (ErrorKind::Offline, false) => Some(
-                "`spanlog disks` shows what is missing; --allow-offline reads the remaining \
-                 messages; `spanlog disks remove DIR --abandon` gives up a lost directory",
+                "`spanlog disks` shows what is missing; --allow-offline reads up to the missing \
+                 messages; `spanlog disks remove DIR --abandon` gives up a lost directory, after \
+                 which reads skip them",
             ),
             (ErrorKind::NotLeader, false) => {
                 Some("`spanlog replication` shows the leader; append there")

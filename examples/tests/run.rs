@@ -30,7 +30,9 @@ fn many_disks_spreads_segments_and_drains_one() {
     let dir = tempfile::tempdir().unwrap();
     let text = run(env!("CARGO_BIN_EXE_many-disks"), dir.path());
     assert!(text.contains("draining"), "{text}");
-    assert!(text.contains("4 queues over 6 segments"), "{text}");
+    assert!(text.contains(", 0 segments"), "{text}");
+    // The drain ends the last segment early if it is in that directory.
+    assert!(["6", "7"].iter().any(|n| text.contains(&format!("4 queues over {n} seg"))), "{text}");
 }
 
 #[test]

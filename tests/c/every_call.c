@@ -265,8 +265,8 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_watermarks", spanlog_store_watermarks(freed.store, &spanlog_watermarks_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_report", spanlog_store_report(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_queue_report", spanlog_queue_report(freed.queue, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
-    check("spanlog_store_configure", spanlog_store_configure(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
-    check("spanlog_queue_configure", spanlog_queue_configure(freed.queue, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_configure", spanlog_store_configure(freed.store, (const char *const[]){NULL}, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_queue_configure", spanlog_queue_configure(freed.queue, (const char *const[]){NULL}, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_report", spanlog_cursor_report(freed.cursor, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_verification_report", spanlog_verification_report(freed.verification, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     (void)spanlog_report_json(freed.report);
@@ -377,8 +377,8 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_watermarks", spanlog_store_watermarks((void *)handles.batch, &spanlog_watermarks_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_report", spanlog_store_report((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_queue_report", spanlog_queue_report((void *)handles.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
-    check("spanlog_store_configure", spanlog_store_configure((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
-    check("spanlog_queue_configure", spanlog_queue_configure((void *)handles.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_configure", spanlog_store_configure((void *)handles.batch, (const char *const[]){NULL}, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_queue_configure", spanlog_queue_configure((void *)handles.store, (const char *const[]){NULL}, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_report", spanlog_cursor_report((void *)handles.store, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_verification_report", spanlog_verification_report((void *)handles.store, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     (void)spanlog_report_json((void *)handles.store);

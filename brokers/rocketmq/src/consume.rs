@@ -153,7 +153,9 @@ fn report_losses(cursor: &Cursor, delivery: &Delivery) {
     for MissedRange { queue, offsets, .. } in delivery.missed() {
         let start = offsets.start;
         let end = offsets.end;
-        log::warn!("group {group} missed the deleted or lost offsets {start}..{end} of {topic}/{queue}");
+        log::warn!(
+            "group {group} missed the deleted or lost offsets {start}..{end} of {topic}/{queue}"
+        );
     }
     for (queue, error) in delivery.failures() {
         log::error!("group {group} cannot consume {topic}/{queue}: {error}");

@@ -109,6 +109,9 @@ pub fn add(args: &AddArgs, target: Target, output: &mut Output) -> Outcome<()> {
         return output.object(&json!({"added": added}));
     }
     output.line(format_args!("added {} as {}", added.path.display(), added.role))?;
+    if added.role != Role::ReadWrite {
+        return Ok(());
+    }
     output.line(format_args!("to move existing segments to it: {next}"))
 }
 

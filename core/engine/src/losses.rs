@@ -14,6 +14,7 @@ use crate::base::offsets::{Position, QueueOffset};
 use crate::base::report::optional_path_text;
 use crate::base::sync::Mutex;
 use crate::checkpoint::{MissingRange, QueueName};
+use crate::key_index::utc_text;
 
 /// Queues that the text of a loss names.
 const NAMED_QUEUES: usize = 5;
@@ -122,10 +123,10 @@ impl fmt::Display for Loss {
         }
         write!(f, "; positions {}..{}", self.positions.start, self.positions.end)?;
         if let Some(from_ms) = self.from_ms {
-            write!(f, "; stored from {from_ms} ms")?;
+            write!(f, "; stored from {}", utc_text(from_ms))?;
         }
         match self.to_ms {
-            Some(to_ms) => write!(f, "; stored until {to_ms} ms"),
+            Some(to_ms) => write!(f, "; stored until {}", utc_text(to_ms)),
             None => Ok(()),
         }
     }

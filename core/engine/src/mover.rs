@@ -450,7 +450,12 @@ impl Mover {
 
     fn complete_move(&self, copy: SegmentCopy, planned: &Move) -> Result<()> {
         let engine = &self.engine;
-        if engine.log.switch_to(&copy)? {
+        // The target must not be removed from the store between the check and the switch.
+        let switch = || {
+            let is_current = self.resolve(planned).is_some_and(|(_, to)| to.id == copy.target.id);
+            if is_current { engine.log.switch_to(&copy) } else { Ok(false) }
+        };
+        if engine.directories.exclusively(switch)? {
             let from = copy.source.path().display();
             log::info!("moved segment {from} to {}", planned.to.display());
             let mut schedule = self.schedule.lock();

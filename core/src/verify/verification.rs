@@ -275,7 +275,7 @@ impl Verification {
             let text = if is_lost {
                 "segments were abandoned with their directory"
             } else {
-                "segments are missing: a directory may be missing from the options"
+                "segments are missing: a directory is offline, or missing from the options"
             };
             let finding = Finding::new(FindingKind::Missing, &self.survey.root, text);
             let is_damage = !is_lost && !self.survey.options.allow_offline;

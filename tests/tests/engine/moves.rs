@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, Disk};
@@ -11,7 +12,7 @@ use spanlog::{
     DirectoryOptions, ErrorKind, MemDisk, Next, Options, Role, Store, StoreCopy, Task, Usage,
     Verification,
 };
-use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Conditions, Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{
     NOW_MS, ROOT, append, bare_options, check, files, open, open_at, options,
 };
@@ -156,6 +157,59 @@ fn disk_that_refuses_deletions_can_be_drained() {
     check(&store, 0..COUNT);
     store.close().unwrap();
     assert_sound(&disk);
+}
+
+/// The directory looks empty until the copy gets its name. The log once continued to use it.
+#[test]
+fn target_that_is_removed_during_the_copy_receives_nothing() {
+    let disk = filled();
+    let faulty = Arc::new(FaultDisk::new(disk.clone()));
+    let store = open(&faulty, bare_options().move_rate(0)).unwrap();
+    let last = store.segments().unwrap().pop().unwrap().path;
+    let dir = *DIRS.iter().find(|dir| !last.starts_with(dir)).unwrap();
+    store.add_directory(&DirectoryOptions::new("/new")).unwrap();
+    store.set_role(dir, Role::Draining).unwrap();
+    let pause = faulty.pause(Operation::Sync);
+    thread::scope(|scope| {
+        scope.spawn(|| store.run(Task::Move).unwrap());
+        pause.wait();
+        assert_eq!(store.moves().unwrap().current.unwrap().to, Path::new("/new"));
+        scope.spawn(|| store.remove_directory("/new").unwrap());
+        while store.disks().unwrap().len() > DIRS.len() {
+            thread::yield_now();
+        }
+        pause.wait();
+    });
+    assert!(names(disk.as_ref(), "/new").is_empty());
+    store.drain(dir).and_then(|()| store.close()).unwrap();
+    check(&open(&disk, bare_options()).unwrap(), 0..COUNT);
+}
+
+/// A reader once kept the disk busy until the log began a new segment.
+#[test]
+fn reader_releases_the_files_of_a_removed_directory() {
+    let disk = filled();
+    let store = open(&disk, bare_options().move_rate(0)).unwrap();
+    let last = store.segments().unwrap().pop().unwrap().path;
+    let dir = *DIRS.iter().find(|dir| !last.starts_with(dir)).unwrap();
+    let reader = open(&disk, bare_options().read_only(true)).unwrap();
+    check(&reader, 0..COUNT);
+    store.drain(dir).and_then(|()| store.remove_directory(dir)).unwrap();
+    reader.refresh().unwrap();
+    assert_eq!(disk.space(Path::new(dir)).unwrap().used, 0);
+}
+
+/// The other disks are then "all disks", but the store is not full.
+#[test]
+fn outage_of_an_empty_disk_deletes_nothing() {
+    let faulty = Arc::new(FaultDisk::new(filled()));
+    let store = open(&faulty, bare_options()).unwrap();
+    for dir in ["/d0", "/d1"] {
+        store.set_usage(dir, Usage::new(870_000, 130_000)).unwrap();
+    }
+    faulty.set_conditions(Conditions { failing: vec!["/d2".into()], ..Conditions::default() });
+    assert!(store.disks().unwrap()[2].offline.is_some());
+    assert_eq!(store.plan_clean(false).unwrap().delete_count, 0);
 }
 
 #[test]

@@ -206,6 +206,12 @@ fn an_unused_preallocated_segment_is_accepted() {
     check(&store, 0..60);
 }
 
+/// Fails the `nth` write for lack of space, and its repetition. In between, its bytes are erased.
+fn fail_twice(faults: &FaultDisk, nth: u64) {
+    faults.fail_nth(Operation::WriteAt, nth, Failure::Full);
+    faults.fail_nth(Operation::WriteAt, nth + 2, Failure::Full);
+}
+
 #[test]
 fn bytes_of_a_failed_write_are_ignored() {
     // After a clean close, half of a batch was stored after the end of the log and reported as
@@ -215,7 +221,7 @@ fn bytes_of_a_failed_write_are_ignored() {
     let store = open(&faults, options()).unwrap();
     append(&store, 0..1);
     let batch: Vec<_> = (0..8).map(|_| Message::new(TOPIC, 0, b"of a batch")).collect();
-    faults.fail_nth(Operation::WriteAt, 1, Failure::Full);
+    fail_twice(&faults, 1);
     assert_eq!(store.append_batch(&batch).unwrap_err().kind(), ErrorKind::Full);
     let shorter = store.append(&Message::new(TOPIC, 1, b"of a batch")).unwrap();
     store.close().unwrap();
@@ -234,7 +240,7 @@ fn padding_without_a_following_record_is_flushed() {
     let store = open(&faults, options()).unwrap();
     let large = vec![7; 3500];
     store.append_durable(&Message::new(TOPIC, 0, &large)).unwrap();
-    faults.fail_nth(Operation::WriteAt, 2, Failure::Full);
+    fail_twice(&faults, 2);
     store.append(&Message::new(TOPIC, 0, &large)).unwrap_err();
     assert_eq!(store.watermarks().unwrap().appended.get(), 4096);
     store.close().unwrap();

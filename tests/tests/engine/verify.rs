@@ -218,7 +218,8 @@ fn missing_files_are_detected() {
         let keys = ".spanlog/keys";
         let cursors = ".spanlog/progress";
         let is_free = ["lock", "checkpoint", ".spanlog/marks", ".spanlog/store", keys, cursors];
-        let is_free = is_reserve(&path) || is_free.contains(&&*name);
+        // Stores of RocketMQ have no policy either. Nothing is deleted without one.
+        let is_free = is_reserve(&path) || is_free.contains(&&*name) || name == ".spanlog/policy";
         let is_sound = verification.as_ref().is_ok_and(|verification| verification.is_sound());
         assert!(is_free || !is_sound, "the missing file {name} was not detected");
     }

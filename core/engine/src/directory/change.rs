@@ -204,7 +204,7 @@ impl Directories {
 
     /// Saves the lost ranges of the log. Requires: called by [`Directories::exclusively`].
     pub(crate) fn change_lost(&self, change: impl Fn(&mut Registry)) -> Result<()> {
-        self.write_with_reserve(|| self.change(&change))
+        self.change(change)
     }
 
     /// Discards the preallocated segment and refuses further changes of the directories. Waits for
@@ -234,7 +234,8 @@ impl Directories {
         let mut changed = self.registry();
         change(&mut changed);
         let known = self.registry();
-        self.save(&changed, |id| known.find(id).is_none())?;
+        // Adding or draining a directory may be the way out of a full disk.
+        self.write_with_reserve(|| self.save(&changed, |id| known.find(id).is_none()))?;
         // Probes may have changed the state of the directories in the meantime.
         change(&mut self.state.lock().registry);
         Ok(())

@@ -415,7 +415,8 @@ fn lock(
         found.iter().find_map(|directory| Some((&directory.path, directory.offline.as_ref()?)));
     if let Some((path, why)) = offline.filter(|_| !options.allow_offline) {
         let text = format!("a directory of the store is offline: {why}");
-        return Err(Error::new(ErrorKind::Offline, text).at(path));
+        let advice = "mount its disk, or open the store with the option allow_offline";
+        return Err(Error::new(ErrorKind::Offline, text).at(path).with_advice(advice));
     }
     if options.read_only {
         return Ok(BTreeMap::new());

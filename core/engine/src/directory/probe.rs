@@ -57,6 +57,9 @@ impl Directories {
         for (at, directory) in state.all().enumerate() {
             directory.takes_segments = evaluation.writable.contains(&at);
             set_pressure(directory, evaluation.pressures[at]);
+            if directory.usage.is_some() {
+                directory.had_room = directory.pressure == Pressure::None;
+            }
         }
         if let Some(used) = &mut state.root.capacity {
             used.pressure = evaluation.capacity_pressure;

@@ -24,5 +24,6 @@ pub(crate) use hash::{hash_message, hash_topic};
 pub use index::{Catalogue, index_files};
 pub(crate) use index::{KeyIndex, Source};
 pub use name::index_name;
+pub(crate) use name::utc_text;
 pub use scan::FileScan;
 pub(crate) use writer::KeyWriter;

@@ -18,6 +18,14 @@ pub(super) fn index_number(now_ms: i64, before: Option<u64>) -> u64 {
     before.map_or(now, |before| now.max(before + 1))
 }
 
+/// Returns a time as in RFC 3339, for people.
+pub(crate) fn utc_text(time_ms: i64) -> String {
+    let digits = index_name(index_number(time_ms, None));
+    let date = [&digits[..4], &digits[4..6], &digits[6..8]].join("-");
+    let time = [&digits[8..10], &digits[10..12], &digits[12..14]].join(":");
+    format!("{date}T{time}.{}Z", &digits[14..])
+}
+
 /// Returns the name of the file with this number.
 #[must_use]
 pub fn index_name(number: u64) -> String {

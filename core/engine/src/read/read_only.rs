@@ -15,7 +15,7 @@ use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::directory::{Directories, SavedWatermarks, read_registry, registry_path};
 use crate::engine::Engine;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{ErrorKind, Result};
 use crate::layout::{WATERMARKS, private_dir};
 use crate::log::{Scan, StopReason};
 use crate::record::MessageView;
@@ -62,6 +62,8 @@ pub struct ReadOnlyView {
     deletions: Mutex<Option<Vec<u8>>>,
     /// The inode and the length of the files that change when segments are lost or restored.
     loss_files: Mutex<[Option<(u64, u64)>; 2]>,
+    /// The [`stamp`] of the registry when the directories were last listed.
+    registry_file: Mutex<Option<(u64, u64)>>,
     /// Polls the writer for callers that wait with a descriptor. Started when needed.
     worker: Mutex<Option<Workers>>,
 }
@@ -78,6 +80,7 @@ impl ReadOnlyView {
             last_file: Mutex::default(),
             deletions: Mutex::default(),
             loss_files: Mutex::default(),
+            registry_file: Mutex::new(stamp(engine, &registry_path(&engine.root)).ok().flatten()),
             worker: Mutex::new(None),
         }
     }
@@ -89,6 +92,7 @@ impl ReadOnlyView {
         let has_deletions = self.engine.load_deletions(&mut self.deletions.lock())?;
         retry_reading(|| self.follow_losses(&mut scan))?;
         retry_reading(|| self.catch_up(&mut scan))?;
+        retry_reading(|| self.follow_directories(&mut scan))?;
         self.engine.notify_waiters();
         Ok(has_deletions || self.extent() != before)
     }
@@ -132,10 +136,8 @@ impl ReadOnlyView {
     /// Lists all segments again if the writer has abandoned or restored some.
     fn follow_losses(&self, scan: &mut Scan) -> Result<()> {
         let engine = &self.engine;
-        let disk = engine.disk.as_ref();
-        let stamp = |path: &Path| Ok::<_, Error>(disk.stat(path)?.map(|it| (it.inode, it.len)));
-        let Some(losses) = stamp(&engine.losses_path())? else { return Ok(()) };
-        let stamps = [Some(losses), stamp(&registry_path(&engine.root))?];
+        let Some(losses) = stamp(engine, &engine.losses_path())? else { return Ok(()) };
+        let stamps = [Some(losses), stamp(engine, &registry_path(&engine.root))?];
         if *self.loss_files.lock() == stamps {
             return Ok(());
         }
@@ -158,6 +160,17 @@ impl ReadOnlyView {
         *scan = Scan::new(segments, scan.position());
         engine.load_losses()?;
         *self.loss_files.lock() = stamps;
+        Ok(())
+    }
+
+    /// Releases the files of moved segments if the writer has changed its directories: the disk of
+    /// a removed one cannot be unmounted while a process maps them.
+    fn follow_directories(&self, scan: &mut Scan) -> Result<()> {
+        let now = stamp(&self.engine, &registry_path(&self.engine.root))?;
+        if *self.registry_file.lock() != now {
+            self.find_segments(scan, self.engine.log.start())?;
+            *self.registry_file.lock() = now;
+        }
         Ok(())
     }
 
@@ -358,6 +371,11 @@ impl ReadOnlyView {
 fn past_lost(lost: &[Range<Position>], position: Position) -> Position {
     let range = lost.get(lost.partition_point(|range| range.end <= position));
     range.filter(|range| range.start <= position).map_or(position, |range| range.end)
+}
+
+/// Returns the inode and the length of a file, which change when it is replaced.
+fn stamp(engine: &Engine, path: &Path) -> Result<Option<(u64, u64)>> {
+    Ok(engine.disk.stat(path)?.map(|stat| (stat.inode, stat.len)))
 }
 
 fn end_of(view: &MessageView<'_>) -> Position {

@@ -33,6 +33,8 @@ pub struct Directory {
     pub serves_reads: bool,
     /// Usage of its disk at the last probe, if known.
     pub usage: Option<Usage>,
+    /// Whether its disk was below `clean` when it was last online.
+    pub had_room: bool,
     /// Usage set by the caller, which replaces that of the file system.
     pub usage_override: Option<Usage>,
     /// Pressure on its disk at the last probe, or [`Pressure::None`] before the first one.
@@ -70,6 +72,7 @@ impl Directory {
             offline: None,
             serves_reads: false,
             usage: None,
+            had_room: false,
             usage_override: None,
             pressure: Pressure::None,
             takes_segments: false,

@@ -6,7 +6,7 @@ use super::capacity::Capacity;
 use super::directory::Directory;
 use super::usage::{Pressure, Usage};
 use crate::error::{Error, ErrorKind};
-use crate::options::{Options, Role};
+use crate::options::{Options, Quantifier, Role};
 
 /// The result of [`evaluate`].
 #[derive(Debug)]
@@ -88,7 +88,8 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     let is_full = options.refuse_on.holds(&writers, above(Pressure::Refuse));
     let is_root_full = rows.iter().any(|row| row.is_root && row.pressure >= Pressure::Refuse);
     let force = has_known_writer && options.force_on.holds(&writers, above(Pressure::Force));
-    let force = capacity.map_or(force || is_full, |_| capacity_pressure >= Pressure::Force);
+    let force = (force || is_full) && !awaits_room(&rows, options);
+    let force = capacity.map_or(force, |_| capacity_pressure >= Pressure::Force);
     let reason = if writers.is_empty() {
         Some("no directory is writable")
     } else if is_full {
@@ -115,6 +116,14 @@ pub fn evaluate(directories: &[Directory], options: &Options) -> Evaluation {
     }
 }
 
+/// Returns true if not all disks are full, because one that had room is only offline. It may be
+/// back in a second, and deleted messages would not.
+fn awaits_room(rows: &[Directory], options: &Options) -> bool {
+    let may_return =
+        |row: &Directory| row.has_writing_role() && row.had_room && row.usage.is_none();
+    options.force_on == Quantifier::All && rows.iter().any(may_return)
+}
+
 /// Returns true if expired segments should be deleted at any hour.
 fn needs_cleaning(rows: &[Directory], options: &Options) -> bool {
     let is_cleaned = |row: &&Directory| row.is_cleaned() && row.usage.is_some();
@@ -132,6 +141,9 @@ fn capacity_refusal(used: Capacity, options: &Options) -> Error {
 
 /// Returns what to do about full disks, or about directories of which none is writable.
 fn way_out(rows: &[Directory]) -> &'static str {
+    if rows.iter().any(|row| row.has_writing_role() && row.had_room && !row.is_online()) {
+        return "bring the offline disk back or remove its directory, or add a directory";
+    }
     let is_needed = |row: &&Directory| row.is_root || row.is_writer();
     match rows.iter().filter(is_needed).find(|row| row.pressure == Pressure::Refuse) {
         None => "add a directory, or make one writable",

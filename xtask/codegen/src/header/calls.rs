@@ -85,6 +85,7 @@ fn valid(parameter: &Parameter, variables: &mut BTreeSet<String>) -> String {
     let kind = parameter.kind.replace("const ", "").replace(" const", "");
     match kind.trim_end_matches([' ', '*']) {
         "spanlog_error" => "&error".into(),
+        "char" if kind.matches('*').count() == 2 => "(const char *const[]){NULL}".into(),
         "char" => "\"t\"".into(),
         "void" => "buffer".into(),
         base if kind.ends_with('*') => {

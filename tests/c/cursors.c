@@ -210,12 +210,12 @@ static void cursors_are_listed_and_deleted(void) {
     CHECK_OK(spanlog_store_report(store, "cursors", &report, &error), error);
     CHECK(contains(report, "\"name\":\"audit\",\"is_open\":true,"
                            "\"hold_age_ms\":null,\"hold_bytes\":null,\"visibility_ms\":30000,"
-                           "\"max_pending\":65536,\"max_attempts\":null,\"by_priority\":false,"
+                           "\"max_pending\":1024,\"max_attempts\":null,\"by_priority\":false,"
                            "\"ordered\":false,\"lag\":{\"messages\":1"));
     CHECK_OK(spanlog_store_report(store, "cursors", &report, &error), error);
     CHECK(contains(report, "\"name\":\"billing\",\"is_open\":false,"
                            "\"hold_age_ms\":null,\"hold_bytes\":null,\"visibility_ms\":30000,"
-                           "\"max_pending\":65536,\"max_attempts\":null,\"by_priority\":false,"
+                           "\"max_pending\":1024,\"max_attempts\":null,\"by_priority\":false,"
                            "\"ordered\":false,\"lag\":{\"messages\":0"));
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
     CHECK_OK(spanlog_store_delete_cursor(store, "orders", "audit", &error), error);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spanlog::disk::{Clock, Disk, MemDisk};
+use spanlog::record::sys_flag;
 use spanlog::{
     Cursor, CursorOptions, ErrorKind, FindingKind, KeyQuery, Message, Options, Position,
     QueueOffset, ReadLimits, ReadStatus, RepairPlan, Store, StoreCopy, Task, Verification,
@@ -125,6 +126,15 @@ fn verify(disk: &Arc<MemDisk>) -> Verification {
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
     verification
+}
+
+fn repair(disk: &Arc<MemDisk>, options: &Options) {
+    for _ in 0..3 {
+        let mut verification = Verification::on(disk.clone(), ROOT, options).unwrap();
+        verification.run().unwrap();
+        RepairPlan::of(&verification).unwrap().apply().unwrap();
+    }
+    verify(disk);
 }
 
 fn delete_derived_files(disk: &MemDisk) {
@@ -434,12 +444,36 @@ fn a_store_with_a_loss_can_lose_its_registry() {
         disk.write(Path::new("/store/.spanlog/store"), b"corrupt");
         let others = DIRS.into_iter().filter(|other| *other != dir);
         let options = others.fold(bare_options().adopt(true), Options::directory);
-        for _ in 0..3 {
-            let mut verification = Verification::on(disk.clone(), ROOT, &options).unwrap();
-            verification.run().unwrap();
-            RepairPlan::of(&verification).unwrap().apply().unwrap();
-        }
-        verify(&disk);
+        repair(&disk, &options);
         assert_eq!(reported(&open(&disk, bare_options()).unwrap()), lost, "{dir}");
     }
+}
+
+/// Regression test: only the registry had the ranges that a repair abandoned.
+#[test]
+fn a_store_can_lose_its_registry_after_a_repair_abandoned_a_segment() {
+    let (disk, _) = create();
+    disk.lose(Path::new("/d1/00000000000000004096"));
+    repair(&disk, &bare_options());
+    disk.lose(Path::new("/store/.spanlog/store"));
+    repair(&disk, &options().adopt(true));
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(reported(&store), unreadable(&store));
+}
+
+/// Regression test: each update copied the prepared message again, and the copies took the place
+/// of the next messages.
+#[test]
+fn records_that_a_backup_has_twice_are_restored_once() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options()).unwrap();
+    append(&store, 0..3);
+    store.append(&Message::new(TOPIC, 0, b"tea").sys_flag(sys_flag::PREPARED)).unwrap();
+    back_up(&disk, &store, "/backup");
+    append(&store, 3..MESSAGES);
+    back_up(&disk, &store, "/backup");
+    store.close().unwrap();
+    let store = abandon(&disk, "/d0");
+    assert_eq!(store.restore("/backup").unwrap().missing, []);
+    check(&store, 0..MESSAGES);
 }

@@ -14,6 +14,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Scan;
 use crate::loss::draft::{Draft, link};
+use crate::loss::ranges::without;
 use crate::retention::Directory;
 use crate::segment::{Segment, SegmentList};
 
@@ -254,6 +255,16 @@ impl Engine {
         self.reserve_offsets(&ends)
     }
 
+    /// Saves the losses if their file lacks a range. A repair abandons ranges only in the registry,
+    /// and so does a removal that is interrupted. The file has to replace a registry that is lost.
+    fn record_new_losses(&self) -> Result<()> {
+        let _reporting = self.losses.report.lock();
+        let saved = self.read_losses()?.into_iter().filter(|range| !range.is_partial());
+        let saved: Vec<_> = saved.map(|range| range.positions).collect();
+        let unsaved = without(&self.lost_gaps(&self.log.snapshot()), &saved);
+        if unsaved.is_empty() { Ok(()) } else { self.record_losses() }
+    }
+
     /// Makes the losses of a store that was just opened visible to readers, and logs them.
     pub fn announce_losses(&self) {
         let is_writer = !self.options.read_only && self.log.no_appends().is_none();
@@ -262,7 +273,12 @@ impl Engine {
         }
         let has_file = self.disk.stat(&self.losses_path()).is_ok_and(|stat| stat.is_some());
         match if has_file || self.has_lost_ranges() { self.load_losses() } else { Ok(false) } {
-            Ok(true) if is_writer => self.log_losses(),
+            Ok(true) if is_writer => {
+                if let Err(error) = self.record_new_losses() {
+                    log::warn!("cannot save the list of lost messages yet: {error}");
+                }
+                self.log_losses();
+            }
             Ok(_) => {}
             Err(error) => log::warn!("cannot list the lost messages: {error}"),
         }

@@ -1,6 +1,7 @@
 //! A backup, as a source of records: another store, or copies of this store's segment files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::BuildHasher;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,6 +38,24 @@ pub(super) struct Backup {
     store: Option<Arc<Engine>>,
     /// True if it is known to have the store's messages.
     pub(super) is_proven: bool,
+}
+
+/// The records without an index entry that were seen in a backup, as hashes.
+///
+/// An update of a backup continues after its last message, and so copies such records again if they
+/// follow it. The log had each of them once, and has no room for more.
+#[derive(Debug, Default)]
+pub(super) struct Unindexed(HashSet<u64>);
+
+impl Unindexed {
+    /// Returns true if `view` is such a record, and was seen before.
+    pub(super) fn is_repeated(&mut self, view: &MessageView<'_>) -> bool {
+        if view.has_index_entry() {
+            return false;
+        }
+        let record = (identity(view), view.sys_flag(), view.topic(), view.queue());
+        !self.0.insert(self.0.hasher().hash_one(record))
+    }
 }
 
 impl Backup {

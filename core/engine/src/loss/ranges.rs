@@ -198,7 +198,8 @@ impl Engine {
         Ok(())
     }
 
-    fn read_losses(&self) -> Result<Vec<MissingRange>> {
+    /// Returns the lost ranges in the file, or none if it cannot be used.
+    pub(super) fn read_losses(&self) -> Result<Vec<MissingRange>> {
         let path = self.losses_path();
         let bytes = match self.disk.read(&path) {
             Err(_) if is_unreadable(self.disk.as_ref(), &path) => None,

@@ -16,7 +16,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::key_index::hash_record;
 use crate::log::{MIN_FILLER_BYTES, Scan};
-use crate::loss::backup::Backup;
+use crate::loss::backup::{Backup, Unindexed};
 use crate::loss::draft::Draft;
 use crate::loss::install::Restored;
 use crate::loss::ranges::{OffsetSet, without};
@@ -145,6 +145,7 @@ impl<'a> Restore<'a> {
     fn run(&mut self, backup: &Backup, losses: &[Loss]) -> Result<()> {
         let mut scanned = Position::ZERO;
         let mut is_proven = backup.is_proven;
+        let mut unindexed = Unindexed::default();
         for range in self.ranges.clone() {
             let keeps_positions = backup.has_same_positions(self.engine, &range.positions);
             let same = keeps_positions.then(|| range.positions.clone());
@@ -158,6 +159,9 @@ impl<'a> Restore<'a> {
                 // Without a message in common, only the time can tell.
                 if !std::mem::replace(&mut is_proven, true) && !is_timely(view, &range, losses) {
                     return Err(backup.foreign());
+                }
+                if unindexed.is_repeated(view) {
+                    return Ok(());
                 }
                 self.add(view, keeps_positions, backup)
             })?;

@@ -10,9 +10,10 @@ use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::record::sys_flag;
 use spanlog::{
     Cursor, CursorOptions, ErrorKind, FindingKind, KeyQuery, Message, Options, Position,
-    QueueOffset, ReadLimits, ReadStatus, RepairPlan, Store, StoreCopy, Task, Verification,
+    QueueOffset, ReadLimits, ReadStatus, RepairPlan, Role, Store, StoreCopy, Task, Thresholds,
+    Usage, Verification,
 };
-use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::fault_disk::{Conditions, FaultDisk};
 use spanlog_tests::small_store::{
     NOW_MS, QUEUES, ROOT, TOPIC, bare_options, body, check, files, open, open_at, options,
     survivors,
@@ -76,6 +77,14 @@ fn abandon(disk: &Arc<MemDisk>, dir: &str) -> Store {
     let store = open(disk, bare_options().allow_offline(true)).unwrap();
     store.remove_directory(dir).unwrap();
     store
+}
+
+/// Returns a view of `disk` in which the disks of `dirs` do not answer.
+fn unplugged(disk: &Arc<MemDisk>, dirs: &[&str]) -> Arc<FaultDisk> {
+    let faults = Arc::new(FaultDisk::new(disk.clone()));
+    let failing = dirs.iter().map(Into::into).collect();
+    faults.set_conditions(Conditions { failing, ..Conditions::default() });
+    faults
 }
 
 /// Returns the numbers of the messages that the reports name.
@@ -476,4 +485,138 @@ fn records_that_a_backup_has_twice_are_restored_once() {
     let store = abandon(&disk, "/d0");
     assert_eq!(store.restore("/backup").unwrap().missing, []);
     check(&store, 0..MESSAGES);
+}
+
+#[test]
+fn abandoning_one_of_two_missing_directories_keeps_the_messages_of_the_other() {
+    for (gone, away) in [("/d1", "/d2"), ("/d2", "/d1"), ("/d0", "/d1"), ("/d0", "/d2")] {
+        println!("without {gone}, while {away} is away");
+        let (disk, original) = create();
+        let lost = reported(&abandon(&Arc::new(disk.kill()), gone));
+        disk.lose(Path::new(gone));
+        let open_partly = || open(&unplugged(&disk, &[away]), bare_options().allow_offline(true));
+        let store = open_partly().unwrap();
+        store.remove_directory(gone).unwrap();
+        assert!(store.losses().unwrap().iter().all(|loss| loss.is_offline));
+        store.close().unwrap();
+        let store = open_partly().unwrap();
+        assert!(store.losses().unwrap().iter().all(|loss| loss.is_offline));
+        assert_eq!(store.restore("/backup").map_or(0, |restored| restored.segments), 0);
+        store.close().unwrap();
+
+        let both = abandon(&Arc::new(disk.kill()), away);
+        append(&both, MESSAGES..MESSAGES + 3);
+        assert_eq!(reported(&both), unreadable(&both));
+        assert_eq!(both.restore("/backup").unwrap().missing, []);
+        check(&both, 0..MESSAGES + 3);
+
+        verify(&disk);
+        let store = open(&disk, bare_options()).unwrap();
+        assert_eq!((reported(&store), unreadable(&store)), (lost.clone(), lost));
+        append(&store, MESSAGES..MESSAGES + 3);
+        assert_eq!(store.restore("/backup").unwrap().missing, []);
+        assert_eq!(positions(&store), original);
+        check(&store, 0..MESSAGES + 3);
+        store.close().unwrap();
+        assert_eq!(verify(&disk).findings(), []);
+    }
+}
+
+#[test]
+fn neither_a_rescue_nor_a_restore_fills_a_disk_up_to_force() {
+    for was_read in [false, true] {
+        let (disk, _) = create();
+        let store = open(&disk, bare_options()).unwrap();
+        if was_read {
+            check(&store, 0..MESSAGES);
+        }
+        for dir in ["/d0", "/d2"] {
+            store.set_usage(dir, Usage::new(847_000, 153_000)).unwrap();
+        }
+        disk.lose(Path::new("/d1"));
+        let attempt = || {
+            if store.losses()?.iter().any(|loss| loss.is_offline) {
+                store.remove_directory("/d1")?;
+            }
+            store.restore("/backup")
+        };
+        let error = attempt().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Full);
+        assert!(error.message().contains("add a directory"), "{error}");
+        store.add_directory(&"/new".into()).unwrap();
+        assert_eq!(attempt().unwrap().segments, if was_read { 0 } else { 2 });
+        check(&store, 0..MESSAGES);
+    }
+}
+
+#[test]
+fn a_restore_does_not_fill_the_capacity_up_to_force() {
+    let store = abandon(&create().0, "/d1");
+    let thresholds = Thresholds { force_free_bytes: (4 << 20) - 4096, ..Thresholds::default() };
+    store.configure(&Options::new().capacity(4 << 20).thresholds(thresholds)).unwrap();
+    let error = store.restore("/backup").unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Full);
+    assert!(error.message().contains("raise the capacity"), "{error}");
+    store.configure(&Options::new().capacity(1 << 40)).unwrap();
+    assert_eq!(store.restore("/backup").unwrap().missing, []);
+}
+
+#[test]
+fn the_old_file_of_a_move_replaces_a_lost_copy() {
+    let (disk, _) = create();
+    let store = open(&disk, bare_options()).unwrap();
+    store.set_role("/d0", Role::ReadOnly).and_then(|()| store.close()).unwrap();
+    let first = disk.read(Path::new("/d0/00000000000000000000")).unwrap().unwrap();
+    disk.write(Path::new("/d1/00000000000000000000.moving"), &first);
+    let store = open(&disk, bare_options()).unwrap();
+    disk.lose(Path::new("/d1"));
+    store.remove_directory("/d1").unwrap();
+    assert!(!unreadable(&store).contains(&0));
+    assert_eq!(store.restore("/backup").unwrap().missing, []);
+    store.close().unwrap();
+    assert_eq!(verify(&disk).findings(), []);
+}
+
+#[test]
+fn a_restore_does_not_add_a_second_file_of_a_segment() {
+    for name in ["/d0/00000000000000004096", "/d0/00000000000000004096.moving"] {
+        let (disk, _) = create();
+        let bytes = disk.read(Path::new("/d1/00000000000000004096")).unwrap().unwrap();
+        let store = abandon(&disk, "/d1");
+        disk.write(Path::new(name), &bytes);
+        let error = store.restore("/backup").unwrap_err();
+        assert_eq!((error.kind(), error.path()), (ErrorKind::Invalid, Some(Path::new(name))));
+        store.close().unwrap();
+        let store = open(&disk, bare_options()).unwrap();
+        assert_eq!(store.restore("/backup").unwrap().missing, []);
+        check(&store, 0..MESSAGES);
+    }
+}
+
+#[test]
+fn a_removed_directory_is_refused_while_it_has_its_old_segments() {
+    let (disk, _) = create();
+    let store = open(&unplugged(&disk, &["/d1"]), bare_options().allow_offline(true)).unwrap();
+    store.remove_directory("/d1").and_then(|()| store.close()).unwrap();
+    let error = open(&disk, options()).unwrap_err();
+    assert_eq!((error.kind(), error.path()), (ErrorKind::Invalid, Some(Path::new("/d1"))));
+    assert!(error.message().contains("was removed"), "{error}");
+    let store = open(&disk, bare_options()).unwrap();
+    assert_eq!(store.add_directory(&"/d1".into()).unwrap_err().message(), error.message());
+    assert_eq!(store.restore("/d1").unwrap().missing, []);
+    store.close().unwrap();
+    files(disk.as_ref(), Path::new("/d1")).iter().for_each(|(path, _)| disk.lose(path));
+    check(&open(&disk, options()).unwrap(), 0..MESSAGES);
+}
+
+#[test]
+fn a_directory_that_is_back_is_not_abandoned() {
+    let (disk, _) = create();
+    let faults = unplugged(&disk, &["/d1"]);
+    let store = open(&faults, bare_options().allow_offline(true)).unwrap();
+    faults.set_conditions(Conditions::default());
+    let error = store.remove_directory("/d1").unwrap_err();
+    assert!(error.message().contains("reopen the store"), "{error}");
+    store.close().unwrap();
+    check(&open(&disk, bare_options()).unwrap(), 0..MESSAGES);
 }

@@ -172,6 +172,19 @@ impl Directories {
         self.create_with(base, create_reserved, Patience::Wait)
     }
 
+    /// Like [`Directories::create_unnamed`], for records that are not new. Its disk stays below
+    /// `force`, so that the segment causes no deletion.
+    pub(crate) fn create_below_force(&self, base: Position) -> Result<Arc<Segment>> {
+        let len = self.segment_len();
+        let mut candidates = self.candidates(base);
+        candidates.retain(|directory| directory.has_room(len));
+        if candidates.is_empty() {
+            let text = "no directory has room for a segment below its threshold `force`";
+            return Err(Error::new(ErrorKind::Full, text).with_limit(len));
+        }
+        self.create_in(candidates, base, create_reserved, Patience::Wait)
+    }
+
     /// Like [`Directories::create_unnamed`]. `create` creates the file in a directory.
     fn create_with(
         &self,
@@ -179,9 +192,20 @@ impl Directories {
         create: Create,
         patience: Patience,
     ) -> Result<Arc<Segment>> {
+        self.create_in(self.candidates(base), base, create, patience)
+    }
+
+    /// Like [`Directories::create_with`], in the first of `candidates` that works.
+    fn create_in(
+        &self,
+        candidates: Vec<Directory>,
+        base: Position,
+        create: Create,
+        patience: Patience,
+    ) -> Result<Arc<Segment>> {
         let len = self.segment_len();
         let mut errors = Vec::new();
-        for Directory { id: directory, path, .. } in self.candidates(base) {
+        for Directory { id: directory, path, .. } in candidates {
             let Some(drive) = self.drive(directory).filter(|drive| drive.is_ready()) else {
                 continue;
             };

@@ -9,8 +9,8 @@ use crate::base::sync::MutexGuard;
 use crate::directory::configure::directory_change;
 use crate::directory::drive::{Depth, Drive};
 use crate::directory::policy::OptionChange;
-use crate::directory::root::{check_ownership, holds_segments};
-use crate::directory::{Directories, Registry, resolve, split_lists};
+use crate::directory::root::{check_ownership, holds_segments, refuse_removed};
+use crate::directory::{Abandoned, Directories, Registry, resolve, split_lists};
 use crate::disk::Lock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::{DirectoryOptions, Role};
@@ -45,6 +45,7 @@ impl Directories {
         let invalid = |text, path: &Path| Error::new(ErrorKind::Invalid, text).at(path);
         let new =
             new.ok_or_else(|| invalid("the store already has this directory", &options.path))?;
+        refuse_removed(disk, &registry, &new.path)?;
         if holds_segments(disk, &new.path)? {
             let text = "the directory contains segments: open the store with it to add them";
             return Err(invalid(text, &new.path));
@@ -149,7 +150,7 @@ impl Directories {
     pub(crate) fn remove(
         &self,
         path: &Path,
-        detach: impl FnOnce(&Directory) -> Result<Vec<Range<u64>>>,
+        detach: impl FnOnce(&Directory) -> Result<Abandoned>,
         finish: impl FnOnce(&Directory) -> Result<()>,
     ) -> Result<()> {
         let mut locks = self.begin_change()?;
@@ -160,10 +161,10 @@ impl Directories {
         }
         self.apply_role(directory.id, Role::Draining);
         self.discard_preallocated();
-        let removed = detach(&directory).and_then(|lost| {
+        let removed = detach(&directory).and_then(|abandoned| {
             self.change(|registry| {
                 registry.directories.retain(|other| other.id != directory.id);
-                registry.add_lost(&lost);
+                registry.abandon(&abandoned);
             })
         });
         if let Err(error) = removed {
@@ -185,9 +186,9 @@ impl Directories {
     }
 
     /// Abandons the missing ranges of the log. The next open continues without them.
-    pub fn abandon(&self, lost: &[Range<u64>]) -> Result<()> {
+    pub(crate) fn abandon(&self, abandoned: &Abandoned) -> Result<()> {
         let _locks = self.begin_change()?;
-        self.change(|registry| registry.add_lost(lost))
+        self.change(|registry| registry.abandon(abandoned))
     }
 
     /// Adds ranges that were abandoned according to another file, to a new registry.

@@ -10,8 +10,10 @@ use crate::base::sync::{Mutex, RwLock};
 use crate::directory::drive::{Drive, Machine};
 use crate::directory::inventory::remove_unnamed_files;
 use crate::directory::policy::Policy;
-use crate::directory::registry::{is_lost, is_queue_file_len, parse_label};
-use crate::directory::root::{check_ownership, default_directory, put_label, write_registry};
+use crate::directory::registry::{is_lost, is_queue_file_len, parse_label, without_segments};
+use crate::directory::root::{
+    check_ownership, default_directory, put_label, refuse_removed, write_registry,
+};
 use crate::directory::space::{Meter, Shortage, SpaceSignal};
 use crate::directory::watching::{CurrentDirectories, list_while_moving};
 use crate::directory::{
@@ -166,6 +168,10 @@ impl Directories {
         for directory in &mut found {
             directory.thresholds = options.thresholds;
         }
+        if let Some(known) = registry.as_ref().filter(|_| !is_new && !options.adopt) {
+            let mut added = found.iter().filter(|directory| known.find(directory.id).is_none());
+            added.try_for_each(|new| refuse_removed(disk.as_ref(), known, &new.path))?;
+        }
         let locks = lock(disk.as_ref(), root, options, &found, requested.len())?;
         let mut registry = registry.unwrap_or_else(|| new_registry(options));
         let ids = || found.iter().map(|directory| directory.id);
@@ -283,6 +289,21 @@ impl Directories {
             Some(saved) => list_while_moving(saved.start, list),
             None => list(),
         }
+    }
+
+    /// Once no directory is missing, the ranges in doubt that have no file in `inventory` are lost.
+    /// Returns true if that has changed the registry, which is not saved yet.
+    pub(crate) fn settle_doubts(&self, inventory: &Inventory) -> bool {
+        let registry = &mut self.state.lock().registry;
+        if registry.doubtful.is_empty() || registry.directories.iter().any(Directory::is_missing) {
+            return false;
+        }
+        let invalid = inventory.faults.iter().map(|fault| &fault.found);
+        let files = inventory.segments.iter().chain(invalid);
+        let bases = files.map(|found| found.base.get()).collect();
+        let doubtful = std::mem::take(&mut registry.doubtful);
+        registry.add_lost(&without_segments(&doubtful, &bases, registry.segment_len));
+        true
     }
 
     /// Returns the segments of the log.
@@ -476,6 +497,7 @@ fn new_registry(options: &Options) -> Registry {
         queue_file_len: queue_file_len(options),
         directories: Vec::new(),
         lost: Vec::new(),
+        doubtful: Vec::new(),
     }
 }
 

@@ -18,6 +18,7 @@ use crate::disk::Disk;
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Role;
 use crate::retention::Directory;
+use crate::segment::SegmentLocation;
 use crate::segment::name::{is_moving, segment_paths};
 
 impl Directories {
@@ -78,6 +79,22 @@ impl Directories {
         }
         // Also if there was no file: an earlier attempt may have failed here.
         if is_writable { self.call_at(*id, dir, |disk, dir| disk.sync_dir(dir)) } else { Ok(()) }
+    }
+
+    /// Returns the files of the segment at `base`, under either name, in all directories that can
+    /// be read.
+    pub(crate) fn files_of(&self, base: Position) -> Result<Vec<SegmentLocation>> {
+        let mut files = Vec::new();
+        for row in self.registry().directories.iter().filter(|row| !row.is_missing()) {
+            for path in segment_paths(&row.path, base) {
+                let disk = self.disk_of(row.id);
+                let wanted = path.clone();
+                if let Some(stat) = self.call_to_read(row.id, move || disk.stat(&wanted))? {
+                    files.push(SegmentLocation { base, len: stat.len, path, directory: row.id });
+                }
+            }
+        }
+        Ok(files)
     }
 
     /// Like [`Directories::call`], for a function of the directory's disk and of a path.

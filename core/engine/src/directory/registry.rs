@@ -1,5 +1,6 @@
 //! The registry of a store's directories: the file `.spanlog/store` in its root.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::ops::{Range, RangeInclusive};
@@ -49,6 +50,17 @@ pub struct Registry {
     /// Ranges of the log that were lost with their directories. Their positions and queue offsets
     /// are never reused.
     pub(crate) lost: Vec<Range<u64>>,
+    /// Ranges that were either in an abandoned directory or in another one that was missing too.
+    pub(crate) doubtful: Vec<Range<u64>>,
+}
+
+/// What the removal of a directory means for the ranges of the log.
+#[derive(Debug, Default)]
+pub(crate) struct Abandoned {
+    /// The ranges that are known to be lost.
+    pub(crate) lost: Vec<Range<u64>>,
+    /// All ranges that are in doubt from now on.
+    pub(crate) doubtful: Vec<Range<u64>>,
 }
 
 impl Registry {
@@ -67,6 +79,12 @@ impl Registry {
             range.end = if touches { range.end.max(next.end) } else { range.end };
             touches
         });
+    }
+
+    /// Records what is lost, and replaces the ranges in doubt.
+    pub(crate) fn abandon(&mut self, abandoned: &Abandoned) {
+        self.add_lost(&abandoned.lost);
+        self.doubtful.clone_from(&abandoned.doubtful);
     }
 
     /// Returns the lost ranges, in order.
@@ -103,8 +121,10 @@ impl Registry {
             writeln!(text, "directory {} {} {path}", directory.id, directory.role)
                 .expect("writing to a String cannot fail");
         }
-        for Range { start, end } in &self.lost {
-            writeln!(text, "lost {start} {end}").expect("writing to a String cannot fail");
+        for (name, ranges) in [("lost", &self.lost), ("doubtful", &self.doubtful)] {
+            for Range { start, end } in ranges {
+                writeln!(text, "{name} {start} {end}").expect("writing to a String cannot fail");
+            }
         }
         let sum = checksum(text.as_bytes());
         writeln!(text, "checksum {sum:08x}").expect("writing to a String cannot fail");
@@ -145,12 +165,20 @@ impl Registry {
         if !LENGTHS.contains(&segment_len) || !is_queue_file_len(queue_file_len) {
             return None;
         }
-        let mut registry =
-            Self { version, store, segment_len, queue_file_len, directories: vec![], lost: vec![] };
+        let mut registry = Self {
+            version,
+            store,
+            segment_len,
+            queue_file_len,
+            directories: vec![],
+            lost: vec![],
+            doubtful: vec![],
+        };
         for line in lines {
-            match line.strip_prefix("lost ") {
-                Some(range) => registry.lost.push(lost_range(range)?),
-                None => registry.directories.push(directory(line)?),
+            match line.split_once(' ')? {
+                ("lost", range) => registry.lost.push(lost_range(range)?),
+                ("doubtful", range) => registry.doubtful.push(lost_range(range)?),
+                _ => registry.directories.push(directory(line)?),
             }
         }
         Some(registry)
@@ -186,6 +214,25 @@ fn directory(line: &str) -> Option<Directory> {
 pub(crate) fn is_lost(lost: &[Range<u64>], range: &Range<u64>) -> bool {
     let contains = |lost: &Range<u64>| lost.start <= range.start && range.end <= lost.end;
     !range.is_empty() && lost.iter().any(contains)
+}
+
+/// Returns the parts of `ranges` that are in none of the segments of `len` bytes at `bases`.
+pub(crate) fn without_segments(
+    ranges: &[Range<u64>],
+    bases: &BTreeSet<u64>,
+    len: u64,
+) -> Vec<Range<u64>> {
+    let mut parts = Vec::new();
+    for range in ranges {
+        let mut at = range.start;
+        for &base in bases.range(range.clone()) {
+            parts.push(at..base);
+            at = base + len;
+        }
+        parts.push(at..range.end);
+    }
+    parts.retain(|part| !part.is_empty());
+    parts
 }
 
 /// Parses a label and returns the ids of the store and the directory.
@@ -242,15 +289,24 @@ mod tests {
             Directory::new(7, "/data\u{e9}\n", Role::Draining),
         ];
         let lost = vec![8192..16384, 20480..24576];
+        let doubtful = vec![0..4096, 28672..32768];
         let segment_len = 4096;
         let queue_file_len = 400;
-        Registry { version: 1, store: 0xAB, segment_len, queue_file_len, directories, lost }
+        Registry {
+            version: 1,
+            store: 0xAB,
+            segment_len,
+            queue_file_len,
+            directories,
+            lost,
+            doubtful,
+        }
     }
 
     #[test]
     fn registry_and_labels_round_trip() {
         let text = registry().encode();
-        assert!(text.is_ascii() && text.lines().count() == 9, "{text}");
+        assert!(text.is_ascii() && text.lines().count() == 11, "{text}");
         assert_eq!(Registry::decode(&text, Path::new("f")).unwrap(), registry());
         assert_eq!(parse_label(&registry().label(7)), Some((0xAB, 7)));
         let outside = registry().label_outside(7, Path::new("/a b"));

@@ -81,6 +81,20 @@ pub(crate) fn holds_segments(disk: &dyn Disk, dir: &Path) -> Result<bool> {
     Ok(disk.list(dir)?.iter().any(is_segment))
 }
 
+/// Returns an error if `dir`, which is not registered, was removed from the store while it was
+/// offline. The log may have other records at the positions of its segments by now. A directory
+/// whose addition was interrupted has the label too, but no segments.
+pub(super) fn refuse_removed(disk: &dyn Disk, registry: &Registry, dir: &Path) -> Result<()> {
+    let label = disk.label(dir)?.as_deref().and_then(parse_label);
+    if label.is_none_or(|(store, _)| store != registry.store) || !holds_segments(disk, dir)? {
+        return Ok(());
+    }
+    let text = "the directory was removed from the store and still has old segments: leave it \
+                out, or empty it (`restore` can take lost messages from it first); if the \
+                registry is older than the directory instead, use the option `adopt`";
+    Err(Error::new(ErrorKind::Invalid, text).at(dir))
+}
+
 /// Returns an error if `path` is a segment directory, because opening a store there would create a
 /// store inside another one.
 ///

@@ -192,6 +192,19 @@ impl Directories {
         finished.filter_map(|(id, space)| Some((id, space?))).collect()
     }
 
+    /// Returns true if directory `id` has been offline since the store was opened, so that nobody
+    /// knows which segments it has.
+    pub(crate) fn is_unlisted(&self, id: u64) -> bool {
+        self.drive(id).is_some_and(|drive| drive.identity().is_none())
+    }
+
+    /// Returns true if such a directory is back at its path, with its label.
+    pub(crate) fn has_returned(&self, id: u64) -> bool {
+        let Some(drive) = self.drive(id).filter(|_| self.is_unlisted(id)) else { return false };
+        let found = Arc::clone(&drive);
+        matches!(drive.call(move || found.find_returned()), Ok(Some(_)))
+    }
+
     /// Accepts directories that are back under another device or inode number, as a disk is after
     /// it was attached again, and those that were offline when the store was opened. `is_complete`
     /// receives the id and the entries of one, and tells whether they match the log.

@@ -22,8 +22,15 @@ const LEN: u64 = 4096;
 fn registry(paths: &[&str]) -> Registry {
     let registered = |(id, path): (usize, &&str)| Directory::new(id as u64, path, Role::ReadWrite);
     let directories = paths.iter().enumerate().map(registered).collect();
-    let lost = Vec::new();
-    Registry { version: 1, store: 7, segment_len: LEN, queue_file_len: 400, directories, lost }
+    Registry {
+        version: 1,
+        store: 7,
+        segment_len: LEN,
+        queue_file_len: 400,
+        directories,
+        lost: Vec::new(),
+        doubtful: Vec::new(),
+    }
 }
 
 /// Returns a disk with a store's root and the registered directories, with their labels.

@@ -316,6 +316,10 @@ impl Log {
             return Ok(());
         }
         let base = tail.end;
+        if !base.get().is_multiple_of(self.directories.segment_len()) {
+            let text = "cannot append: the segment with the end of the log is missing";
+            return Err(Error::new(ErrorKind::Offline, text).with_offset(base.get()));
+        }
         self.roll(tail, base)
     }
 

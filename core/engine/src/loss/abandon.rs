@@ -2,6 +2,9 @@
 //!
 //! The registry is saved first. From then on, the next open would continue the log without the
 //! segments. The running store then does the same.
+//!
+//! If several directories were offline at the opening, nobody knows which of them had a missing
+//! range. It is *in doubt* until the last of them is removed, or an opening finds all directories.
 
 use std::ops::Range;
 use std::path::Path;
@@ -9,6 +12,7 @@ use std::sync::Arc;
 
 use crate::base::offsets::{NextOffsets, Position, QueueOffset};
 use crate::consume_queue::IndexEntry;
+use crate::directory::{Abandoned, without_segments};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
@@ -16,6 +20,7 @@ use crate::log::Scan;
 use crate::loss::draft::{Draft, link};
 use crate::loss::ranges::without;
 use crate::retention::Directory;
+use crate::segment::name::is_moving;
 use crate::segment::{Segment, SegmentList};
 
 impl Engine {
@@ -26,7 +31,8 @@ impl Engine {
     /// anything can be appended.
     ///
     /// # Errors
-    /// `Invalid` if the directory is online and has segments, or an error of a disk.
+    /// `Invalid` if the directory is online and has segments, or has returned since the opening.
+    /// `Full` if its readable segments fit nowhere, or an error of a disk.
     pub fn remove_directory(
         &self,
         path: &Path,
@@ -37,15 +43,20 @@ impl Engine {
         let detach = |directory: &Directory| {
             self.log.wait_for_running_flush();
             self.log.wait_for_appends();
+            if self.directories.has_returned(directory.id) {
+                let text = "the directory was offline when the store was opened, and is back: \
+                            reopen the store to use its segments";
+                return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
+            }
             if !directory.is_online() {
                 self.rescue(directory)?;
-                return self.missing_ranges(Some(directory.id), was_clean);
+                return self.abandoned_with(Some(directory.id), was_clean);
             }
             if !self.segments_in(directory).is_empty() {
                 let text = "the directory still contains segments: drain it first";
                 return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
             }
-            Ok(Vec::new())
+            Ok(Abandoned { lost: Vec::new(), doubtful: self.directories.registry().doubtful })
         };
         let finish = |directory: &Directory| {
             if directory.is_online() { Ok(()) } else { self.continue_without(directory, resume) }
@@ -55,7 +66,7 @@ impl Engine {
 
     /// Abandons the ranges without a segment. The next open continues without them.
     pub fn abandon_missing(&self, was_clean: bool) -> Result<()> {
-        self.directories.abandon(&self.missing_ranges(None, was_clean)?)
+        self.directories.abandon(&self.abandoned_with(None, was_clean)?)
     }
 
     fn segments_in(&self, directory: &Directory) -> Vec<Arc<Segment>> {
@@ -86,19 +97,34 @@ impl Engine {
         }
         for segment in self.segments_in(directory) {
             self.check_open()?;
-            if !self.is_readable(directory, &segment)? {
+            if self.use_old_file(&segment)? || !self.is_readable(directory, &segment)? {
                 continue;
             }
             match self.copy_segment(&segment) {
                 Ok(()) => log::info!("saved the segment {}", segment.path().display()),
-                // Its file remains, so nothing has to be lost.
-                Err(error) if !directory.is_missing() => {
+                // The segment is still readable, so nothing has to be lost.
+                Err(error) if !directory.is_missing() || error.kind() == ErrorKind::Full => {
                     return Err(error.with_advice("add a directory for the readable segments"));
                 }
                 Err(error) => log::warn!("cannot save {}: {error}", segment.path().display()),
             }
         }
         Ok(())
+    }
+
+    /// Undoes the move of a segment if its old file still exists, and returns true. That file is
+    /// complete, because only finished segments move.
+    fn use_old_file(&self, segment: &Arc<Segment>) -> Result<bool> {
+        if !is_moving(segment.path()) {
+            return Ok(false);
+        }
+        let files = self.directories.files_of(segment.base())?;
+        let old = files.into_iter().find(|found| {
+            found.directory != segment.directory()
+                && found.len == segment.len_bytes()
+                && !self.log.saved.lock().has_failed(found.directory, found.base)
+        });
+        Ok(old.is_some_and(|old| self.log.insert(&self.directories.segment(old), Some(segment))))
     }
 
     /// Returns true if all records of a segment in an offline directory can be read.
@@ -139,9 +165,40 @@ impl Engine {
         if self.log.insert(&copy, Some(segment)) { Ok(()) } else { copy.remove_durably() }
     }
 
+    /// Returns true if a directory other than `id` has segments that are not known.
+    fn has_unlisted_besides(&self, id: Option<u64>) -> bool {
+        let mut ids = self.directories.registry().directories.into_iter().map(|other| other.id);
+        ids.any(|other| Some(other) != id && self.directories.is_unlisted(other))
+    }
+
+    /// Returns what is lost without `directory`, and what is in doubt.
+    fn abandoned_with(&self, directory: Option<u64>, was_clean: bool) -> Result<Abandoned> {
+        let snapshot = self.log.snapshot();
+        let missing = self.missing_ranges(directory, was_clean)?;
+        let mut doubtful = self.directories.registry().doubtful;
+        if !self.has_unlisted_besides(directory) {
+            let kept = snapshot.segments().iter().filter(|one| Some(one.directory()) != directory);
+            let bases = kept.map(|segment| segment.base().get()).collect();
+            let mut lost = without_segments(&doubtful, &bases, self.directories.segment_len());
+            lost.extend(numbers(&missing));
+            return Ok(Abandoned { lost, doubtful: Vec::new() });
+        }
+        let unknown = snapshot.gaps_in(self.log.start()..Position::MAX_STORED);
+        let lost = without(&missing, &unknown);
+        if directory.is_none_or(|id| self.directories.is_unlisted(id)) {
+            let open = without(&missing, &self.directories.registry().lost_positions());
+            doubtful.extend(numbers(&without(&open, &lost)));
+        }
+        Ok(Abandoned { lost: numbers(&lost), doubtful })
+    }
+
     /// Returns the ranges of the log that have no segment outside of `directory`. If the end may be
     /// missing, the last range extends to the first segment in which no position was ever assigned.
-    fn missing_ranges(&self, directory: Option<u64>, was_clean: bool) -> Result<Vec<Range<u64>>> {
+    fn missing_ranges(
+        &self,
+        directory: Option<u64>,
+        was_clean: bool,
+    ) -> Result<Vec<Range<Position>>> {
         let snapshot = self.log.snapshot();
         let mut end = snapshot.last().map_or(Position::ZERO, |last| last.end());
         end = end.max(self.log.appended());
@@ -157,8 +214,7 @@ impl Engine {
         kept.retain(|segment| Some(segment.directory()) != directory);
         // Without segments, the next open cannot tell where the log began.
         let start = if kept.is_empty() { Position::ZERO } else { self.log.start() };
-        let gaps = SegmentList::new(kept).gaps_in(start..end);
-        Ok(gaps.into_iter().map(|gap| gap.start.get()..gap.end.get()).collect())
+        Ok(SegmentList::new(kept).gaps_in(start..end))
     }
 
     /// Lets the running store continue without a directory that the registry no longer has.
@@ -169,7 +225,9 @@ impl Engine {
     ) -> Result<()> {
         // No report is computed from half of the change.
         let reporting = self.losses.report.lock();
-        self.log.set_gaps_are_lost(true);
+        if !self.has_unlisted_besides(Some(directory.id)) {
+            self.log.set_gaps_are_lost(true);
+        }
         self.log.remove_lost(|segment| segment.directory() == directory.id);
         self.log.forget_directory(directory.id);
         self.losses.count_change();
@@ -290,4 +348,8 @@ impl Engine {
             Err(error) => log::warn!("cannot list the lost messages: {error}"),
         }
     }
+}
+
+fn numbers(ranges: &[Range<Position>]) -> Vec<Range<u64>> {
+    ranges.iter().map(|range| range.start.get()..range.end.get()).collect()
 }

@@ -27,11 +27,11 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Reserves the space for the segment at `base`, in any directory that takes segments.
+    /// Reserves the space for the segment at `base`, in a directory that stays below `force`.
     pub(super) fn new(directories: &Directories, base: Position) -> Result<Self> {
         directories.probe();
         Ok(Self {
-            segment: directories.create_unnamed(base)?,
+            segment: directories.create_below_force(base)?,
             end: base,
             last: None,
             buffer: Vec::new(),

@@ -102,6 +102,7 @@ impl Engine {
                 let text = "the directory of the restored segment was removed or is offline";
                 return Err(Error::new(ErrorKind::Offline, text).at(segment.path()));
             }
+            self.check_no_other_file(positions.start, old.as_deref())?;
             if !has_keys && self.keys.is_writable() && !std::mem::replace(lacks_keys, true) {
                 self.keys.set_stale(true);
                 self.rebuild_keys()?;
@@ -114,6 +115,17 @@ impl Engine {
             }
             outcome
         })
+    }
+
+    /// Fails if a directory has a file of the segment at `base`, other than `old`. It may have more
+    /// messages than the backup, and the next opening could not choose between the two.
+    fn check_no_other_file(&self, base: Position, old: Option<&Segment>) -> Result<()> {
+        let mut files = self.directories.files_of(base)?.into_iter();
+        let other = files.find(|found| old.is_none_or(|old| old.path() != found.path));
+        let Some(other) = other else { return Ok(()) };
+        let text = "a directory of the store has a file of a lost segment: reopen the store to \
+                    use that file, or move it away, and restore again";
+        Err(Error::new(ErrorKind::Invalid, text).at(&other.path))
     }
 
     fn switch_to_restored(

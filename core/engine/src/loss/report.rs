@@ -74,7 +74,8 @@ impl Engine {
         }
         // The segments of a directory that was offline when the store was opened are not known.
         offline.retain(|one| ranges.iter().all(|(path, _)| path.as_ref() != Some(&one.path)));
-        let path = offline.first().filter(|_| offline.len() == 1).map(|only| &only.path);
+        let is_certain = offline.len() == 1 && self.directories.registry().doubtful.is_empty();
+        let path = offline.first().filter(|_| is_certain).map(|only| &only.path);
         let end = self.log.appended().max(self.log.saved.lock().flushed);
         let gaps = without(&snapshot.gaps_in(self.log.start()..end), lost);
         ranges.extend(gaps.into_iter().map(|gap| (path.cloned(), gap)));

@@ -275,6 +275,13 @@ impl<'a> Restore<'a> {
                 ErrorKind::Full => error.with_advice("add a directory, and restore again"),
                 _ => error,
             })?;
+        let directories = &self.engine.directories;
+        let capacity = directories.all().iter().find_map(|directory| directory.capacity);
+        if capacity.is_some_and(|used| !used.has_room(&directories.policy())) {
+            let text = "another segment would force a deletion: raise the capacity of the store, \
+                        and restore again";
+            return Err(Error::new(ErrorKind::Full, text).at(&self.engine.root));
+        }
         self.current =
             Some(Restored { draft, queues, changed: Vec::new(), keys: None, messages: 0 });
         Ok(())

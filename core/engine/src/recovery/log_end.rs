@@ -59,6 +59,8 @@ impl Survey {
             self.clean && watermarks.clean && watermarks.flushed == end && !is_copied(watermarks)
         };
         let ends_here = report.offline.last().is_none_or(|gap| gap.end < end.get());
+        // Only a store with all its directories continues after an abandoned range.
+        let ends_here = ends_here && self.lost.last().is_none_or(|lost| lost.end <= end.get());
         let is_whole = ends_here && self.watermarks.as_ref().is_some_and(is_end);
         let is_complete = offline.is_empty() && report.offline.is_empty();
         if expected <= end && (is_whole || is_complete) {

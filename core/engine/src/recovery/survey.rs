@@ -144,7 +144,10 @@ impl Survey {
             directories.assume_lost(&saved_losses(disk.as_ref(), root)?);
         }
         let watermarks = read_watermarks(disk.as_ref(), root)?;
-        let inventory = directories.inventory(watermarks.as_ref())?;
+        let mut inventory = directories.inventory(watermarks.as_ref())?;
+        if directories.settle_doubts(&inventory) {
+            inventory = directories.inventory(watermarks.as_ref())?;
+        }
         directories.detect_file_lengths(&inventory, &root.join(QUEUES))?;
         let has_log = watermarks.is_some() || !inventory.segments.is_empty();
         let options = &directories.load_policy(options, has_log)?;

@@ -38,6 +38,12 @@ impl Capacity {
         by_thresholds.max(by_segments)
     }
 
+    /// Returns true if the store stays below `force` with another segment.
+    pub(crate) fn has_room(self, options: &Options) -> bool {
+        let after = Self { used_bytes: self.used_bytes + self.segment_len, ..self };
+        after.next_pressure(options) < Pressure::Force
+    }
+
     /// Returns the thresholds that keep the store within its capacity.
     fn limits(self) -> Thresholds {
         Thresholds {

@@ -56,7 +56,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A flush of the store on {{ $labels.instance }} has failed
-          description: The latest appends may be lost. Repair the disk, and restart the program.
+          description: The latest appends may be lost. Repair or abandon the disk, and then restart the program.
 
       - alert: SpanlogFullSoon
         expr: >-

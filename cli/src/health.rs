@@ -259,7 +259,7 @@ impl Health {
         let inspection = &reports.inspection;
         if let Some(why) = &inspection.poisoned {
             self.add(Kind::Poisoned, "the store is poisoned", why);
-            self.advise("repair the disk, and restart the program", "");
+            self.advise_on_poison(&inspection.directories);
         }
         let last_forced = reports.deleted.iter().rfind(|segment| segment.is_forced);
         let was_full = last_forced.is_some_and(|segment| segment.at_ms > now_ms - FULL_WARNING_MS);
@@ -277,6 +277,19 @@ impl Health {
             self.add(Kind::Full, "the store is full", "segments are deleted before they expire");
             self.advise_on_space(reports);
         }
+    }
+
+    /// A restart fails while a directory is missing, so the order of the steps matters.
+    fn advise_on_poison(&mut self, directories: &[DirectoryReport]) {
+        let offline: Vec<_> = directories.iter().filter(|row| row.offline.is_some()).collect();
+        if offline.is_empty() {
+            return self.advise("remove the cause if it still exists, and restart the program", "");
+        }
+        for directory in offline {
+            let abandon = format!("disks remove {} --abandon", quoted(&directory.path));
+            self.advise("first repair the disk or, if it is gone for good, give it up", &abandon);
+        }
+        self.advise("then restart the program", "");
     }
 
     fn advise_on_space(&mut self, reports: &Reports) {
@@ -315,6 +328,22 @@ pub fn refusal(reports: &Reports) -> Option<&str> {
     let is_full = reports.metrics.as_ref().is_some_and(|metrics| metrics.is_full);
     let no_space = is_full.then_some("no directory has space for a new segment");
     reports.inspection.refused.as_deref().or(no_space)
+}
+
+/// Says in a few words what happens to an append.
+pub fn appends_text(reports: &Reports) -> &'static str {
+    let inspection = &reports.inspection;
+    let active = inspection.segments.last().and_then(|last| last.path.parent());
+    let is_stuck = |row: &DirectoryReport| row.offline.is_some() && active == Some(&row.path);
+    if inspection.poisoned.is_some() {
+        "REFUSED: the store is poisoned"
+    } else if refusal(reports).is_some() {
+        "REFUSED"
+    } else if inspection.directories.iter().any(is_stuck) {
+        "MAY WAIT OR FAIL: the active segment is in an offline directory"
+    } else {
+        "accepted"
+    }
 }
 
 /// Returns a command line for the store at `root`.

@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -97,6 +98,18 @@ impl Mount {
     pub fn freeze(&self) -> Frozen<'_> {
         run("fsfreeze", &["-f", utf8(&self.dir)]).expect("cannot freeze the file system");
         Frozen(self)
+    }
+
+    /// Shuts ext4 down without a flush, as if its device had died. Reads fail too from now on.
+    pub fn shut_down(&self) {
+        const EXT4_IOC_SHUTDOWN: u32 = 0x8004_587d;
+        const NO_LOG_FLUSH: u32 = 2;
+        let dir = File::open(&self.dir).expect("the file system is mounted");
+        let flags = NO_LOG_FLUSH;
+        // SAFETY: the descriptor is open, and the call only reads the flags.
+        let code =
+            unsafe { libc::ioctl(dir.as_raw_fd(), EXT4_IOC_SHUTDOWN as _, &raw const flags) };
+        assert_eq!(code, 0, "cannot shut the file system down");
     }
 
     /// Copies the device of a mounted image atomically. Requires: the image is on btrfs.

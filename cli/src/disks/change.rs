@@ -224,6 +224,12 @@ fn change<T>(
     target.options.allow_offline = true;
     let store = target.open_for_change(output)?;
     let result = apply(&store)?;
-    store.close()?;
+    match store.close() {
+        // The change is saved. Only the log cannot be flushed.
+        Err(error) if error.kind() == ErrorKind::Poisoned => {
+            log::warn!("the store is poisoned: restart its program now, so that appends continue");
+        }
+        closed => closed?,
+    }
     Ok(result)
 }

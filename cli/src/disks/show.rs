@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use spanlog::{CleanPlan, DirectoryReport, Loss, Pressure};
 
 use crate::failure::{Failure, Outcome};
-use crate::health::{Health, refusal};
+use crate::health::{Health, appends_text, refusal};
 use crate::losses;
 use crate::output::{Output, counted};
 use crate::status::{Reports, Status};
@@ -39,7 +39,7 @@ fn to_json(reports: &Reports, health: &Health) -> Value {
         "directories": inspection.directories,
         "totals": Totals::of(reports),
         "losses": inspection.losses,
-        "refused": refusal(reports),
+        "refused": inspection.poisoned.as_deref().or(refusal(reports)),
         "retention_ms": u64::try_from(reports.policy.retention.as_millis()).unwrap_or(u64::MAX),
         "delete_hours": reports.policy.delete_hours.to_string(),
         "moves": reports.moves(),
@@ -53,8 +53,7 @@ fn print(reports: &Reports, health: &Health, output: &mut Output) -> Outcome<()>
     table.row(total_row(&totals));
     table.write(output)?;
     output.line(format_args!("\nstore      {}", reports.source()))?;
-    let appends = if refusal(reports).is_some() { "REFUSED" } else { "accepted" };
-    output.line(format_args!("appends    {appends}"))?;
+    output.line(format_args!("appends    {}", appends_text(reports)))?;
     if let Some(text) = totals.capacity_text() {
         output.line(format_args!("capacity   {text}"))?;
     }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use spanlog::disk::{Disk, MemDisk};
 use spanlog::{
-    Clock, DirectoryReport, Durability, Options, Position, Queue, QueueOptions, Store, Task,
+    Clock, DirectoryReport, Durability, ErrorKind, Options, Position, Queue, QueueOptions, Store,
+    Task,
 };
 use spanlog_tests::fault_disk::{Conditions, FaultDisk, Operation};
 use spanlog_tests::small_store::{self, NOW_MS, ROOT, append, check, files, open};
@@ -229,4 +230,61 @@ fn a_record_queue_avoids_an_unmounted_directory() {
     pass(60);
     assert_eq!(machine.disk.below_mount_point(), None);
     assert_eq!(files(machine.mem.as_ref(), Path::new(DIRS[1])), []);
+}
+
+#[test]
+fn a_segment_that_cannot_be_read_is_copied_from_its_mapping() {
+    let machine = Machine::new();
+    let store = machine.open(small_store::options());
+    append(&store, 0..50);
+    let dead = active(&store);
+    machine.disk.kill_disk(&dead);
+    // A new file is known by the path of its directory.
+    machine.disk.fail_reads(&dead);
+    store.flush().unwrap();
+    assert_ne!(active(&store), dead);
+    append(&store, 50..100);
+    check(&store, 0..100);
+}
+
+/// Neither the disk nor the cache has the segment, so the store is poisoned. The steps in its error
+/// have to work, also if the power fails between them.
+#[test]
+fn a_poisoned_store_abandons_its_dead_disk() {
+    for durability in [Durability::default(), Durability::Group] {
+        // The segment may be the last one, or be followed by others that are not durable.
+        for (count, is_power_cut) in [(1, false), (1, true), (25, false), (25, true)] {
+            let machine = Machine::new();
+            let store = machine.open(small_store::options().durability(durability));
+            append(&store, 0..50);
+            store.flush().unwrap();
+            let segment = store.segments().unwrap().pop().unwrap();
+            let dead = active(&store);
+            machine.mem.corrupt(&segment.path, 0, &[0; 64]).unwrap();
+            machine.disk.kill_disk(&dead);
+            let accepted = (50..50 + count).map_while(|n| small_store::try_append(&store, n).ok());
+            let end = 50 + accepted.count() as u32;
+            store.flush().unwrap_err();
+            let error = small_store::try_append(&store, 0).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Poisoned);
+            assert!(error.to_string().contains(&format!("remove {} --abandon", dead.display())));
+
+            store.remove_directory(&dead).unwrap();
+            let mem =
+                if is_power_cut { machine.mem.crash(&mut || false) } else { machine.mem.kill() };
+            let store = open(&Arc::new(mem), small_store::bare_options()).unwrap();
+            let losses = store.losses().unwrap();
+            assert!(losses.iter().all(|loss| !loss.is_offline));
+            assert!(losses.iter().any(|loss| loss.positions.contains(&segment.base)));
+            let kept = (0..3).map(|queue| small_store::numbers(&store, queue).unwrap().len());
+            let known = kept.sum::<usize>() as u64 + losses.iter().map(|l| l.messages).sum::<u64>();
+            assert!(known >= u64::from(if is_power_cut { 50 } else { end }), "{known} of {end}");
+            for number in end..end + 3 {
+                let receipt = small_store::try_append(&store, number).unwrap();
+                assert!(receipt.position >= segment.base + segment.len_bytes);
+                assert!(receipt.queue_offset.get() >= u64::from(number / 3), "an offset is reused");
+            }
+            store.close().unwrap();
+        }
+    }
 }

@@ -95,6 +95,33 @@ fn durable_appends_leave_a_frozen_disk() {
     check(&Store::open(&root, options).unwrap(), 0..6);
 }
 
+/// The file can no longer be read, but its pages are still cached.
+#[test]
+fn the_active_segment_leaves_a_dead_disk() {
+    for durability in [Durability::default(), Durability::Group] {
+        let top = tempfile::tempdir().unwrap();
+        let mount = Mount::image(&top.path().join("a"), Kind::Ext4, 32 * MIB);
+        let Some(mut mount) = mounted("a dead disk", mount) else { return };
+        let sick = mount.dir().join("log");
+        let root = top.path().join("root");
+        let store = Store::open(&root, options(top.path(), &sick).durability(durability)).unwrap();
+        append(&store, 0..30);
+        store.flush().unwrap();
+        append(&store, 30..35);
+        assert_eq!(active(&store), sick);
+        mount.shut_down();
+        append(&store, 35..40);
+        store.flush().unwrap();
+        assert_ne!(active(&store), sick);
+        append(&store, 40..300);
+        mount.unmount();
+        store.remove_directory(&sick).unwrap();
+        assert!(store.losses().unwrap().is_empty());
+        store.close().unwrap();
+        check(&Store::open(&root, bare_options()).unwrap(), 0..300);
+    }
+}
+
 #[test]
 fn a_frozen_disk_can_be_drained_while_no_append_waits_for_it() {
     let top = tempfile::tempdir().unwrap();

@@ -126,6 +126,13 @@ impl Directories {
         writers.iter().any(|(row, drive)| row.id != id && row.has_space() && drive.is_ready())
     }
 
+    /// Returns true if the store has threads, another directory, and its root on another disk than
+    /// directory `id`.
+    pub(crate) fn can_work_without(&self, id: u64) -> bool {
+        let is_separate = self.drive(id).is_some_and(|drive| drive.is_separate());
+        is_separate && self.has_several() && self.has_threads()
+    }
+
     /// Returns true if calls can run on other threads.
     pub(crate) fn has_threads(&self) -> bool {
         !self.machine.clock.is_manual()

@@ -362,6 +362,12 @@ impl Log {
     /// Prepares appending to reserved blocks of `segment`.
     fn reserved_writer(&self, segment: &Arc<Segment>) -> Result<Writer> {
         if self.write_path() == WritePath::Staged {
+            // Once its disk has died, the file can neither be read nor mapped for a failover.
+            if self.directories.can_work_without(segment.directory())
+                && let Err(error) = segment.map_for_writing()
+            {
+                log::debug!("cannot map the active segment: {error}");
+            }
             return Ok(Writer::Stage);
         }
         let map = segment.map_for_writing()?;

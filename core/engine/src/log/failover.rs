@@ -6,12 +6,16 @@
 //! used once all of its records have valid checksums and it is durable. Appending continues in the
 //! meantime. It waits only while the last appended bytes are copied and the copy replaces the
 //! segment.
+//!
+//! A file system that has shut down refuses every call, but an existing mapping still shows its
+//! cached pages. The copy is then made from these.
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::base::offsets::Position;
-use crate::disk::{File, is_out_of_resources};
+use crate::base::watermark::Published;
+use crate::disk::{Access, File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::log::recover::{CHUNK_BYTES, Scan};
@@ -61,7 +65,8 @@ impl Log {
             Err(why) if is_out_of_resources(&why) => return Err(why),
             Err(why) => {
                 log::error!("cannot move {}: {why}", failed.path().display());
-                return Err(cause);
+                let is_unreadable = why.path() == Some(failed.path());
+                return Err(if is_unreadable { with_way_out(cause, failed) } else { cause });
             }
         };
         // The log already continues in the copy, so a failure here is one of the copy.
@@ -198,6 +203,15 @@ impl Tail {
     }
 }
 
+/// Adds the steps that bring a store back to work whose segment `failed` cannot be copied.
+fn with_way_out(cause: Error, failed: &Segment) -> Error {
+    let dir = failed.path().parent().expect("a segment file is in a directory").display();
+    cause.with_advice(&format!(
+        "the segment cannot be copied: repair its disk, or give it up with `spanlog disks remove \
+         {dir} --abandon`; then reopen the store"
+    ))
+}
+
 /// Makes the name of a segment durable, and opens and maps its file.
 fn open_for_writing(segment: &Arc<Segment>) -> Result<()> {
     segment.sync_name()?;
@@ -213,7 +227,7 @@ fn written_end(staged: &[(Position, Vec<u8>)], segment: &Segment, end: Position)
 }
 
 fn copy_range(
-    failed: &Segment,
+    failed: &Arc<Segment>,
     source: &dyn File,
     target: &dyn File,
     range: Range<u64>,
@@ -223,16 +237,29 @@ fn copy_range(
     let mut at = range.start;
     while at < range.end {
         chunk.truncate((range.end - at) as usize);
-        source.read_at(at, &mut chunk).map_err(|error| error.at(failed.path()))?;
-        target.write_at(at, &chunk)?;
-        at += chunk.len() as u64;
+        let end = at + chunk.len() as u64;
+        match source.read_at(at, &mut chunk) {
+            Ok(()) => target.write_at(at, &chunk)?,
+            Err(_) if failed.is_mapped() => copy_mapped(failed, target, at..end)?,
+            Err(error) => return Err(error.at(failed.path())),
+        }
+        at = end;
     }
     Ok(())
 }
 
+/// Copies a range that is no longer written from the mapping of `failed`. Only the system touches
+/// the pages, so one that it drops meanwhile causes an error and no SIGBUS.
+fn copy_mapped(failed: &Arc<Segment>, target: &dyn File, range: Range<u64>) -> Result<()> {
+    let map = failed.map().and_then(|map| map.populate(range.clone(), Access::Read).map(|()| map));
+    let map = map.map_err(|error| error.at(failed.path()))?;
+    let bytes = map.bytes(range.clone(), Published::all()).expect("the whole file is mapped");
+    target.write_at(range.start, bytes)
+}
+
 /// Copies and verifies the bytes from the position of `scan` to `end`.
 fn copy_and_verify(
-    failed: &Segment,
+    failed: &Arc<Segment>,
     source: &dyn File,
     copy: &Segment,
     scan: &mut Scan,

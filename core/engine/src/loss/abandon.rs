@@ -1,9 +1,10 @@
 //! Removes a directory, and abandons its segments if it is offline.
 //!
 //! The registry is saved first. From then on, the next open would continue the log without the
-//! segments. The running store then does the same.
+//! segments. The running store then does the same. A poisoned one only saves what is lost, and
+//! leaves the rest to the next open.
 //!
-//! If several directories were offline at the opening, nobody knows which of them had a missing
+//! If several directories were offline at the opening, it is unknown which of them had a missing
 //! range. It is *in doubt* until the last of them is removed, or an opening finds all directories.
 
 use std::ops::Range;
@@ -240,7 +241,9 @@ impl Engine {
                 self.log.allow_appends();
                 self.recover_deletions()?;
             }
-            if let Err(error) = self.log.ensure_last_segment() {
+            if !self.needs_reopening()
+                && let Err(error) = self.log.ensure_last_segment()
+            {
                 log::warn!("cannot create the next segment yet: {error}");
             }
         }
@@ -252,10 +255,20 @@ impl Engine {
         drop(reporting);
         self.notify_waiters();
         self.log_losses();
+        if self.needs_reopening() {
+            log::warn!("the store accepts appends again once it is reopened");
+            // They name the failed files of the directory, whose id the next one may get.
+            return self.log.save_watermarks(false);
+        }
         if let Err(error) = self.write_checkpoint(false) {
             log::warn!("cannot write a checkpoint yet: {error}");
         }
         Ok(())
+    }
+
+    /// Returns true if the store knows the end of its log, but is poisoned and cannot move it.
+    fn needs_reopening(&self) -> bool {
+        self.log.poison().cause().is_some() && self.log.no_appends().is_none()
     }
 
     /// Moves the ends of the log and of the queues past everything that was lost.
@@ -267,6 +280,11 @@ impl Engine {
         }
         // The appends that were assigned these offsets.
         self.log.wait_for_appends();
+        if self.needs_reopening() {
+            self.index_to(self.log.appended())?;
+            // The queues may have entries that are not durable, so the offsets of all are saved.
+            return self.reserve_offsets(&ends);
+        }
         if let Some(lost) = self.directories.registry().lost_positions().last() {
             self.log.continue_after(self.disk.as_ref(), lost)?;
         }

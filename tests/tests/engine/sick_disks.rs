@@ -275,6 +275,7 @@ fn a_poisoned_store_abandons_its_dead_disk() {
             let store = open(&Arc::new(mem), small_store::bare_options()).unwrap();
             let losses = store.losses().unwrap();
             assert!(losses.iter().all(|loss| !loss.is_offline));
+            assert!(losses.iter().all(|loss| loss.positions.end.get() % segment.len_bytes == 0));
             assert!(losses.iter().any(|loss| loss.positions.contains(&segment.base)));
             let kept = (0..3).map(|queue| small_store::numbers(&store, queue).unwrap().len());
             let known = kept.sum::<usize>() as u64 + losses.iter().map(|l| l.messages).sum::<u64>();

@@ -267,7 +267,7 @@ impl Engine {
     }
 
     /// Returns true if the store knows the end of its log, but is poisoned and cannot move it.
-    fn needs_reopening(&self) -> bool {
+    pub(super) fn needs_reopening(&self) -> bool {
         self.log.poison().cause().is_some() && self.log.no_appends().is_none()
     }
 

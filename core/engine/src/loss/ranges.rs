@@ -66,7 +66,12 @@ pub(super) fn without(
 impl Engine {
     /// Returns the ranges of the log without a segment that were abandoned.
     pub(super) fn lost_gaps(&self, snapshot: &SegmentList) -> Vec<Range<Position>> {
-        let gaps = snapshot.gaps_in(self.log.start()..self.log.appended());
+        let mut end = self.log.appended();
+        if self.needs_reopening() {
+            // The log may end within a lost segment, all of which is lost.
+            end = Position::new(end.get().next_multiple_of(self.directories.segment_len()));
+        }
+        let gaps = snapshot.gaps_in(self.log.start()..end);
         if self.log.gaps_are_lost() {
             return gaps;
         }

@@ -89,7 +89,7 @@ fn queue_of(store: &Store, queue: &QueueReport) -> Value {
     loop {
         let batch = store.read(&queue.topic, queue.queue, from, ReadLimits::default());
         let batch = batch.expect("read failed");
-        if batch.status() != ReadStatus::Found {
+        if !matches!(batch.status(), ReadStatus::Found | ReadStatus::Removed) {
             break;
         }
         for stored in batch.iter() {

@@ -149,7 +149,10 @@ say 'Threshold refuse, 90 %: if all disks are above it, appends fail and reads c
 show config "${store[@]}" --forced-clean=false
 while fill --json; do :; done
 grep -q '"kind":"full"' errors || fail "$(cat errors)"
-"$spanlog" disks "${store[@]}" 2>/dev/null | indent | sed 's/: small:.*//'
+status=0
+"$spanlog" disks "${store[@]}" >report 2>/dev/null || status=$?
+indent <report | sed 's/: small:.*//'
+[ $status = 5 ] || fail "spanlog disks exits with $status"
 well 'the append failed with the error kind "full"'
 [ "$("$spanlog" read "${store[@]}" --topic packages --count 100 --bodies 2>/dev/null | wc -l)" -ge 100 ] || fail 'reads fail'
 well 'reads continue'

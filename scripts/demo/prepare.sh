@@ -12,7 +12,7 @@ export LC_ALL=C
 if [ -t 1 ] && [ -z "${NO_COLOR:-}" ]; then bold=$'\e[1m' good=$'\e[32m' bad=$'\e[31m' off=$'\e[0m'; else bold='' good='' bad='' off=''; fi
 say() { printf '\n%s%s%s\n' "$bold" "$1" "$off"; }
 # Also removes the temporary directory from paths, and narrows the heading of their column.
-indent() { sed "s|$work/\([a-z]*\)  |\1     |; s|$work/||g; s/directory \{$((${#work} - 2))\}/directory/; s/^/     /"; }
+indent() { sed "s|$work/\([a-z]*\)  |\1     |; s|$work/||g; s/directory \{$((${#work} - 2))\}/directory/; s/total \{$((${#work} - 2))\}/total/; s/^/     /"; }
 show() { printf '   $ spanlog %s\n' "$*"; "$spanlog" "$@" | indent; }
 well() { printf '   %sok%s %s\n' "$good" "$off" "$1"; }
 fail() { printf '   %sFAILED%s %s\n' "$bad" "$off" "$1"; exit 1; }

@@ -227,7 +227,7 @@ fn full_store_recovers_despite_parked_messages() {
         let names: Vec<_> = (0..40).map(|at| at.to_string()).collect();
         names.iter().try_for_each(|name| machine.delay(name, delay_ms).map(drop)).unwrap();
         // Other records, for which moving the parked ones is worthwhile.
-        let end = (0..3).map(|_| machine.fill().unwrap().position).last().unwrap();
+        let end = (0..3).map(|_| machine.fill().unwrap().position).max().unwrap();
         let count = machine.store.segments().unwrap().len();
         machine.store.set_usage("/store/commitlog", Usage::new(95 << 20, 5 << 20)).unwrap();
         machine.clock.advance(1);

@@ -76,9 +76,10 @@ fn a_frozen_disk_stops_nothing_and_is_used_again() {
     drop(frozen);
 }
 
-/// With group durability, no appender touches the disk, so even the active segment can leave.
+/// With group durability, no appender touches the disk, so even the active segment can leave. This
+/// needs reserved blocks.
 #[test]
-fn durable_appends_leave_a_frozen_disk() {
+fn on_linux_durable_appends_leave_a_frozen_disk() {
     let top = tempfile::tempdir().unwrap();
     let mount = Mount::image(&top.path().join("a"), Kind::Ext4, 32 * MIB);
     let Some(mount) = mounted("a frozen active segment", mount) else { return };
@@ -95,9 +96,10 @@ fn durable_appends_leave_a_frozen_disk() {
     check(&Store::open(&root, options).unwrap(), 0..6);
 }
 
-/// The file can no longer be read, but its pages are still cached.
+/// The file can no longer be read, but its pages are still cached. This needs a mapping, and so
+/// reserved blocks.
 #[test]
-fn the_active_segment_leaves_a_dead_disk() {
+fn on_linux_the_active_segment_leaves_a_dead_disk() {
     for durability in [Durability::default(), Durability::Group] {
         let top = tempfile::tempdir().unwrap();
         let mount = Mount::image(&top.path().join("a"), Kind::Ext4, 32 * MIB);

@@ -206,10 +206,10 @@ fn an_unused_preallocated_segment_is_accepted() {
     check(&store, 0..60);
 }
 
-/// Fails the `nth` write for lack of space, and its repetition. In between, its bytes are erased.
-fn fail_twice(faults: &FaultDisk, nth: u64) {
-    faults.fail_nth(Operation::WriteAt, nth, Failure::Full);
-    faults.fail_nth(Operation::WriteAt, nth + 2, Failure::Full);
+/// Fails all writes from the `nth` for lack of space. An append would repeat a single one.
+fn fail_writes(faults: &FaultDisk, nth: u64) {
+    let operation = Some(Operation::WriteAt);
+    faults.fail(Fault { operation, nth, failure: Failure::Full, persistent: true });
 }
 
 #[test]
@@ -221,8 +221,9 @@ fn bytes_of_a_failed_write_are_ignored() {
     let store = open(&faults, options()).unwrap();
     append(&store, 0..1);
     let batch: Vec<_> = (0..8).map(|_| Message::new(TOPIC, 0, b"of a batch")).collect();
-    fail_twice(&faults, 1);
+    fail_writes(&faults, 1);
     assert_eq!(store.append_batch(&batch).unwrap_err().kind(), ErrorKind::Full);
+    faults.heal();
     let shorter = store.append(&Message::new(TOPIC, 1, b"of a batch")).unwrap();
     store.close().unwrap();
     drop(store);
@@ -240,8 +241,9 @@ fn padding_without_a_following_record_is_flushed() {
     let store = open(&faults, options()).unwrap();
     let large = vec![7; 3500];
     store.append_durable(&Message::new(TOPIC, 0, &large)).unwrap();
-    fail_twice(&faults, 2);
+    fail_writes(&faults, 2);
     store.append(&Message::new(TOPIC, 0, &large)).unwrap_err();
+    faults.heal();
     assert_eq!(store.watermarks().unwrap().appended.get(), 4096);
     store.close().unwrap();
     drop(store);

@@ -149,7 +149,12 @@ impl OsFile {
     /// Writes after checking the process's file size limit, which can change at any time.
     fn put(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
         calls::check_length(at + bytes.len() as u64)?;
-        self.file.write_all_at(bytes, at)
+        self.file.write_all_at(bytes, at).map_err(|error| match error.kind() {
+            // btrfs reports this instead of ENOSPC if it has no new blocks and cannot overwrite the
+            // reserved ones at the moment. A write to a regular file has no other reason for it.
+            io::ErrorKind::WouldBlock => io::Error::from_raw_os_error(libc::ENOSPC),
+            _ => error,
+        })
     }
 
     /// Updates the modification time, on which programs such as rsync rely to find changed files.

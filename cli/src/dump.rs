@@ -27,15 +27,14 @@ In JSON each element of the file is one object on a line: what, at, len, damage,
 value}].";
 
 /// The values of `--kind`.
-const KINDS: [(&str, FileKind); 14] = [
+const KINDS: [(&str, FileKind); 13] = [
     ("segment", FileKind::Segment),
     ("queue", FileKind::ConsumeQueue),
     ("index", FileKind::KeyIndex),
     ("checkpoint", FileKind::Checkpoint),
     ("watermarks", FileKind::Watermarks),
     ("queue_meta", FileKind::QueueMeta),
-    ("cursors", FileKind::Cursors),
-    ("state", FileKind::State),
+    ("journal", FileKind::Journal),
     ("offset_table", FileKind::OffsetTable),
     ("floors", FileKind::Floors),
     ("catalogue", FileKind::Catalogue),

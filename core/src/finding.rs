@@ -44,10 +44,8 @@ pub enum FindingKind {
     Key,
     /// A file of the key index that is unusable.
     KeyFile,
-    /// The file with the progress of all cursors.
-    Cursor,
-    /// The file with the state of the host.
-    State,
+    /// The file with the progress of all cursors and the state of the host.
+    Journal,
     /// The list of deleted topics.
     Deletions,
     /// The role of a replicated store.
@@ -73,8 +71,7 @@ choices!(
     Checkpoint = "checkpoint",
     Key = "key",
     KeyFile = "key_file",
-    Cursor = "cursor",
-    State = "state",
+    Journal = "journal",
     Deletions = "deletions",
     Replication = "replication",
     File = "file",

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::journal::Journal;
+use spanlog::disk::journal::write_file;
 use spanlog::disk::slots::{Slots, decode_slots};
 use spanlog::disk::{Clock, Disk};
 use spanlog::record::{
@@ -227,7 +227,7 @@ pub fn slots(data: &[u8]) {
 /// an error.
 pub fn cursors(data: &[u8]) {
     let disk = Arc::new(MemDisk::new());
-    let path = Path::new("/store/.spanlog/progress");
+    let path = Path::new("/store/.spanlog/journal");
     let open = || {
         let clock = Arc::new(Clock::manual(1_700_000_000_000));
         Store::open_on(Arc::clone(&disk) as Arc<dyn Disk>, clock, "/store", options())
@@ -239,7 +239,7 @@ pub fn cursors(data: &[u8]) {
     store.close().expect("close failed");
     let values = [("orders/a/0", data), ("orders/b", data), ("orders/b/0", data)];
     let values = values.map(|(key, value)| (key.to_owned(), value.to_vec()));
-    Journal::replace(disk.as_ref(), path, values.into()).expect("cannot replace the journal");
+    write_file(disk.as_ref(), path, values.into()).expect("cannot replace the journal");
     for _ in 0..2 {
         consume(&open().expect("cursors must not prevent opening a store"));
         repair(&disk);

@@ -56,7 +56,7 @@ fn dump_supports_all_file_types() {
     let table = elements(&cli, "store/.spanlog/queues");
     assert_eq!(values(&table[0], "queue"), ["web/0: 0..667", "web/1: 0..667", "web/2: 0..666"]);
     cli.run_with("cursors import", br#"{"offsetTable":{"web@billing":{0:3,1:4}}}"#).text();
-    let cursors = elements(&cli, "store/.spanlog/progress");
+    let cursors = elements(&cli, "store/.spanlog/journal");
     assert_eq!(values(&cursors[0], "settings").len(), 1);
     assert_eq!(
         values(&cursors[0], "progress")[1],

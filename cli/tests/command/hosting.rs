@@ -37,6 +37,6 @@ fn dump_shows_the_state() {
     let cli = Cli::filled(1);
     let store = spanlog::Store::open(cli.path("store"), spanlog::Options::new()).unwrap();
     store.set_state("raft/vote", Some(&[0x12, 0x34])).unwrap();
-    let text = run_with(&["dump", &cli.text("store/.spanlog/state")], b"").text();
+    let text = run_with(&["dump", &cli.text("store/.spanlog/journal")], b"").text();
     assert!(text.contains("raft/vote") && text.contains("1234"), "{text}");
 }

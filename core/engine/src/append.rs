@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::background::PREPARE_STEP_BYTES;
 use crate::base::hash::java_hash;
 use crate::base::offsets::{Position, QueueOffset};
+use crate::changes::JOURNAL_TOPIC;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::indexer::RecordInfo;
@@ -156,7 +157,21 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes a valid batch to the log, regardless of disk usage.
+    /// Writes a record of the caller's [`Changes`](crate::changes::Changes). The append before which
+    /// they are written has decided whether there is room for them.
+    pub fn write_changes(&self, body: &[u8]) -> Result<Receipt> {
+        if let Some(why) = self.log.no_appends() {
+            return Err(Error::new(ErrorKind::Offline, why));
+        }
+        let encoding = Encoding { max_body: u32::MAX, ..self.encoding };
+        let receipt = self.write_now(&[Message::new(JOURNAL_TOPIC, 0, body)], &encoding, false)?;
+        if crosses(&(receipt.position..receipt.end), PREPARE_STEP_BYTES) {
+            self.notifiers.prepare.notify_always();
+        }
+        Ok(receipt)
+    }
+
+    /// Writes a valid batch to the log, regardless of disk usage, after all earlier changes.
     #[inline]
     fn write_accepted(
         &self,
@@ -166,6 +181,17 @@ impl Engine {
     ) -> Result<Receipt> {
         debug_assert!(check_batch(messages).is_ok(), "the caller has checked the batch");
         self.check_no_batch_queues(messages[0].topic)?;
+        self.unlogged.log()?;
+        self.write_now(messages, encoding, durable)
+    }
+
+    #[inline]
+    fn write_now(
+        &self,
+        messages: &[Message<'_>],
+        encoding: &Encoding,
+        durable: bool,
+    ) -> Result<Receipt> {
         DRAFT.with_borrow_mut(|draft| {
             // A caller may have caught a panic during an earlier append, which left data in the
             // draft.
@@ -176,8 +202,13 @@ impl Engine {
         })
     }
 
-    /// Fails if RocketMQ keeps the topic in a format that cannot be appended to.
+    /// Fails if the topic is that of the journal, or RocketMQ keeps it in a format that cannot be
+    /// appended to.
     pub fn check_no_batch_queues(&self, topic: &str) -> Result<()> {
+        if topic == JOURNAL_TOPIC {
+            let text = format!("cannot append to topic {topic:?}: it belongs to the store");
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
         if self.queues.is_batch_topic(topic) {
             return Err(Error::new(
                 ErrorKind::Invalid,

@@ -1,7 +1,7 @@
 //! Deleting the messages of a topic: the log is flushed, the end of each queue is saved, and the
 //! queues hide their messages below it.
 //!
-//! The file has the format of the offset table, but cannot be rebuilt from the log.
+//! The file has the format of the offset table. The engine cannot rebuild it from the log.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,19 +21,6 @@ pub fn decode_deletions(bytes: &[u8], path: &Path) -> Result<OffsetTable> {
 }
 
 impl Engine {
-    /// Deletes the messages of a topic that were appended before the call, durably. Requires: no
-    /// other thread deletes a topic.
-    pub fn delete_messages(&self, topic: &str) -> Result<()> {
-        self.flush_and_index_to(self.log.appended())?;
-        let mut ends = BTreeMap::new();
-        for queue in self.queues.of_topic(topic) {
-            ends.insert((topic.to_owned(), queue.id()), queue.bounds().max.get());
-        }
-        // Otherwise a power failure could assign these offsets again.
-        self.log.flush_to(self.log.appended())?;
-        self.add_deletions(ends)
-    }
-
     /// Deletes the messages below these offsets, durably. Requires: they are durable, and no other
     /// thread deletes a topic.
     pub fn add_deletions(&self, ends: BTreeMap<(String, u32), u64>) -> Result<()> {

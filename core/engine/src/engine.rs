@@ -9,6 +9,7 @@ use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::Waiters;
+use crate::changes::Unlogged;
 use crate::checkpoint::Checkpoints;
 use crate::condition::WaitCondition;
 use crate::consume_queue::Queues;
@@ -38,7 +39,7 @@ use crate::segment::Budget;
 ///    while it waits for appends and flushes. `Cleaner::deleting`.
 ///    In a read-only store, `ReadOnlyView::scan`.
 /// 2. The caller's locks that a [`Hold`](crate::cleaner::Hold) takes, or that are held during an
-///    append or a read.
+///    append or a read. The last of them is the one that [`Changes`](crate::changes::Changes) takes.
 /// 3. `Losses::report`, then `Losses::ranges`.
 ///    Checkpoints: `Checkpoints::floors`.
 /// 4. Indexing: turn of `indexed`, `Indexer::state`, `KeyIndex::active`, `IndexFile::storing`.
@@ -90,6 +91,8 @@ pub struct Engine {
     pub unreadable: Mutex<Vec<Range<Position>>>,
     /// The messages that were lost with their disks.
     pub losses: Losses,
+    /// The caller's changes that have to precede the next record.
+    pub unlogged: Unlogged,
     /// Callers that wait for new messages or records.
     pub waiting: Waiters<WaitCondition>,
     /// Wake the background steps.

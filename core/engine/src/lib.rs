@@ -103,6 +103,7 @@
 pub mod append;
 pub mod background;
 pub mod base;
+pub mod changes;
 pub mod checkpoint;
 pub mod choices;
 pub mod cleaner;

@@ -18,9 +18,9 @@ use crate::cursor::entry::{Entry, Key};
 use crate::cursor::hold::holder;
 use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::saved::{SavedCursors, journal_path, read_cursors, truncate};
+use crate::cursor::saved::{SavedCursors, read_cursors, truncate};
 use crate::cursor::state::CursorState;
-use crate::journal::Journal;
+use crate::journal::{Journal, journal_path};
 
 /// Appends the copy of the message at a position, and returns when it is as safe as the store can
 /// make it.
@@ -29,8 +29,9 @@ pub type AppendDeadLetter = Box<dyn Fn(&Message<'_>, Position) -> Result<()> + S
 /// The cursors of an open store, by topic and name. One journal saves all of them. Thread-safe.
 pub struct Cursors {
     pub(super) engine: Arc<Engine>,
-    /// The journal, or the reason why it cannot be used.
-    journal: Result<Arc<Journal>>,
+    pub(super) journal: Arc<Journal>,
+    /// The reason why the cursors cannot be used.
+    failure: Mutex<Option<Error>>,
     entries: Mutex<BTreeMap<Key, Arc<Entry>>>,
     /// Number of members that ever joined a cursor.
     joined: AtomicU32,
@@ -48,6 +49,7 @@ impl Cursors {
         Self {
             engine: Arc::clone(engine),
             journal: saved.journal,
+            failure: Mutex::new(saved.failure),
             entries: Mutex::new(saved.entries),
             joined: AtomicU32::new(0),
             counters: CursorCounters::default(),
@@ -55,8 +57,33 @@ impl Cursors {
         }
     }
 
+    /// Returns the journal, unless the cursors cannot be changed.
     fn journal(&self) -> Result<&Arc<Journal>> {
-        self.journal.as_ref().map_err(Error::duplicate)
+        self.journal.check_leading()?;
+        self.failure.lock().as_ref().map_or(Ok(&self.journal), |error| Err(error.duplicate()))
+    }
+
+    /// Loads the cursors again, after the journal has got the changes of another store. Open
+    /// handles continue with the new progress.
+    pub fn reload(&self) -> Result<()> {
+        let mut entries = self.entries.lock();
+        let saved = read_cursors(&self.engine, &self.journal);
+        *self.failure.lock() = saved.as_ref().err().map(Error::duplicate);
+        let mut old = std::mem::take(&mut *entries);
+        for ((topic, name), state) in saved? {
+            let entry = old.remove(&(topic.as_str().into(), name.as_str().into()));
+            let journal = Arc::clone(&self.journal);
+            let new = || Arc::new(Entry::new(journal, &topic, &name, CursorState::default()));
+            let entry = entry.unwrap_or_else(new);
+            entry.load(state);
+            entries.insert(entry.key(), entry);
+        }
+        // The other store has deleted these, or never had them.
+        for (key, entry) in old.into_iter().filter(|(_, entry)| entry.is_open()) {
+            entry.load(CursorState::default());
+            entries.insert(key, entry);
+        }
+        Ok(())
     }
 
     /// Returns all cursors, ordered by topic and name.
@@ -94,6 +121,7 @@ impl Cursors {
     /// `Invalid` for an invalid name, `Corrupt` if the journal is corrupt, `Closed` if the store is
     /// closed, or any error of the disk.
     pub fn join(&self, topic: &str, name: &str, initial: CursorState) -> Result<(Arc<Entry>, u32)> {
+        self.journal()?;
         let mut entries = self.entries.lock();
         let entry = self.find_or_new(&entries, topic, name)?;
         let is_new = !entries.contains_key(&entry.key());
@@ -140,13 +168,12 @@ impl Cursors {
         Ok(())
     }
 
-    /// Makes everything saved so far survive a power failure.
+    /// Makes everything saved so far survive a power failure, and a failover.
     ///
     /// # Errors
-    /// `Corrupt` if the journal is corrupt, `Closed` if the store is closed, or any error of the
-    /// disk. The call may be repeated.
+    /// `Corrupt` if the journal is corrupt, or any error of [`Journal::commit`]. The call may be repeated.
     pub fn flush(&self) -> Result<()> {
-        self.journal()?.flush()
+        self.journal()?.commit()
     }
 
     /// Truncates the cursors to the ends of their queues, once the missing end of the log was
@@ -241,21 +268,6 @@ impl Cursors {
         self.engine.note_released();
         self.flush()
     }
-
-    /// See [`Journal::tick`].
-    pub fn tick(&self, now_ms: i64) {
-        if let Ok(journal) = &self.journal {
-            journal.tick(now_ms);
-        }
-    }
-
-    /// Saves all cursors durably and refuses any later change.
-    ///
-    /// # Errors
-    /// Any error of the disk.
-    pub fn close(&self) -> Result<()> {
-        self.journal.as_ref().map_or(Ok(()), |journal| journal.close())
-    }
 }
 
 impl Hold for Cursors {
@@ -266,19 +278,22 @@ impl Hold for Cursors {
         // Otherwise the cursors would not hold messages that were just appended.
         engine.index_appended();
         let unknown = || vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
-        if engine.options.read_only {
-            let saved = read_cursors(engine.disk.as_ref(), &journal_path(&engine.root));
+        if self.journal.is_followed() {
+            let saved = read_cursors(engine, &self.journal);
+            let saved = saved.and_then(|saved| self.journal.flush().map(|()| saved));
             let Ok(saved) = saved else { return unknown() };
             let of = |((topic, name), state): (&(String, String), &CursorState)| {
                 holder(engine, topic, name, state)
             };
             return saved.iter().filter_map(of).collect();
         }
-        let Ok(journal) = &self.journal else { return unknown() };
+        if self.failure.lock().is_some() {
+            return unknown();
+        }
         let mut entries: Vec<_> = self.entries.lock().values().cloned().collect();
         entries.retain(|entry| entry.state().holds());
         let states: Vec<_> = entries.iter().map(|entry| entry.saved_state()).collect();
-        let is_durable = entries.is_empty() || journal.flush().is_ok();
+        let is_durable = entries.is_empty() || self.journal.flush().is_ok();
         let of = |(entry, state): (&Arc<Entry>, Result<CursorState>)| {
             // If the progress cannot be saved, all messages are kept.
             let state = state.ok().filter(|_| is_durable).unwrap_or_else(|| {

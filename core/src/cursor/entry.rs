@@ -148,6 +148,13 @@ impl Entry {
         Ok(())
     }
 
+    /// Replaces the cursor's state with one that the journal has.
+    pub fn load(&self, saved: CursorState) {
+        let mut state = self.state();
+        *self.settings.write() = saved.settings;
+        *state = CursorState { is_ordered: state.is_ordered, ..saved };
+    }
+
     /// Removes the cursor from the journal, without flushing it.
     pub fn erase(&self) -> Result<()> {
         let queues = self.state().queues.keys().map(|&queue| self.queue_key(queue)).collect();

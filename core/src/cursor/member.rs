@@ -151,7 +151,8 @@ impl Member {
 
     pub fn commit(&self) -> Result<()> {
         self.engine.check_open()?;
-        self.entry.flush()
+        self.entry.save(&mut self.entry.state())?;
+        self.cursors.flush()
     }
 
     pub fn seek(&self, seek: Seek) -> Result<()> {
@@ -192,9 +193,12 @@ impl Member {
         for progress in self.entry.state().queues.values_mut() {
             progress.release(|member| member == self.id);
         }
-        self.commit().or_else(|error| match error.kind() {
-            ErrorKind::Closed => Ok(()),
-            _ => Err(error),
+        // Closing does not wait for followers.
+        self.engine.check_open().and_then(|()| self.entry.flush()).or_else(|error| {
+            match error.kind() {
+                ErrorKind::Closed | ErrorKind::NotLeader => Ok(()),
+                _ => Err(error),
+            }
         })
     }
 }

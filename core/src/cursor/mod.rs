@@ -3,14 +3,13 @@
 //!
 //! [`Cursors`] has an `Entry` for each cursor of a store, with a [`Progress`] for each of its
 //! queues. Each open handle of a cursor is a [`Member`]. `poll`, `dead_letter` and `reclaim` add
-//! one activity each to it. One journal saves all cursors; `saved` loads it, and `state` has the
+//! one activity each to it. The journal saves all cursors; `saved` loads them, and `state` has the
 //! encoding of its values.
 //!
 //! # Lock order
 //!
-//! `Cursors::entries`, then `Entry::state` of one cursor, then the locks of the engine. Those of
-//! the journal come last, because they are held only during calls of the disk. `Entry::moving` is
-//! taken before `Entry::state`, and held while a dead letter is read and appended.
+//! `Cursors::entries`, then `Entry::state` of one cursor, then the locks of the journal and of the
+//! engine. `Entry::moving` is taken before `Entry::state`, and held while a dead letter is read and appended.
 
 mod counters;
 mod cursors;
@@ -40,7 +39,6 @@ pub use name::check_name;
 pub use options::CursorOptions;
 pub use progress::{MAX_PENDING, Progress};
 pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
-pub use saved::{SavedCursors, decode_value, journal_path, read_cursors, replace_corrupt_journal};
+pub use saved::{SavedCursors, decode_cursors, decode_value, read_cursors};
 pub use seek::Seek;
-pub use settings::Settings;
 pub use state::CursorState;

@@ -150,6 +150,7 @@ impl Member {
 
     /// Fails while reads are refused. A cursor with a hold continues, or the disks would stay full.
     fn check_readable(&self) -> Result<()> {
+        self.cursors.journal.check_leading()?;
         match self.engine.directories.check_readable() {
             Err(_) if self.entry.state().holds() => Ok(()),
             outcome => outcome,

@@ -1,18 +1,16 @@
-//! The journal of all cursors: loading it when a store is opened, reading and repairing it.
+//! Loading the cursors from the journal.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::consume_queue::Queues;
-use spanlog_engine::disk::Disk;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{CURSORS, is_unreadable, private_dir, with_remedy};
+use spanlog_engine::layout::with_remedy;
 
 use crate::cursor::entry::{Entry, Key};
 use crate::cursor::state::{CursorState, decode_lost, decode_progress, decode_settings};
-use crate::journal::{Journal, Values, salvage};
+use crate::journal::{CURSORS, Journal, Values, journal_path};
 
 /// Maximum number of pending messages of all cursors together, so that a crafted file cannot use up
 /// the memory.
@@ -21,8 +19,9 @@ const MAX_PENDING_OF_ALL: usize = 1 << 24;
 /// The cursors of a store that is being opened. They become its [`Cursors`](super::Cursors).
 #[derive(Debug)]
 pub struct SavedCursors {
-    /// The journal, or the reason why it cannot be used.
-    pub(super) journal: Result<Arc<Journal>>,
+    pub(super) journal: Arc<Journal>,
+    /// The reason why the cursors cannot be used.
+    pub(super) failure: Option<Error>,
     pub(super) entries: BTreeMap<Key, Arc<Entry>>,
 }
 
@@ -30,45 +29,34 @@ impl SavedCursors {
     /// Loads the cursors. Truncates them to the ends of their queues, before new messages are
     /// stored there. If the end of the log may be offline, no messages are stored, and the cursors
     /// are not changed.
-    pub fn recover(engine: &Engine) -> Result<Self> {
-        let path = journal_path(&engine.root);
+    pub fn recover(engine: &Engine, journal: &Arc<Journal>) -> Result<Self> {
         if engine.options.read_only {
             let error = Error::new(ErrorKind::Invalid, "the store was opened read-only");
-            return Ok(Self::unusable(error.at(&path)));
+            return Ok(Self::unusable(journal, error.at(&journal_path(&engine.root))));
         }
-        let saved = match Self::load(&engine.disk, &path) {
-            Ok(saved) => saved,
-            // The store can still be opened, but not its cursors.
-            Err(error)
-                if error.kind() == ErrorKind::Corrupt || is_unreadable(&*engine.disk, &path) =>
-            {
-                let error = with_remedy(error);
-                log::warn!("cannot load the cursors: {error}");
-                Self::unusable(error)
-            }
-            Err(error) => return Err(error),
-        };
-        if let Ok(journal) = &saved.journal
-            && engine.log.no_appends().is_none()
-        {
+        // Otherwise the store can still be opened, but not its cursors.
+        let saved = Self::load(engine, journal).unwrap_or_else(|error| {
+            log::warn!("cannot load the cursors: {error}");
+            Self::unusable(journal, error)
+        });
+        if engine.log.no_appends().is_none() {
             truncate(saved.entries.values(), journal, &engine.queues)?;
         }
         Ok(saved)
     }
 
-    fn unusable(reason: Error) -> Self {
-        Self { journal: Err(reason), entries: BTreeMap::new() }
+    fn unusable(journal: &Arc<Journal>, reason: Error) -> Self {
+        Self { journal: Arc::clone(journal), failure: Some(reason), entries: BTreeMap::new() }
     }
 
-    fn load(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self> {
-        let journal = Arc::new(Journal::open(Arc::clone(disk), path)?);
-        let cursors = decode_cursors(&journal.values()).map_err(|error| error.at(path))?;
+    fn load(engine: &Engine, journal: &Arc<Journal>) -> Result<Self> {
+        let cursors = read_cursors(engine, journal)?;
         let mut entries = BTreeMap::new();
         for ((topic, name), state) in cursors {
-            let entry = Entry::new(Arc::clone(&journal), &topic, &name, state);
+            let entry = Entry::new(Arc::clone(journal), &topic, &name, state);
             entries.insert(entry.key(), Arc::new(entry));
         }
-        Ok(Self { journal: Ok(journal), entries })
+        Ok(Self { journal: Arc::clone(journal), failure: None, entries })
     }
 }
 
@@ -98,27 +86,25 @@ pub(super) fn truncate<'a>(
     if is_changed { journal.flush() } else { Ok(()) }
 }
 
-/// Returns the path of the journal in the store at `root`.
-pub fn journal_path(root: &Path) -> PathBuf {
-    private_dir(root).join(CURSORS)
-}
-
-/// Reads the journal at `path`, which may be open. Returns the cursors by topic and name.
+/// Returns the cursors in the journal by topic and name.
 ///
 /// # Errors
-/// `Corrupt` or `Version` if the journal cannot be used, or any error of the disk.
+/// `Corrupt` if their values are invalid, or any error of [`Journal::read`].
 pub fn read_cursors(
-    disk: &dyn Disk,
-    path: &Path,
+    engine: &Engine,
+    journal: &Journal,
 ) -> Result<BTreeMap<(String, String), CursorState>> {
-    decode_cursors(&Journal::read(disk, path)?).map_err(|error| error.at(path))
+    journal
+        .read(decode_cursors)?
+        .map_err(|error| with_remedy(error.at(&journal_path(&engine.root))))
 }
 
-fn decode_cursors(values: &Values) -> Result<BTreeMap<(String, String), CursorState>> {
+/// Decodes the cursors among the values of the journal.
+pub fn decode_cursors(values: &Values) -> Result<BTreeMap<(String, String), CursorState>> {
     let corrupt = |text| Error::new(ErrorKind::Corrupt, text);
     let mut cursors = BTreeMap::new();
     let mut pending = 0;
-    for (key, value) in values {
+    for (key, value) in values.range(CURSORS.to_owned()..) {
         let count = decode_value(&mut cursors, key, value);
         pending += count.ok_or_else(|| corrupt(format!("invalid progress of cursor {key:?}")))?;
         if pending > MAX_PENDING_OF_ALL {
@@ -126,15 +112,6 @@ fn decode_cursors(values: &Values) -> Result<BTreeMap<(String, String), CursorSt
         }
     }
     Ok(cursors)
-}
-
-/// Replaces a corrupt journal, whose content is `bytes`, by one with the values that are still
-/// valid. A queue whose progress is lost starts again at its first message, so that none is
-/// skipped.
-pub fn replace_corrupt_journal(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<()> {
-    let mut values = salvage(bytes);
-    values.retain(|key, value| decode_value(&mut BTreeMap::new(), key, value).is_some());
-    Journal::replace(disk, path, values)
 }
 
 /// Decodes one value, and returns its number of pending messages. The settings of a cursor are

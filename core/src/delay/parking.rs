@@ -6,8 +6,10 @@ use spanlog_engine::Engine;
 use spanlog_engine::append::Receipt;
 use spanlog_engine::background::Step;
 use spanlog_engine::base::notifier::Notifier;
+use spanlog_engine::base::offsets::NextOffsets;
 use spanlog_engine::base::sync::{Mutex, MutexGuard};
 use spanlog_engine::cleaner::{Hold, VacateRequest};
+use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::Result;
 use spanlog_engine::losses::Loss;
 use spanlog_engine::record::Message;
@@ -15,7 +17,7 @@ use spanlog_engine::retention::Holder;
 
 use crate::delay::append::write_delayed;
 use crate::delay::deliver::deliver_step;
-use crate::delay::replay::remove_snapshot;
+use crate::delay::replay::{lanes, remove_snapshot};
 use crate::delay::set::lane_of;
 use crate::delay::state::ParkingState;
 use crate::delay::vacate::vacate;
@@ -84,6 +86,30 @@ impl Parking {
         *state = ParkingState::new(&self.engine, self.may_deliver);
         self.notifier.notify_always();
         Ok(())
+    }
+
+    /// Returns the offsets below which retention has deleted the records of the parking topics.
+    pub fn starts(&self) -> NextOffsets {
+        let start = |(_, queue): (u64, &Arc<ConsumeQueue>)| {
+            ((queue.topic().to_owned(), queue.id()), queue.bounds().min)
+        };
+        lanes(&self.engine).map(start).collect()
+    }
+
+    /// Ends the messages that are parked below `starts` without a record, by deleting them.
+    /// Requires: the log is durable, and the store does not deliver.
+    pub fn end_before(&self, starts: &NextOffsets) -> Result<()> {
+        let mut state = self.lock();
+        let local = self.starts();
+        let is_later = |(queue, start): &(_, _)| local.get(*queue).is_some_and(|min| min < *start);
+        let later: Vec<_> = starts.iter().filter(is_later).collect();
+        if later.is_empty() {
+            return Ok(());
+        }
+        remove_snapshot(&self.engine)?;
+        state.stop_delivering();
+        let ends = later.into_iter().map(|(queue, start)| (queue.clone(), start.get()));
+        self.engine.add_deletions(ends.collect())
     }
 
     /// Returns the background step that delivers messages.

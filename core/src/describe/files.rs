@@ -17,7 +17,7 @@ use crate::cursor::{CursorState, decode_value};
 use crate::delay::{HALF, ParkedSet};
 use crate::describe::element::{Element, Elements, hex};
 use crate::describe::entries;
-use crate::journal::{Journal, Values, salvage};
+use crate::journal::{CURSORS, DELETED, TABLE, decode_deletion, read_bytes, read_file, salvage};
 use crate::queue::Meta;
 use crate::replication::read_membership;
 
@@ -80,8 +80,7 @@ pub fn describe_file(
         FileKind::Catalogue => vec![decode(whole("catalogue"), path, &read()?, catalogue)],
         FileKind::Losses => vec![decode(whole("losses"), path, &read()?, losses)],
         FileKind::Parked => vec![decode(whole("parked set"), path, &read()?, parked_set)],
-        FileKind::Cursors => vec![journal(whole("cursors"), disk, path, cursors)?],
-        FileKind::State => vec![journal(whole("state"), disk, path, state)?],
+        FileKind::Journal => vec![journal(whole("journal"), disk, path)?],
         FileKind::Replication => vec![membership(whole("replication"), disk, path)?],
         FileKind::Policy => {
             let checked =
@@ -231,43 +230,39 @@ fn parked_set(mut element: Element, bytes: &[u8]) -> Option<Element> {
 }
 
 /// Describes the current values of a journal. If it is corrupt, those of its intact frames.
-fn journal(
-    mut element: Element,
-    disk: &dyn Disk,
-    path: &Path,
-    add_values: fn(&mut Element, &Path, &Values),
-) -> Result<Element> {
-    let values = match Journal::read(disk, path) {
+fn journal(mut element: Element, disk: &dyn Disk, path: &Path) -> Result<Element> {
+    let values = match read_file(disk, path) {
         Err(error) if is_damage(&error) => {
-            let bytes = disk.read(path)?.unwrap_or_default();
+            let bytes = read_bytes(disk, path)?.unwrap_or_default();
             element = element.damaged(error, &bytes);
             salvage(&bytes)
         }
         values => values?,
     };
-    add_values(&mut element, path, &values);
+    for (key, value) in &values {
+        if add_entry(&mut element, key, value).is_none() {
+            element.add("invalid", format!("{key}: {}", hex(value)));
+            let text = format!("invalid entry {key:?}");
+            element.damage = Some(Error::new(ErrorKind::Corrupt, text).at(path).with_offset(0));
+        }
+    }
     Ok(element)
 }
 
-fn state(element: &mut Element, _path: &Path, values: &Values) {
-    for (key, value) in values {
-        element.add("value", format!("{key}: {}", hex(value)));
-    }
-}
-
-fn cursors(element: &mut Element, path: &Path, values: &Values) {
-    // One value at a time, because a few bytes can stand for many pending messages.
-    for (key, value) in values {
+/// Adds one entry of the journal. Returns `None` if it is invalid.
+fn add_entry(element: &mut Element, key: &str, value: &[u8]) -> Option<()> {
+    if key.starts_with(DELETED) {
+        let ((topic, queue), end) = decode_deletion(key, value)?;
+        element.add("deleted", format!("{topic}/{queue}: below offset {end}"));
+    } else if key < CURSORS {
+        element.add("state", format!("{}: {}", key.strip_prefix(TABLE).unwrap_or(key), hex(value)));
+    } else {
+        // One value at a time, because a few bytes can stand for many pending messages.
         let mut decoded = BTreeMap::new();
-        match decode_value(&mut decoded, key, value).and(decoded.values().next()) {
-            Some(cursor) => add_cursor(element, key, cursor),
-            None => {
-                element.add("invalid", format!("{key}: {}", hex(value)));
-                let text = format!("invalid progress of cursor {key:?}");
-                element.damage = Some(Error::new(ErrorKind::Corrupt, text).at(path).with_offset(0));
-            }
-        }
+        decode_value(&mut decoded, key, value)?;
+        add_cursor(element, key, decoded.values().next()?);
     }
+    Some(())
 }
 
 /// Adds what one value of the journal contains: the progress in a queue, or else the settings.

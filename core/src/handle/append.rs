@@ -215,6 +215,6 @@ impl Store {
             let text = "cannot append raw bytes to a shared store";
             return Err(Error::new(ErrorKind::Invalid, text).at(self.root()));
         }
-        self.local()?.replica.append_log(position, bytes)
+        self.local()?.append_log(position, bytes)
     }
 }

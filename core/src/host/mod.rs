@@ -1,13 +1,10 @@
 //! What a store offers to its *host*, the program that embeds it: a small durable map for the
 //! host's own state, reports, and metrics for Prometheus.
 //!
-//! The reports are plain data, which `store` fills in. [`HostState`] has no lock of its own: the
-//! store wraps it in one, which comes before those of its journal.
+//! The reports are plain data, which `store` fills in.
 
 mod open_metrics;
 mod report;
-mod state;
 
 // With a wildcard, a new report is public without another edit.
 pub use report::*;
-pub(crate) use state::HostState;

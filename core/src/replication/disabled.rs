@@ -9,6 +9,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 use spanlog_engine::recovery::Rewind;
 
+use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::acks::Acks;
 use crate::replication::report::Replication;
@@ -31,6 +32,7 @@ impl Replica {
         engine: &Arc<Engine>,
         _: &Options,
         _: &Arc<Acks>,
+        _: &Arc<Journal>,
         set_fenced: impl Fn(bool) + Send + Sync + 'static,
     ) -> Self {
         Self { engine: Arc::clone(engine), set_fenced: Box::new(set_fenced) }

@@ -38,6 +38,11 @@ impl Node {
 
     /// See [`Intent::Offsets`]. Queues that begin at 0 are omitted.
     fn first_offsets(&self, position: Position, known: usize) -> Result<Vec<u8>> {
+        // The follower will lack the records of the earlier changes too.
+        if known == 0 && self.is_leading() {
+            self.journal.publish_all()?;
+            self.flush()?;
+        }
         self.engine.index_to(position)?;
         let mut queues = Vec::new();
         for queue in self.engine.queues.all() {

@@ -11,6 +11,7 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 
+use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::acks::Acks;
 use crate::replication::incoming::Incoming;
@@ -26,6 +27,7 @@ pub struct Node {
     pub(super) engine: Arc<Engine>,
     pub(super) options: Options,
     pub(super) acks: Arc<Acks>,
+    pub(super) journal: Arc<Journal>,
     set_fenced: SetFenced,
     /// Held while bytes of another log are appended and flushed, so that a promise covers all that
     /// the node acknowledges. Never held during a call of another node.
@@ -51,12 +53,14 @@ impl Node {
         engine: &Arc<Engine>,
         options: &Options,
         acks: &Arc<Acks>,
+        journal: &Arc<Journal>,
         set_fenced: SetFenced,
     ) -> Self {
         Self {
             engine: Arc::clone(engine),
             options: options.clone(),
             acks: Arc::clone(acks),
+            journal: Arc::clone(journal),
             set_fenced,
             state: Mutex::default(),
         }
@@ -213,6 +217,7 @@ impl Node {
         let end = self.status(state)?.end;
         // Appends take their offsets from the queues.
         self.engine.index_to(end)?;
+        self.journal.take_over()?;
         self.save(state, |member| {
             member.epochs.retain(|(_, start)| *start <= end);
             member.epochs.push((epoch, end));

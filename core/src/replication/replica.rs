@@ -7,6 +7,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::Result;
 use spanlog_engine::recovery::Rewind;
 
+use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::acks::Acks;
 use crate::replication::network::Network;
@@ -38,9 +39,10 @@ impl Replica {
         engine: &Arc<Engine>,
         options: &Options,
         acks: &Arc<Acks>,
+        journal: &Arc<Journal>,
         set_fenced: impl Fn(bool) + Send + Sync + 'static,
     ) -> Self {
-        let node = Node::new(engine, options, acks, Box::new(set_fenced));
+        let node = Node::new(engine, options, acks, journal, Box::new(set_fenced));
         Self { node: Arc::new(node), replicator: None }
     }
 

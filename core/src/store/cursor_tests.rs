@@ -795,7 +795,7 @@ fn corrupt_progress_disables_cursors() {
     let world = World::new();
     world.append(0, 3);
     drop(world.cursor(quick()));
-    let path = std::path::Path::new("/store/.spanlog/progress");
+    let path = std::path::Path::new("/store/.spanlog/journal");
     world.disk.replace(path, b"not a journal").unwrap();
     let world = world.after_crash(false);
     let errors = [

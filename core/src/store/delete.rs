@@ -4,6 +4,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::{check_topic, is_system_topic};
 
+use crate::journal::deletion;
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -19,17 +20,25 @@ impl LocalStore {
     }
 
     pub(crate) fn delete_topic(&self, topic: &str) -> Result<()> {
-        // Serializes deletions, and makes `close` wait for this one.
-        let _state = self.state.lock();
         self.check_deletable(topic)?;
         let mut cursors = self.cursors.all()?;
         cursors.retain(|cursor| &*cursor.topic == topic);
         cursors.iter().try_for_each(|cursor| cursor.check_unused())?;
         // Messages first: after a crash in between, a new cursor would deliver them again.
-        self.engine.delete_messages(topic)?;
+        self.delete_messages(topic)?;
         cursors.iter().try_for_each(|cursor| self.cursors.remove(topic, &cursor.name))?;
         // An earlier call may have failed to flush the removal of a cursor.
         self.cursors.flush()
+    }
+
+    /// Deletes the messages of a topic that were appended before the call, durably.
+    fn delete_messages(&self, topic: &str) -> Result<()> {
+        self.engine.flush_and_index_to(self.engine.log.appended())?;
+        let queues = self.engine.queues.of_topic(topic);
+        let ends = queues.iter().map(|queue| deletion(topic, queue.id(), queue.bounds().max.get()));
+        self.journal.write(ends.collect())?;
+        self.journal.hide_deleted()?;
+        self.journal.flush()
     }
 
     fn check_deletable(&self, topic: &str) -> Result<()> {

@@ -32,7 +32,7 @@ impl LocalStore {
     pub(crate) fn remove_directory(&self, path: &Path) -> Result<()> {
         self.engine.check_writable()?;
         let was_waiting = self.engine.log.no_appends().is_some();
-        let resume = || self.cursors.truncate();
+        let resume = || self.journal.abandon_end().and_then(|()| self.cursors.truncate());
         let outcome = self.engine.remove_directory(path, self.recovery.was_clean, resume);
         if was_waiting && self.engine.log.no_appends().is_none() {
             self.parking.restart();

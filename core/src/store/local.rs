@@ -22,7 +22,7 @@ use spanlog_engine::{Engine, recovery};
 
 use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
-use crate::host::HostState;
+use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::{Acks, Replica};
 use crate::store::task::Task;
@@ -37,8 +37,7 @@ pub struct LocalStore {
     pub(super) mover: Arc<Mover>,
     pub parking: Arc<Parking>,
     pub acks: Arc<Acks>,
-    /// The state of the host. Its lock is also held while a topic is deleted.
-    pub(super) state: Mutex<HostState>,
+    pub journal: Arc<Journal>,
     pub recovery: Recovery,
     /// The role of the store in its replication group.
     pub replica: Replica,
@@ -92,14 +91,15 @@ impl LocalStore {
         rewind: Option<Rewind>,
     ) -> Result<Self> {
         options.validate()?;
-        let opened = recovery::open(
-            disk,
-            clock,
-            root,
-            &options.for_engine(),
-            rewind,
-            &SavedCursors::recover,
-        )?;
+        let load = |engine: &Arc<Engine>| {
+            let acks = Arc::new(Acks::new(engine, options));
+            let confirming = Arc::clone(&acks);
+            let journal =
+                Journal::open(engine, options, Box::new(move |end| confirming.wait(end)))?;
+            let cursors = SavedCursors::recover(engine, &journal)?;
+            Ok((acks, journal, cursors))
+        };
+        let opened = recovery::open(disk, clock, root, &options.for_engine(), rewind, &load)?;
         let store = Self::new(opened, options);
         // Before anything can append, which closing the store may do too.
         store.replica.load()?;
@@ -112,9 +112,8 @@ impl LocalStore {
         Ok(store)
     }
 
-    fn new(opened: Opened<SavedCursors>, options: &Options) -> Self {
-        let Opened { engine, loaded: saved_cursors, recovery, lock } = opened;
-        let acks = Arc::new(Acks::new(&engine, options));
+    fn new(opened: Opened<(Arc<Acks>, Arc<Journal>, SavedCursors)>, options: &Options) -> Self {
+        let Opened { engine, loaded: (acks, journal, saved_cursors), recovery, lock } = opened;
         let parking = Arc::new(Parking::new(&engine, options.deliver));
         let mut cursors = None;
         // Dead letters need the cleaner, which needs the cursors.
@@ -122,16 +121,20 @@ impl LocalStore {
             let append = append_dead_letter(&engine, &acks, cleaner);
             let cursors = cursors.insert(Arc::new(Cursors::new(&engine, saved_cursors, append)));
             // In this order, a message that is delivered in between is held by one of the two.
-            let holds: Vec<Arc<dyn Hold>> = vec![parking.clone(), cursors.clone()];
+            let holds: Vec<Arc<dyn Hold>> = vec![parking.clone(), cursors.clone(), journal.clone()];
             Cleaner::new(&engine, holds)
         });
-        let fenced = Arc::clone(&parking);
-        let set_fenced = move |is_fenced| fenced.set_fenced(is_fenced);
+        let cursors = cursors.expect("created with the cleaner");
         Self {
             cleaner,
             mover: Arc::new(Mover::new(&engine)),
-            replica: Replica::new(&engine, options, &acks, set_fenced),
-            state: Mutex::default(),
+            replica: Replica::new(
+                &engine,
+                options,
+                &acks,
+                &journal,
+                set_fenced(&parking, &cursors),
+            ),
             workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
             steps: Mutex::default(),
             view: engine.options.read_only.then(|| Arc::new(ReadOnlyView::new(&engine))),
@@ -140,7 +143,8 @@ impl LocalStore {
             recovery,
             acks,
             parking,
-            cursors: cursors.expect("created with the cleaner"),
+            cursors,
+            journal,
             engine,
         }
     }
@@ -174,10 +178,10 @@ impl LocalStore {
         let engine = Arc::clone(&self.engine);
         match task {
             Task::Flush => {
-                let cursors = Arc::clone(&self.cursors);
+                let journal = Arc::clone(&self.journal);
                 let mut flush = flush_step(engine);
                 Box::new(move |now_ms| {
-                    cursors.tick(now_ms);
+                    journal.step(now_ms);
                     flush(now_ms)
                 })
             }
@@ -226,24 +230,14 @@ impl LocalStore {
         }
         self.mover.close();
         self.cleaner.wait_for_deletion();
-        self.close_state();
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories.close();
-        let save = || self.cursors.close();
+        let save = || self.journal.close();
         let outcome = self.engine.shut_down(self.recovery.was_clean, save);
         drop(locks);
         *lock = None;
         outcome.and(handed_over)
-    }
-
-    /// A failure loses nothing: each change was made durable before it was acknowledged.
-    fn close_state(&self) {
-        if !self.engine.options.read_only
-            && let Err(error) = self.state.lock().close(&self.engine)
-        {
-            log::warn!("cannot write the second copy of the state: {error}");
-        }
     }
 }
 
@@ -279,6 +273,21 @@ fn with_implied(options: &Options) -> Result<Options> {
         options.segment_size = ROCKETMQ_SEGMENT_BYTES;
     }
     Ok(options)
+}
+
+/// Returns the function with which replication changes the role of the store.
+fn set_fenced(
+    parking: &Arc<Parking>,
+    cursors: &Arc<Cursors>,
+) -> impl Fn(bool) + Send + Sync + use<> {
+    let parking = Arc::clone(parking);
+    let cursors = Arc::clone(cursors);
+    move |is_fenced| {
+        if !is_fenced && let Err(error) = cursors.reload() {
+            log::warn!("cannot load the cursors of the old leader: {error}");
+        }
+        parking.set_fenced(is_fenced);
+    }
 }
 
 /// Returns the function with which cursors append dead letters.

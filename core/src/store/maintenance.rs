@@ -10,7 +10,8 @@ use crate::store::LocalStore;
 impl LocalStore {
     pub(crate) fn flush(&self) -> Result<()> {
         self.engine.check_open()?;
-        self.engine.log.flush_to(self.engine.log.appended())
+        self.engine.log.flush_to(self.engine.log.appended())?;
+        if self.journal.is_usable() { self.journal.flush() } else { self.engine.check_open() }
     }
 
     pub(crate) fn wait_indexed(&self) -> Result<()> {

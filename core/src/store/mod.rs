@@ -10,10 +10,9 @@
 //! 1. `LocalStore::lock`, `workers`, `steps`, `Mover::work`, then `Directories::locks`. `close`
 //!    joins the background threads while it holds the first two, so no step may take them. A change
 //!    of the directories holds the last one while it waits for appends and flushes.
-//! 2. In a read-only store, the scan of its view. In others, `LocalStore::state` or
-//!    `Cleaner::deleting`, never both.
+//! 2. In a read-only store, the scan of its view. In others, `Cleaner::deleting`.
 //! 3. `Node::state` of replication, then the lock of `Parking`.
-//! 4. The locks of `cursor`.
+//! 4. The locks of `cursor`, then those of `journal`.
 //! 5. The other locks of the engine.
 
 mod append;
@@ -24,6 +23,7 @@ mod cursors;
 mod delete;
 mod destroy;
 mod directories;
+mod journal;
 mod local;
 mod maintenance;
 mod moves;

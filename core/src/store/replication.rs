@@ -1,5 +1,6 @@
 //! The role of a store in its replication group. The options turn replication on.
 
+use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::replication::Replication;
@@ -14,6 +15,15 @@ impl LocalStore {
         }
         self.engine.check_writable()?;
         self.replica.promote(force)
+    }
+
+    /// See [`Store::append_log`](crate::Store::append_log).
+    pub(crate) fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
+        let end = self.replica.append_log(position, bytes)?;
+        if self.journal.is_usable() && self.journal.follow()? {
+            self.cursors.reload()?;
+        }
+        Ok(end)
     }
 
     pub(crate) fn replication(&self) -> Result<Replication> {

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use spanlog_engine::base::offsets::NextOffsets;
+use spanlog_engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::cleaner::DeletedSegment;
 use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::error::Result;
@@ -52,7 +53,8 @@ impl LocalStore {
     pub(crate) fn queues(&self) -> Result<Vec<QueueReport>> {
         let readable = |report: QueueReport| {
             let queue = self.engine.queues.find(&report.topic, report.queue)?;
-            (!queue.is_deleted()).then(|| QueueReport { bounds: queue.bounds(), ..report })
+            let is_listed = !queue.is_deleted() && report.topic != JOURNAL_TOPIC;
+            is_listed.then(|| QueueReport { bounds: queue.bounds(), ..report })
         };
         Ok(self.indexed_queues().into_iter().filter_map(readable).collect())
     }

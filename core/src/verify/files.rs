@@ -15,10 +15,10 @@ use spanlog_engine::losses::Loss;
 use spanlog_engine::options::Options as EngineOptions;
 use spanlog_engine::recovery::Survey;
 
-use crate::cursor::{CursorState, journal_path, read_cursors};
+use crate::cursor::{CursorState, decode_cursors};
 use crate::delay::ParkedSet;
 use crate::finding::{Finding, FindingKind};
-use crate::journal::{Journal, is_intact};
+use crate::journal::{is_intact, read_bytes, read_file};
 use crate::replication::read_membership;
 
 /// The end of the log, and the position and the store time of its last record.
@@ -53,8 +53,7 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Watermarks => return watermarks(survey, log.end),
         FileKind::OffsetTable => return offset_table(survey, log.end),
         FileKind::Checkpoint => return checkpoint(path, survey, log),
-        FileKind::Cursors => return cursors(survey),
-        FileKind::State => return state(path, survey),
+        FileKind::Journal => return journal(path, survey),
         FileKind::Floors => return floors(path, survey),
         FileKind::Parked => return parked(path, survey),
         FileKind::Registry => drop(read_registry(disk, &survey.root)?),
@@ -110,14 +109,12 @@ fn unusable(file: &StoreFile, path: &Path, survey: &Survey, error: Error) -> Res
     let kind = match file.kind {
         _ if is_rebuilt => FindingKind::File,
         FileKind::Registry => FindingKind::Registry,
-        FileKind::Cursors => FindingKind::Cursor,
-        FileKind::State => FindingKind::State,
+        FileKind::Journal => FindingKind::Journal,
         FileKind::Deletions => FindingKind::Deletions,
         FileKind::Replication => FindingKind::Replication,
         _ => FindingKind::File,
     };
-    // An old value of the state could be worse than none, so only these two are salvaged.
-    let is_salvaged = matches!(file.kind, FileKind::Registry | FileKind::Cursors) && !is_unreadable;
+    let is_salvaged = matches!(file.kind, FileKind::Registry | FileKind::Journal) && !is_unreadable;
     // A file of another user or of a later release is not corrupt.
     let is_corrupt = !is_denied(&error) && error.kind() != ErrorKind::Version;
     // Without its policy a store deletes nothing. The remedy says that the options must be set.
@@ -236,20 +233,19 @@ fn checkpoint(path: &Path, survey: &Survey, log: LogEnd) -> Result<Vec<Finding>>
     Ok(found)
 }
 
-/// Checks the journal of the cursors and, in a closed store, that no cursor is past the end of its
-/// queue.
-fn cursors(survey: &Survey) -> Result<Vec<Finding>> {
-    let path = journal_path(&survey.root);
-    let cursors = read_cursors(survey.disk.as_ref(), &path)?;
+/// Checks the journal and, in a closed store, that no cursor is past the end of its queue.
+fn journal(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {
+    let disk = survey.disk.as_ref();
+    let cursors = decode_cursors(&read_file(disk, path)?).map_err(|error| error.at(path))?;
     if !survey.clean {
         return Ok(Vec::new());
     }
-    if survey.disk.read(&path)?.is_some_and(|bytes| !is_intact(&bytes)) {
+    if read_bytes(disk, path)?.is_some_and(|bytes| !is_intact(&bytes)) {
         let text = "one of the two halves of the journal is corrupt";
-        return Ok(vec![Finding::new(FindingKind::Cursor, &path, text)]);
+        return Ok(vec![Finding::new(FindingKind::Journal, path, text)]);
     }
     let Some(table) = &survey.offset_table else { return Ok(Vec::new()) };
-    Ok(cursors.iter().filter_map(|(key, state)| past_queue_end(&path, key, state, table)).collect())
+    Ok(cursors.iter().filter_map(|(key, state)| past_queue_end(path, key, state, table)).collect())
 }
 
 /// Returns a finding if the cursor is past the end of one of its queues.
@@ -270,17 +266,7 @@ fn past_queue_end(
         progress.next(),
         end(*id)
     );
-    Some(Finding::new(FindingKind::Cursor, path, text))
-}
-
-/// Checks the journal of the host's state.
-fn state(path: &Path, survey: &Survey) -> Result<Vec<Finding>> {
-    Journal::read(survey.disk.as_ref(), path)?;
-    if survey.clean && survey.disk.read(path)?.is_some_and(|bytes| !is_intact(&bytes)) {
-        let text = "one of the two halves of the journal is corrupt";
-        return Ok(vec![Finding::new(FindingKind::State, path, text)]);
-    }
-    Ok(Vec::new())
+    Some(Finding::new(FindingKind::Journal, path, text))
 }
 
 /// Checks the offset floors. One of the halves may contain any bytes.

@@ -14,16 +14,16 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::directory::{check_ownership, find_aside, set_aside};
 use spanlog_engine::disk::{Access, Clock, Disk, File, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{CURSORS, LOCK, REPLICATION, STATE, discard, private_dir};
+use spanlog_engine::layout::{JOURNAL, LOCK, REPLICATION, discard, private_dir};
 use spanlog_engine::log::{can_fill, fill, save_bytes, save_file};
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::recovery::Survey;
 use spanlog_engine::segment::{Segment, SegmentList};
 
-use crate::cursor::replace_corrupt_journal;
+use crate::cursor::decode_value;
 use crate::finding::{Finding, FindingKind};
 use crate::handle::Store;
-use crate::journal::Journal;
+use crate::journal::{CURSORS, read_bytes, repair_file};
 use crate::options::Options;
 use crate::verify::verification::Verification;
 
@@ -73,9 +73,9 @@ pub enum RepairAction {
     RebuildQueues,
     /// Rebuilds the key index from the log.
     RebuildKeys,
-    /// Saves the file with the progress of all cursors and rewrites its valid part. A queue whose
-    /// progress is lost starts again with its first message.
-    RepairCursors {
+    /// Saves the file with the cursors and the state, and rewrites its valid part. The changes that
+    /// the log has are applied again. A queue whose progress is lost starts at its first message.
+    RepairJournal {
         /// The file.
         path: PathBuf,
     },
@@ -83,8 +83,6 @@ pub enum RepairAction {
     RewriteRegistry,
     /// Rewrites watermarks, offset table and checkpoint.
     RewriteWatermarks,
-    /// Rewrites the state of the host from the intact half of its file.
-    RewriteState,
 }
 
 impl RepairAction {
@@ -100,8 +98,7 @@ impl RepairAction {
             Self::TruncateTail { .. } => "truncate_tail",
             Self::RebuildQueues => "rebuild_queues",
             Self::RebuildKeys => "rebuild_keys",
-            Self::RepairCursors { .. } => "repair_cursors",
-            Self::RewriteState => "rewrite_state",
+            Self::RepairJournal { .. } => "repair_journal",
             Self::RewriteRegistry => "rewrite_registry",
             Self::RewriteWatermarks => "rewrite_watermarks",
         }
@@ -114,7 +111,7 @@ impl RepairAction {
             Self::Resize { path, .. }
             | Self::SetAside { path }
             | Self::Discard { path }
-            | Self::RepairCursors { path } => (Some(path), None),
+            | Self::RepairJournal { path } => (Some(path), None),
             Self::Pad { path, range } | Self::TruncateTail { path, range } => {
                 (Some(path), Some(range.clone()))
             }
@@ -157,11 +154,10 @@ impl fmt::Display for RepairAction {
             }
             Self::RebuildQueues => f.write_str("rebuild the queues from the log"),
             Self::RebuildKeys => f.write_str("rebuild the key index from the log"),
-            Self::RepairCursors { path } => {
+            Self::RepairJournal { path } => {
                 let path = path.display();
-                write!(f, "save the progress of the cursors and rewrite its valid part: {path}")
+                write!(f, "save the journal and rewrite its valid part: {path}")
             }
-            Self::RewriteState => f.write_str("rewrite the state from the intact half of its file"),
             Self::RewriteRegistry => f.write_str("rewrite the registry"),
             Self::RewriteWatermarks => {
                 f.write_str("rewrite watermarks, offset table and checkpoint")
@@ -236,9 +232,8 @@ impl RepairPlan {
                 RepairAction::RebuildQueues
             }
             FindingKind::Key | FindingKind::KeyFile => RepairAction::RebuildKeys,
-            FindingKind::Cursor => RepairAction::RepairCursors { path },
+            FindingKind::Journal => RepairAction::RepairJournal { path },
             FindingKind::File => RepairAction::Discard { path },
-            FindingKind::State => RepairAction::RewriteState,
             FindingKind::Registry => RepairAction::RewriteRegistry,
             FindingKind::Watermarks | FindingKind::Checkpoint => RepairAction::RewriteWatermarks,
             _ => return self.unrepairable.push(finding.clone()),
@@ -384,11 +379,7 @@ impl RepairPlan {
             }
             RepairAction::RebuildQueues => self.survey.invalidate_offset_table()?,
             RepairAction::RebuildKeys => self.remove_catalogue()?,
-            RepairAction::RepairCursors { path } => saved.extend(self.repair_cursors(path)?),
-            RepairAction::RewriteState => {
-                let path = private_dir(&self.survey.root).join(STATE);
-                Journal::replace(disk, &path, Journal::read(disk, &path)?)?;
-            }
+            RepairAction::RepairJournal { path } => saved.extend(self.repair_journal(path)?),
             RepairAction::Abandon { .. }
             | RepairAction::RewriteRegistry
             | RepairAction::RewriteWatermarks => {}
@@ -413,11 +404,14 @@ impl RepairPlan {
         disk.sync_dir(path.parent().expect("the catalogue is in a directory"))
     }
 
-    fn repair_cursors(&self, path: &Path) -> Result<Option<PathBuf>> {
+    fn repair_journal(&self, path: &Path) -> Result<Option<PathBuf>> {
         let disk = self.survey.disk.as_ref();
-        let Some(bytes) = disk.read(path)? else { return Ok(None) };
-        let saved = save_file(disk, CURSORS, &bytes, &self.survey.saved_dir())?;
-        replace_corrupt_journal(disk, path, &bytes)?;
+        let Some(bytes) = read_bytes(disk, path)? else { return Ok(None) };
+        let saved = save_file(disk, JOURNAL, &bytes, &self.survey.saved_dir())?;
+        let is_valid = |key: &str, value: &[u8]| {
+            key < CURSORS || decode_value(&mut Default::default(), key, value).is_some()
+        };
+        repair_file(disk, path, &bytes, is_valid)?;
         Ok(Some(saved))
     }
 }
@@ -433,8 +427,7 @@ fn order(action: &RepairAction) -> (u8, u64) {
         RepairAction::Abandon { range } => (3, range.start),
         RepairAction::RebuildQueues => (4, 0),
         RepairAction::RebuildKeys => (5, 0),
-        RepairAction::RepairCursors { .. } => (6, 0),
-        RepairAction::RewriteState => (6, 1),
+        RepairAction::RepairJournal { .. } => (6, 0),
         RepairAction::RewriteRegistry => (7, 0),
         RepairAction::RewriteWatermarks => (8, 0),
     }

@@ -11,6 +11,7 @@ use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 use spanlog_engine::record::MessageView;
 
 use crate::handle::Store;
+use crate::journal::Content;
 use crate::options::Options;
 use crate::verify::verification::Progress;
 
@@ -24,9 +25,9 @@ const STEP_BYTES: u64 = 4 << 20;
 /// Copies all records of one open store to another one, which may have other directories and
 /// another segment length. Queue offsets, store times, ids and properties stay the same; positions
 /// are those of the new log. Only one thread at a time may run the copy, and no other code may
-/// append to the target until it is complete. The target also gets the source's
-/// [state](Store::set_state) in place of its own, and deleted topics stay deleted. Cursors
-/// continue at their first unacknowledged message. A new target gets an unlimited retention unless
+/// append to the target until it is complete. The target also gets the source's cursors and
+/// [state](Store::set_state) in place of its own, as they were at one moment with the copied
+/// messages, and deleted topics stay deleted. A new target gets an unlimited retention unless
 /// it was opened with another one, so that opening a backup never deletes from it.
 ///
 /// If the target is an earlier copy of the source, only the new records are copied, so a repeated
@@ -56,6 +57,10 @@ pub struct StoreCopy<'a> {
     end: Position,
     /// The next offsets of the source. Later messages are left to the next copy.
     queue_ends: NextOffsets,
+    /// The journal of the source, which is not newer than the copied records.
+    journal: Result<Content>,
+    /// The offsets below which the source has no parked messages.
+    parked_starts: NextOffsets,
     records: u64,
     /// True if the target was empty.
     is_new: bool,
@@ -80,6 +85,9 @@ impl<'a> StoreCopy<'a> {
         if is_new {
             set_unless_given(target, vec![("retention".into(), "unlimited".into())])?;
         }
+        // Before the end of the log is determined. Later changes are among its records.
+        let journal = source.local()?.export_journal();
+        let parked_starts = source.local()?.parking.starts();
         source.wait_indexed()?;
         target.wait_indexed()?;
         let Engine { log, queues, .. } = &*source.local()?.engine;
@@ -108,6 +116,8 @@ impl<'a> StoreCopy<'a> {
             start,
             end,
             queue_ends,
+            journal,
+            parked_starts,
             records: 0,
             is_new,
             is_done: false,
@@ -199,16 +209,18 @@ impl<'a> StoreCopy<'a> {
 
     /// Copies what the files of this kind contain and the records do not.
     fn copy_content(&self, kind: FileKind) -> Result<()> {
-        let source = self.source.local()?;
         let target = self.target.local()?;
         match kind {
-            FileKind::Cursors => target.copy_cursors_from(source),
-            FileKind::State => target.copy_state_from(source),
-            FileKind::Deletions => target.copy_deletions_from(source),
+            FileKind::Journal => match &self.journal {
+                Ok(journal) => target.import_journal(journal.clone()),
+                Err(error) => Err(error.duplicate()),
+            },
+            // The source may have deleted the records that ended them before they were copied.
+            FileKind::Parked => target.parking.end_before(&self.parked_starts),
             FileKind::Policy => self.copy_options(),
-            // The target derives these from its records and its queue offsets.
+            // The target derives these from its records, its queue offsets and its journal.
             FileKind::Segment | FileKind::ConsumeQueue | FileKind::OffsetTable => Ok(()),
-            FileKind::KeyIndex | FileKind::Catalogue | FileKind::Parked => Ok(()),
+            FileKind::KeyIndex | FileKind::Catalogue | FileKind::Deletions => Ok(()),
             FileKind::Watermarks | FileKind::Checkpoint | FileKind::Floors => Ok(()),
             // These describe the source itself.
             FileKind::Registry | FileKind::Label | FileKind::Replication => Ok(()),

@@ -326,7 +326,7 @@ fn an_interrupted_repair_can_be_resumed() {
 fn a_key_index_and_cursors_are_repaired() {
     let disk = TestStore::closed().copy();
     let index = files(disk.as_ref(), &Path::new(ROOT).join("index")).swap_remove(0).0;
-    let journal = Path::new(ROOT).join(".spanlog/progress");
+    let journal = Path::new(ROOT).join(".spanlog/journal");
     // The first frame of each half of the journal, and a slot of the index.
     let half = disk.read(&journal).unwrap().unwrap().len() as u64 / 2;
     disk.flip(&journal, 30, 1).unwrap();
@@ -335,8 +335,11 @@ fn a_key_index_and_cursors_are_repaired() {
     let damaged = disk.read(&journal).unwrap().unwrap();
     let (verification, plan) = plan(&disk).unwrap();
     let kinds: Vec<_> = verification.findings().iter().map(|found| found.kind).collect();
-    assert!(kinds.contains(&FindingKind::Key) && kinds.contains(&FindingKind::Cursor), "{kinds:?}");
-    let repair_cursors = RepairAction::RepairCursors { path: journal };
+    assert!(
+        kinds.contains(&FindingKind::Key) && kinds.contains(&FindingKind::Journal),
+        "{kinds:?}"
+    );
+    let repair_cursors = RepairAction::RepairJournal { path: journal };
     assert_eq!(plan.actions(), [RepairAction::RebuildKeys, repair_cursors]);
     let done = repair(&disk, "index and cursors");
     assert!(saved_bytes(&disk, &done).contains(&damaged));
@@ -352,7 +355,7 @@ fn a_key_index_and_cursors_are_repaired() {
 #[test]
 fn a_store_with_a_corrupt_journal_opens_but_its_cursors_need_a_repair() {
     let disk = TestStore::closed().copy();
-    let path = Path::new(ROOT).join(".spanlog/progress");
+    let path = Path::new(ROOT).join(".spanlog/journal");
     let garbage = b"no journal".repeat(1000);
     disk.write(&path, &garbage);
     let store = open(&disk, bare_options()).unwrap();

@@ -89,7 +89,7 @@ fn is_irrelevant(disk: &MemDisk, path: &Path, at: u64) -> bool {
         || (is("checkpoint") && (16..32).contains(&at) || is("checkpoint") && at >= 48)
         || (text.starts_with("/d") && is_after_padding(disk, path, at))
         || (text.starts_with("/store/index/") && is_unused_entry(disk, path, at))
-        || (is(".spanlog/progress") && is_after_first_frame(disk, path, at))
+        || (is(".spanlog/journal") && is_after_first_frame(disk, path, at))
 }
 
 /// In a small store, an index file has 19 slots. Entry 0 is never used, and the header contains the
@@ -216,7 +216,7 @@ fn missing_files_are_detected() {
         let verification = verify(&disk);
         // Without `.spanlog/keys`, the index is rebuilt. Nothing else refers to cursors.
         let keys = ".spanlog/keys";
-        let cursors = ".spanlog/progress";
+        let cursors = ".spanlog/journal";
         let is_free = ["lock", "checkpoint", ".spanlog/marks", ".spanlog/store", keys, cursors];
         // Stores of RocketMQ have no policy either. Nothing is deleted without one.
         let is_free = is_reserve(&path) || is_free.contains(&&*name) || name == ".spanlog/policy";

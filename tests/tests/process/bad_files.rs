@@ -239,8 +239,7 @@ fn may_fail(file: StoreFile, defect: Defect) -> &'static [&'static str] {
         // Opening does not read the contents of these files. A repair rebuilds them.
         (FileKind::ConsumeQueue, Corrupt | BadSector) => &["orders", "cursors"],
         (FileKind::KeyIndex, Corrupt | BadSector) => &["keys"],
-        (FileKind::Cursors, _) => &["cursors"],
-        (FileKind::State, _) => &["state"],
+        (FileKind::Journal, _) => &["cursors", "state"],
         _ => &[],
     }
 }
@@ -323,7 +322,7 @@ fn a_copy_has_every_feature_and_can_skip_a_corrupt_file() {
         target.close()
     };
     copy(options()).unwrap();
-    fs::write(subject.intact().join(".spanlog/state"), "corrupt").unwrap();
+    fs::write(subject.intact().join(".spanlog/journal"), "corrupt").unwrap();
     assert_eq!(copy(options()).unwrap_err().kind(), ErrorKind::Corrupt);
     copy(options().on_damage(OnDamage::Skip)).unwrap();
     let failed = failures(&subject, options());

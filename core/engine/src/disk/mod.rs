@@ -29,9 +29,9 @@ pub use gauge::{GAUGE_PERIOD_MS, WriteGauge};
 pub use map::{HEAD_BYTES, Map, MapWriter, Slice};
 pub use mem::MemDisk;
 pub use os::{
-    CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, OsDisk, PRIVATE_DIR, descriptor_limit,
-    give_away_by_name, is_out_of_resources, none_if_missing, open_dir, parent_of, poll,
-    process_number, random_number, without_forks,
+    CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, MAX_WHOLE_FILE_BYTES, OsDisk, PRIVATE_DIR,
+    descriptor_limit, give_away_by_name, is_out_of_resources, none_if_missing, open_dir, parent_of,
+    poll, process_number, random_number, without_forks,
 };
 pub use pool::sleep;
 pub use read_only::ReadOnlyDisk;

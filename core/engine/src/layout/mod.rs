@@ -63,14 +63,11 @@ pub(crate) const CATALOGUE: &str = "keys";
 /// The messages of the lost ranges, under `.spanlog/`.
 pub(crate) const LOSSES: &str = "losses";
 
-/// The journal of the cursors, under `.spanlog/`.
-pub const CURSORS: &str = "progress";
+/// The journal of cursors, state and deleted topics, under `.spanlog/`.
+pub const JOURNAL: &str = "journal";
 
 /// The snapshot of the parked messages, under `.spanlog/`.
 pub const PARKED: &str = "parked";
-
-/// The journal of the host's state, under `.spanlog/`.
-pub const STATE: &str = "state";
 
 /// The queue offsets at which topics were deleted, under `.spanlog/`.
 pub const DELETIONS: &str = "deleted";

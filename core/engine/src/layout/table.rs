@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, CATALOGUE, CHECKPOINT, CURSORS, DELETIONS, DESTROYING, FLOORS, KEYS, LOCK, LOSSES,
+    ABORT, CATALOGUE, CHECKPOINT, DELETIONS, DESTROYING, FLOORS, JOURNAL, KEYS, LOCK, LOSSES,
     OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED,
-    SOCKET, STATE, WATERMARKS,
+    SOCKET, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible};
 use crate::error::Result;
@@ -44,10 +44,8 @@ pub enum FileKind {
     Losses,
     /// The snapshot of the parked messages: delayed and prepared ones that have not ended.
     Parked,
-    /// The progress of all cursors.
-    Cursors,
-    /// The state of the host.
-    State,
+    /// The progress of all cursors, the state of the host, and the deleted topics.
+    Journal,
     /// The queue offsets at which topics were deleted.
     Deletions,
     /// The role of a replicated store.
@@ -153,14 +151,12 @@ impl StoreFile {
         private(FileKind::Label, &["label"], IfBad::Refused("remove the file")),
         private(FileKind::Socket, &[SOCKET], IfBad::Rebuilt),
         private(
-            FileKind::Cursors,
-            &[CURSORS],
-            IfBad::Isolated("repair the store, or remove the file to delete all cursors"),
-        ),
-        private(
-            FileKind::State,
-            &[STATE],
-            IfBad::Isolated("restore the file from a backup, or remove it to empty the state"),
+            FileKind::Journal,
+            &[JOURNAL],
+            IfBad::Isolated(
+                "repair the store, or remove the file to keep only the cursors and the state that \
+                 are in the log",
+            ),
         ),
         private(
             FileKind::Deletions,

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
 use crate::base::waiting::Waiters;
+use crate::changes::Unlogged;
 use crate::checkpoint::{Checkpoints, Floors};
 use crate::directory::{SavedWatermarks, with_reserve};
 use crate::disk::slots::Slots;
@@ -53,7 +54,7 @@ pub fn open<T>(
     root: &Path,
     options: &Options,
     rewind: Option<Rewind>,
-    load: &dyn Fn(&Engine) -> Result<T>,
+    load: &dyn Fn(&Arc<Engine>) -> Result<T>,
 ) -> Result<Opened<T>> {
     options.validate()?;
     if options.read_only {
@@ -85,7 +86,7 @@ fn open_read_only<T>(
     clock: &Arc<Clock>,
     root: &Path,
     options: &Options,
-    load: &dyn Fn(&Engine) -> Result<T>,
+    load: &dyn Fn(&Arc<Engine>) -> Result<T>,
 ) -> Result<Opened<T>> {
     let disk: Arc<dyn Disk> = view.clone();
     let root = find_root(disk.as_ref(), root, options)?;
@@ -147,7 +148,7 @@ impl Survey {
         mut self,
         clock: &Arc<Clock>,
         is_whole: &mut bool,
-        load: &dyn Fn(&Engine) -> Result<T>,
+        load: &dyn Fn(&Arc<Engine>) -> Result<T>,
     ) -> Result<Opened<T>> {
         let restored = self.restore_queues()?;
         let built_with_gaps = self.builds_with_gaps(restored);
@@ -229,6 +230,7 @@ impl Survey {
             checkpoints,
             unreadable: Mutex::default(),
             losses: Losses::default(),
+            unlogged: Unlogged::default(),
             waiting: Waiters::default(),
             notifiers: Notifiers { clean, prepare, ..Notifiers::default() },
             closed: AtomicBool::new(false),

@@ -8,7 +8,7 @@ use spanlog_tests::small_store::{append, bare_options, open, options};
 
 use super::{close_and_verify, filled, verified};
 
-const FILE: &str = "/store/.spanlog/state";
+const FILE: &str = "/store/.spanlog/journal";
 
 #[test]
 fn retention_keeps_the_state_and_destroy_removes_it() {
@@ -62,7 +62,7 @@ fn one_corrupt_half_loses_nothing_and_is_repaired() {
         open(&disk, options()).unwrap().set_state("vote", Some(b"2")).unwrap();
         disk.flip(Path::new(FILE), at, 1).unwrap();
         let verification = verified(&disk);
-        assert_eq!(verification.findings()[0].kind, FindingKind::State);
+        assert_eq!(verification.findings()[0].kind, FindingKind::Journal);
         RepairPlan::of(&verification).unwrap().apply().unwrap();
         let store = open(&disk, options()).unwrap();
         assert_eq!(store.state("vote").unwrap().unwrap(), b"2");

@@ -28,7 +28,7 @@ pub use calls::{descriptor_limit, random_number};
 pub use event::{Deadline, EventFd, poll};
 pub use file_system::OsDisk;
 pub use fork::{CloseOnFork, process_number, without_forks};
-pub use opening::{open_dir, parent_of};
+pub use opening::{MAX_WHOLE_FILE_BYTES, open_dir, parent_of};
 pub use owner::give_away_by_name;
 pub use paths::{PRIVATE_DIR, none_if_missing};
 pub use resources::is_out_of_resources;

@@ -1,0 +1,51 @@
+//! Changes that the caller keeps beside the log, such as acknowledgements. The engine has them
+//! written to the log before each later record, so that every prefix of the log contains all
+//! changes that were made before its last message.
+
+use std::fmt::Debug;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{OnceLock, Weak};
+
+use crate::error::Result;
+
+/// The system topic whose queue 0 has the records of the changes.
+pub const JOURNAL_TOPIC: &str = "rmq_sys_journal";
+
+/// Something above the engine whose changes belong into the log.
+pub trait Changes: Debug + Send + Sync {
+    /// Writes the changes that the log lacks with [`Engine::write_changes`], and then calls
+    /// [`Unlogged::set`]. After an error, the append that needed this fails too.
+    ///
+    /// [`Engine::write_changes`]: crate::Engine::write_changes
+    fn log(&self) -> Result<()>;
+}
+
+/// Whether there are changes that the log lacks, and who has them.
+#[derive(Debug, Default)]
+pub struct Unlogged {
+    is_set: AtomicBool,
+    changes: OnceLock<Weak<dyn Changes>>,
+}
+
+impl Unlogged {
+    /// Names the owner of the changes. Requires: this is the first call.
+    pub fn connect(&self, changes: Weak<dyn Changes>) {
+        assert!(self.changes.set(changes).is_ok(), "a log has one source of changes");
+    }
+
+    /// Says whether the next append has to call [`Changes::log`] first.
+    pub fn set(&self, is_set: bool) {
+        self.is_set.store(is_set, Ordering::Release);
+    }
+
+    /// Has the changes written, if there are any.
+    #[inline]
+    pub fn log(&self) -> Result<()> {
+        if self.is_set.load(Ordering::Acquire) { self.call() } else { Ok(()) }
+    }
+
+    #[cold]
+    fn call(&self) -> Result<()> {
+        self.changes.get().and_then(Weak::upgrade).map_or(Ok(()), |changes| changes.log())
+    }
+}

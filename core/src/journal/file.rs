@@ -1,0 +1,298 @@
+//! [`JournalFile`]: writes the changes of the journal to its file.
+//!
+//! A change survives a crash of the process as soon as it is written. The file is allocated in
+//! advance, so that changes which do not enlarge the map are possible on a full disk. A journal
+//! that is closed starts a new half, so both contain the last state.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use spanlog_engine::base::crc::crc;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::disk::{Access, Disk, File, MapWriter, WriteGauge, open_or_take_over};
+use spanlog_engine::error::{Error, ErrorKind, Result};
+
+use crate::journal::content::{Content, Loaded};
+use crate::journal::format::{
+    Change, MAX_HALF_BYTES, MIN_HALF_BYTES, Moment, Values, header, put_change, put_frame,
+};
+use crate::journal::reading::{halves_agree, is_intact, read_bytes};
+
+/// Makes the log durable up to a position, as far as that is possible.
+pub(super) type FlushLog<'a> = &'a dyn Fn(Position);
+
+/// The file of a journal that is open for writing.
+#[derive(Debug)]
+pub(super) struct JournalFile {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    /// `None` if the file has to be created or replaced, for example after a failed flush.
+    file: Option<Arc<dyn File>>,
+    /// Writes to the current half while changes are frequent. `None` until they are, and if a full
+    /// disk would kill the process. System calls are used then, which take several times as long.
+    map: Option<MapWriter>,
+    /// There was an attempt to map the current half.
+    has_tried_map: bool,
+    pub gauge: WriteGauge,
+    /// The current half: its number, where it starts and where the next frame starts.
+    number: i64,
+    start: u64,
+    end: u64,
+    /// The moment of the first frame of the current half.
+    first: Moment,
+    /// Number of writes so far, and how many of them are durable.
+    written: u64,
+    flushed: u64,
+    /// Both halves contain the last state, and the current one has a single frame.
+    is_compact: bool,
+    /// The map has changes that the file lacks.
+    is_stale: bool,
+    /// The frame that is being written.
+    frame: Vec<u8>,
+}
+
+impl JournalFile {
+    /// Opens the file at `path`, which the first change creates. Returns the map as it was when the
+    /// log ended at `end`.
+    ///
+    /// # Errors
+    /// As [`Content::load`], or any error of the disk.
+    pub fn open(disk: &Arc<dyn Disk>, path: &Path, end: Moment) -> Result<(Self, Content)> {
+        let mut this = Self {
+            disk: Arc::clone(disk),
+            path: path.to_owned(),
+            file: None,
+            map: None,
+            has_tried_map: false,
+            gauge: WriteGauge::default(),
+            number: 0,
+            start: 0,
+            end: 0,
+            first: Moment::default(),
+            written: 0,
+            flushed: 0,
+            is_compact: true,
+            is_stale: false,
+            frame: Vec::new(),
+        };
+        let Some(bytes) = read_bytes(disk.as_ref(), path)? else {
+            return Ok((this, Content::default()));
+        };
+        let Loaded { content, start, first, number, is_ahead, .. } =
+            Content::load(&bytes, end).map_err(|error| error.at(path))?;
+        // After a power failure, there may be valid frames after the end of this half, and after a
+        // lost start of the other one. They must not become valid again. Therefore the next change
+        // starts a new half, whose number was not used before. This one may not be durable yet.
+        this.number = number + 1 + i64::from(crc(&bytes));
+        this.start = start;
+        this.end = start + bytes.len() as u64 / 2;
+        this.first = first;
+        this.written = 1;
+        this.is_compact = is_intact(&bytes) && halves_agree(&bytes, content.values());
+        this.is_stale = is_ahead;
+        this.file = Some(open_or_take_over(disk.as_ref(), path)?);
+        Ok((this, content))
+    }
+
+    /// Returns true if the map has changes that the file lacks, or the file refers to a part of
+    /// the log that does not exist.
+    pub fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
+    /// Has the whole map written by the next write or flush.
+    pub fn set_stale(&mut self) {
+        self.is_stale = true;
+    }
+
+    /// Has the whole map written when the file is closed.
+    pub fn set_changed(&mut self) {
+        self.is_compact = false;
+    }
+
+    /// Returns true if the file is long enough for a map of this length, and for many changes.
+    pub fn has_room_for(&self, bytes: usize) -> bool {
+        self.file.as_ref().is_some_and(|file| 3 * bytes as u64 <= file.len_bytes())
+    }
+
+    /// Appends changes to the current half, of which the log has the first `logged`. Returns false
+    /// if a new half is needed instead.
+    pub fn append(&mut self, moment: Moment, changes: &[Change], logged: usize) -> Result<bool> {
+        let Some(file) = self.file.as_ref().filter(|_| !self.is_stale) else { return Ok(false) };
+        self.frame.clear();
+        self.frame.shrink_to(MIN_HALF_BYTES);
+        put_frame(&mut self.frame, &header(self.number), moment, |out| {
+            changes.iter().for_each(|(key, value)| put_change(out, key, value.as_deref()));
+            logged
+        });
+        let len = self.frame.len() as u64;
+        let limit = self.start + file.len_bytes() / 2;
+        if self.end + len > limit {
+            return Ok(false);
+        }
+        let is_fast = self.gauge.count_write(len);
+        if is_fast && !self.has_tried_map {
+            self.map = writer(file.as_ref(), self.end..limit);
+            self.has_tried_map = true;
+        }
+        match &mut self.map {
+            Some(map) if is_fast => map.put(self.end, &self.frame),
+            _ => file.write_at(self.end, &self.frame)?,
+        }
+        self.is_compact = false;
+        self.end += len;
+        self.written += 1;
+        Ok(true)
+    }
+
+    /// Writes the whole map into the other half, or into a new file if the length of this one does
+    /// not suit it.
+    pub fn start_half(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
+        let Some(file) = self.file.clone() else { return self.replace(content, flush_log) };
+        let image = content.image(self.number + 1);
+        let half = file.len_bytes() / 2;
+        if !self.has_room_for(image.len()) || 4 * (half_bytes(image.len()) as u64) < half {
+            let outcome = self.replace(content, flush_log);
+            // On a full disk, the file is used as long as the map fits.
+            if outcome.is_ok() || self.file.is_none() || image.len() as u64 > half {
+                return outcome;
+            }
+        }
+        // Until the new half and the log before it are durable, recovery needs the current one.
+        flush_log(self.first.position);
+        if self.flushed < self.written {
+            file.sync().inspect_err(|_| self.file = None)?;
+            self.flushed = self.written;
+        }
+        let start = half - self.start;
+        file.write_at(start, &image)?;
+        self.begin(start..start + image.len() as u64, content.moment);
+        Ok(())
+    }
+
+    /// Replaces the file durably, with enough space for further changes.
+    pub fn replace(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
+        let image = content.image(self.number + 1);
+        let end = image.len() as u64;
+        let bytes = whole_file(image, &self.path)?;
+        // There will be no older half to which recovery could return.
+        flush_log(content.moment.position);
+        let old = self.file.take();
+        if let Err(error) = self.disk.replace(&self.path, &bytes) {
+            // The file may have been replaced nevertheless.
+            let found = read_bytes(self.disk.as_ref(), &self.path).ok().flatten();
+            let is_old = found.is_some_and(|found| !found.starts_with(&header(self.number + 1)));
+            self.file = old.filter(|_| is_old);
+            return Err(error);
+        }
+        self.file = Some(self.disk.open(&self.path, Access::Write)?);
+        self.begin(0..end, content.moment);
+        self.flushed = self.written;
+        Ok(())
+    }
+
+    /// Continues after the first frame of a half, which was written to `image`.
+    fn begin(&mut self, image: Range<u64>, moment: Moment) {
+        self.map = None;
+        self.has_tried_map = false;
+        self.start = image.start;
+        self.end = image.end;
+        self.first = moment;
+        self.is_compact = false;
+        self.is_stale = false;
+        self.number += 1;
+        self.written += 1;
+    }
+
+    /// The first part of a flush. Returns the file that the caller has to flush, if any, and the
+    /// argument of [`JournalFile::end_flush`].
+    pub fn begin_flush(
+        &mut self,
+        content: &Content,
+        flush_log: FlushLog<'_>,
+    ) -> Result<Option<(Arc<dyn File>, u64)>> {
+        if self.is_stale || self.file.is_none() && self.flushed < self.written {
+            self.start_half(content, flush_log)?;
+        }
+        let file = self.file.clone().filter(|_| self.flushed < self.written);
+        if file.is_some() {
+            self.gauge.count_flush();
+        }
+        Ok(file.map(|file| (file, self.written)))
+    }
+
+    /// Records the outcome of a flush that began after `written` writes.
+    pub fn end_flush(&mut self, written: u64, is_durable: bool) {
+        if is_durable {
+            self.flushed = self.flushed.max(written);
+        } else {
+            // The system may have discarded the changes.
+            self.file = None;
+        }
+    }
+
+    /// Writes the whole map into the other half, so that a corrupt sector loses nothing.
+    pub fn compact(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
+        if self.is_stale {
+            self.start_half(content, flush_log)?;
+        }
+        if !self.is_compact && self.file.is_some() {
+            self.start_half(content, flush_log)?;
+            self.is_compact = true;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the length of the halves of a new file, whose first half starts with `image_bytes`.
+fn half_bytes(image_bytes: usize) -> usize {
+    (3 * image_bytes).next_multiple_of(4096).clamp(MIN_HALF_BYTES, MAX_HALF_BYTES)
+}
+
+/// Returns the content of a new file that starts with `image`.
+fn whole_file(mut image: Vec<u8>, path: &Path) -> Result<Vec<u8>> {
+    let len = image.len();
+    if len > MAX_HALF_BYTES {
+        let error = Error::new(ErrorKind::TooLarge, "the journal would be too large").at(path);
+        return Err(error.with_offset(len as u64).with_limit(MAX_HALF_BYTES as u64));
+    }
+    // Not zeros, because a file system may not allocate blocks for them.
+    image.resize(2 * half_bytes(len), 0xFF);
+    Ok(image)
+}
+
+/// Returns a writer for a part of the file, if it cannot fail.
+fn writer(file: &dyn File, part: Range<u64>) -> Option<MapWriter> {
+    let map = file.overwrites_in_place().then(|| file.map(Access::Write).ok())??;
+    map.populate(part, Access::Write).ok()?;
+    map.writer()
+}
+
+/// Replaces the file at `path`, durably, by one with the given values.
+///
+/// # Errors
+/// Any error of the disk.
+pub fn write_file(disk: &dyn Disk, path: &Path, values: Values) -> Result<()> {
+    disk.replace(path, &whole_file(Content::of(values, Moment::default()).image(1), path)?)
+}
+
+/// Replaces the corrupt file at `path`, whose content is `bytes`, durably by one with the values
+/// that can be salvaged and that `is_valid` accepts.
+///
+/// # Errors
+/// Any error of the disk.
+pub fn repair_file(
+    disk: &dyn Disk,
+    path: &Path,
+    bytes: &[u8],
+    is_valid: impl Fn(&str, &[u8]) -> bool,
+) -> Result<()> {
+    let mut content = Content::salvage(bytes);
+    let invalid = content.values().iter().filter(|(key, value)| !is_valid(key, value));
+    let removals: Vec<_> = invalid.map(|(key, _)| (key.clone(), None)).collect();
+    for removal in removals {
+        content.apply_unlogged(removal);
+    }
+    disk.replace(path, &whole_file(content.image(1), path)?)
+}

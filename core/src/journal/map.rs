@@ -1,0 +1,560 @@
+//! [`Journal`]: the map of an open store.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::changes::{Changes, JOURNAL_TOPIC};
+use spanlog_engine::cleaner::Hold;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{JOURNAL, is_unreadable, private_dir, with_remedy};
+use spanlog_engine::retention::{Holder, Reason};
+
+use crate::journal::content::{Content, ENDLESS};
+use crate::journal::deletions::{DELETED, hide_deleted};
+use crate::journal::file::JournalFile;
+use crate::journal::format::{Change, Moment, Values, change_bytes};
+use crate::journal::reading::{Seen, load_file};
+use crate::journal::records::{Incoming, Outgoing, next_offset};
+use crate::options::Options;
+
+/// The prefix of the keys of the host's table.
+pub const TABLE: &str = "#";
+
+/// The keys of cursors begin with their topics, so they are the keys from this one on.
+pub const CURSORS: &str = "%";
+
+/// Maximum total length of the entries up to which the table may grow.
+const MAX_BYTES: usize = 256 << 20;
+
+/// Waits until enough followers have the log up to a position.
+pub type Confirm = Box<dyn Fn(Position) -> Result<()> + Send + Sync>;
+
+/// The journal of an open store. Thread-safe.
+pub struct Journal {
+    engine: Arc<Engine>,
+    /// `None` if changes do not wait for followers.
+    confirm: Option<Confirm>,
+    /// Followers get the changes even if nothing is appended.
+    replicates: bool,
+    /// The store copies a RocketMQ master, which has no changes to send.
+    has_master: bool,
+    /// The state, or the reason why the journal cannot be used.
+    state: Mutex<Result<State>>,
+    /// Held during a flush.
+    flushing: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    content: Content,
+    /// `None` in a store opened read-only.
+    file: Option<JournalFile>,
+    outgoing: Outgoing,
+    incoming: Incoming,
+    /// The next step has to flush.
+    needs_flush: bool,
+    /// The engine may not know all deleted topics.
+    has_new_deletions: bool,
+    /// In a store opened read-only: how far the file was read.
+    seen: Option<Seen>,
+}
+
+/// Returns the path of the journal in the store at `root`.
+pub fn journal_path(root: &Path) -> PathBuf {
+    private_dir(root).join(JOURNAL)
+}
+
+impl Journal {
+    /// Opens the journal, and makes it agree with the log. If its file is bad, the store can still
+    /// be opened, and the calls of the journal fail. Requires: nothing was appended yet.
+    pub fn open(engine: &Arc<Engine>, options: &Options, confirm: Confirm) -> Result<Arc<Self>> {
+        let path = journal_path(&engine.root);
+        let state = match State::open(engine) {
+            Err(error)
+                if error.kind() == ErrorKind::Corrupt || is_unreadable(&*engine.disk, &path) =>
+            {
+                let error = with_remedy(error);
+                log::warn!("cannot load the cursors and the state: {error}");
+                Err(error)
+            }
+            other => Ok(other?),
+        };
+        let is_usable = state.is_ok() && !engine.options.read_only;
+        let journal = Arc::new(Self {
+            engine: Arc::clone(engine),
+            confirm: (options.min_followers > 0).then_some(confirm),
+            replicates: options.replicates(),
+            has_master: options.master.is_some(),
+            state: Mutex::new(state),
+            flushing: Mutex::default(),
+        });
+        engine.unlogged.connect(Arc::<Self>::downgrade(&journal));
+        if is_usable && engine.log.no_appends().is_none() {
+            journal.recover()?;
+        }
+        Ok(journal)
+    }
+
+    fn recover(&self) -> Result<()> {
+        let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
+        self.with(|state| state.catch_up(&self.engine))?;
+        self.hide_deleted()?;
+        // Before appends make the frames look valid that were ignored.
+        if is_ahead || self.with(|state| Ok(state.needs_flush))? { self.flush() } else { Ok(()) }
+    }
+
+    /// Calls `change` with the state, and tells the engine whether the log lacks changes then.
+    fn with<T>(&self, change: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
+        let mut guard = self.state.lock();
+        let state = guard.as_mut().map_err(|error| error.duplicate())?;
+        let outcome = change(state);
+        self.engine.unlogged.set(state.content.has_unlogged());
+        outcome
+    }
+
+    /// Calls `visit` with the current values. In a store opened read-only, they belong to the last
+    /// refresh of its log.
+    ///
+    /// # Errors
+    /// `Corrupt`, `Version` or `Io` if the journal cannot be read; `Closed`.
+    pub fn read<T>(&self, visit: impl FnOnce(&Values) -> T) -> Result<T> {
+        self.with(|state| {
+            self.refresh(state)?;
+            Ok(visit(state.content.values()))
+        })
+    }
+
+    /// Learns the changes of the writing process, or of the leader.
+    fn refresh(&self, state: &mut State) -> Result<()> {
+        let engine = &self.engine;
+        if engine.options.read_only {
+            engine.check_open()?;
+            state.read_again(engine).map_err(with_remedy)
+        } else if engine.log.check_unfenced().is_err() {
+            state.catch_up(engine)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns false if the journal is corrupt, unreadable or closed.
+    pub fn is_usable(&self) -> bool {
+        self.state.lock().is_ok()
+    }
+
+    /// Returns true if another process or node makes the changes.
+    pub fn is_followed(&self) -> bool {
+        self.engine.options.read_only || self.check_leading().is_err()
+    }
+
+    /// Fails with `NotLeader` in a follower, whose map is that of its leader.
+    pub fn check_leading(&self) -> Result<()> {
+        if self.has_master { Ok(()) } else { self.engine.log.check_unfenced() }
+    }
+
+    /// Saves changes, all or none. They survive a crash of the process when this returns.
+    ///
+    /// # Errors
+    /// `NotLeader`, `Closed`, or any error of the disk. The values have not changed then.
+    pub fn write(&self, changes: Vec<Change>) -> Result<()> {
+        self.with(|state| {
+            self.check_leading()?;
+            state.write(&self.engine, changes, true)
+        })
+    }
+
+    /// Like [`Journal::write`], for the changes that `change` derives from the current values.
+    /// These may not use the room in the file that acknowledgements need on a full disk.
+    ///
+    /// # Errors
+    /// Also `TooLarge` if the map would grow beyond its limit, and the errors of `change`.
+    pub fn update(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
+        self.engine.check_writable()?;
+        self.with(|state| {
+            self.check_leading()?;
+            let changes = change(state.content.values())?;
+            let before = state.content.bytes();
+            let after = bytes_after(&state.content, &changes);
+            if after > MAX_BYTES.max(before) {
+                let error = Error::new(ErrorKind::TooLarge, "the state would be too large");
+                let error = error.at(&journal_path(&self.engine.root)).with_offset(after as u64);
+                return Err(error.with_limit(MAX_BYTES as u64));
+            }
+            let has_room = after <= before || state.file().has_room_for(after);
+            state.write(&self.engine, changes, has_room)
+        })
+    }
+
+    /// Gives the changes so far the durability of an append.
+    ///
+    /// # Errors
+    /// As [`Journal::commit`].
+    pub fn complete(&self, durable: bool) -> Result<()> {
+        if durable || self.engine.is_group_durable() {
+            return self.commit();
+        }
+        self.flush_later()
+    }
+
+    fn flush_later(&self) -> Result<()> {
+        self.with(|state| {
+            state.needs_flush = true;
+            Ok(())
+        })
+    }
+
+    /// Makes the changes so far durable, and waits for followers like an append.
+    ///
+    /// # Errors
+    /// As [`Journal::flush`] and [`Store::append`](crate::Store::append).
+    pub fn commit(&self) -> Result<()> {
+        self.flush()?;
+        let Some(confirm) = &self.confirm else { return Ok(()) };
+        self.check_leading()?;
+        if self.engine.log.check_unfenced().is_ok() { confirm(self.publish()?) } else { Ok(()) }
+    }
+
+    /// Copies the changes to the log for followers, and returns its end.
+    fn publish(&self) -> Result<Position> {
+        self.engine.unlogged.log()?;
+        let end = self.engine.log.appended();
+        self.engine.publish_appended()?;
+        Ok(end)
+    }
+
+    /// Makes the changes so far durable in this store, and the records before them.
+    ///
+    /// # Errors
+    /// `Closed`, or any error of the disk. The call may be repeated.
+    pub fn flush(&self) -> Result<()> {
+        let _one_at_a_time = self.flushing.lock();
+        self.try_flush().inspect_err(|_| drop(self.flush_later()))
+    }
+
+    fn try_flush(&self) -> Result<()> {
+        let engine = &self.engine;
+        let (position, unflushed) = self.with(|State { content, file, needs_flush, .. }| {
+            *needs_flush = false;
+            let flush_log = |position| try_flush_log(engine, position);
+            let begin = |file: &mut JournalFile| file.begin_flush(content, &flush_log);
+            Ok((content.moment.position, file.as_mut().map_or(Ok(None), begin)?))
+        })?;
+        if let Some((file, written)) = unflushed {
+            let outcome = file.sync();
+            self.with(|state| {
+                state.file().end_flush(written, outcome.is_ok());
+                outcome
+            })?;
+        }
+        if engine.options.read_only { Ok(()) } else { flush_log(engine, position) }
+    }
+
+    /// The journal's part of the step that flushes. After a failure, the next step tries again.
+    pub fn step(&self, now_ms: i64) {
+        let needs_flush = self.with(|state| {
+            state.file().gauge.tick(now_ms);
+            Ok(state.needs_flush)
+        });
+        let Ok(needs_flush) = needs_flush else { return };
+        let mut outcome = Ok(());
+        if self.engine.log.check_unfenced().is_err() {
+            outcome = self.follow().map(drop);
+        } else if self.replicates {
+            outcome = self.publish().map(drop);
+        }
+        if needs_flush {
+            outcome = outcome.and(self.flush());
+        }
+        if let Err(error) = outcome {
+            log::debug!("cannot save the cursors and the state yet: {error}");
+        }
+    }
+
+    /// Applies the changes that have arrived with the records of another store. Returns true if
+    /// there were any.
+    pub fn follow(&self) -> Result<bool> {
+        let (is_changed, has_new_deletions) = self.with(|state| {
+            let before = state.content.moment.next;
+            state.catch_up(&self.engine)?;
+            Ok((state.content.moment.next != before, state.has_new_deletions))
+        })?;
+        if has_new_deletions {
+            self.hide_deleted()?;
+        }
+        Ok(is_changed)
+    }
+
+    /// Makes the engine hide the messages that the map says are deleted, durably.
+    pub fn hide_deleted(&self) -> Result<()> {
+        self.with(|state| {
+            let changes = hide_deleted(&self.engine, state.content.values())?;
+            state.has_new_deletions = false;
+            state.needs_flush |= !changes.is_empty();
+            match state.write(&self.engine, changes, true) {
+                // The file is missing, so the map has no deletion that would have to be limited.
+                Err(error) if error.kind() == ErrorKind::Full => Ok(()),
+                outcome => outcome,
+            }
+        })
+    }
+
+    /// Prepares for the first append of a new leader. It writes the whole map to the log, because
+    /// other nodes may have changes that it never got.
+    #[cfg(feature = "replication")]
+    pub fn take_over(&self) -> Result<()> {
+        if !self.is_usable() {
+            return Ok(());
+        }
+        self.follow()?;
+        self.set_all_unlogged()?;
+        self.flush()
+    }
+
+    /// Writes the whole map to the log, for a follower that lacks its start.
+    #[cfg(feature = "replication")]
+    pub fn publish_all(&self) -> Result<()> {
+        if !self.is_usable() {
+            return Ok(());
+        }
+        self.set_all_unlogged()?;
+        self.publish().map(drop)
+    }
+
+    fn set_all_unlogged(&self) -> Result<()> {
+        self.with(|state| {
+            if next_offset(&self.engine) > 0 || !state.content.values().is_empty() {
+                state.content.set_all_unlogged();
+                state.outgoing.clear();
+                state.file().set_stale();
+            }
+            Ok(())
+        })
+    }
+
+    /// Continues after the missing end of the log was abandoned, with the changes in it.
+    pub fn abandon_end(&self) -> Result<()> {
+        if !self.is_usable() {
+            return Ok(());
+        }
+        self.with(|state| {
+            let content = &mut state.content;
+            content.moment.position = content.moment.position.min(self.engine.log.appended());
+            content.moment.next = next_offset(&self.engine);
+            state.incoming = Incoming::at(content.moment.next);
+            Ok(())
+        })?;
+        self.set_all_unlogged()?;
+        self.hide_deleted()?;
+        self.flush()
+    }
+
+    /// Returns a copy of the map, and the position of the log that it needs.
+    pub fn export(&self) -> Result<(Content, Position)> {
+        self.with(|state| {
+            self.refresh(state)?;
+            Ok((state.content.clone(), state.content.moment.position))
+        })
+    }
+
+    /// Replaces the map, durably, by one that another store has exported, and applies the later
+    /// changes. Requires: this store has the records of the other one.
+    pub fn import(&self, exported: Content) -> Result<()> {
+        let engine = &self.engine;
+        self.with(|state| {
+            let next = exported.moment.next.min(next_offset(engine));
+            if next == 0 && exported.values().is_empty() && state.content.values().is_empty() {
+                return Ok(());
+            }
+            let moment = Moment { position: engine.log.visible().end(), next };
+            state.content = Content::of(exported.into_values(), moment);
+            state.incoming = Incoming::at(next);
+            state.outgoing.clear();
+            state.file().set_stale();
+            state.catch_up(engine)?;
+            // The other store may have deleted records that no copy has got.
+            state.content.set_all_unlogged();
+            Ok(())
+        })?;
+        self.hide_deleted()?;
+        self.flush()
+    }
+
+    /// Makes all changes durable, refuses further ones and closes the file.
+    ///
+    /// # Errors
+    /// Any error of the disk. The journal is closed nevertheless.
+    pub fn close(&self) -> Result<()> {
+        let _one_at_a_time = self.flushing.lock();
+        let mut guard = self.state.lock();
+        let closed = Error::new(ErrorKind::Closed, "the store was closed");
+        let state = std::mem::replace(&mut *guard, Err(closed));
+        self.engine.unlogged.set(false);
+        let Ok(State { content, file: Some(mut file), .. }) = state else { return Ok(()) };
+        let flush_log = |position| try_flush_log(&self.engine, position);
+        let compacted = file.compact(&content, &flush_log);
+        let unflushed = file.begin_flush(&content, &flush_log)?;
+        compacted.and(unflushed.map_or(Ok(()), |(file, _)| file.sync()))
+    }
+}
+
+impl State {
+    fn open(engine: &Engine) -> Result<Self> {
+        if engine.options.read_only {
+            return Ok(Self::default());
+        }
+        let (file, content) =
+            JournalFile::open(&engine.disk, &journal_path(&engine.root), end_of_log(engine))?;
+        let incoming = Incoming::at(content.moment.next);
+        Ok(Self { content, file: Some(file), incoming, ..Self::default() })
+    }
+
+    fn file(&mut self) -> &mut JournalFile {
+        self.file.as_mut().expect("a store opened read-only changes nothing")
+    }
+
+    /// Returns the moment of a change that is made now. Records that are not visible yet are
+    /// concurrent with it, and do not survive a crash of the process.
+    fn now(&self, engine: &Engine) -> Moment {
+        let visible = engine.log.visible().end();
+        let Moment { position, next } = self.content.moment;
+        let is_offline = engine.log.no_appends().is_some();
+        Moment { position: if is_offline { position.max(visible) } else { visible }, next }
+    }
+
+    /// Saves and applies changes. Unless `has_room`, they need a longer file.
+    fn write(&mut self, engine: &Engine, changes: Vec<Change>, has_room: bool) -> Result<()> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let moment = self.now(engine);
+        let is_saved = has_room && self.file().append(moment, &changes, 0)?;
+        let Self { content, file, outgoing, .. } = self;
+        content.moment = moment;
+        outgoing.clear();
+        if is_saved {
+            changes.into_iter().for_each(|change| drop(content.apply_unlogged(change)));
+            return Ok(());
+        }
+        let apply = |change: Change| (change.0.clone(), content.apply_unlogged(change));
+        let undoing: Vec<_> = changes.into_iter().map(apply).collect();
+        let file = file.as_mut().expect("a store opened read-only changes nothing");
+        let save = if has_room { JournalFile::start_half } else { JournalFile::replace };
+        let outcome = save(file, content, &|position| try_flush_log(engine, position));
+        if outcome.is_err() {
+            undoing.into_iter().rev().for_each(|change| drop(content.apply(change)));
+        }
+        outcome
+    }
+
+    /// Applies the records that the map does not reflect yet.
+    fn catch_up(&mut self, engine: &Engine) -> Result<()> {
+        let Self { content, file, incoming, has_new_deletions, .. } = self;
+        incoming.read(engine, |changes, next| {
+            let moment = Moment { position: engine.log.visible().end(), next };
+            *has_new_deletions |= changes.iter().any(|(key, _)| key.starts_with(DELETED));
+            // The next flush writes the whole map, and reports what is wrong with the disk.
+            if let Some(file) = file
+                && !file.append(moment, &changes, changes.len()).unwrap_or(false)
+            {
+                file.set_stale();
+            }
+            changes.into_iter().for_each(|change| drop(content.apply(change)));
+            content.moment.position = moment.position;
+            content.set_logged(next);
+        })
+    }
+
+    /// Reads the file of another process, unless neither it nor the log has changed.
+    fn read_again(&mut self, engine: &Engine) -> Result<()> {
+        let path = journal_path(&engine.root);
+        let end = end_of_log(engine);
+        let disk = engine.disk.as_ref();
+        if self.seen.as_ref().is_some_and(|seen| seen.is_current(disk, &path, end)) {
+            return Ok(());
+        }
+        let loaded = load_file(disk, &path, end)?;
+        let seen = loaded.as_ref().map(|loaded| Seen::of(loaded, end));
+        let content = loaded.map(|loaded| loaded.content).unwrap_or_default();
+        *self = Self { incoming: Incoming::at(content.moment.next), content, ..Self::default() };
+        self.catch_up(engine)?;
+        self.seen = seen;
+        Ok(())
+    }
+}
+
+/// Returns the end of the log, or no end if it may be offline.
+fn end_of_log(engine: &Engine) -> Moment {
+    if engine.log.no_appends().is_some() {
+        return ENDLESS;
+    }
+    Moment { position: engine.log.visible().end(), next: next_offset(engine) }
+}
+
+/// Returns the total length of the entries after the changes.
+fn bytes_after(content: &Content, changes: &[Change]) -> usize {
+    let last: BTreeMap<_, _> = changes.iter().map(|(key, value)| (key, value.as_ref())).collect();
+    let mut bytes = content.bytes();
+    for (key, value) in last {
+        bytes += value.map_or(0, |value| change_bytes(key, value));
+        bytes -= content.values().get(key).map_or(0, |old| change_bytes(key, old));
+    }
+    bytes
+}
+
+/// Makes the log durable up to `position`, as far as it is online.
+fn flush_log(engine: &Engine, position: Position) -> Result<()> {
+    engine.log.flush_to(position.min(engine.log.appended()))
+}
+
+/// Acknowledgements continue if the log cannot be flushed. Recovery then limits the cursors to
+/// their queues.
+fn try_flush_log(engine: &Engine, position: Position) {
+    if let Err(error) = flush_log(engine, position) {
+        log::debug!("the journal may get ahead of the log: {error}");
+    }
+}
+
+impl Changes for Journal {
+    fn log(&self) -> Result<()> {
+        let mut guard = self.state.lock();
+        if let Ok(state) = guard.as_mut()
+            && state.content.has_unlogged()
+        {
+            if state.outgoing.changes.is_empty() {
+                state.content.put_unlogged(&mut state.outgoing.changes);
+            }
+            let next = state.outgoing.write(&self.engine)?;
+            state.outgoing.clear();
+            state.content.set_logged(next);
+            state.incoming = Incoming::at(next);
+            state.file().set_changed();
+        }
+        self.engine.unlogged.set(false);
+        Ok(())
+    }
+}
+
+impl Hold for Journal {
+    /// Keeps the records of changes unless the file has them durably.
+    fn holders(&self) -> Vec<Holder> {
+        let engine = &self.engine;
+        let Some(queue) = engine.queues.find(JOURNAL_TOPIC, 0) else { return Vec::new() };
+        let save = || self.read(|_| ()).and_then(|()| self.flush());
+        if engine.options.read_only || save().is_ok() {
+            return Vec::new();
+        }
+        let first = queue.position_from(QueueOffset::ZERO).unwrap_or(Some(Position::ZERO));
+        Vec::from_iter(first.map(|first| Holder::new(Reason::KeptForUnreadableCursors, first)))
+    }
+}
+
+impl fmt::Debug for Journal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Journal").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,37 @@
+//! The journal: all that a store knows besides its messages, as one sorted map. Cursors, the host's
+//! table and deleted topics are its entries (decision 72).
+//!
+//! **Every crash image, backup and follower is one moment of the log and the map.** Two rules
+//! ensure this:
+//!
+//! - The map is never ahead of the log. A change is written to the journal's file with the log's
+//!   position, and recovery ignores it if the log ends earlier.
+//! - The log is never ahead of the map. Before the next append, the change is copied into a system
+//!   topic, from which recovery, backups and followers apply it.
+//!
+//! So a change needs no room in the log, and the file is the snapshot that lets retention delete
+//! the copies. `format` has the bytes, `content` the map in memory, `file` and `records` the two
+//! places in which it is saved, and [`Journal`] connects them.
+//!
+//! # Lock order
+//!
+//! `Journal::flushing`, then `Journal::state`, then the locks of the engine. Every append may take
+//! `Journal::state`, so it comes after the locks of all other features.
+
+mod content;
+mod deletions;
+mod file;
+mod format;
+mod map;
+mod reading;
+mod records;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use content::Content;
+pub(crate) use deletions::{DELETED, decode_deletion, deletion};
+pub(crate) use file::repair_file;
+pub use file::write_file;
+pub(crate) use format::{Change, Values};
+pub(crate) use map::{CURSORS, Journal, TABLE, journal_path};
+pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};

@@ -1,0 +1,124 @@
+//! The changes of the journal as records of the log (`FORMAT.md`, section 8).
+//!
+//! Changes that are written together form a *group*, which is applied as a whole or not at all. It
+//! is cut into parts that fit into a record. The body of each is a byte with flags and the part.
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::changes::JOURNAL_TOPIC;
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::read::{ReadLimits, Stored, read_queue};
+
+use crate::journal::format::{Change, decode_changes};
+
+const FIRST: u8 = 1;
+const LAST: u8 = 2;
+
+/// Maximum length of a part.
+const MAX_PART_BYTES: u64 = 256 << 10;
+
+/// Returns the offset of the next record of changes.
+pub(super) fn next_offset(engine: &Engine) -> u64 {
+    let queue = engine.queues.find(JOURNAL_TOPIC, 0);
+    queue.map_or(0, |queue| queue.next().max(queue.bounds().max.get()))
+}
+
+/// A group that is being written.
+#[derive(Debug, Default)]
+pub(super) struct Outgoing {
+    /// The encoded changes. Empty if there is no group.
+    pub changes: Vec<u8>,
+    /// Length of the parts that the log has.
+    written: usize,
+}
+
+impl Outgoing {
+    /// Writes the remaining parts, and returns the offset after the last one. After an error, for
+    /// example while cleaning makes room, the next call continues.
+    pub fn write(&mut self, engine: &Engine) -> Result<u64> {
+        let part_bytes = MAX_PART_BYTES.min(engine.options.segment_size / 4) as usize;
+        loop {
+            let end = self.changes.len().min(self.written + part_bytes);
+            let first = if self.written == 0 { FIRST } else { 0 };
+            let last = if end == self.changes.len() { LAST } else { 0 };
+            let body = [&[first | last], &self.changes[self.written..end]].concat();
+            let receipt = engine.write_changes(&body)?;
+            self.written = end;
+            if last != 0 {
+                return Ok(receipt.queue_offset.get() + 1);
+            }
+        }
+    }
+
+    /// Forgets the group. Readers ignore its parts, unless the last one was written.
+    pub fn clear(&mut self) {
+        self.changes.clear();
+        self.changes.shrink_to(MAX_PART_BYTES as usize);
+        self.written = 0;
+    }
+}
+
+/// Reads groups from the log.
+#[derive(Debug, Default)]
+pub(super) struct Incoming {
+    /// Offset of the next record to read.
+    next: u64,
+    /// The parts of a group whose last one was not read yet.
+    parts: Option<Vec<u8>>,
+}
+
+impl Incoming {
+    /// Starts to read at the offset `next`.
+    pub fn at(next: u64) -> Self {
+        Self { next, parts: None }
+    }
+
+    /// Calls `apply` with each group that can be read now, and the offset after it. Groups that
+    /// were deleted or lost are skipped: the file has them, unless the power failed as well.
+    pub fn read(&mut self, engine: &Engine, mut apply: impl FnMut(Vec<Change>, u64)) -> Result<()> {
+        let Some(queue) = engine.queues.find(JOURNAL_TOPIC, 0) else { return Ok(()) };
+        engine.index_queue(queue, u64::MAX);
+        let end = queue.bounds().max.get();
+        let mut limits = ReadLimits::default();
+        while self.next < end {
+            let from = QueueOffset::new(self.next);
+            let batch = match read_queue(engine, (JOURNAL_TOPIC, 0), from, limits) {
+                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline) => {
+                    if limits.max_messages == 1 {
+                        log::warn!("skipping changes of cursors and state: {error}");
+                        *self = Self::at(self.next + 1);
+                    }
+                    limits.max_messages = 1;
+                    continue;
+                }
+                other => other?,
+            };
+            for stored in batch.iter() {
+                if let Some(changes) = self.add(&stored) {
+                    apply(changes, self.next);
+                }
+            }
+            if self.next < batch.next().get() || batch.is_empty() {
+                *self = Self::at(batch.next().get().max(self.next + 1));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a record, and returns the group that it completes.
+    fn add(&mut self, stored: &Stored<'_>) -> Option<Vec<Change>> {
+        let offset = stored.queue_offset().get();
+        let earlier = self.parts.take().filter(|_| offset == self.next);
+        self.next = offset + 1;
+        let skip = |error: &_| log::warn!("skipping changes of cursors and state: {error}");
+        let view = stored.decode_verified().inspect_err(skip).ok()?;
+        let (&flags, part) = view.stored_body().split_first()?;
+        let mut parts = if flags & FIRST == 0 { earlier? } else { Vec::new() };
+        parts.extend(part);
+        if flags & LAST == 0 {
+            self.parts = Some(parts);
+            return None;
+        }
+        decode_changes(&parts)
+    }
+}

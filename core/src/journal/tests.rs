@@ -1,0 +1,221 @@
+//! The file of the journal: changes, halves, crashes and corruption.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use spanlog_engine::disk::{Clock, Disk, MemDisk};
+use spanlog_engine::error::{ErrorKind, Result};
+
+use super::content::ENDLESS;
+use super::format::{HEADER_BYTES, MIN_HALF_BYTES, Moment, put_frame};
+use super::reading::load_file;
+use super::{Values, read_file, salvage};
+use crate::options::Options;
+use crate::store::LocalStore;
+
+const PATH: &str = "/store/.spanlog/journal";
+
+fn open(disk: &Arc<MemDisk>) -> LocalStore {
+    let disk: Arc<dyn Disk> = disk.clone();
+    let options = Options::new().segment_size(64 << 10).background(false).key_index(false);
+    LocalStore::open(&disk, &Arc::new(Clock::manual(0)), Path::new("/store"), &options).unwrap()
+}
+
+/// Returns the disk as it is after the process was killed.
+fn kill(disk: &MemDisk, store: LocalStore) -> Arc<MemDisk> {
+    let killed = Arc::new(disk.kill());
+    drop(store);
+    killed
+}
+
+/// The key is a table's, because the others must be those of cursors.
+fn set(store: &LocalStore, key: &str, value: &[u8]) -> Result<()> {
+    store.journal.write(vec![(format!("#{key}"), Some(value.to_vec()))])
+}
+
+fn values(store: &LocalStore) -> Values {
+    store.journal.read(Values::clone).unwrap()
+}
+
+fn read(disk: &MemDisk) -> Result<Values> {
+    read_file(disk, Path::new(PATH))
+}
+
+/// Returns the start of the current half, and the end of its last frame.
+fn current_half(disk: &MemDisk) -> (u64, u64) {
+    let loaded = load_file(disk, Path::new(PATH), ENDLESS).unwrap().unwrap();
+    (loaded.start, loaded.end)
+}
+
+#[test]
+fn changes_survive_a_kill_and_flushed_ones_a_power_failure() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    set(&store, "one", b"1").unwrap();
+    store.journal.flush().unwrap();
+    set(&store, "one", b"2").unwrap();
+    set(&store, "two", b"2").unwrap();
+    store.journal.write(vec![("#two".to_owned(), None)]).unwrap();
+    assert_eq!(read(&disk.kill()).unwrap(), values(&store));
+    assert_eq!(values(&store), Values::from([("#one".to_owned(), b"2".to_vec())]));
+    let after = read(&disk.crash(&mut || false)).unwrap();
+    assert_eq!(after, Values::from([("#one".to_owned(), b"1".to_vec())]));
+}
+
+#[test]
+fn halves_are_filled_in_turn_and_survive_any_crash() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    let value = vec![7; 40_000];
+    for round in 0_u32..120 {
+        let number = round.to_be_bytes();
+        store
+            .journal
+            .write(vec![
+                ("#number".to_owned(), Some(number.to_vec())),
+                (format!("#value {}", round % 3), Some(value.clone())),
+            ])
+            .unwrap();
+        let flushed = round - round % 7;
+        if flushed == round {
+            store.journal.flush().unwrap();
+        }
+        for seed in 0..8_u32 {
+            let mut bits = seed.wrapping_mul(0x9E37_79B9) ^ round;
+            let mut choose = || {
+                bits = bits.rotate_left(5).wrapping_mul(0x2545_F491).wrapping_add(1);
+                bits & 0x100 != 0
+            };
+            let after = read(&disk.crash(&mut choose)).unwrap();
+            let found = u32::from_be_bytes(after["#number"].as_slice().try_into().unwrap());
+            assert!((flushed..=round).contains(&found), "{found} of {flushed}..={round}");
+        }
+    }
+    assert_eq!(disk.read(Path::new(PATH)).unwrap().unwrap().len(), 2 * MIN_HALF_BYTES);
+}
+
+#[test]
+fn frames_after_a_torn_one_stay_invalid() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    set(&store, "key", b"1").unwrap();
+    let torn_at = current_half(&disk).1;
+    set(&store, "key", b"2").unwrap();
+    set(&store, "key", b"3").unwrap();
+    let disk = kill(&disk, store);
+    disk.flip(Path::new(PATH), torn_at, 1).unwrap();
+    let store = open(&disk);
+    assert_eq!(values(&store)["#key"], b"1");
+    set(&store, "key", b"4").unwrap();
+    assert_eq!(read(&disk).unwrap()["#key"], b"4");
+}
+
+/// A power failure can lose the start of a half and keep later frames. They became valid again when
+/// the half was rewritten.
+#[test]
+fn frames_of_a_lost_half_stay_invalid() {
+    let disk = Arc::new(MemDisk::new());
+    set(&open(&disk), "key", b"1").unwrap();
+    let store = open(&disk);
+    set(&store, "key", b"2").unwrap();
+    let start = current_half(&disk).0;
+    set(&store, "key", b"3").unwrap();
+    let disk = kill(&disk, store);
+    disk.corrupt(Path::new(PATH), start, &[0; HEADER_BYTES]).unwrap();
+    let store = open(&disk);
+    assert_eq!(values(&store)["#key"], b"1");
+    set(&store, "key", b"4").unwrap();
+    assert_eq!(current_half(&disk).0, start);
+    assert_eq!(read(&disk).unwrap()["#key"], b"4");
+}
+
+#[test]
+fn a_closed_journal_survives_a_corrupt_half() {
+    let disk = Arc::new(MemDisk::new());
+    let is_intact =
+        |disk: &MemDisk| super::is_intact(&disk.read(Path::new(PATH)).unwrap().unwrap());
+    let store = open(&disk);
+    for number in 0..5 {
+        set(&store, "key", &[number]).unwrap();
+    }
+    assert!(!is_intact(&disk));
+    store.close().unwrap();
+    assert!(is_intact(&disk.crash(&mut || false)));
+    for start in [0, MIN_HALF_BYTES as u64] {
+        for at in 0..30 {
+            let disk = Arc::new(disk.kill());
+            disk.flip(Path::new(PATH), start + at, 1 << (at % 8)).unwrap();
+            assert!(!is_intact(&disk), "{start} {at}");
+            assert_eq!(read(&disk).unwrap()["#key"], [4], "{start} {at}");
+            open(&disk).close().unwrap();
+            assert!(is_intact(&disk), "{start} {at}");
+        }
+    }
+}
+
+#[test]
+fn a_growing_map_gets_a_longer_file() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    for number in 0..30 {
+        set(&store, &format!("{number}"), &vec![number; 50_000]).unwrap();
+    }
+    assert_eq!(read(&disk).unwrap(), values(&store));
+    assert_eq!(values(&store).len(), 30);
+}
+
+#[test]
+fn a_full_disk_only_affects_a_growing_map() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    set(&store, "key", b"1").unwrap();
+    disk.set_capacity(Path::new("/"), 0);
+    for number in 0..100_u8 {
+        set(&store, "key", &vec![number; 10_000]).unwrap();
+    }
+    let before = values(&store);
+    let error = set(&store, "large", &vec![0; 1 << 20]).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Full);
+    assert_eq!(values(&store), before);
+    assert_eq!(read(&disk).unwrap(), before);
+    for number in 0..200_u8 {
+        set(&store, "key", &vec![number; 20_000]).unwrap();
+    }
+    assert_eq!(read(&disk).unwrap()["#key"], [199; 20_000]);
+}
+
+#[test]
+fn a_corrupt_file_is_an_error_and_can_be_salvaged() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    set(&store, "lost", b"1").unwrap();
+    set(&store, "kept", b"1").unwrap();
+    disk.flip(Path::new(PATH), HEADER_BYTES as u64 + 8, 1).unwrap();
+    assert_eq!(read(&disk).unwrap_err().kind(), ErrorKind::Corrupt);
+    let salvaged = salvage(&disk.read(Path::new(PATH)).unwrap().unwrap());
+    assert_eq!(salvaged, Values::from([("#kept".to_owned(), b"1".to_vec())]));
+    let later = b"SPLJ\0\0\0\x03\0\0\0\0\0\0\0\x01";
+    let mut halves = later.to_vec();
+    put_frame(&mut halves, later, Moment::default(), |_| 0);
+    halves.resize(2 * halves.len(), 0);
+    disk.write(Path::new(PATH), &halves);
+    assert_eq!(read(&disk).unwrap_err().kind(), ErrorKind::Version);
+    disk.flip(Path::new(PATH), 7, 4).unwrap();
+    assert_eq!(read(&disk).unwrap_err().kind(), ErrorKind::Corrupt);
+}
+
+/// Regression: no change could be saved after the journal was opened again.
+#[test]
+fn a_large_map_can_be_changed_on_a_full_disk_after_opening() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    set(&store, "key", b"1").unwrap();
+    disk.set_capacity(Path::new("/"), 0);
+    set(&store, "large", &vec![0; MIN_HALF_BYTES * 3 / 4]).unwrap();
+    store.close().unwrap();
+    for number in 0..3 {
+        let store = open(&disk);
+        set(&store, "key", &[number]).unwrap();
+        assert_eq!(read(&disk).unwrap()["#key"], [number]);
+    }
+}

@@ -210,7 +210,8 @@ fn a_large_map_can_be_changed_on_a_full_disk_after_opening() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk);
     set(&store, "key", b"1").unwrap();
-    disk.set_capacity(Path::new("/"), 0);
+    // Enough for the small files that closing writes, but not for another journal.
+    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used + (1 << 20));
     set(&store, "large", &vec![0; MIN_HALF_BYTES * 3 / 4]).unwrap();
     store.close().unwrap();
     for number in 0..3 {

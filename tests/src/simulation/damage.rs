@@ -280,7 +280,7 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
     if path.ends_with("policy") {
         world.lose_options();
     }
-    if path.ends_with("progress") {
+    if path.ends_with("journal") {
         world.model.doubt_acks();
     }
     // The error of a corrupt registry names this remedy.
@@ -293,9 +293,7 @@ fn recover_from_bad_file(world: &mut World, path: &Path) -> Checked {
         world.note("  the file is removed");
         world.mem.lose(path);
         world.backup = None;
-        if path.ends_with("state") {
-            world.model.state.values_mut().for_each(|values| *values = vec![None]);
-        } else if path.ends_with("deleted") {
+        if path.ends_with("deleted") {
             let deleted =
                 world.model.messages.iter_mut().filter(|sent| sent.state() == State::Absent);
             deleted.for_each(|message| message.is_abandoned = true);

@@ -14,7 +14,7 @@ use super::model::{Kind, State};
 use super::policy::giving;
 use super::view::View;
 use super::world::{MAX_DIRS, World, describe, dir_path};
-use super::{Fault, Postponed, operations};
+use super::{Fault, operations};
 use crate::fault_disk::{Conditions, FaultDisk};
 
 pub const BACKUP_ROOT: &str = "/backup";
@@ -26,9 +26,7 @@ const MAX_REPAIRS: usize = 3;
 #[derive(Debug, Default)]
 pub struct Backup {
     pub disk: Arc<MemDisk>,
-    /// The end of the source's log at the last update that succeeded.
-    end: u64,
-    /// The next offset of each queue at that time.
+    /// The next offset of each queue at the last update that succeeded.
     next: Vec<u64>,
     /// False while the last update has not succeeded.
     is_complete: bool,
@@ -138,7 +136,6 @@ pub fn back_up(world: &mut World) -> Checked {
     operations::flush(world)?;
     world.check_guarantees()?;
     let backup = Backup { is_complete: false, ..world.backup.take().unwrap_or_default() };
-    let has_gap = backup.end < world.model.start;
     let target = Guarantee::Backup.require("open the backup", backup.open(world, false))?;
     world.backup = Some(backup);
     let source_disk = world.new_disk();
@@ -146,20 +143,11 @@ pub fn back_up(world: &mut World) -> Checked {
     copy(&source, &target)?;
     ensure!(Looking, source_disk.changes() == 0, "a backup changed its source");
     Guarantee::Backup.require("close the backup", target.close())?;
-    match check_backup(world) {
-        Err(Stop::Violated(Guarantee::Parked, _)) if has_gap => {
-            world.tolerate(Postponed::BackupRevivesPendingMessage);
-            world.backup = None;
-        }
-        outcome => {
-            outcome?;
-            let backup = world.backup.as_mut().expect("set above");
-            backup.end = world.model.end;
-            let queues = 0..world.model.queues.len();
-            backup.next = queues.map(|queue| world.model.next_offset(queue)).collect();
-            backup.is_complete = true;
-        }
-    }
+    check_backup(world)?;
+    let backup = world.backup.as_mut().expect("set above");
+    let queues = 0..world.model.queues.len();
+    backup.next = queues.map(|queue| world.model.next_offset(queue)).collect();
+    backup.is_complete = true;
     Ok(())
 }
 
@@ -202,8 +190,7 @@ pub fn restore(world: &mut World) -> Checked {
     if !world.backup.as_ref().is_some_and(|backup| backup.is_complete) {
         back_up(world)?;
     }
-    // A known violation discards the backup.
-    let Some(backup) = world.backup.take() else { return restore(world) };
+    let backup = world.backup.take().expect("a backup was made");
     let source = Guarantee::Backup.require("open the backup", backup.open(world, true))?;
     world.crash(false);
     if let Err(error) = copy_into_new_store(world, &source) {

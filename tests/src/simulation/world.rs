@@ -12,7 +12,7 @@ use spanlog::{
 };
 use tempfile::TempDir;
 
-use super::Guarantee::{Answers, FailingDisk, Liveness, Survival};
+use super::Guarantee::{Answers, FailingDisk, Jobs, Liveness, Survival};
 use super::damage::Snapshot;
 use super::guarantees::{Checked, Stop, ensure};
 use super::jobs::Worker;
@@ -314,7 +314,7 @@ impl World {
         let durable = self.model.durable;
         ensure!(Survival, end >= durable, "the log ends at {end}, expected at least {durable}");
         if std::mem::take(&mut self.lost_power) {
-            self.rewind_model(end);
+            self.rewind_model(end)?;
         }
         self.model.durable = watermarks.flushed.get();
         self.opened_end = end;
@@ -330,15 +330,16 @@ impl World {
         }
     }
 
-    fn rewind_model(&mut self, end: u64) {
+    fn rewind_model(&mut self, end: u64) -> Checked {
         // Its log may have a part that the store no longer has.
         self.snapshot.take_if(|snapshot| snapshot.end > end);
         let before = self.model.messages.clone();
         self.model.rewind(end);
         let mut pairs = before.iter().zip(&self.model.messages);
-        if pairs.any(|(old, new)| old.ack == Ack::Committed && new.state() == State::Parked) {
-            self.tolerate(Postponed::CommittedJobReturns);
-        }
+        let returns =
+            pairs.any(|(old, new)| old.ack == Ack::Committed && new.state() == State::Parked);
+        ensure!(Jobs, !returns, "a job is parked again after it was committed");
+        Ok(())
     }
 
     /// Checks that a process reads what the files contain.

@@ -13,6 +13,7 @@ mod looking;
 mod lookup;
 mod losses;
 mod missing_segments;
+mod moments;
 mod moves;
 mod new_queues;
 mod offsets;

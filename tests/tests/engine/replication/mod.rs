@@ -3,6 +3,7 @@
 
 mod faults;
 mod group;
+mod journal;
 mod raw;
 
 use std::net::Ipv4Addr;

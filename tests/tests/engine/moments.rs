@@ -1,0 +1,193 @@
+//! Every crash image, backup and follower is one moment of the whole store: its messages, cursors,
+//! state and deleted topics.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use fastrand::Rng;
+use spanlog::{
+    CursorOptions, Durability, ErrorKind, MemDisk, Message, Options, Position, QueueOffset, Seek,
+    Store, StoreCopy,
+};
+use spanlog_tests::small_store::{TOPIC, bare_options, open};
+
+const JOURNAL: &str = "/store/.spanlog/journal";
+
+/// All that the steps of a [`History`] change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Moment {
+    orders: u64,
+    /// The messages of a topic that is deleted now and then.
+    drafts: (u64, u64),
+    acknowledged: Vec<u64>,
+    /// The first byte and the length of each value.
+    state: [Option<(u8, usize)>; 3],
+}
+
+impl Moment {
+    pub fn of(store: &Store) -> Self {
+        let bounds = |topic| store.bounds(topic, 0).unwrap().unwrap_or_default();
+        let cursors = store.cursors().unwrap();
+        let queues = cursors.iter().flat_map(|cursor| &cursor.queues);
+        Self {
+            orders: bounds(TOPIC).max.get(),
+            drafts: (bounds("drafts").min.get(), bounds("drafts").max.get()),
+            acknowledged: queues.map(|queue| queue.acknowledged.get()).collect(),
+            state: ["0", "1", "2"]
+                .map(|key| store.state(key).unwrap().map(|value| (value[0], value.len()))),
+        }
+    }
+}
+
+/// Changes a store at random, and remembers each moment since the last durable one.
+pub struct History {
+    rng: Rng,
+    moments: Vec<Moment>,
+}
+
+impl History {
+    pub fn new(store: &Store, seed: u64) -> Self {
+        store.append(&Message::new(TOPIC, 0, b"first")).unwrap();
+        drop(store.cursor("workers", TOPIC, CursorOptions::default()).unwrap());
+        store.flush().unwrap();
+        Self { rng: Rng::with_seed(seed), moments: vec![Moment::of(store)] }
+    }
+
+    pub fn step(&mut self, store: &Store) {
+        // Some values need several records, and fill a half of the journal soon.
+        let value = vec![self.rng.u8(..); if self.rng.u8(..8) == 0 { 9000 } else { 20 }];
+        let key = self.rng.u8(..3).to_string();
+        let end = store.bounds(TOPIC, 0).unwrap().unwrap().max;
+        let choice = self.rng.u8(..40);
+        match choice {
+            0 => store.flush().unwrap(),
+            1 => drop(store.append_durable(&Message::new(TOPIC, 0, b"durable")).unwrap()),
+            2 => store.delete_topic("drafts").unwrap(),
+            3 => store.reset_cursor(TOPIC, "workers", Seek::End).unwrap(),
+            4..8 => store.set_state(&key, None).unwrap(),
+            8..20 => store.set_state(&key, Some(&value)).unwrap(),
+            20..24 => drop(store.append(&Message::new("drafts", 0, b"draft")).unwrap()),
+            _ => drop(store.append(&Message::new(TOPIC, 0, &end.get().to_be_bytes())).unwrap()),
+        }
+        if choice <= 3 {
+            self.moments.clear();
+        }
+        self.moments.push(Moment::of(store));
+    }
+
+    #[track_caller]
+    pub fn check(&self, copy: &Store) {
+        let moment = Moment::of(copy);
+        assert!(self.moments.contains(&moment), "{moment:?} is none of {:?}", self.moments);
+    }
+}
+
+fn copy(source: &Store, target: &Store, mut meanwhile: impl FnMut()) {
+    let mut copy = StoreCopy::new(source, target).unwrap();
+    meanwhile();
+    while copy.step().unwrap().is_some() {}
+}
+
+fn new_store(options: Options) -> (Arc<MemDisk>, Store) {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk, options).unwrap();
+    (disk, store)
+}
+
+#[test]
+fn every_crash_image_is_one_moment() {
+    for seed in 0..12 {
+        let options = bare_options().key_index(false).segment_size(16 << 10);
+        let options = if seed % 4 == 3 { options.durability(Durability::Group) } else { options };
+        let (mut disk, mut store) = new_store(options.clone());
+        let mut history = History::new(&store, seed);
+        let mut rng = Rng::with_seed(seed);
+        for _ in 0..12 {
+            (0..rng.u8(..25)).for_each(|_| history.step(&store));
+            if rng.bool() {
+                disk = Arc::new(disk.crash(&mut || rng.u8(..8) > 0));
+            } else {
+                disk = Arc::new(disk.kill());
+                history.moments.drain(..history.moments.len() - 1);
+            }
+            let seen = Moment::of(&open(&disk, options.clone().read_only(true)).unwrap());
+            store = open(&disk, options.clone()).unwrap();
+            history.check(&store);
+            assert_eq!(seen, Moment::of(&store), "seed {seed}: a reader sees what recovery finds");
+            store.flush().unwrap();
+            history.moments = vec![seen];
+        }
+    }
+}
+
+#[test]
+fn every_backup_is_one_moment() {
+    for seed in 0..6 {
+        let (disk, store) = new_store(bare_options());
+        let (backup, _) = new_store(bare_options());
+        let mut history = History::new(&store, seed);
+        for round in 0..8 {
+            let reader = open(&disk, bare_options().read_only(true)).unwrap();
+            let mut moments = vec![Moment::of(&store)];
+            let mut change = || {
+                for _ in 0..10 {
+                    history.step(&store);
+                    moments.push(Moment::of(&store));
+                }
+            };
+            change();
+            let target = open(&backup, bare_options().deliver(false)).unwrap();
+            copy(if round % 2 == 0 { &reader } else { &store }, &target, change);
+            let copied = Moment::of(&target);
+            assert!(moments.contains(&copied), "seed {seed}: {copied:?} is none of {moments:?}");
+        }
+    }
+}
+
+#[test]
+fn retention_loses_no_change_that_only_the_log_had_durably() {
+    let (disk, store) = new_store(bare_options());
+    store.set_state("0", Some(b"old")).unwrap();
+    store.flush().unwrap();
+    store.set_state("0", Some(b"new")).unwrap();
+    for _ in 0..40 {
+        store.append_durable(&Message::new(TOPIC, 0, &[0; 200])).unwrap();
+    }
+    assert!(store.trim(store.watermarks().unwrap().appended).unwrap() > Position::ZERO);
+    let store = open(&Arc::new(disk.crash(&mut || false)), bare_options()).unwrap();
+    assert_eq!(store.state("0").unwrap().unwrap(), b"new");
+}
+
+#[test]
+fn a_lost_journal_is_rebuilt_from_the_log() {
+    let (disk, store) = new_store(bare_options());
+    let mut history = History::new(&store, 1);
+    (0..60).for_each(|_| history.step(&store));
+    store.append(&Message::new(TOPIC, 0, b"last")).unwrap();
+    let moment = Moment::of(&store);
+    drop(store);
+    disk.lose(Path::new(JOURNAL));
+    assert_eq!(Moment::of(&open(&disk, bare_options()).unwrap()), moment);
+}
+
+#[test]
+fn changes_need_no_room_in_the_log_and_reach_it_before_the_next_message() {
+    let (_, store) = new_store(bare_options());
+    let end = store.append(&Message::new(TOPIC, 0, b"job")).unwrap().end;
+    for number in 0..100 {
+        store.set_state("0", Some(&[number])).unwrap();
+    }
+    store.flush().unwrap();
+    assert_eq!(store.watermarks().unwrap().appended, end);
+    store.append(&Message::new(TOPIC, 0, b"next")).unwrap();
+    let records = store.bounds("rmq_sys_journal", 0).unwrap().unwrap();
+    assert_eq!(records.max, QueueOffset::new(1), "changes of one key are merged");
+}
+
+#[test]
+fn callers_cannot_append_changes() {
+    let (_, store) = new_store(bare_options());
+    let forged = Message::new("rmq_sys_journal", 0, b"\x03\0\0\xff\xff\xff\xff");
+    assert_eq!(store.append(&forged).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(store.prepare(&forged).unwrap_err().kind(), ErrorKind::Invalid);
+}

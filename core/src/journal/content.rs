@@ -27,6 +27,8 @@ pub struct Content {
     unlogged: BTreeSet<String>,
     /// The moment of the last change.
     pub(super) moment: Moment,
+    /// The file had only changes that are later than the end of the log.
+    pub is_late: bool,
 }
 
 /// What [`Content::load`] has found in a file.
@@ -48,7 +50,7 @@ impl Content {
     /// Returns a map of which the log has nothing.
     pub(super) fn of(values: Values, moment: Moment) -> Self {
         let bytes = values.iter().map(|(key, value)| change_bytes(key, value)).sum();
-        let mut content = Self { values, bytes, moment, unlogged: BTreeSet::new() };
+        let mut content = Self { values, bytes, moment, ..Self::default() };
         content.set_all_unlogged();
         content
     }
@@ -71,9 +73,11 @@ impl Content {
         loaded.is_ahead |= half.number != newest.number;
         let content = &mut loaded.content;
         loaded.is_ahead |= end.position < content.moment.position || end.next < content.moment.next;
-        if fitting.is_none() || end.next < half.first.moment.next {
+        content.is_late = fitting.is_none();
+        if content.is_late || end.next < half.first.moment.next {
             content.set_all_unlogged();
         }
+        content.moment.position = content.moment.position.min(end.position);
         content.moment.next = content.moment.next.min(end.next);
         Ok(loaded)
     }

@@ -101,8 +101,16 @@ impl Journal {
     }
 
     fn recover(&self) -> Result<()> {
-        let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
-        self.with(|state| state.catch_up(&self.engine))?;
+        let engine = &self.engine;
+        let is_ahead = self.with(|state| {
+            let is_ahead = state.file().is_stale();
+            if state.content.moment.next < next_offset(engine) {
+                // With group durability, recovered records can only be read after a flush.
+                engine.flush_and_index_to(engine.log.appended())?;
+                state.catch_up(engine)?;
+            }
+            Ok(is_ahead)
+        })?;
         self.hide_deleted()?;
         // Before appends make the frames look valid that were ignored.
         if is_ahead || self.with(|state| Ok(state.needs_flush))? { self.flush() } else { Ok(()) }
@@ -353,11 +361,12 @@ impl Journal {
         self.flush()
     }
 
-    /// Returns a copy of the map, and the position of the log that it needs.
-    pub fn export(&self) -> Result<(Content, Position)> {
+    /// Returns a copy of the map. In a store opened read-only whose log was not refreshed for long,
+    /// it can be later than the log.
+    pub fn export(&self) -> Result<Content> {
         self.with(|state| {
             self.refresh(state)?;
-            Ok((state.content.clone(), state.content.moment.position))
+            Ok(state.content.clone())
         })
     }
 
@@ -420,10 +429,8 @@ impl State {
     /// Returns the moment of a change that is made now. Records that are not visible yet are
     /// concurrent with it, and do not survive a crash of the process.
     fn now(&self, engine: &Engine) -> Moment {
-        let visible = engine.log.visible().end();
         let Moment { position, next } = self.content.moment;
-        let is_offline = engine.log.no_appends().is_some();
-        Moment { position: if is_offline { position.max(visible) } else { visible }, next }
+        Moment { position: position.max(engine.log.visible().end()), next }
     }
 
     /// Saves and applies changes. Unless `has_room`, they need a longer file.
@@ -455,7 +462,8 @@ impl State {
     fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, file, incoming, has_new_deletions, .. } = self;
         incoming.read(engine, |changes, next| {
-            let moment = Moment { position: engine.log.visible().end(), next };
+            let position = content.moment.position.max(engine.log.visible().end());
+            let moment = Moment { position, next };
             *has_new_deletions |= changes.iter().any(|(key, _)| key.starts_with(DELETED));
             // The next flush writes the whole map, and reports what is wrong with the disk.
             if let Some(file) = file
@@ -464,7 +472,7 @@ impl State {
                 file.set_stale();
             }
             changes.into_iter().for_each(|change| drop(content.apply(change)));
-            content.moment.position = moment.position;
+            content.moment.position = position;
             content.set_logged(next);
         })
     }
@@ -492,7 +500,7 @@ fn end_of_log(engine: &Engine) -> Moment {
     if engine.log.no_appends().is_some() {
         return ENDLESS;
     }
-    Moment { position: engine.log.visible().end(), next: next_offset(engine) }
+    Moment { position: engine.log.appended(), next: next_offset(engine) }
 }
 
 /// Returns the total length of the entries after the changes.

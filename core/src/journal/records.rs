@@ -98,8 +98,12 @@ impl Incoming {
                     apply(changes, self.next);
                 }
             }
-            if self.next < batch.next().get() || batch.is_empty() {
-                *self = Self::at(batch.next().get().max(self.next + 1));
+            if self.next < batch.next().get() {
+                *self = Self::at(batch.next().get());
+            }
+            if self.next == from.get() {
+                // The rest is not visible yet.
+                break;
             }
         }
         Ok(())

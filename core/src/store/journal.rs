@@ -8,12 +8,13 @@ use crate::store::LocalStore;
 impl LocalStore {
     /// Returns a copy of the journal that is not ahead of the visible log.
     pub(crate) fn export_journal(&self) -> Result<Content> {
-        let (content, position) = self.journal.export()?;
-        if self.engine.log.visible().end() < position {
-            // The writing process has overwritten the changes that belong to this view.
-            self.refresh()?;
+        loop {
+            let content = self.journal.export()?;
+            // The writing process may have overwritten the changes that belong to this view.
+            if !content.is_late || !self.refresh()? {
+                return Ok(content);
+            }
         }
-        Ok(content)
     }
 
     /// Replaces cursors and state, and deletes topics. Requires: this store has the records that

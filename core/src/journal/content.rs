@@ -27,8 +27,6 @@ pub struct Content {
     unlogged: BTreeSet<String>,
     /// The moment of the last change.
     pub(super) moment: Moment,
-    /// The file had only changes that are later than the end of the log.
-    pub is_late: bool,
 }
 
 /// What [`Content::load`] has found in a file.
@@ -50,7 +48,7 @@ impl Content {
     /// Returns a map of which the log has nothing.
     pub(super) fn of(values: Values, moment: Moment) -> Self {
         let bytes = values.iter().map(|(key, value)| change_bytes(key, value)).sum();
-        let mut content = Self { values, bytes, moment, ..Self::default() };
+        let mut content = Self { values, bytes, moment, unlogged: BTreeSet::new() };
         content.set_all_unlogged();
         content
     }
@@ -73,8 +71,7 @@ impl Content {
         loaded.is_ahead |= half.number != newest.number;
         let content = &mut loaded.content;
         loaded.is_ahead |= end.position < content.moment.position || end.next < content.moment.next;
-        content.is_late = fitting.is_none();
-        if content.is_late || end.next < half.first.moment.next {
+        if fitting.is_none() || end.next < half.first.moment.next {
             content.set_all_unlogged();
         }
         content.moment.position = content.moment.position.min(end.position);

@@ -361,9 +361,21 @@ impl Journal {
         self.flush()
     }
 
-    /// Returns a copy of the map. In a store opened read-only whose log was not refreshed for long,
-    /// it can be later than the log.
-    pub fn export(&self) -> Result<Content> {
+    /// Returns a copy of the map that is not later than the log. `refresh` updates the log of a
+    /// store that was opened read-only.
+    pub fn export(&self, refresh: impl FnOnce() -> Result<bool>) -> Result<Content> {
+        let engine = &self.engine;
+        if engine.options.read_only {
+            // First, because a busy writer soon overwrites the frames that belong to an older log.
+            let loaded = load_file(engine.disk.as_ref(), &journal_path(&engine.root), ENDLESS);
+            refresh()?;
+            let latest =
+                loaded.map_err(with_remedy)?.map(|loaded| loaded.content).unwrap_or_default();
+            // Otherwise the power has failed, and the store was not opened for writing since.
+            if latest.moment.position <= engine.log.appended() {
+                return Ok(latest);
+            }
+        }
         self.with(|state| {
             self.refresh(state)?;
             Ok(state.content.clone())

@@ -23,7 +23,6 @@ mod cursors;
 mod delete;
 mod destroy;
 mod directories;
-mod journal;
 mod local;
 mod maintenance;
 mod moves;

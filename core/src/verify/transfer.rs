@@ -86,7 +86,7 @@ impl<'a> StoreCopy<'a> {
             set_unless_given(target, vec![("retention".into(), "unlimited".into())])?;
         }
         // Before the end of the log is determined. Later changes are among its records.
-        let journal = source.local()?.export_journal();
+        let journal = source.local()?.journal.export(|| source.refresh());
         let parked_starts = source.local()?.parking.starts();
         source.wait_indexed()?;
         target.wait_indexed()?;
@@ -211,10 +211,11 @@ impl<'a> StoreCopy<'a> {
     fn copy_content(&self, kind: FileKind) -> Result<()> {
         let target = self.target.local()?;
         match kind {
-            FileKind::Journal => match &self.journal {
-                Ok(journal) => target.import_journal(journal.clone()),
-                Err(error) => Err(error.duplicate()),
-            },
+            FileKind::Journal => {
+                target.journal.import(self.journal.as_ref().map_err(Error::duplicate)?.clone())?;
+                target.cursors.reload()?;
+                target.cursors.truncate()
+            }
             // The source may have deleted the records that ended them before they were copied.
             FileKind::Parked => target.parking.end_before(&self.parked_starts),
             FileKind::Policy => self.copy_options(),

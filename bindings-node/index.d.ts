@@ -765,6 +765,73 @@ export class Store {
    */
   deleteCursor(topic: string, name: string): Promise<void>;
   /**
+   * Returns the number of a cursor's jobs that are ready, running, delayed and dead. The cursor
+   * need not be open.
+   *
+   * The first call reads what the cursor has not finished, and later ones only what has changed.
+   * Delayed messages and dead letters are omitted while they cannot be read. With the option
+   * `shared`, a read-only store asks the owner.
+   *
+   * @param topic Topic of the cursor.
+   * @param name Name of the cursor.
+   * @throws `SPANLOG_INVALID` if the cursor does not exist.
+   * @throws Any error of {@link Store.cursors}.
+   */
+  jobCounts(topic: string, name: string): JobCounts;
+  /**
+   * Returns the first jobs of a cursor that are in a state, without delivering them.
+   *
+   * Ready jobs are listed by queue, those that came back first. Running and delayed ones are
+   * ordered by the time at which they are due, and dead ones by the time at which they failed. With
+   * the option `shared`, a read-only store asks the owner.
+   *
+   * @param topic Topic of the cursor.
+   * @param name Name of the cursor.
+   * @param state State of the jobs.
+   * @param options.maxMessages Maximum number of jobs. Default: 256.
+   * @throws `SPANLOG_INVALID` if the cursor does not exist.
+   * @throws Any error of {@link Store.read} or {@link Store.cursors}.
+   */
+  jobs(
+    topic: string,
+    name: string,
+    state: JobState,
+    options?: { maxMessages?: number },
+  ): JobReport[];
+  /**
+   * Discards the jobs of a cursor that are in a state, durably. The cursor may be open, and its
+   * workers keep the jobs that they run.
+   *
+   * Other cursors are not affected, and the messages can still be read. A message that was appended
+   * with a delay is canceled, unless another cursor waits for it too: then it stays.
+   *
+   * @param topic Topic of the cursor.
+   * @param name Name of the cursor.
+   * @param state State of the jobs. Those that are running cannot be purged.
+   * @returns The number of discarded jobs.
+   * @throws `SPANLOG_INVALID` if the cursor does not exist, the state is running, or the store was
+   * opened read-only.
+   * @throws Any error of {@link Store.cancel} or {@link Store.cursors}. Some of the jobs may have
+   * been discarded.
+   */
+  purge(topic: string, name: string, state: JobState): Promise<number>;
+  /**
+   * Sends the dead letters of a cursor back to it, oldest first and durably.
+   *
+   * Each is appended to the queue that it came from, and has all its attempts again. The other
+   * cursors of the topic skip it. Jobs that fail again during the call wait for the next one. After
+   * a crash during the call, up to 256 jobs may be both ready and dead. Corrupt letters are
+   * discarded with a warning.
+   *
+   * @param topic Topic of the cursor.
+   * @param name Name of the cursor.
+   * @param options.maxMessages Maximum number of jobs. Without it, all are sent back.
+   * @returns The number of jobs that were sent back.
+   * @throws `SPANLOG_INVALID` if the cursor does not exist, or the store was opened read-only.
+   * @throws Any error of {@link Store.append} or {@link Store.read}. Call again to send the others.
+   */
+  redrive(topic: string, name: string, options?: { maxMessages?: number }): Promise<number>;
+  /**
    * Returns the current watermarks.
    *
    * @throws In a shared store, any error of a call to the owner.
@@ -802,8 +869,8 @@ export class Store {
    */
   inspect(): Inspection;
   /**
-   * Returns counters, flush times, the lag of each cursor and the usage of each disk. This measures
-   * the disks, and reads the index entries of unacknowledged messages.
+   * Returns counters, flush times, the lag and the jobs of each cursor, and the usage of each disk.
+   * This measures the disks, and reads what the cursors got since the last call.
    *
    * With the option `shared`, these are the metrics of the owner, even in a read-only store.
    *
@@ -944,15 +1011,18 @@ export class Store {
    * deleted, and {@link Store.get} and RocketMQ can still read them.
    *
    * @param topic The topic.
+   * @param options.force Whether to delete a topic that is in use. Its delayed messages are
+   * canceled. Open cursors continue without jobs, and are deleted when they are closed, unless the
+   * topic has new messages by then. Default: false.
    * @throws `SPANLOG_INVALID` if the topic is invalid or a system topic of RocketMQ, or the store
    * was opened read-only.
-   * @throws `SPANLOG_LOCKED` if a cursor of the topic is open.
+   * @throws `SPANLOG_LOCKED` if a cursor of the topic is open, and `force` is not set.
    * @throws `SPANLOG_OFFLINE` if the end of the log may be in an offline directory.
    * @throws `SPANLOG_CORRUPT` if the file with the progress of all cursors is corrupt.
    * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_POISONED` if the change cannot be saved.
    * Either all messages are deleted or none; call again to finish.
    */
-  deleteTopic(topic: string): Promise<void>;
+  deleteTopic(topic: string, options?: { force?: boolean }): Promise<void>;
   /**
    * Makes this store the leader of its group, and returns when it accepts appends. Does nothing if
    * it is the leader already and no peer knows a later one.
@@ -1325,6 +1395,29 @@ export class Cursor implements AsyncIterable<Message> {
   seek(to: Seek): void;
   /** Returns the cursor's lag. It includes all messages appended before the call. */
   lag(): Lag;
+  /** Returns the number of jobs that are ready, running, delayed and dead. */
+  counts(): JobCounts;
+  /**
+   * Returns the first jobs in a state, without delivering them. See {@link Store.jobs}.
+   *
+   * @param state Default: `'ready'`.
+   * @param options.maxMessages Maximum number of jobs. Default: 256.
+   */
+  jobs(state?: JobState, options?: { maxMessages?: number }): JobReport[];
+  /**
+   * Discards the jobs in a state, durably, and returns their number. Workers keep the jobs that
+   * they run. See {@link Store.purge}.
+   *
+   * @param state Default: `'ready'`.
+   */
+  purge(state?: Exclude<JobState, 'running'>): Promise<number>;
+  /**
+   * Sends the dead letters back to this cursor, with all their attempts, and returns their number.
+   * See {@link Store.redrive}.
+   *
+   * @param options.maxMessages Maximum number of jobs, oldest first. Default: all.
+   */
+  redrive(options?: { maxMessages?: number }): Promise<number>;
   /** Returns the cursor's state, with its progress in each queue. */
   report(): CursorReport;
 
@@ -1992,6 +2085,8 @@ export interface CursorReport {
   ordered: boolean;
   /** Total lag over all queues. */
   lag: Lag;
+  /** Number of its jobs in each state. */
+  counts: JobCounts;
   /** Position of the first message that it has not acknowledged, if there is one. */
   position?: bigint;
   /** Progress in each queue, ordered by queue number. */
@@ -2170,11 +2265,71 @@ export interface Inspection {
   poisoned?: string;
 }
 
+/** The number of a cursor's jobs in each state. */
+export interface JobCounts {
+  /**
+   * Jobs that wait for a worker, including those that came back. Messages that the next poll skips,
+   * for example because of a filter, count until then.
+   */
+  ready: number;
+  /** Jobs that a worker has, and whose leases have not expired. */
+  running: number;
+  /** Jobs that wait for a retry, or for the delay with which they were appended. */
+  delayed: number;
+  /** Dead letters that were neither sent back nor purged. */
+  dead: number;
+}
+
+/** A job in a listing. */
+export interface JobReport {
+  /** Its state. */
+  state: JobState;
+  /** Number of its queue. */
+  queue: number;
+  /** Its offset in that queue, unless it is dead or was not appended to the queue yet. */
+  queueOffset?: bigint;
+  /** Position of its record in the log, at which the whole message can be read. */
+  position: bigint;
+  /** Its unique id, if it has one. */
+  id?: string;
+  /** Its keys. */
+  keys: string[];
+  /** Number of attempts that it has used. */
+  attempts: number;
+  /**
+   * When its record was stored, in milliseconds since 1970. For a dead letter, this is when it
+   * failed.
+   */
+  storeMs: number;
+  /**
+   * When the lease of a running job or the delay of a delayed one ends, in milliseconds since 1970.
+   */
+  dueMs?: number;
+  /** Why a dead job failed, if that is known. */
+  reason?: string;
+  /** The first 1024 bytes of its body, as text. Bytes that are not UTF-8 are replaced. */
+  text: string;
+}
+
+/** The state of a job that a cursor has not finished. */
+export type JobState =
+  /** Waits for a worker. It is new, or it came back. */
+  | 'ready'
+  /** A worker has it, and its lease has not expired. */
+  | 'running'
+  /** Waits for a retry, or for the delay with which it was appended. */
+  | 'delayed'
+  /** A dead letter that was neither sent back nor purged. */
+  | 'dead';
+
 /** Lag of a cursor: the messages that it has not acknowledged. */
 export interface Lag {
   /** Number of messages. */
   messages: number;
-  /** Total length of their records, in bytes. */
+  /**
+   * Total length of their records, in bytes. If a queue has more than 4096 messages that were
+   * delivered and not acknowledged, their length is estimated.
+   */
   bytes: number;
   /** Time since the oldest message was stored, in milliseconds, or `None` if there is none. */
   ageMs?: number;

@@ -398,6 +398,18 @@ SPANLOG_ENUM(spanlog_role) {
     SPANLOG_ROLE_COLD = 4,
 };
 
+/** The state of a job that a cursor has not finished. */
+SPANLOG_ENUM(spanlog_job_state) {
+    /** Waits for a worker. It is new, or it came back. */
+    SPANLOG_JOB_STATE_READY = 1,
+    /** A worker has it, and its lease has not expired. */
+    SPANLOG_JOB_STATE_RUNNING = 2,
+    /** Waits for a retry, or for the delay with which it was appended. */
+    SPANLOG_JOB_STATE_DELAYED = 3,
+    /** A dead letter that was neither sent back nor purged. */
+    SPANLOG_JOB_STATE_DEAD = 4,
+};
+
 /* 2. Stores: open, append, read, close ======================================================== */
 
 /** An open store. Appends from several threads are serialized; reads do not wait for them. */
@@ -1938,6 +1950,94 @@ SPANLOG_API spanlog_status spanlog_store_run(
     spanlog_store *store, int32_t task, int64_t *next_ms, spanlog_error **error);
 
 /**
+ * Returns the number of a cursor's jobs that are ready, running, delayed and dead. The cursor need
+ * not be open.
+ *
+ * The first call reads what the cursor has not finished, and later ones only what has changed.
+ * Delayed messages and dead letters are omitted while they cannot be read. With the option
+ * `shared`, a read-only store asks the owner.
+ *
+ * Arguments:
+ * - `topic`: topic of the cursor.
+ * - `name`: name of the cursor.
+ * - `report`: receives the result. Its JSON text is an object of type JobCounts.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the cursor does not exist.
+ * - Any error of spanlog_store_cursors().
+ */
+SPANLOG_API spanlog_status spanlog_store_job_counts(
+    spanlog_store *store, const char *topic, const char *name, spanlog_report **report,
+    spanlog_error **error);
+
+/**
+ * Returns the first jobs of a cursor that are in a state, without delivering them.
+ *
+ * Ready jobs are listed by queue, those that came back first. Running and delayed ones are ordered
+ * by the time at which they are due, and dead ones by the time at which they failed. With the
+ * option `shared`, a read-only store asks the owner.
+ *
+ * Arguments:
+ * - `topic`: topic of the cursor.
+ * - `name`: name of the cursor.
+ * - `state`: state of the jobs. A spanlog_job_state.
+ * - `max_messages`: maximum number of jobs.
+ * - `report`: receives the result. Its JSON text is an array of JobReport.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the cursor does not exist.
+ * - Any error of spanlog_store_read() or spanlog_store_cursors().
+ */
+SPANLOG_API spanlog_status spanlog_store_jobs(
+    spanlog_store *store, const char *topic, const char *name, int32_t state, size_t max_messages,
+    spanlog_report **report, spanlog_error **error);
+
+/**
+ * Discards the jobs of a cursor that are in a state, durably. The cursor may be open, and its
+ * workers keep the jobs that they run.
+ *
+ * Other cursors are not affected, and the messages can still be read. A message that was appended
+ * with a delay is canceled, unless another cursor waits for it too: then it stays.
+ *
+ * Arguments:
+ * - `topic`: topic of the cursor.
+ * - `name`: name of the cursor.
+ * - `state`: state of the jobs. Those that are running cannot be purged. A spanlog_job_state.
+ * - `count`: receives the number of discarded jobs. Can be NULL.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the cursor does not exist, the state is running, or the store was
+ *   opened read-only.
+ * - Any error of spanlog_store_cancel() or spanlog_store_cursors(). Some of the jobs may have been
+ *   discarded.
+ */
+SPANLOG_API spanlog_status spanlog_store_purge(
+    spanlog_store *store, const char *topic, const char *name, int32_t state, uint64_t *count,
+    spanlog_error **error);
+
+/**
+ * Sends the dead letters of a cursor back to it, oldest first and durably.
+ *
+ * Each is appended to the queue that it came from, and has all its attempts again. The other
+ * cursors of the topic skip it. Jobs that fail again during the call wait for the next one. After
+ * a crash during the call, up to 256 jobs may be both ready and dead. Corrupt letters are
+ * discarded with a warning.
+ *
+ * Arguments:
+ * - `topic`: topic of the cursor.
+ * - `name`: name of the cursor.
+ * - `max_messages`: maximum number of jobs. Without it, all are sent back. Can be -1 for none.
+ * - `count`: receives the number of jobs that were sent back. Can be NULL.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the cursor does not exist, or the store was opened read-only.
+ * - Any error of spanlog_store_append() or spanlog_store_read(). Call again to send the others.
+ */
+SPANLOG_API spanlog_status spanlog_store_redrive(
+    spanlog_store *store, const char *topic, const char *name, int64_t max_messages,
+    uint64_t *count, spanlog_error **error);
+
+/**
  * Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
  *
  * Returns immediately. The background task for cleaning deletes the segments.
@@ -2190,18 +2290,21 @@ SPANLOG_API spanlog_status spanlog_store_trim(
  *
  * Arguments:
  * - `topic`: the topic.
+ * - `force`: whether to delete a topic that is in use. Its delayed messages are canceled. Open
+ *   cursors continue without jobs, and are deleted when they are closed, unless the topic has new
+ *   messages by then. 0 means false.
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: the topic is invalid or a system topic of RocketMQ, or the store was
  *   opened read-only.
- * - SPANLOG_STATUS_LOCKED: a cursor of the topic is open.
+ * - SPANLOG_STATUS_LOCKED: a cursor of the topic is open, and `force` is not set.
  * - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
  * - SPANLOG_STATUS_CORRUPT: the file with the progress of all cursors is corrupt.
  * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the change cannot be saved.
  *   Either all messages are deleted or none; call again to finish.
  */
 SPANLOG_API spanlog_status spanlog_store_delete_topic(
-    spanlog_store *store, const char *topic, spanlog_error **error);
+    spanlog_store *store, const char *topic, int32_t force, spanlog_error **error);
 
 /* 10. Replication ============================================================================= */
 

@@ -964,6 +964,49 @@ public:
                                                detail::without_nul(name), error);
         });
     }
+    /// Returns the number of a cursor's jobs that are ready, running, delayed and dead. The cursor
+    /// need not be open. The result is JSON text. See spanlog_store_job_counts().
+    std::string job_counts(const std::string &topic, const std::string &name) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_job_counts(store_.get(), detail::without_nul(topic),
+                                            detail::without_nul(name), report, error);
+        });
+    }
+    /// Returns the first jobs of a cursor that are in a state, without delivering them. The result
+    /// is JSON text. See spanlog_store_jobs().
+    std::string jobs(const std::string &topic, const std::string &name, spanlog_job_state state,
+                     std::size_t max_messages = 256) {
+        return detail::report([&](auto report, auto error) {
+            return spanlog_store_jobs(store_.get(), detail::without_nul(topic),
+                                      detail::without_nul(name), state, max_messages, report,
+                                      error);
+        });
+    }
+    /// Discards the jobs of a cursor that are in a state, durably. The cursor may be open, and its
+    /// workers keep the jobs that they run. Returns the number of discarded jobs. See
+    /// spanlog_store_purge().
+    std::uint64_t purge(const std::string &topic, const std::string &name,
+                        spanlog_job_state state) {
+        std::uint64_t count{};
+        call([&](auto error) {
+            return spanlog_store_purge(store_.get(), detail::without_nul(topic),
+                                       detail::without_nul(name), state, &count, error);
+        });
+        return count;
+    }
+    /// Sends the dead letters of a cursor back to it, oldest first and durably. Returns the number
+    /// of jobs that were sent back. See spanlog_store_redrive().
+    std::uint64_t redrive(const std::string &topic, const std::string &name,
+                          std::optional<std::uint32_t> max_messages = std::nullopt) {
+        std::uint64_t count{};
+        call([&](auto error) {
+            return spanlog_store_redrive(store_.get(), detail::without_nul(topic),
+                                         detail::without_nul(name),
+                                         max_messages ? std::int64_t{*max_messages} : -1, &count,
+                                         error);
+        });
+        return count;
+    }
     /// Requests a round of cleaning now. It deletes expired segments regardless of `delete_hours`.
     /// See spanlog_store_clean_now().
     void clean_now() {
@@ -1040,9 +1083,10 @@ public:
     }
     /// Deletes the messages and the cursors of a topic, durably. Does nothing if there are none.
     /// See spanlog_store_delete_topic().
-    void delete_topic(const std::string &topic) {
+    void delete_topic(const std::string &topic, bool force = false) {
         call([&](auto error) {
-            return spanlog_store_delete_topic(store_.get(), detail::without_nul(topic), error);
+            return spanlog_store_delete_topic(store_.get(), detail::without_nul(topic), force,
+                                              error);
         });
     }
     /// Makes this store the leader of its group, and returns when it accepts appends. Does nothing

@@ -166,6 +166,24 @@ class Cursor {
     return this.#call('lag');
   }
 
+  counts() {
+    return this.report().counts;
+  }
+
+  jobs(state = 'ready', options = {}) {
+    return this.#call('jobs', { ...checkOptions('jobs', options, FIELDS.JobsOptions), state });
+  }
+
+  async purge(state = 'ready') {
+    const json = toJson({ state });
+    return parseReport(await nativeAsync(() => this.#native.purge(json)));
+  }
+
+  async redrive(options) {
+    const json = toJson(checkOptions('redrive', options, FIELDS.JobsOptions));
+    return parseReport(await nativeAsync(() => this.#native.redrive(json)));
+  }
+
   report() {
     return this.#call('report');
   }

@@ -65,6 +65,7 @@ const FIELDS = {
   FindByIdOptions: fields('verify'),
   Usage: fields('usedBytes availableBytes'),
   PutFields: fields(MESSAGE),
+  JobsOptions: fields('maxMessages'),
   NackOptions: fields('delayMs'),
   CursorMessagesOptions: fields(`verify ${ITERATION}`),
   PopManyOptions: fields(`${POP} timeoutMs ${ITERATION}`),

@@ -332,6 +332,24 @@ class Store {
     await this.#callAsync('deleteCursor', { topic, name });
   }
 
+  jobCounts(topic, name) {
+    return this.#call('jobCounts', { topic, name });
+  }
+
+  jobs(topic, name, state, options) {
+    const { maxMessages } = checkOptions('jobs', options, fields('maxMessages'));
+    return this.#call('jobs', { topic, name, state, maxMessages });
+  }
+
+  async purge(topic, name, state) {
+    return this.#callAsync('purge', { topic, name, state });
+  }
+
+  async redrive(topic, name, options) {
+    const { maxMessages } = checkOptions('redrive', options, fields('maxMessages'));
+    return this.#callAsync('redrive', { topic, name, maxMessages });
+  }
+
   watermarks() {
     return this.#call('watermarks');
   }
@@ -405,8 +423,9 @@ class Store {
     return BigInt(await this.#callAsync('trim', { before: toOffset('before', before) }));
   }
 
-  async deleteTopic(topic) {
-    await this.#callAsync('deleteTopic', { topic });
+  async deleteTopic(topic, options) {
+    const { force } = checkOptions('deleteTopic', options, fields('force'));
+    await this.#callAsync('deleteTopic', { topic, force });
   }
 
   async promote(options) {

@@ -8,7 +8,7 @@ use napi_derive::napi;
 use serde_json::{Value, json};
 use spanlog::{Cursor, QueueOffset};
 
-use crate::arguments::Arguments;
+use crate::arguments::{Arguments, Field};
 use crate::batch::{self, Messages, Unfetched};
 use crate::errors::{guarded, invalid};
 use crate::handle::closed;
@@ -100,6 +100,13 @@ impl NativeCursor {
                 }
                 "seek" => json!(cursor.seek(args.seek()?)?),
                 "lag" => json!(cursor.lag()?),
+                "jobs" => {
+                    let state = args.required("state")?.parsed()?;
+                    json!(
+                        cursor
+                            .jobs(state, args.get("maxMessages").map_or(Ok(256), Field::count)?)?
+                    )
+                }
                 "report" => json!(cursor.report()?),
                 "nextDueMs" => json!(cursor.next_due_ms()?),
                 _ => return Err(unknown(&method)),
@@ -121,6 +128,27 @@ impl NativeCursor {
         Work::json(move || {
             let args = Arguments::parse(&args)?;
             cursor?.dead_letter(args.queue()?, args.offset("offset")?).map(|()| Value::Null)
+        })
+    }
+
+    /// Discards the jobs in a state. The arguments are JSON.
+    #[napi(catch_unwind)]
+    pub fn purge(&self, args: String) -> AsyncTask<Work> {
+        let cursor = self.opened();
+        Work::json(move || {
+            let state = Arguments::parse(&args)?.required("state")?.parsed()?;
+            Ok(json!(cursor?.purge(state)?))
+        })
+    }
+
+    /// Sends dead letters back. The arguments are JSON.
+    #[napi(catch_unwind)]
+    pub fn redrive(&self, args: String) -> AsyncTask<Work> {
+        let cursor = self.opened();
+        Work::json(move || {
+            let args = Arguments::parse(&args)?;
+            let max_messages = args.get("maxMessages").map(Field::integer32).transpose()?;
+            Ok(json!(cursor?.redrive(max_messages)?))
         })
     }
 

@@ -21,6 +21,10 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("transactions", transactions),
     ("cursors", cursors),
     ("deleteCursor", delete_cursor),
+    ("jobCounts", job_counts),
+    ("jobs", jobs),
+    ("purge", purge),
+    ("redrive", redrive),
     ("watermarks", watermarks),
     ("disks", disks),
     ("segments", segments),
@@ -78,6 +82,34 @@ fn delete_cursor(store: &Store, args: &Arguments) -> Result<Value> {
     let topic = args.required("topic")?.text()?;
     let name = args.required("name")?.text()?;
     Ok(json!(store.delete_cursor(topic, name)?))
+}
+
+fn job_counts(store: &Store, args: &Arguments) -> Result<Value> {
+    let topic = args.required("topic")?.text()?;
+    let name = args.required("name")?.text()?;
+    Ok(json!(store.job_counts(topic, name)?))
+}
+
+fn jobs(store: &Store, args: &Arguments) -> Result<Value> {
+    let topic = args.required("topic")?.text()?;
+    let name = args.required("name")?.text()?;
+    let state = args.required("state")?.parsed()?;
+    let max_messages = args.get("maxMessages").map_or(Ok(256), Field::count)?;
+    Ok(json!(store.jobs(topic, name, state, max_messages)?))
+}
+
+fn purge(store: &Store, args: &Arguments) -> Result<Value> {
+    let topic = args.required("topic")?.text()?;
+    let name = args.required("name")?.text()?;
+    let state = args.required("state")?.parsed()?;
+    Ok(json!(store.purge(topic, name, state)?))
+}
+
+fn redrive(store: &Store, args: &Arguments) -> Result<Value> {
+    let topic = args.required("topic")?.text()?;
+    let name = args.required("name")?.text()?;
+    let max_messages = args.get("maxMessages").map(Field::integer32).transpose()?;
+    Ok(json!(store.redrive(topic, name, max_messages)?))
 }
 
 fn watermarks(store: &Store, _: &Arguments) -> Result<Value> {
@@ -161,7 +193,8 @@ fn trim(store: &Store, args: &Arguments) -> Result<Value> {
 
 fn delete_topic(store: &Store, args: &Arguments) -> Result<Value> {
     let topic = args.required("topic")?.text()?;
-    Ok(json!(store.delete_topic(topic)?))
+    let force = args.get("force").map_or(Ok(false), Field::boolean)?;
+    Ok(json!(store.delete_topic(topic, force)?))
 }
 
 fn promote(store: &Store, args: &Arguments) -> Result<Value> {

@@ -14,6 +14,7 @@ const tea = { topic: 'orders', body: 'tea' };
 /** A valid argument for each type in the table of operations that is not a number. */
 const SAMPLES = {
   '&str': 'orders', 'Option<&str>': 'orders', '&Path': '/nowhere', Role: 'draining', bool: false,
+  JobState: 'ready',
 };
 
 /** Public methods of a store, with arguments that are valid on an open one. */
@@ -68,6 +69,10 @@ const CURSOR = {
   commit: [],
   seek: ['end'],
   lag: [],
+  counts: [],
+  jobs: [],
+  purge: [],
+  redrive: [],
   report: [],
 };
 

@@ -8,6 +8,7 @@
 //! that their buffers point to.
 #![deny(unsafe_code)]
 
+mod administration;
 mod appending;
 mod arguments;
 mod batch;

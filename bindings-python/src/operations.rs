@@ -15,7 +15,7 @@ use crate::watch::seconds;
 
 mod arguments {
     crate::arguments::arguments! {
-        backup before force key manual max_messages min_age name path prefix role topic
+        backup before force key manual max_messages min_age name path prefix role state topic
     }
 }
 
@@ -150,6 +150,129 @@ impl Store {
         self.detached(py, |store| store.delete_cursor(topic, name))
     }
 
+    /// Returns the number of a cursor's jobs that are ready, running, delayed and dead. The cursor
+    /// need not be open.
+    ///
+    /// The first call reads what the cursor has not finished, and later ones only what has changed.
+    /// Delayed messages and dead letters are omitted while they cannot be read. With the option
+    /// `shared`, a read-only store asks the owner.
+    ///
+    /// Args:
+    ///     topic: Topic of the cursor.
+    ///     name: Name of the cursor.
+    ///
+    /// Returns:
+    ///     JobCounts.
+    ///
+    /// Raises:
+    ///     InvalidError: The cursor does not exist.
+    ///     SpanlogError: Any error of cursors.
+    ///     ClosedError: The store was closed.
+    fn job_counts<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = arguments::topic)] topic: &str,
+        #[pyo3(from_py_with = arguments::name)] name: &str,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.job_counts(topic, name))?)
+    }
+
+    /// Returns the first jobs of a cursor that are in a state, without delivering them.
+    ///
+    /// Ready jobs are listed by queue, those that came back first. Running and delayed ones are
+    /// ordered by the time at which they are due, and dead ones by the time at which they failed.
+    /// With the option `shared`, a read-only store asks the owner.
+    ///
+    /// Args:
+    ///     topic: Topic of the cursor.
+    ///     name: Name of the cursor.
+    ///     state: State of the jobs. One of "ready", "running", "delayed" and "dead".
+    ///     max_messages: Maximum number of jobs. Default: 256.
+    ///
+    /// Returns:
+    ///     A list of JobReport.
+    ///
+    /// Raises:
+    ///     InvalidError: The cursor does not exist.
+    ///     SpanlogError: Any error of read or cursors.
+    ///     ClosedError: The store was closed.
+    #[pyo3(signature = (topic, name, state, *, max_messages=256))]
+    fn jobs<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = arguments::topic)] topic: &str,
+        #[pyo3(from_py_with = arguments::name)] name: &str,
+        #[pyo3(from_py_with = arguments::state)] state: &str,
+        #[pyo3(from_py_with = arguments::max_messages)] max_messages: usize,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let state = parse_choice(state)?;
+        reports::report(
+            py,
+            &self.detached(py, |store| store.jobs(topic, name, state, max_messages))?,
+        )
+    }
+
+    /// Discards the jobs of a cursor that are in a state, durably. The cursor may be open, and its
+    /// workers keep the jobs that they run.
+    ///
+    /// Other cursors are not affected, and the messages can still be read. A message that was
+    /// appended with a delay is canceled, unless another cursor waits for it too: then it stays.
+    ///
+    /// Args:
+    ///     topic: Topic of the cursor.
+    ///     name: Name of the cursor.
+    ///     state: State of the jobs. Those that are running cannot be purged. One of "ready",
+    ///         "running", "delayed" and "dead".
+    ///
+    /// Returns:
+    ///     The number of discarded jobs.
+    ///
+    /// Raises:
+    ///     InvalidError: The cursor does not exist, the state is running, or the store was opened
+    ///         read-only.
+    ///     SpanlogError: Any error of cancel or cursors. Some of the jobs may have been discarded.
+    ///     ClosedError: The store was closed.
+    fn purge<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = arguments::topic)] topic: &str,
+        #[pyo3(from_py_with = arguments::name)] name: &str,
+        #[pyo3(from_py_with = arguments::state)] state: &str,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let state = parse_choice(state)?;
+        reports::report(py, &self.detached(py, |store| store.purge(topic, name, state))?)
+    }
+
+    /// Sends the dead letters of a cursor back to it, oldest first and durably.
+    ///
+    /// Each is appended to the queue that it came from, and has all its attempts again. The other
+    /// cursors of the topic skip it. Jobs that fail again during the call wait for the next one.
+    /// After a crash during the call, up to 256 jobs may be both ready and dead. Corrupt letters
+    /// are discarded with a warning.
+    ///
+    /// Args:
+    ///     topic: Topic of the cursor.
+    ///     name: Name of the cursor.
+    ///     max_messages: Maximum number of jobs. Without it, all are sent back. Default: None.
+    ///
+    /// Returns:
+    ///     The number of jobs that were sent back.
+    ///
+    /// Raises:
+    ///     InvalidError: The cursor does not exist, or the store was opened read-only.
+    ///     SpanlogError: Any error of append or read. Call again to send the others.
+    ///     ClosedError: The store was closed.
+    #[pyo3(signature = (topic, name, *, max_messages=None))]
+    fn redrive<'py>(
+        &self,
+        py: Python<'py>,
+        #[pyo3(from_py_with = arguments::topic)] topic: &str,
+        #[pyo3(from_py_with = arguments::name)] name: &str,
+        #[pyo3(from_py_with = arguments::max_messages)] max_messages: Option<u32>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        reports::report(py, &self.detached(py, |store| store.redrive(topic, name, max_messages))?)
+    }
+
     /// Returns the current watermarks.
     ///
     /// Returns:
@@ -227,8 +350,8 @@ impl Store {
         reports::report(py, &self.detached(py, |store| store.inspect())?)
     }
 
-    /// Returns counters, flush times, the lag of each cursor and the usage of each disk. This
-    /// measures the disks, and reads the index entries of unacknowledged messages.
+    /// Returns counters, flush times, the lag and the jobs of each cursor, and the usage of each
+    /// disk. This measures the disks, and reads what the cursors got since the last call.
     ///
     /// With the option `shared`, these are the metrics of the owner, even in a read-only store.
     ///
@@ -488,22 +611,27 @@ impl Store {
     ///
     /// Args:
     ///     topic: The topic.
+    ///     force: Whether to delete a topic that is in use. Its delayed messages are canceled. Open
+    ///         cursors continue without jobs, and are deleted when they are closed, unless the
+    ///         topic has new messages by then. Default: False.
     ///
     /// Raises:
     ///     InvalidError: The topic is invalid or a system topic of RocketMQ, or the store was
     ///         opened read-only.
-    ///     LockedError: A cursor of the topic is open.
+    ///     LockedError: A cursor of the topic is open, and `force` is not set.
     ///     OfflineError: The end of the log may be in an offline directory.
     ///     CorruptError: The file with the progress of all cursors is corrupt.
     ///     StorageError, FullError, PoisonedError: The change cannot be saved. Either all messages
     ///         are deleted or none; call again to finish.
     ///     ClosedError: The store was closed.
+    #[pyo3(signature = (topic, *, force=false))]
     fn delete_topic(
         &self,
         py: Python<'_>,
         #[pyo3(from_py_with = arguments::topic)] topic: &str,
+        #[pyo3(from_py_with = arguments::force)] force: bool,
     ) -> PyResult<()> {
-        self.detached(py, |store| store.delete_topic(topic))
+        self.detached(py, |store| store.delete_topic(topic, force))
     }
 
     /// Makes this store the leader of its group, and returns when it accepts appends. Does nothing

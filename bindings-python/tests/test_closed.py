@@ -14,7 +14,14 @@ import spanlog
 from conftest import HANG_TIMEOUT_S, OPERATIONS, SMALL
 
 # A valid argument for each type in the table of operations that is not a number.
-SAMPLES = {"&str": "orders", "Option<&str>": None, "&Path": "d", "Role": "draining", "bool": False}
+SAMPLES = {
+    "&str": "orders",
+    "Option<&str>": None,
+    "&Path": "d",
+    "JobState": "ready",
+    "Role": "draining",
+    "bool": False,
+}
 
 
 def call_with_samples(name: str) -> Callable[[Any], Any]:

@@ -10,8 +10,8 @@ use spanlog::{Options, QueueOptions};
 use crate::failure::Failure;
 use crate::{
     append, bench, clean, config, copy, cursors, delete, destroy, disks, dump, export, generate,
-    groups, hand_over, import, inspect, map, metrics, moves, parked, query, queue, read, recover,
-    repair, replication, restore, serve, tail, truncate, verify,
+    groups, hand_over, import, inspect, jobs, map, metrics, moves, parked, query, queue, read,
+    recover, repair, replication, restore, serve, tail, truncate, verify,
 };
 
 const AFTER_HELP: &str = "\
@@ -95,6 +95,8 @@ pub enum Command {
     Parked(parked::ParkedArgs),
     /// List, reset, copy, import and export named consumers
     Cursors(cursors::CursorsArgs),
+    /// Count, list and purge the jobs of cursors, and send dead letters back
+    Jobs(jobs::JobsArgs),
     /// Show watermarks, directories, segments and consume queues
     Inspect(inspect::InspectArgs),
     /// Show the disks and their health; add, remove and replace disks

@@ -31,11 +31,11 @@ Examples:
 A cursor is a named consumer of a topic with its saved progress. `list`, `lag` and `export` open
 the store read-only, so another process may write it at the same time. The other subcommands fail
 if another process has the store open and does not share it. `spanlog groups` shows the consumer
-groups of a RocketMQ broker.
+groups of a RocketMQ broker, and `spanlog jobs` the jobs of a cursor.
 
 In JSON, `list` and `lag` print one object for each cursor: topic, name, is_open, hold_age_ms and
-hold_bytes (null if not set), the other options, lag (messages, bytes, age_ms), queues (each with
-queue, acknowledged, next, bounds, lag).";
+hold_bytes (null if not set), the other options, lag (messages, bytes, age_ms), counts, queues (each
+with queue, acknowledged, next, bounds, lag).";
 
 /// The arguments of `spanlog cursors`.
 #[derive(Args, Debug)]
@@ -160,15 +160,26 @@ pub fn run(args: &CursorsArgs, output: &mut Output) -> Outcome<()> {
 }
 
 /// Opens the store, applies a change, and closes the store.
-fn modify(
+pub fn modify<T>(
     store: &StoreArgs,
     output: &Output,
-    change: &dyn Fn(&Store) -> spanlog::Result<()>,
-) -> Outcome<()> {
+    change: &dyn Fn(&Store) -> spanlog::Result<T>,
+) -> Outcome<T> {
     let store = store.target()?.open_for_change(output)?;
     let outcome = change(&store);
     let closed = store.close();
-    Ok(outcome.and(closed)?)
+    Ok(outcome.and_then(|result| closed.map(|()| result))?)
+}
+
+impl CursorFilter {
+    /// Returns the reports on the selected cursors.
+    pub fn select(&self, mut reports: Vec<CursorReport>) -> Vec<CursorReport> {
+        reports.retain(|report| {
+            self.topic.as_ref().is_none_or(|topic| *topic == report.topic)
+                && self.name.as_ref().is_none_or(|name| *name == report.name)
+        });
+        reports
+    }
 }
 
 impl Reset {
@@ -213,11 +224,7 @@ type Show = dyn Fn(&[CursorReport], &mut Output) -> Outcome<()>;
 
 fn show(filter: &CursorFilter, output: &mut Output, text: &Show) -> Outcome<()> {
     let store = filter.store.target()?.open_read_only(output)?;
-    let is_selected = |report: &CursorReport| {
-        filter.topic.as_ref().is_none_or(|topic| *topic == report.topic)
-            && filter.name.as_ref().is_none_or(|name| *name == report.name)
-    };
-    let reports: Vec<_> = store.cursors()?.into_iter().filter(is_selected).collect();
+    let reports = filter.select(store.cursors()?);
     if output.is_json() {
         reports.iter().try_for_each(|report| output.object(report))
     } else {

@@ -44,6 +44,9 @@ pub struct DeleteTopicArgs {
     /// The topic to delete
     #[arg(long)]
     pub topic: String,
+    /// Delete it although its cursors are open, and cancel its delayed messages
+    #[arg(long)]
+    pub force: bool,
     #[command(flatten)]
     pub store: StoreArgs,
 }
@@ -63,7 +66,7 @@ pub fn trim(args: &TrimArgs, output: &mut Output) -> Outcome<()> {
 /// Runs `spanlog delete-topic`.
 pub fn topic(args: &DeleteTopicArgs, output: &mut Output) -> Outcome<()> {
     let store = args.store.target()?.open_for_change(output)?;
-    store.delete_topic(&args.topic)?;
+    store.delete_topic(&args.topic, args.force)?;
     store.close()?;
     if output.is_json() {
         output.object(&json!({ "topic": args.topic }))

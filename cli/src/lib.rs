@@ -28,6 +28,7 @@ mod health;
 mod import;
 mod inspect;
 mod interrupt;
+mod jobs;
 mod lines;
 mod logger;
 mod long_call;
@@ -96,6 +97,7 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Config(args) => config::run(args, output),
         Command::Tail(args) => tail::run(args, output),
         Command::Cursors(args) => cursors::run(args, output),
+        Command::Jobs(args) => jobs::run(args, output),
         Command::Append(args) => append::run(args, output),
         Command::Parked(args) => parked::run(args, output),
         Command::Read(args) => read::run(args, output),

@@ -22,7 +22,9 @@ use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
 use spanlog_engine::retention::{CleanPlan, Move, Usage};
 
-use crate::cursor::{CursorOffsets, CursorOptions, CursorReport, Seek};
+use crate::cursor::{
+    CursorOffsets, CursorOptions, CursorReport, JobCounts, JobReport, JobState, Seek,
+};
 use crate::delay::ParkedMessage;
 use crate::handle::Store;
 use crate::host::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
@@ -218,6 +220,94 @@ table::operations! {
     #[bindings(rust_only)]
     fn set_cursors(all: &[CursorOffsets]) -> ();
 
+    // Jobs
+
+    /// Returns the number of a cursor's jobs that are ready, running, delayed and dead. The cursor
+    /// need not be open.
+    ///
+    /// The first call reads what the cursor has not finished, and later ones only what has changed.
+    /// Delayed messages and dead letters are omitted while they cannot be read. With the option
+    /// `shared`, a read-only store asks the owner.
+    ///
+    /// # Arguments
+    /// - `topic`: topic of the cursor.
+    /// - `name`: name of the cursor.
+    ///
+    /// # Errors
+    /// - `Invalid`: the cursor does not exist.
+    /// - Any error of [`Store::cursors`].
+    #[sharing(asks_owner)]
+    fn job_counts(topic: &str, name: &str) -> JobCounts;
+
+    /// Returns the first jobs of a cursor that are in a state, without delivering them.
+    ///
+    /// Ready jobs are listed by queue, those that came back first. Running and delayed ones are
+    /// ordered by the time at which they are due, and dead ones by the time at which they failed.
+    /// With the option `shared`, a read-only store asks the owner.
+    ///
+    /// # Arguments
+    /// - `topic`: topic of the cursor.
+    /// - `name`: name of the cursor.
+    /// - `state`: state of the jobs.
+    /// - `max_messages`: maximum number of jobs.
+    ///
+    /// # Errors
+    /// - `Invalid`: the cursor does not exist.
+    /// - Any error of [`Store::read`] or [`Store::cursors`].
+    #[sharing(asks_owner)]
+    #[bindings(result = jobs)]
+    fn jobs(
+        topic: &str,
+        name: &str,
+        state: JobState,
+        #[named] max_messages: usize = 256,
+    ) -> Vec<JobReport>;
+
+    /// Discards the jobs of a cursor that are in a state, durably. The cursor may be open, and its
+    /// workers keep the jobs that they run.
+    ///
+    /// Other cursors are not affected, and the messages can still be read. A message that was
+    /// appended with a delay is canceled, unless another cursor waits for it too: then it stays.
+    ///
+    /// # Arguments
+    /// - `topic`: topic of the cursor.
+    /// - `name`: name of the cursor.
+    /// - `state`: state of the jobs. Those that are running cannot be purged.
+    ///
+    /// # Returns
+    /// The number of discarded jobs.
+    ///
+    /// # Errors
+    /// - `Invalid`: the cursor does not exist, the state is running, or the store was opened
+    ///   read-only.
+    /// - Any error of [`Store::cancel`] or [`Store::cursors`]. Some of the jobs may have been
+    ///   discarded.
+    #[sharing(long)]
+    #[bindings(blocking, result = count)]
+    fn purge(topic: &str, name: &str, state: JobState) -> u64;
+
+    /// Sends the dead letters of a cursor back to it, oldest first and durably.
+    ///
+    /// Each is appended to the queue that it came from, and has all its attempts again. The other
+    /// cursors of the topic skip it. Jobs that fail again during the call wait for the next one.
+    /// After a crash during the call, up to 256 jobs may be both ready and dead. Corrupt letters
+    /// are discarded with a warning.
+    ///
+    /// # Arguments
+    /// - `topic`: topic of the cursor.
+    /// - `name`: name of the cursor.
+    /// - `max_messages`: maximum number of jobs. Without it, all are sent back.
+    ///
+    /// # Returns
+    /// The number of jobs that were sent back.
+    ///
+    /// # Errors
+    /// - `Invalid`: the cursor does not exist, or the store was opened read-only.
+    /// - Any error of [`Store::append`] or [`Store::read`]. Call again to send the others.
+    #[sharing(long)]
+    #[bindings(blocking, result = count)]
+    fn redrive(topic: &str, name: &str, #[named] max_messages: Option<u32> = None) -> u64;
+
     // Reports
 
     /// Returns the current watermarks.
@@ -273,8 +363,8 @@ table::operations! {
     #[bindings(in_c_report)]
     fn inspect() -> Inspection;
 
-    /// Returns counters, flush times, the lag of each cursor and the usage of each disk. This
-    /// measures the disks, and reads the index entries of unacknowledged messages.
+    /// Returns counters, flush times, the lag and the jobs of each cursor, and the usage of each
+    /// disk. This measures the disks, and reads what the cursors got since the last call.
     ///
     /// With the option `shared`, these are the metrics of the owner, even in a read-only store.
     ///
@@ -582,18 +672,21 @@ table::operations! {
     ///
     /// # Arguments
     /// - `topic`: the topic.
+    /// - `force`: whether to delete a topic that is in use. Its delayed messages are canceled. Open
+    ///   cursors continue without jobs, and are deleted when they are closed, unless the topic has
+    ///   new messages by then.
     ///
     /// # Errors
     /// - `Invalid`: the topic is invalid or a system topic of RocketMQ, or the store was opened
     ///   read-only.
-    /// - `Locked`: a cursor of the topic is open.
+    /// - `Locked`: a cursor of the topic is open, and `force` is not set.
     /// - `Offline`: the end of the log may be in an offline directory.
     /// - `Corrupt`: the file with the progress of all cursors is corrupt.
     /// - `Io`, `Full`, `Poisoned`: the change cannot be saved. Either all messages are deleted or
     ///   none; call again to finish.
     /// - `Closed`: the store was closed.
     #[bindings(blocking)]
-    fn delete_topic(topic: &str) -> ();
+    fn delete_topic(topic: &str, #[named] force: bool = false) -> ();
 
     // Replication
 

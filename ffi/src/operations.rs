@@ -11,7 +11,7 @@ use spanlog_core::{Position, QueueOffset};
 use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::input::{In, optional_u32, required_choice};
-use crate::options::ROLES;
+use crate::options::{JOB_STATES, ROLES};
 use crate::output::Out;
 use crate::report::{spanlog_report, write};
 use crate::status::spanlog_status;
@@ -158,6 +158,145 @@ pub extern "C" fn spanlog_store_delete_cursor(
         let topic = topic.text("topic")?;
         let name = name.text("name")?;
         open.change(|store| store.delete_cursor(topic, name))
+    })
+}
+
+/// Returns the number of a cursor's jobs that are ready, running, delayed and dead. The cursor need
+/// not be open.
+///
+/// The first call reads what the cursor has not finished, and later ones only what has changed.
+/// Delayed messages and dead letters are omitted while they cannot be read. With the option
+/// `shared`, a read-only store asks the owner.
+///
+/// Arguments:
+/// - `topic`: topic of the cursor.
+/// - `name`: name of the cursor.
+/// - `report`: receives the result. Its JSON text is an object of type JobCounts.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: the cursor does not exist.
+/// - Any error of spanlog_store_cursors().
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_job_counts(
+    store: *mut spanlog_store,
+    topic: In<'_, c_char>,
+    name: In<'_, c_char>,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        let topic = topic.text("topic")?;
+        let name = name.text("name")?;
+        write(report, &open.store().job_counts(topic, name)?)
+    })
+}
+
+/// Returns the first jobs of a cursor that are in a state, without delivering them.
+///
+/// Ready jobs are listed by queue, those that came back first. Running and delayed ones are ordered
+/// by the time at which they are due, and dead ones by the time at which they failed. With the
+/// option `shared`, a read-only store asks the owner.
+///
+/// Arguments:
+/// - `topic`: topic of the cursor.
+/// - `name`: name of the cursor.
+/// - `state`: state of the jobs. A spanlog_job_state.
+/// - `max_messages`: maximum number of jobs.
+/// - `report`: receives the result. Its JSON text is an array of JobReport.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: the cursor does not exist.
+/// - Any error of spanlog_store_read() or spanlog_store_cursors().
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_jobs(
+    store: *mut spanlog_store,
+    topic: In<'_, c_char>,
+    name: In<'_, c_char>,
+    state: i32,
+    max_messages: usize,
+    report: Out<'_, *mut spanlog_report>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let report = report.required("report")?;
+        let topic = topic.text("topic")?;
+        let name = name.text("name")?;
+        let state = required_choice(state, "state", &JOB_STATES)?;
+        write(report, &open.store().jobs(topic, name, state, max_messages)?)
+    })
+}
+
+/// Discards the jobs of a cursor that are in a state, durably. The cursor may be open, and its
+/// workers keep the jobs that they run.
+///
+/// Other cursors are not affected, and the messages can still be read. A message that was appended
+/// with a delay is canceled, unless another cursor waits for it too: then it stays.
+///
+/// Arguments:
+/// - `topic`: topic of the cursor.
+/// - `name`: name of the cursor.
+/// - `state`: state of the jobs. Those that are running cannot be purged. A spanlog_job_state.
+/// - `count`: receives the number of discarded jobs. Can be NULL.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: the cursor does not exist, the state is running, or the store was
+///   opened read-only.
+/// - Any error of spanlog_store_cancel() or spanlog_store_cursors(). Some of the jobs may have been
+///   discarded.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_purge(
+    store: *mut spanlog_store,
+    topic: In<'_, c_char>,
+    name: In<'_, c_char>,
+    state: i32,
+    count: Out<'_, u64>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let topic = topic.text("topic")?;
+        let name = name.text("name")?;
+        let state = required_choice(state, "state", &JOB_STATES)?;
+        count.write(open.change(|store| store.purge(topic, name, state))?);
+        Ok(())
+    })
+}
+
+/// Sends the dead letters of a cursor back to it, oldest first and durably.
+///
+/// Each is appended to the queue that it came from, and has all its attempts again. The other
+/// cursors of the topic skip it. Jobs that fail again during the call wait for the next one. After
+/// a crash during the call, up to 256 jobs may be both ready and dead. Corrupt letters are
+/// discarded with a warning.
+///
+/// Arguments:
+/// - `topic`: topic of the cursor.
+/// - `name`: name of the cursor.
+/// - `max_messages`: maximum number of jobs. Without it, all are sent back. Can be -1 for none.
+/// - `count`: receives the number of jobs that were sent back. Can be NULL.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: the cursor does not exist, or the store was opened read-only.
+/// - Any error of spanlog_store_append() or spanlog_store_read(). Call again to send the others.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_redrive(
+    store: *mut spanlog_store,
+    topic: In<'_, c_char>,
+    name: In<'_, c_char>,
+    max_messages: i64,
+    count: Out<'_, u64>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let topic = topic.text("topic")?;
+        let name = name.text("name")?;
+        let max_messages = optional_u32(max_messages, "max_messages")?;
+        count.write(open.change(|store| store.redrive(topic, name, max_messages))?);
+        Ok(())
     })
 }
 
@@ -423,11 +562,14 @@ pub extern "C" fn spanlog_store_trim(
 ///
 /// Arguments:
 /// - `topic`: the topic.
+/// - `force`: whether to delete a topic that is in use. Its delayed messages are canceled. Open
+///   cursors continue without jobs, and are deleted when they are closed, unless the topic has new
+///   messages by then. 0 means false.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the topic is invalid or a system topic of RocketMQ, or the store was
 ///   opened read-only.
-/// - SPANLOG_STATUS_LOCKED: a cursor of the topic is open.
+/// - SPANLOG_STATUS_LOCKED: a cursor of the topic is open, and `force` is not set.
 /// - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
 /// - SPANLOG_STATUS_CORRUPT: the file with the progress of all cursors is corrupt.
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the change cannot be saved.
@@ -436,12 +578,14 @@ pub extern "C" fn spanlog_store_trim(
 pub extern "C" fn spanlog_store_delete_topic(
     store: *mut spanlog_store,
     topic: In<'_, c_char>,
+    force: i32,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
         let open = self::store(store)?;
         let topic = topic.text("topic")?;
-        open.change(|store| store.delete_topic(topic))
+        let force = force != 0;
+        open.change(|store| store.delete_topic(topic, force))
     })
 }
 

@@ -5,7 +5,7 @@ use std::ffi::c_char;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use spanlog_core::{Result, Role};
+use spanlog_core::{JobState, Result, Role};
 
 use crate::input::{In, invalid};
 
@@ -41,6 +41,20 @@ pub enum spanlog_role {
     Cold = 4,
 }
 
+/// The state of a job that a cursor has not finished.
+#[derive(Clone, Copy)]
+#[repr(i32)]
+pub enum spanlog_job_state {
+    /// Waits for a worker. It is new, or it came back.
+    Ready = 1,
+    /// A worker has it, and its lease has not expired.
+    Running = 2,
+    /// Waits for a retry, or for the delay with which it was appended.
+    Delayed = 3,
+    /// A dead letter that was neither sent back nor purged.
+    Dead = 4,
+}
+
 /// SPANLOG_ZERO: selects the number 0 in options where 0 selects another default.
 pub const ZERO: u64 = u64::MAX;
 
@@ -49,6 +63,13 @@ pub const ROLES: [(i32, Role); 4] = [
     (spanlog_role::Draining as i32, Role::Draining),
     (spanlog_role::ReadOnly as i32, Role::ReadOnly),
     (spanlog_role::Cold as i32, Role::Cold),
+];
+
+pub const JOB_STATES: [(i32, JobState); 4] = [
+    (spanlog_job_state::Ready as i32, JobState::Ready),
+    (spanlog_job_state::Running as i32, JobState::Running),
+    (spanlog_job_state::Delayed as i32, JobState::Delayed),
+    (spanlog_job_state::Dead as i32, JobState::Dead),
 ];
 
 pub const SWITCHES: [(i32, bool); 2] =

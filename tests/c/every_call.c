@@ -158,6 +158,10 @@ static void call_with_null(void) {
     check("spanlog_store_add_directory", spanlog_store_add_directory(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_set_usage", spanlog_store_set_usage(NULL, NULL, 0, 0, &error), ANY_ERROR);
     check("spanlog_store_run", spanlog_store_run(NULL, 0, NULL, &error), ANY_ERROR);
+    check("spanlog_store_job_counts", spanlog_store_job_counts(NULL, NULL, NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_jobs", spanlog_store_jobs(NULL, NULL, NULL, 0, 0, NULL, &error), ANY_ERROR);
+    check("spanlog_store_purge", spanlog_store_purge(NULL, NULL, NULL, 0, NULL, &error), ANY_ERROR);
+    check("spanlog_store_redrive", spanlog_store_redrive(NULL, NULL, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_clean_now", spanlog_store_clean_now(NULL, &error), ANY_ERROR);
     check("spanlog_store_set_role", spanlog_store_set_role(NULL, NULL, 0, &error), ANY_ERROR);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory(NULL, NULL, &error), ANY_ERROR);
@@ -173,7 +177,7 @@ static void call_with_null(void) {
     spanlog_set_logger(0, 0, NULL);
     check("spanlog_store_state_keys", spanlog_store_state_keys(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_trim", spanlog_store_trim(NULL, 0, NULL, &error), ANY_ERROR);
-    check("spanlog_store_delete_topic", spanlog_store_delete_topic(NULL, NULL, &error), ANY_ERROR);
+    check("spanlog_store_delete_topic", spanlog_store_delete_topic(NULL, NULL, 0, &error), ANY_ERROR);
     check("spanlog_store_promote", spanlog_store_promote(NULL, 0, &error), ANY_ERROR);
     check("spanlog_verification_open", spanlog_verification_open(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_verify", spanlog_store_verify(NULL, NULL, &error), ANY_ERROR);
@@ -274,6 +278,10 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_add_directory", spanlog_store_add_directory(freed.store, "t", &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_set_usage", spanlog_store_set_usage(freed.store, "t", 1, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_run", spanlog_store_run(freed.store, 1, &int64_t_1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_job_counts", spanlog_store_job_counts(freed.store, "t", "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_jobs", spanlog_store_jobs(freed.store, "t", "t", 1, 1, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_purge", spanlog_store_purge(freed.store, "t", "t", 1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_redrive", spanlog_store_redrive(freed.store, "t", "t", 1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_clean_now", spanlog_store_clean_now(freed.store, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_set_role", spanlog_store_set_role(freed.store, "t", 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory(freed.store, "t", &error), SPANLOG_STATUS_CLOSED);
@@ -286,7 +294,7 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_state", spanlog_store_state(freed.store, "t", buffer, 1, &size_t_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_state_keys", spanlog_store_state_keys(freed.store, "t", &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_trim", spanlog_store_trim(freed.store, 1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
-    check("spanlog_store_delete_topic", spanlog_store_delete_topic(freed.store, "t", &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_delete_topic", spanlog_store_delete_topic(freed.store, "t", 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_promote", spanlog_store_promote(freed.store, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_verify", spanlog_store_verify(freed.store, &spanlog_verification_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_verification_step", spanlog_verification_step(freed.verification, &spanlog_progress_1, &error), SPANLOG_STATUS_CLOSED);
@@ -386,6 +394,10 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_add_directory", spanlog_store_add_directory((void *)handles.batch, "t", &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_set_usage", spanlog_store_set_usage((void *)handles.batch, "t", 1, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_run", spanlog_store_run((void *)handles.batch, 1, &int64_t_1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_job_counts", spanlog_store_job_counts((void *)handles.batch, "t", "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_jobs", spanlog_store_jobs((void *)handles.batch, "t", "t", 1, 1, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_purge", spanlog_store_purge((void *)handles.batch, "t", "t", 1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_redrive", spanlog_store_redrive((void *)handles.batch, "t", "t", 1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_clean_now", spanlog_store_clean_now((void *)handles.batch, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_set_role", spanlog_store_set_role((void *)handles.batch, "t", 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory((void *)handles.batch, "t", &error), SPANLOG_STATUS_INVALID);
@@ -398,7 +410,7 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_state", spanlog_store_state((void *)handles.batch, "t", buffer, 1, &size_t_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_state_keys", spanlog_store_state_keys((void *)handles.batch, "t", &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_trim", spanlog_store_trim((void *)handles.batch, 1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
-    check("spanlog_store_delete_topic", spanlog_store_delete_topic((void *)handles.batch, "t", &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_delete_topic", spanlog_store_delete_topic((void *)handles.batch, "t", 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_promote", spanlog_store_promote((void *)handles.batch, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_verify", spanlog_store_verify((void *)handles.batch, &spanlog_verification_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_verification_step", spanlog_verification_step((void *)handles.store, &spanlog_progress_1, &error), SPANLOG_STATUS_INVALID);
@@ -488,6 +500,10 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_add_directory", spanlog_store_add_directory(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_store_set_usage", spanlog_store_set_usage(handles.store, NULL, 0, 0, &error), ANY_STATUS);
     check("spanlog_store_run", spanlog_store_run(handles.store, 0, NULL, &error), ANY_STATUS);
+    check("spanlog_store_job_counts", spanlog_store_job_counts(handles.store, NULL, NULL, NULL, &error), ANY_STATUS);
+    check("spanlog_store_jobs", spanlog_store_jobs(handles.store, NULL, NULL, 0, 0, NULL, &error), ANY_STATUS);
+    check("spanlog_store_purge", spanlog_store_purge(handles.store, NULL, NULL, 0, NULL, &error), ANY_STATUS);
+    check("spanlog_store_redrive", spanlog_store_redrive(handles.store, NULL, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_clean_now", spanlog_store_clean_now(handles.store, &error), ANY_STATUS);
     check("spanlog_store_set_role", spanlog_store_set_role(handles.store, NULL, 0, &error), ANY_STATUS);
     check("spanlog_store_remove_directory", spanlog_store_remove_directory(handles.store, NULL, &error), ANY_STATUS);
@@ -500,7 +516,7 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_state", spanlog_store_state(handles.store, NULL, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_state_keys", spanlog_store_state_keys(handles.store, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_trim", spanlog_store_trim(handles.store, 0, NULL, &error), ANY_STATUS);
-    check("spanlog_store_delete_topic", spanlog_store_delete_topic(handles.store, NULL, &error), ANY_STATUS);
+    check("spanlog_store_delete_topic", spanlog_store_delete_topic(handles.store, NULL, 0, &error), ANY_STATUS);
     check("spanlog_store_promote", spanlog_store_promote(handles.store, 0, &error), ANY_STATUS);
     check("spanlog_store_verify", spanlog_store_verify(handles.store, NULL, &error), ANY_STATUS);
     check("spanlog_verification_step", spanlog_verification_step(handles.verification, NULL, &error), ANY_STATUS);

@@ -54,6 +54,54 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
     if (IS("delete_cursor")) {
         return spanlog_store_delete_cursor(store, text(step, "topic"), text(step, "name"), error);
     }
+    if (IS("job_counts")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_job_counts(
+            store,
+            text(step, "topic"),
+            text(step, "name"),
+            &out,
+            error);
+        if (status >= 0) put_named_report(result, "result", out);
+        return status;
+    }
+    if (IS("jobs")) {
+        spanlog_report *out = NULL;
+        status = spanlog_store_jobs(
+            store,
+            text(step, "topic"),
+            text(step, "name"),
+            word(text(step, "state"), JOB_STATES),
+            field(step, "max_messages") ? number(step, "max_messages", 0) : 256,
+            &out,
+            error);
+        if (status >= 0) put_json(result, "jobs", out);
+        return status;
+    }
+    if (IS("purge")) {
+        uint64_t out = 0;
+        status = spanlog_store_purge(
+            store,
+            text(step, "topic"),
+            text(step, "name"),
+            word(text(step, "state"), JOB_STATES),
+            &out,
+            error);
+        if (status >= 0) put_number(result, "count", out);
+        return status;
+    }
+    if (IS("redrive")) {
+        uint64_t out = 0;
+        status = spanlog_store_redrive(
+            store,
+            text(step, "topic"),
+            text(step, "name"),
+            field(step, "max_messages") ? (int64_t)number(step, "max_messages", 0) : -1,
+            &out,
+            error);
+        if (status >= 0) put_number(result, "count", out);
+        return status;
+    }
     if (IS("clean_now")) {
         return spanlog_store_clean_now(store, error);
     }
@@ -115,7 +163,11 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
         return status;
     }
     if (IS("delete_topic")) {
-        return spanlog_store_delete_topic(store, text(step, "topic"), error);
+        return spanlog_store_delete_topic(
+            store,
+            text(step, "topic"),
+            field(step, "force") ? cJSON_IsTrue(field(step, "force")) : false,
+            error);
     }
     if (IS("promote")) {
         return spanlog_store_promote(

@@ -23,6 +23,7 @@ extern char current_step[512];
 extern char scenario_folder[4096];
 
 extern const char *const ROLES[];
+extern const char *const JOB_STATES[];
 
 /* Memory to which a message or options point. */
 struct draft {

@@ -7,6 +7,7 @@
 char current_step[512];
 
 const char *const ROLES[] = {"read-write", "draining", "read-only", "cold", NULL};
+const char *const JOB_STATES[] = {"ready", "running", "delayed", "dead", NULL};
 
 cJSON *parse_file(const char *path) {
     static char bytes[1 << 20];

@@ -167,6 +167,7 @@ class CursorReport:
         by_priority: True if queues with higher numbers are served first.
         ordered: True if each queue is processed in order.
         lag: Total lag over all queues.
+        counts: Number of its jobs in each state.
         position: Position of the first message that it has not acknowledged, if there is one.
         queues: Progress in each queue, ordered by queue number.
     """
@@ -182,6 +183,7 @@ class CursorReport:
     by_priority: bool
     ordered: bool
     lag: Lag
+    counts: JobCounts
     position: int | None
     queues: list[CursorQueue]
 
@@ -366,12 +368,74 @@ class Inspection:
 
 
 @dataclass(frozen=True, slots=True)
+class JobCounts:
+    """The number of a cursor's jobs in each state.
+
+    Attributes:
+        ready: Jobs that wait for a worker, including those that came back. Messages that the next
+            poll skips, for example because of a filter, count until then.
+        running: Jobs that a worker has, and whose leases have not expired.
+        delayed: Jobs that wait for a retry, or for the delay with which they were appended.
+        dead: Dead letters that were neither sent back nor purged.
+    """
+
+    ready: int
+    running: int
+    delayed: int
+    dead: int
+
+
+@dataclass(frozen=True, slots=True)
+class JobReport:
+    """A job in a listing.
+
+    Attributes:
+        state: Its state.
+        queue: Number of its queue.
+        queue_offset: Its offset in that queue, unless it is dead or was not appended to the queue
+            yet.
+        position: Position of its record in the log, at which the whole message can be read.
+        id: Its unique id, if it has one.
+        keys: Its keys.
+        attempts: Number of attempts that it has used.
+        store_ms: When its record was stored, in milliseconds since 1970. For a dead letter, this is
+            when it failed.
+        due_ms: When the lease of a running job or the delay of a delayed one ends, in milliseconds
+            since 1970.
+        reason: Why a dead job failed, if that is known.
+        text: The first 1024 bytes of its body, as text. Bytes that are not UTF-8 are replaced.
+    """
+
+    state: JobState
+    queue: int
+    queue_offset: int | None
+    position: int
+    id: str | None
+    keys: list[str]
+    attempts: int
+    store_ms: int
+    due_ms: int | None
+    reason: str | None
+    text: str
+
+
+# The state of a job that a cursor has not finished.
+JobState = Literal[
+    "ready",
+    "running",
+    "delayed",
+    "dead",
+]
+
+
+@dataclass(frozen=True, slots=True)
 class Lag:
     """Lag of a cursor: the messages that it has not acknowledged.
 
     Attributes:
         messages: Number of messages.
-        bytes: Total length of their records, in bytes.
+        bytes: Total length of their records, in bytes. If a queue has more than 4096 messages that
+            were delivered and not acknowledged, their length is estimated.
         age_ms: Time since the oldest message was stored, in milliseconds, or `None` if there is
             none.
     """

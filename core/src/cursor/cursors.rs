@@ -16,15 +16,20 @@ use spanlog_engine::retention::{Holder, Reason};
 use crate::cursor::counters::CursorCounters;
 use crate::cursor::entry::{Entry, Key};
 use crate::cursor::hold::holder;
+use crate::cursor::letters::end_of_letters;
 use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::saved::{SavedCursors, read_cursors, truncate};
 use crate::cursor::state::CursorState;
-use crate::journal::{Journal, journal_path};
+use crate::cursor::view::DelayedCounts;
+use crate::journal::Journal;
 
 /// Appends the copy of the message at a position, and returns when it is as safe as the store can
 /// make it.
 pub type AppendDeadLetter = Box<dyn Fn(&Message<'_>, Position) -> Result<()> + Send + Sync>;
+
+/// Counts the messages that wait for their delay. Requires: no lock of a cursor is held.
+type CountDelayed = Box<dyn Fn() -> DelayedCounts + Send + Sync>;
 
 /// The cursors of an open store, by topic and name. One journal saves all of them. Thread-safe.
 pub struct Cursors {
@@ -38,6 +43,7 @@ pub struct Cursors {
     pub counters: CursorCounters,
     /// Appends dead letters.
     pub(super) append_dead_letter: AppendDeadLetter,
+    count_delayed: CountDelayed,
 }
 
 impl Cursors {
@@ -45,6 +51,7 @@ impl Cursors {
         engine: &Arc<Engine>,
         saved: SavedCursors,
         append_dead_letter: AppendDeadLetter,
+        count_delayed: CountDelayed,
     ) -> Self {
         Self {
             engine: Arc::clone(engine),
@@ -54,7 +61,13 @@ impl Cursors {
             joined: AtomicU32::new(0),
             counters: CursorCounters::default(),
             append_dead_letter,
+            count_delayed,
         }
+    }
+
+    /// Counts the delayed messages of all topics. Requires: no lock of a cursor is held.
+    pub fn count_delayed(&self) -> DelayedCounts {
+        (self.count_delayed)()
     }
 
     /// Returns the journal, unless the cursors cannot be changed.
@@ -107,10 +120,7 @@ impl Cursors {
     /// `Invalid` if it does not exist, `Corrupt` if the journal is corrupt.
     pub fn get(&self, topic: &str, name: &str) -> Result<Arc<Entry>> {
         self.journal()?;
-        self.find(topic, name).ok_or_else(|| {
-            let text = format!("topic {topic} has no cursor {name}");
-            Error::new(ErrorKind::Invalid, text).at(&journal_path(&self.engine.root))
-        })
+        self.find(topic, name).ok_or_else(|| no_cursor(topic, name))
     }
 
     /// Adds a member to a cursor, until [`Entry::leave`] is called, and returns its number. Creates
@@ -200,8 +210,7 @@ impl Cursors {
         let entries = self.entries.lock();
         self.journal()?;
         let Some(entry) = entries.get(&(topic.into(), name.into())).cloned() else {
-            let text = format!("topic {topic} has no cursor {name}");
-            return Err(Error::new(ErrorKind::Invalid, text));
+            return Err(no_cursor(topic, name));
         };
         let mut state = entry.state();
         let is_limit = |limit: &u64| *limit < u64::MAX;
@@ -220,6 +229,8 @@ impl Cursors {
         new.queues.clone_from(&state.queues);
         new.updated_ms = state.updated_ms;
         new.is_ordered = state.is_ordered;
+        new.dead_from = state.dead_from;
+        new.is_redriving = state.is_redriving;
         entry.replace(&mut state, new)?;
         self.engine.directories.shortage.reconsider();
         drop(state);
@@ -245,6 +256,8 @@ impl Cursors {
         for progress in state.queues.values_mut() {
             progress.release(|_| true);
         }
+        state.dead_from = end_of_letters(&self.engine, to);
+        state.is_redriving = false;
         self.put(topic, to, state)?;
         self.flush()
     }
@@ -268,6 +281,11 @@ impl Cursors {
         self.engine.note_released();
         self.flush()
     }
+}
+
+/// Returns the error for a cursor that does not exist.
+pub fn no_cursor(topic: &str, name: &str) -> Error {
+    Error::new(ErrorKind::Invalid, format!("topic {topic} has no cursor {name}"))
 }
 
 impl Hold for Cursors {

@@ -8,6 +8,7 @@ use spanlog_engine::read::{ReadLimits, read_queue};
 use spanlog_engine::record::{Message, offset_id, property};
 
 use crate::cursor::delivery::Delivery;
+use crate::cursor::letters::{CORRUPT, SOURCE};
 use crate::cursor::member::Member;
 use crate::cursor::name::dead_letter_topic;
 use crate::cursor::progress::Progress;
@@ -17,11 +18,8 @@ const ORIGIN: [&str; 4] =
     ["RETRY_TOPIC", "ORIGIN_MESSAGE_ID", "DLQ_ORIGIN_TOPIC", "DLQ_ORIGIN_MESSAGE_ID"];
 
 /// Properties that are not copied: those that the store writes itself, and the delay.
-const REPLACED: [&str; 4] =
-    [property::KEYS, property::TAGS, property::DELAY, property::RECORD_CHECKSUM];
-
-/// Marks the copy of a message with a wrong checksum, because the copy has a valid one.
-const CORRUPT: &str = "DLQ_CORRUPT";
+const REPLACED: [&str; 5] =
+    [SOURCE, property::KEYS, property::TAGS, property::DELAY, property::RECORD_CHECKSUM];
 
 impl Member {
     pub fn dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
@@ -74,6 +72,8 @@ impl Member {
         let kept = view.properties().filter(|(name, _)| !REPLACED.contains(name));
         let mark = view.verify().is_err().then_some((CORRUPT, "true"));
         let kept: Vec<_> = kept.chain(mark).collect();
+        let source = format!("{}/{queue}", self.topic());
+        let origin = origin.chain([(SOURCE, &*source)]);
         let properties: Vec<_> = kept.iter().copied().chain(origin).collect();
         let keys: Vec<_> = view.keys().collect();
         let message = Message {

@@ -10,9 +10,10 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
 
 use crate::cursor::progress::Progress;
-use crate::cursor::report::CursorReport;
 use crate::cursor::settings::Settings;
 use crate::cursor::state::{CursorState, encode_lost, encode_progress, encode_settings};
+use crate::cursor::tally::Tally;
+use crate::cursor::view::CursorView;
 use crate::journal::{Change, Journal};
 
 /// Topic and name of a cursor.
@@ -30,6 +31,9 @@ pub struct Entry {
     /// Held while a message is moved to the dead-letter topic, so that it is copied only once.
     /// Locked before the state.
     pub moving: Mutex<()>,
+    /// Held while dead letters are sent back or purged. Locked before all locks of the store.
+    pub redriving: Mutex<()>,
+    tally: Mutex<Tally>,
     journal: Arc<Journal>,
     state: Mutex<CursorState>,
     /// A copy of the settings in `state`, for code that does not have it. Locked last.
@@ -45,6 +49,8 @@ impl Entry {
             name: name.into(),
             queues: Arc::new(TopicQueues::new(topic)),
             moving: Mutex::default(),
+            redriving: Mutex::default(),
+            tally: Mutex::default(),
             journal,
             settings: RwLock::new(state.settings),
             state: Mutex::new(state),
@@ -75,14 +81,21 @@ impl Entry {
         queues.map(|(&queue, _)| self.lost_key(queue)).collect()
     }
 
-    /// Returns the cursor's state and lag.
-    ///
-    /// # Errors
-    /// As [`Cursor::lag`](crate::Cursor::lag).
-    pub fn report(&self, engine: &Engine) -> Result<CursorReport> {
-        // Copied, because counting may read files and must not hold the lock.
-        let state = self.state().clone();
-        CursorReport::of(engine, &self.topic, &self.name, state, self.is_open())
+    /// Returns what counts and lists the cursor's jobs.
+    pub fn view<'a>(&'a self, engine: &'a Engine) -> CursorView<'a> {
+        let Self { topic, name, state, tally, .. } = self;
+        CursorView { engine, topic, name, is_open: self.is_open(), state, tally }
+    }
+
+    /// Saves the offset before which the dead letters were sent back or purged. `state` is the
+    /// cursor's state, which the caller has locked.
+    pub fn set_dead_from(&self, state: &mut CursorState, offset: u64) -> Result<()> {
+        if state.dead_from == offset {
+            return Ok(());
+        }
+        // Also after an error, so that this process does not send the letters again.
+        state.dead_from = offset;
+        self.journal.write(vec![(self.settings_key(), Some(encode_settings(state)))])
     }
 
     /// See [`Cursor::watch`](crate::Cursor::watch).

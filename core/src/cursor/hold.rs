@@ -8,6 +8,7 @@ use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::retention::{Holder, Reason};
 
+use crate::cursor::name::dead_letter_topic;
 use crate::cursor::state::CursorState;
 
 /// Returns what a cursor keeps: the log from the first message that it has not acknowledged, or all
@@ -25,9 +26,14 @@ pub fn holder(engine: &Engine, topic: &str, name: &str, state: &CursorState) -> 
         };
         queue.position_from(QueueOffset::new(floor)).unwrap_or(Some(start))
     };
+    // The jobs that are sent back must not displace the letters that are still to be sent.
+    let letters = engine.queues.find(&dead_letter_topic(name), 0).filter(|_| state.is_redriving);
+    let first_letter = letters.and_then(|queue| {
+        queue.position_from(QueueOffset::new(state.dead_from)).unwrap_or(Some(start))
+    });
     Some(Holder {
         reason: Reason::KeptForCursor { topic: topic.into(), cursor: name.into() },
-        from: engine.queues.of_topic(topic).iter().filter_map(first).min()?,
+        from: engine.queues.of_topic(topic).iter().filter_map(first).chain(first_letter).min()?,
         max_age_ms: state.hold_age_ms,
         max_bytes: state.hold_bytes,
     })

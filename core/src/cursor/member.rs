@@ -14,6 +14,7 @@ use spanlog_engine::record::check_topic;
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::Entry;
 use crate::cursor::hold::note_finished;
+use crate::cursor::letters::end_of_letters;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::Progress;
 use crate::cursor::report::CursorReport;
@@ -47,8 +48,11 @@ impl Member {
         check_topic(topic)?;
         engine.index_appended();
         let initial = initial_state(engine, topic, &options);
+        // The letters of an earlier cursor with this name may have been sent back.
+        let initial = CursorState { dead_from: end_of_letters(engine, name), ..initial };
         let (entry, id) = cursors.join(topic, name, initial)?;
         entry.state().is_ordered |= options.settings().ordered();
+        entry.state().is_deleted = false;
         Ok(Self { engine: Arc::clone(engine), cursors: Arc::clone(cursors), entry, options, id })
     }
 
@@ -171,7 +175,7 @@ impl Member {
 
     pub fn report(&self) -> Result<CursorReport> {
         self.engine.check_open()?;
-        self.entry.report(&self.engine)
+        self.entry.view(&self.engine).report(&self.cursors.count_delayed())
     }
 
     pub fn watch(&self) -> Result<Watcher> {
@@ -210,6 +214,7 @@ impl Drop for Member {
             log::warn!("cannot commit cursor {}: {error}", self.name());
         }
         self.entry.leave();
+        self.cursors.remove_if_deleted(&self.entry);
         // The other members can process its messages.
         self.engine.wake_topic(&self.entry.queues);
     }

@@ -10,10 +10,13 @@ use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
+use spanlog_engine::record::MessageView;
 
 use crate::cursor::delivery::Delivery;
 use crate::cursor::hold::note_finished;
+use crate::cursor::letters::is_for_another;
 use crate::cursor::member::Member;
+use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::Progress;
 
 impl Member {
@@ -280,18 +283,20 @@ impl Member {
         from: QueueOffset,
         limits: ReadLimits,
     ) -> Result<Batch> {
-        if let Some(condition) = &self.options.condition {
-            let tags = &self.options.tags;
-            return read_where(
-                &self.engine,
-                queue,
-                from,
-                tags,
-                |view| condition.matches(view),
-                limits,
-            );
+        let CursorOptions { tags, condition, .. } = &self.options;
+        if condition.is_none() {
+            let batch = read_filtered(&self.engine, queue, from, tags, limits)?;
+            let mut views = batch.iter().filter_map(|stored| stored.decode().ok());
+            if !views.any(|view| is_for_another(&view, self.name())) {
+                drop(views);
+                return Ok(batch);
+            }
         }
-        read_filtered(&self.engine, queue, from, &self.options.tags, limits)
+        let is_wanted = |view: &MessageView<'_>| {
+            !is_for_another(view, self.name())
+                && condition.as_ref().is_none_or(|condition| condition.matches(view))
+        };
+        read_where(&self.engine, queue, from, tags, is_wanted, limits)
     }
 
     /// Records that the messages of a batch, which was read from the start of `offsets` on, are

@@ -5,6 +5,8 @@ use std::ops::Range;
 
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
+use crate::cursor::jobs::{JobCounts, JobState};
+
 /// Maximum number of messages of a queue that may be delivered and not acknowledged. All of them
 /// are saved together.
 pub const MAX_PENDING: usize = 1 << 16;
@@ -189,6 +191,24 @@ impl Progress {
     pub fn due(&self, now_ms: i64, count: usize) -> impl Iterator<Item = (u64, u32)> {
         let due = self.due.iter().take_while(move |(due_ms, _)| *due_ms <= now_ms).take(count);
         due.map(|&(_, offset)| (offset, self.pending[&offset].attempts))
+    }
+
+    /// Returns the pending messages in a state, in the order of their deadlines.
+    pub fn in_state(&self, state: JobState, now_ms: i64) -> impl Iterator<Item = (u64, Pending)> {
+        let all = self.due.iter().map(|&(_, offset)| (offset, self.pending[&offset]));
+        all.filter(move |(_, pending)| match pending.member {
+            _ if pending.due_ms <= now_ms => state == JobState::Ready,
+            Some(_) => state == JobState::Running,
+            None => state == JobState::Delayed,
+        })
+    }
+
+    /// Counts the pending messages from the offset `min` on.
+    #[must_use]
+    pub fn counts(&self, min: u64, now_ms: i64) -> JobCounts {
+        let count = |state| self.in_state(state, now_ms).filter(|(at, _)| *at >= min).count();
+        let [ready, running, delayed, dead] = JobState::ALL.map(|state| count(state) as u64);
+        JobCounts { ready, running, delayed, dead }
     }
 
     /// Returns the time of the next redelivery in milliseconds since 1970.

@@ -3,21 +3,18 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
-use spanlog_engine::error::Result;
-use spanlog_engine::read::{ReadLimits, end_of_lost, read_queue};
+use spanlog_engine::consume_queue::Bounds;
 
-use crate::cursor::progress::Progress;
-use crate::cursor::state::CursorState;
+use crate::cursor::jobs::JobCounts;
 
 /// Lag of a cursor: the messages that it has not acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lag {
     /// Number of messages.
     pub messages: u64,
-    /// Total length of their records, in bytes.
+    /// Total length of their records, in bytes. If a queue has more than 4096 messages that were
+    /// delivered and not acknowledged, their length is estimated.
     pub bytes: u64,
     /// Time since the oldest message was stored, in milliseconds, or `None` if there is none.
     pub age_ms: Option<u64>,
@@ -76,6 +73,8 @@ pub struct CursorReport {
     pub ordered: bool,
     /// Total lag over all queues.
     pub lag: Lag,
+    /// Number of its jobs in each state.
+    pub counts: JobCounts,
     /// Position of the first message that it has not acknowledged, if there is one.
     pub position: Option<Position>,
     /// Progress in each queue, ordered by queue number.
@@ -83,7 +82,7 @@ pub struct CursorReport {
 }
 
 impl Lag {
-    fn add(self, other: Self) -> Self {
+    pub(super) fn add(self, other: Self) -> Self {
         let age_ms = self.age_ms.unwrap_or(0).max(other.age_ms.unwrap_or(0));
         let has_age = self.age_ms.is_some() || other.age_ms.is_some();
         Self {
@@ -92,104 +91,4 @@ impl Lag {
             age_ms: has_age.then_some(age_ms),
         }
     }
-}
-
-impl CursorReport {
-    /// Returns the report on a cursor with the given state.
-    pub(crate) fn of(
-        engine: &Engine,
-        topic: &str,
-        name: &str,
-        mut state: CursorState,
-        is_open: bool,
-    ) -> Result<Self> {
-        if !state.fixed_queues {
-            for queue in engine.queues.of_topic(topic) {
-                state.queues.entry(queue.id()).or_default();
-            }
-        }
-        let queues = state.queues.iter();
-        let queues = queues.map(|(&id, progress)| queue_progress(engine, topic, id, progress));
-        let (queues, positions): (Vec<_>, Vec<_>) = queues.collect::<Result<_>>()?;
-        Ok(Self {
-            topic: topic.to_owned(),
-            name: name.to_owned(),
-            is_open,
-            hold_age_ms: state.hold_age_ms,
-            hold_bytes: state.hold_bytes,
-            visibility_ms: state.settings.visibility_ms(),
-            max_pending: state.settings.max_pending(),
-            max_attempts: state.settings.max_attempts(),
-            by_priority: state.settings.by_priority(),
-            ordered: state.settings.ordered(),
-            lag: queues.iter().fold(Lag::default(), |sum, queue| sum.add(queue.lag)),
-            position: positions.into_iter().flatten().min(),
-            queues,
-        })
-    }
-}
-
-/// Also returns the position of the first message that is not acknowledged.
-fn queue_progress(
-    engine: &Engine,
-    topic: &str,
-    id: u32,
-    progress: &Progress,
-) -> Result<(CursorQueue, Option<Position>)> {
-    let queue = engine.queues.find(topic, id);
-    let (lag, position) =
-        queue.map(|queue| lag(engine, queue, progress)).transpose()?.unwrap_or_default();
-    let report = CursorQueue {
-        queue: id,
-        acknowledged: QueueOffset::new(progress.floor()),
-        next: QueueOffset::new(progress.next()),
-        bounds: queue.map_or_else(Bounds::default, |queue| queue.bounds()),
-        lag,
-    };
-    Ok((report, position))
-}
-
-/// Counts messages by their index entries. Only the record of the oldest one is read.
-fn lag(
-    engine: &Engine,
-    queue: &ConsumeQueue,
-    progress: &Progress,
-) -> Result<(Lag, Option<Position>)> {
-    engine.index_queue(queue, u64::MAX);
-    let min = queue.bounds().min.get();
-    let first = progress.floor().max(min);
-    let mut lag = Lag::default();
-    let mut oldest = None;
-    queue.visit(QueueOffset::new(first), queue.bounds().max, &mut |offset, entry| {
-        let is_open =
-            offset.get() >= progress.next() || progress.pending().contains_key(&offset.get());
-        if let Some(entry) = entry.filter(|entry| is_open && !entry.is_filler()) {
-            lag.messages += 1;
-            lag.bytes += u64::from(entry.size);
-            oldest.get_or_insert((offset, entry.position));
-        }
-    })?;
-    // The next poll makes the skipped messages pending that were restored.
-    let snapshot = engine.log.snapshot();
-    for lost in &progress.lost.offsets {
-        let end = lost.end.min(queue.bounds().max.get());
-        let from = end_of_lost(&engine.log.reader(), queue, lost.start.max(min).min(end)..end)?;
-        queue.visit(QueueOffset::new(from), QueueOffset::new(end), &mut |_, entry| {
-            let entry = entry.filter(|entry| !entry.is_filler());
-            if let Some(entry) = entry.filter(|entry| snapshot.find(entry.position).is_some()) {
-                lag.messages += 1;
-                lag.bytes += u64::from(entry.size);
-            }
-        })?;
-    }
-    lag.age_ms = oldest.and_then(|(offset, _)| age_ms(engine, queue, offset));
-    Ok((lag, oldest.map(|(_, position)| position)))
-}
-
-/// Returns the age of a message in milliseconds, if it can be read.
-fn age_ms(engine: &Engine, queue: &ConsumeQueue, offset: QueueOffset) -> Option<u64> {
-    let limits = ReadLimits { max_messages: 1, ..ReadLimits::default() };
-    let found = read_queue(engine, (queue.topic(), queue.id()), offset, limits).ok()?;
-    let stored_ms = found.get(0)?.decode().ok()?.store_ms();
-    Some(u64::try_from(engine.clock.now_ms().saturating_sub(stored_ms)).unwrap_or(0))
 }

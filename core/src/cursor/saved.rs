@@ -9,6 +9,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::with_remedy;
 
 use crate::cursor::entry::{Entry, Key};
+use crate::cursor::name::dead_letter_topic;
 use crate::cursor::state::{CursorState, decode_lost, decode_progress, decode_settings};
 use crate::journal::{CURSORS, Journal, Values, journal_path};
 
@@ -82,6 +83,12 @@ pub(super) fn truncate<'a>(
             }
         }
         entry.save(&mut state)?;
+        let letters = queues.find(&dead_letter_topic(&entry.name), 0);
+        let end = letters.map_or(0, |queue| queue.bounds().max.get());
+        if end < state.dead_from {
+            is_changed = true;
+            entry.set_dead_from(&mut state, end)?;
+        }
     }
     if is_changed { journal.flush() } else { Ok(()) }
 }

@@ -14,6 +14,7 @@ const SETTINGS_BYTES: usize = 17;
 const HAS_AGE: u8 = 1;
 const HAS_BYTES: u8 = 2;
 const FIXED_QUEUES: u8 = 4;
+const HAS_DEAD_FROM: u8 = 8;
 
 /// The state of a cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +29,12 @@ pub struct CursorState {
     pub fixed_queues: bool,
     /// Progress by queue id.
     pub queues: BTreeMap<u32, Progress>,
+    /// The offset of the dead-letter topic before which its letters were sent back or purged.
+    pub dead_from: u64,
+    /// True while dead letters are sent back. Not saved.
+    pub is_redriving: bool,
+    /// True if its topic was deleted, and no handle was opened since. Not saved.
+    pub is_deleted: bool,
     /// Id of the queue that was served last. Not saved.
     pub served: Option<u32>,
     /// Time of the last poll or change, in milliseconds since 1970. Not saved.
@@ -100,6 +107,10 @@ pub fn encode_settings(state: &CursorState) -> Vec<u8> {
         | if state.fixed_queues { FIXED_QUEUES } else { 0 };
     put(&mut out, 1, &age.unwrap_or(0).to_be_bytes());
     put(&mut out, 9, &bytes.unwrap_or(0).to_be_bytes());
+    if state.dead_from > 0 {
+        out[0] |= HAS_DEAD_FROM;
+        out.extend(state.dead_from.to_be_bytes());
+    }
     out.extend(state.settings.encode());
     out
 }
@@ -111,10 +122,14 @@ pub fn decode_settings(from: &[u8]) -> Option<CursorState> {
     let number = |at| array(from, at).map(u64::from_be_bytes);
     let age = number(1)?;
     let bytes = number(9)?;
+    let has_dead_from = flags & HAS_DEAD_FROM != 0;
+    let dead_from = if has_dead_from { number(SETTINGS_BYTES)? } else { 0 };
+    let len = SETTINGS_BYTES + if has_dead_from { 8 } else { 0 };
     Some(CursorState {
         hold_age_ms: (flags & HAS_AGE != 0).then_some(age),
         hold_bytes: (flags & HAS_BYTES != 0).then_some(bytes),
-        settings: Settings::decode(&from[SETTINGS_BYTES..])?,
+        settings: Settings::decode(&from[len..])?,
+        dead_from,
         fixed_queues: flags & FIXED_QUEUES != 0,
         ..CursorState::default()
     })

@@ -14,6 +14,7 @@
 //! before all locks of the engine. Appends do not take it.
 
 mod append;
+mod census;
 mod deliver;
 mod gain;
 mod hand_over;

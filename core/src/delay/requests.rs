@@ -204,7 +204,7 @@ fn not_open(id: &str) -> Error {
     Error::new(ErrorKind::Invalid, text)
 }
 
-fn append_cancellation(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
+pub(super) fn append_cancellation(engine: &Engine, parked: &MessageView<'_>) -> Result<()> {
     let id = parked.unique_id().unwrap_or_default();
     // A replay removes this prefix once.
     let prefix = format!("{}+", unparked(parked).topic);

@@ -119,6 +119,11 @@ impl ParkedSet {
         self.set(block, self.get(block).0, time_ms);
     }
 
+    /// Returns a bit for each message of a block.
+    pub fn bits(&self, block: (u64, u64)) -> u64 {
+        self.get(block).0
+    }
+
     fn get(&self, block: (u64, u64)) -> (u64, i64) {
         self.blocks.get(&block).copied().unwrap_or((0, UNKNOWN_MS))
     }

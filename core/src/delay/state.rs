@@ -1,5 +1,6 @@
 //! [`ParkingState`]: keeps the set of parked messages and the log in agreement.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +21,27 @@ use crate::delay::set::{ParkedSet, UNMARKED};
 /// Growth of the log after which an unchanged set is saved again, to shorten the next replay.
 pub(super) const SAVE_BYTES: u64 = 64 << 20;
 
+/// The topic and queue for which a message is parked.
+pub(super) type Destination = (String, u32);
+
+/// A block of a [`ParkedSet`], and the bits of some of its messages.
+type Part = ((u64, u64), u64);
+
+/// The destinations of the delayed messages, as of the last count.
+#[derive(Debug, Default)]
+pub(super) struct Destinations {
+    /// The messages of each block whose records were read.
+    pub read: BTreeMap<(u64, u64), u64>,
+    /// The messages for each destination.
+    pub blocks: BTreeMap<Destination, Vec<Part>>,
+}
+
 /// What the lock of [`Parking`](crate::delay::Parking) protects.
 #[derive(Debug)]
 pub struct ParkingState {
     pub(super) engine: Arc<Engine>,
     pub(super) set: ParkedSet,
+    pub(super) destinations: Destinations,
     /// Whether the snapshot was read and the log after it replayed.
     is_loaded: bool,
     /// Whether the store delivers messages. All records that end a parked message are then
@@ -52,6 +69,7 @@ impl ParkingState {
         Self {
             engine: Arc::clone(engine),
             set: ParkedSet::default(),
+            destinations: Destinations::default(),
             is_loaded: false,
             delivers: may_deliver && !options.read_only && may_append,
             changed_to: Position::ZERO,

@@ -1,6 +1,6 @@
 //! [`Cursor`], the handle of an open cursor.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::QueueOffset;
@@ -12,6 +12,7 @@ use spanlog_engine::read::ReadLimits;
 use crate::cursor::{CursorReport, Delivery, Lag, Member, Seek};
 use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::per_process::PerProcess;
+use crate::handle::store::StoreBackend;
 use crate::handle::watch::{Watch, WatchBackend};
 use crate::sharing::{CursorRequest, RemoteCursor};
 
@@ -41,7 +42,10 @@ use crate::sharing::{CursorRequest, RemoteCursor};
 /// # Ok::<(), spanlog::Error>(())
 /// ```
 #[derive(Debug)]
-pub struct Cursor(pub(crate) Arc<PerProcess<Backend<Member, RemoteCursor>>>);
+pub struct Cursor(
+    pub(crate) Arc<PerProcess<Backend<Member, RemoteCursor>>>,
+    pub(super) Weak<PerProcess<StoreBackend>>,
+);
 
 impl Cursor {
     /// Returns the cursor's name.

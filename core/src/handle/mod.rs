@@ -6,6 +6,7 @@
 mod append;
 mod backend;
 mod cursor;
+mod jobs;
 mod observer;
 mod per_process;
 mod queue;

@@ -270,7 +270,7 @@ impl Store {
             Local(member) => member.save_options()?,
             Remote(remote) => remote.call(CursorRequest::SaveOptions)?,
         }
-        Ok(Cursor(Arc::new(opened)))
+        Ok(Cursor(Arc::new(opened), Arc::downgrade(&self.0)))
     }
 }
 

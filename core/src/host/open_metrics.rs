@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 use spanlog_engine::base::counters::FLUSH_LIMITS_US;
 use spanlog_engine::mover::MoveReport;
 
-use crate::cursor::Lag;
+use crate::cursor::{JobState, Lag};
 use crate::host::report::{DirectoryReport, Metrics, Watermarks};
 use crate::queue::QueueStat;
 
@@ -59,6 +59,7 @@ impl Collector for Report {
                     write_moves(out, &metrics.moves)?;
                 }
                 write_lags(out, metrics)?;
+                write_jobs(out, metrics)?;
                 write_disks(out, metrics)
             }
             Self::Queue(stat) => write_queue(out, stat),
@@ -124,6 +125,20 @@ fn write_lags(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.gauges("lag_messages", "Unacknowledged messages.", messages)?;
     out.gauges("lag_bytes", "Length of unacknowledged messages.", bytes)?;
     out.gauges("lag_seconds", "Age of the oldest unacknowledged message.", per_cursor(metrics, age))
+}
+
+fn write_jobs(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    let samples = metrics.cursors.iter().flat_map(|cursor| {
+        JobState::ALL.map(|state| Sample {
+            labels: vec![
+                ("topic", cursor.topic.clone()),
+                ("cursor", cursor.name.clone()),
+                ("state", state.to_string()),
+            ],
+            value: cursor.counts.of(state),
+        })
+    });
+    out.gauges("jobs", "Jobs that are ready, running, delayed or dead.", samples.collect())
 }
 
 fn per_cursor<T>(metrics: &Metrics, value: fn(Lag) -> T) -> Vec<Sample<T>> {

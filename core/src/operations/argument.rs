@@ -10,7 +10,7 @@ use spanlog_engine::options::{DirectoryOptions, Role};
 use spanlog_engine::read::Boundary;
 use spanlog_engine::retention::Usage;
 
-use crate::cursor::{CursorOffsets, CursorOptions, Seek};
+use crate::cursor::{CursorOffsets, CursorOptions, JobState, Seek};
 use crate::encoding::Bytes;
 use crate::options::Options;
 use crate::sharing::{SentCursorOptions, SentOptions};
@@ -45,7 +45,7 @@ macro_rules! sent_unchanged {
 }
 
 sent_unchanged!(bool, u32, u64, usize, i64, &'a str, Duration);
-sent_unchanged!(Boundary, Position, QueueOffset, Role, Seek, Usage);
+sent_unchanged!(Boundary, JobState, Position, QueueOffset, Role, Seek, Usage);
 
 impl<'a, T: Argument<'a>> Argument<'a> for Option<T> {
     type Sent = Option<T::Sent>;

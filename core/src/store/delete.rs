@@ -19,14 +19,26 @@ impl LocalStore {
         Ok(self.engine.log.start())
     }
 
-    pub(crate) fn delete_topic(&self, topic: &str) -> Result<()> {
+    pub(crate) fn delete_topic(&self, topic: &str, force: bool) -> Result<()> {
+        if force {
+            self.check_deletable(topic)?;
+            self.cancel_delayed(topic, |_| true)?;
+        }
         self.check_deletable(topic)?;
         let mut cursors = self.cursors.all()?;
         cursors.retain(|cursor| &*cursor.topic == topic);
-        cursors.iter().try_for_each(|cursor| cursor.check_unused())?;
+        if !force {
+            cursors.iter().try_for_each(|cursor| cursor.check_unused())?;
+        }
         // Messages first: after a crash in between, a new cursor would deliver them again.
-        self.delete_messages(topic)?;
-        cursors.iter().try_for_each(|cursor| self.cursors.remove(topic, &cursor.name))?;
+        self.cursors.clear(&cursors, || self.delete_messages(topic))?;
+        for cursor in cursors {
+            match self.cursors.remove(topic, &cursor.name) {
+                // Its last handle removes it.
+                Err(error) if error.kind() == ErrorKind::Locked => {}
+                outcome => outcome?,
+            }
+        }
         // An earlier call may have failed to flush the removal of a cursor.
         self.cursors.flush()
     }

@@ -119,7 +119,10 @@ impl LocalStore {
         // Dead letters need the cleaner, which needs the cursors.
         let cleaner = Arc::new_cyclic(|cleaner| {
             let append = append_dead_letter(&engine, &acks, cleaner);
-            let cursors = cursors.insert(Arc::new(Cursors::new(&engine, saved_cursors, append)));
+            let parked = Arc::clone(&parking);
+            let count_delayed = Box::new(move || parked.lock().count_delayed());
+            let new = Cursors::new(&engine, saved_cursors, append, count_delayed);
+            let cursors = cursors.insert(Arc::new(new));
             // In this order, a message that is delivered in between is held by one of the two.
             let holds: Vec<Arc<dyn Hold>> = vec![parking.clone(), cursors.clone(), journal.clone()];
             Cleaner::new(&engine, holds)

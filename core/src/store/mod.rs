@@ -23,6 +23,7 @@ mod cursors;
 mod delete;
 mod destroy;
 mod directories;
+mod jobs;
 mod local;
 mod maintenance;
 mod moves;

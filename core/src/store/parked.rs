@@ -43,7 +43,10 @@ impl LocalStore {
     }
 
     /// Calls `end`, which appends records, and publishes them.
-    fn end_parked(&self, mut end: impl FnMut(&mut ParkingState) -> Result<()>) -> Result<()> {
+    pub(super) fn end_parked(
+        &self,
+        mut end: impl FnMut(&mut ParkingState) -> Result<()>,
+    ) -> Result<()> {
         self.engine.log.check_unfenced()?;
         self.cleaner.with_room(|| end(&mut self.parking.lock()))?;
         let end = self.engine.log.appended();

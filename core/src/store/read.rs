@@ -128,7 +128,7 @@ impl LocalStore {
         Ok(batch)
     }
 
-    fn record_at(&self, position: Position) -> Result<Slice> {
+    pub(super) fn record_at(&self, position: Position) -> Result<Slice> {
         let mut reader = self.engine.log.reader();
         match reader.record(position)? {
             Some(span) => Ok(reader.slice(span)),

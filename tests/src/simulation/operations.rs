@@ -404,7 +404,7 @@ fn delete_topic(world: &mut World) -> Checked {
         message.ack = message.ack.min(Ack::Maybe);
     }
     world.snapshot = None;
-    world.any_store().delete_topic(topic)?;
+    world.any_store().delete_topic(topic, false)?;
     for message in world.model.of_topic(topic) {
         if matches!(message.state(), State::Stored(_)) {
             message.settle(State::Absent);

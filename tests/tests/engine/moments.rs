@@ -62,7 +62,7 @@ impl History {
         match choice {
             0 => store.flush().unwrap(),
             1 => drop(store.append_durable(&Message::new(TOPIC, 0, b"durable")).unwrap()),
-            2 => store.delete_topic("drafts").unwrap(),
+            2 => store.delete_topic("drafts", false).unwrap(),
             3 => store.reset_cursor(TOPIC, "workers", Seek::End).unwrap(),
             4..8 => store.set_state(&key, None).unwrap(),
             8..20 => store.set_state(&key, Some(&value)).unwrap(),

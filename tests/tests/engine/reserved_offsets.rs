@@ -142,7 +142,7 @@ fn expired(deletes_topic: bool) -> Arc<MemDisk> {
     let store = open(&disk, options()).unwrap();
     append(&store, 0..30);
     if deletes_topic {
-        store.delete_topic(TOPIC).unwrap();
+        store.delete_topic(TOPIC, false).unwrap();
     }
     for _ in 0..3 {
         store.append(&Message::new("other", 0, &[0; 3000])).unwrap();

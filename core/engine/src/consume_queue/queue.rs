@@ -498,7 +498,7 @@ impl ConsumeQueue {
     }
 
     /// Returns the first entry of `from..to` that is not a filler, with its offset.
-    pub(crate) fn next_entry(&self, mut from: u64, to: u64) -> Result<Option<(u64, IndexEntry)>> {
+    pub fn next_entry(&self, mut from: u64, to: u64) -> Result<Option<(u64, IndexEntry)>> {
         let mut step = 1;
         let mut found = None;
         while from < to && found.is_none() {

@@ -102,7 +102,7 @@ fn a_topic_is_deleted_completely_or_not_at_all() {
             store.cursor("workers", TOPIC, CursorOptions::default()).unwrap().close().unwrap();
             append(store, 15..30);
         },
-        |store| store.delete_topic(TOPIC),
+        |store| store.delete_topic(TOPIC, false),
         |store, is_done| {
             let found = survivors(store).numbers;
             let cursors = store.cursors().unwrap();

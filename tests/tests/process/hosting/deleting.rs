@@ -62,7 +62,7 @@ fn trim_moves_a_parked_message_or_stops_before_it() {
 fn a_topic_stays_deleted_when_its_queues_are_rebuilt() {
     for end in [90, 91, 120] {
         let (disk, store) = filled(90);
-        store.delete_topic(TOPIC).unwrap();
+        store.delete_topic(TOPIC, false).unwrap();
         append(&store, 90..end);
         store.trim(Position::new(4096)).unwrap();
         check(&store, 90..end);
@@ -84,7 +84,7 @@ fn a_topic_stays_deleted_when_its_queues_are_rebuilt() {
 #[test]
 fn offsets_continue_after_the_records_of_a_deleted_topic_are_gone() {
     let (disk, store) = filled(30);
-    store.delete_topic(TOPIC).unwrap();
+    store.delete_topic(TOPIC, false).unwrap();
     store.trim(store.append(&Message::new("other", 0, &[0; 3800])).unwrap().position).unwrap();
     let store = open(&Arc::new(disk.crash(&mut || false)), options()).unwrap();
     assert_eq!(store.queues().unwrap().len(), 1);
@@ -100,7 +100,7 @@ fn lookups_do_not_find_deleted_messages() {
     let follower = open(&disk, options().read_only(true)).unwrap();
     let id = offset_id(store.options().store_host, 0);
     assert_eq!(follower.find_by_id(TOPIC, &id).unwrap().len(), 1);
-    store.delete_topic(TOPIC).unwrap();
+    store.delete_topic(TOPIC, false).unwrap();
     assert!(follower.refresh().unwrap() && !follower.refresh().unwrap());
     store.append(&message).unwrap();
     follower.refresh().unwrap();
@@ -116,7 +116,7 @@ fn a_follower_never_shows_messages_that_were_deleted_before_it_saw_them() {
     let (disk, store) = filled(1);
     let follower = open(&disk, options().read_only(true)).unwrap();
     append(&store, 1..30);
-    store.delete_topic(TOPIC).unwrap();
+    store.delete_topic(TOPIC, false).unwrap();
     append(&store, 30..40);
     follower.refresh().unwrap();
     check(&follower, 30..40);
@@ -125,7 +125,7 @@ fn a_follower_never_shows_messages_that_were_deleted_before_it_saw_them() {
 #[test]
 fn messages_after_a_truncation_do_not_count_as_deleted() {
     let (disk, store) = filled(30);
-    store.delete_topic(TOPIC).unwrap();
+    store.delete_topic(TOPIC, false).unwrap();
     let (shorter, _) = filled(6);
     shorter.write(Path::new(FILE), &disk.read(Path::new(FILE)).unwrap().unwrap());
     append(&open(&shorter, options()).unwrap(), 6..12);
@@ -135,7 +135,7 @@ fn messages_after_a_truncation_do_not_count_as_deleted() {
 #[test]
 fn a_corrupt_list_of_deleted_topics_is_reported() {
     let (disk, store) = filled(6);
-    store.delete_topic(TOPIC).unwrap();
+    store.delete_topic(TOPIC, false).unwrap();
     drop(store);
     disk.flip(Path::new(FILE), 40, 1).unwrap();
     let error = open(&disk, options()).unwrap_err();
@@ -143,7 +143,7 @@ fn a_corrupt_list_of_deleted_topics_is_reported() {
     assert!(verified(&disk).findings().iter().any(|found| found.kind == FindingKind::Deletions));
     let store = open(&disk, options().on_damage(OnDamage::Skip)).unwrap();
     check(&store, 0..6);
-    store.delete_topic(TOPIC).unwrap();
+    store.delete_topic(TOPIC, false).unwrap();
     close_and_verify(&store, &disk);
 }
 
@@ -160,7 +160,7 @@ fn repeated_copies_have_the_state_and_the_deletions() {
     source.set_state("old", Some(b"1")).unwrap();
     assert_eq!(copy(&target), 30);
     append(&source, 30..40);
-    source.delete_topic(TOPIC).unwrap();
+    source.delete_topic(TOPIC, false).unwrap();
     source.set_state("old", None).and_then(|()| source.set_state("new", Some(b"2"))).unwrap();
     assert_eq!((copy(&target), copy(&target)), (10, 0));
     append(&source, 40..50);

@@ -17,7 +17,7 @@ fn retention_keeps_the_state_and_destroy_removes_it() {
     let store = Store::open(&root, bare_options().retention(Duration::ZERO)).unwrap();
     store.set_state("vote", Some(b"7")).unwrap();
     append(&store, 0..60);
-    store.delete_topic("orders").unwrap();
+    store.delete_topic("orders", false).unwrap();
     store.clean_now().unwrap();
     store.run(Task::Clean).unwrap();
     assert!(store.watermarks().unwrap().start.get() > 0);

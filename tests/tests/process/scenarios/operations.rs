@@ -23,6 +23,10 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("transactions", transactions),
     ("cursors", cursors),
     ("delete_cursor", delete_cursor),
+    ("job_counts", job_counts),
+    ("jobs", jobs),
+    ("purge", purge),
+    ("redrive", redrive),
     ("watermarks", watermarks),
     ("disks", disks),
     ("segments", segments),
@@ -87,6 +91,35 @@ fn delete_cursor(store: &Store, step: &Value, _: &Path) -> Result<Value> {
     let topic = text(step, "topic");
     let name = text(step, "name");
     store.delete_cursor(topic, name).map(|response| json!(response))
+}
+
+fn job_counts(store: &Store, step: &Value, _: &Path) -> Result<Value> {
+    let topic = text(step, "topic");
+    let name = text(step, "name");
+    store.job_counts(topic, name).map(|response| json!(response))
+}
+
+fn jobs(store: &Store, step: &Value, _: &Path) -> Result<Value> {
+    let topic = text(step, "topic");
+    let name = text(step, "name");
+    let state = text(step, "state").parse()?;
+    let max_messages =
+        if step["max_messages"].is_null() { 256 } else { number(step, "max_messages", 0) as usize };
+    store.jobs(topic, name, state, max_messages).map(|response| json!({ "jobs": response }))
+}
+
+fn purge(store: &Store, step: &Value, _: &Path) -> Result<Value> {
+    let topic = text(step, "topic");
+    let name = text(step, "name");
+    let state = text(step, "state").parse()?;
+    store.purge(topic, name, state).map(|response| json!({ "count": response }))
+}
+
+fn redrive(store: &Store, step: &Value, _: &Path) -> Result<Value> {
+    let topic = text(step, "topic");
+    let name = text(step, "name");
+    let max_messages = step["max_messages"].as_u64().map(|number| number as u32);
+    store.redrive(topic, name, max_messages).map(|response| json!({ "count": response }))
 }
 
 fn watermarks(store: &Store, _: &Value, _: &Path) -> Result<Value> {
@@ -175,7 +208,8 @@ fn trim(store: &Store, step: &Value, _: &Path) -> Result<Value> {
 
 fn delete_topic(store: &Store, step: &Value, _: &Path) -> Result<Value> {
     let topic = text(step, "topic");
-    store.delete_topic(topic).map(|response| json!(response))
+    let force = if step["force"].is_null() { false } else { step["force"] == true };
+    store.delete_topic(topic, force).map(|response| json!(response))
 }
 
 fn promote(store: &Store, step: &Value, _: &Path) -> Result<Value> {

@@ -20,7 +20,7 @@ use spanlog_core::{Position, QueueOffset};
 use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::input::{In, optional_u32, required_choice};
-use crate::options::ROLES;
+use crate::options::{JOB_STATES, ROLES};
 use crate::output::Out;
 use crate::report::{spanlog_report, write};
 use crate::status::spanlog_status;

@@ -202,6 +202,20 @@ const ARGUMENTS: &[ArgumentType] = &[
         rust_step: r#"text(step, "$").parse()?"#,
         c_step: r#"word(text(step, "$"), ROLES)"#,
     },
+    ArgumentType {
+        rust: "JobState",
+        unit: "",
+        c: converted("i32", r#"required_choice($, "$", &JOB_STATES)?"#)
+            .noted("A spanlog_job_state."),
+        cpp: plain("spanlog_job_state"),
+        python: converted("&str", "parse_choice($)?")
+            .noted(r#"One of "ready", "running", "delayed" and "dead"."#),
+        stub: "JobState",
+        node: plain("JobState"),
+        node_field: "parsed",
+        rust_step: r#"text(step, "$").parse()?"#,
+        c_step: r#"word(text(step, "$"), JOB_STATES)"#,
+    },
 ];
 
 /// Returns the translation of the type of an argument.

@@ -1,0 +1,118 @@
+//! The dead letters of one cursor, and the copies that send them back.
+//!
+//! All cursors with one name share a dead-letter topic, in which a property names the origin of
+//! each letter. A cursor saves the offset before which its letters were sent back or purged.
+
+use std::collections::VecDeque;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::consume_queue::TagFilter;
+use spanlog_engine::error::Result;
+use spanlog_engine::read::{Batch, ReadLimits, read_where};
+use spanlog_engine::record::{Message, MessageView, property};
+
+use crate::cursor::name::dead_letter_topic;
+
+/// The topic and queue that a dead letter was taken from, as `TOPIC/QUEUE`.
+pub const SOURCE: &str = "DLQ_SOURCE";
+
+/// Marks the copy of a message with a wrong checksum, because the copy has a valid one.
+pub const CORRUPT: &str = "DLQ_CORRUPT";
+
+/// The only cursor that delivers a job that was sent back, as `TOPIC/NAME`.
+const RECIPIENT: &str = "REDRIVEN_TO";
+
+/// Returns the queue of `topic` that a dead letter was taken from, if it is from this topic.
+pub fn source_queue(letter: &MessageView<'_>, topic: &str) -> Option<u32> {
+    match letter.property_values([SOURCE, "RETRY_TOPIC"]) {
+        [Some(source), _] => source.strip_prefix(topic)?.strip_prefix('/')?.parse().ok(),
+        // RocketMQ's broker does not record the queue.
+        [None, origin] => (origin? == topic).then_some(0),
+    }
+}
+
+/// Returns the end of the dead-letter topic of the cursors with this name.
+pub fn end_of_letters(engine: &Engine, name: &str) -> u64 {
+    let queue = engine.queues.find(&dead_letter_topic(name), 0);
+    queue.map_or(0, |queue| queue.bounds().max.get())
+}
+
+/// Reads the next dead letters of a cursor, and advances `from`. Returns `None` at the end.
+pub fn read_letters(
+    engine: &Engine,
+    (topic, name): (&str, &str),
+    from: &mut u64,
+) -> Result<Option<Batch>> {
+    let queue = (&*dead_letter_topic(name), 0);
+    let first = QueueOffset::new(*from);
+    let is_wanted = |letter: &MessageView<'_>| source_queue(letter, topic).is_some();
+    let all = TagFilter::all();
+    let batch = read_where(engine, queue, first, &all, is_wanted, ReadLimits::default())?;
+    *from = batch.next().max(first).get();
+    Ok((batch.next() > first).then_some(batch))
+}
+
+/// Calls `append` with the job that a dead letter contains. Returns false for a corrupt one.
+pub fn send_back(
+    letter: &MessageView<'_>,
+    (topic, name): (&str, &str),
+    append: impl FnOnce(&Message<'_>) -> Result<()>,
+) -> Result<bool> {
+    let is_intact = letter.verify().is_ok() && letter.property(CORRUPT).is_none();
+    let Some(queue) = source_queue(letter, topic).filter(|_| is_intact) else { return Ok(false) };
+    let recipient = format!("{topic}/{name}");
+    let kept = letter.properties().filter(|(name, _)| is_sent_back(name));
+    let properties: Vec<_> = kept.chain([(RECIPIENT, &*recipient)]).collect();
+    let keys: Vec<_> = letter.keys().collect();
+    append(&Message {
+        keys: &keys,
+        properties: &properties,
+        reconsume_times: letter.reconsume_times().max(1),
+        ..letter.to_message(topic, queue)
+    })?;
+    Ok(true)
+}
+
+/// Returns false for the properties that describe the failure, and those that the store writes.
+fn is_sent_back(name: &str) -> bool {
+    let written = [property::KEYS, property::TAGS, property::RECORD_CHECKSUM, RECIPIENT];
+    let is_origin = name.starts_with("DLQ_") || matches!(name, "RETRY_TOPIC" | "ORIGIN_MESSAGE_ID");
+    !is_origin && !written.contains(&name)
+}
+
+/// Returns true if the message was sent back to another cursor of its topic than `name`.
+#[inline]
+pub fn is_for_another(message: &MessageView<'_>, name: &str) -> bool {
+    // The first test spares other messages the search of their properties.
+    message.reconsume_times() > 0
+        && message
+            .property(RECIPIENT)
+            .and_then(|recipient| recipient.split_once('/'))
+            .is_some_and(|(topic, recipient)| topic == message.topic() && recipient != name)
+}
+
+/// The offsets of the dead letters of a cursor, so that counting reads each only once.
+#[derive(Debug, Default)]
+pub struct Letters {
+    pub offsets: VecDeque<u64>,
+    /// The first offset that was not read.
+    pub end: u64,
+}
+
+impl Letters {
+    /// Removes the letters before `from` and the deleted ones, and adds the new ones.
+    pub fn update(&mut self, engine: &Engine, cursor: (&str, &str), from: u64) -> Result<()> {
+        let queue = engine.queues.find(&dead_letter_topic(cursor.1), 0);
+        let first = from.max(queue.map_or(0, |queue| queue.bounds().min.get()));
+        self.offsets.drain(..self.offsets.partition_point(|&offset| offset < first));
+        self.end = self.end.max(first);
+        let end = end_of_letters(engine, cursor.1);
+        while self.end < end
+            && let Some(batch) = read_letters(engine, cursor, &mut self.end)?
+        {
+            self.offsets.extend(batch.iter().map(|letter| letter.queue_offset().get()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,194 @@
+//! Removing jobs from a cursor: by purging them, or by sending dead letters back.
+
+use std::sync::Arc;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::Result;
+use spanlog_engine::read::Batch;
+use spanlog_engine::record::Message;
+
+use crate::cursor::cursors::Cursors;
+use crate::cursor::entry::Entry;
+use crate::cursor::jobs::JobState;
+use crate::cursor::letters::{end_of_letters, read_letters, send_back};
+use crate::cursor::progress::Skipped;
+use crate::cursor::state::CursorState;
+use crate::cursor::tally::Sum;
+use crate::cursor::view::sum_of_restored;
+
+/// Where the jobs go that are sent back.
+pub trait Appender {
+    /// Appends the copy of the record at a position.
+    fn append(&self, message: &Message<'_>, original: Position) -> Result<()>;
+
+    /// Returns when the copies are as safe as the store can make them.
+    fn secure(&self) -> Result<()>;
+}
+
+impl Cursors {
+    /// Removes the jobs in a state, durably, apart from the parked ones. Returns their number.
+    pub fn purge(&self, entry: &Entry, state: JobState) -> Result<u64> {
+        debug_assert_ne!(state, JobState::Running, "no job is taken from its worker");
+        self.engine.index_appended();
+        let purged = if state == JobState::Dead {
+            self.purge_dead(entry)
+        } else {
+            self.purge_queues(entry, state)
+        };
+        // A queue that is processed in order may be able to continue.
+        self.engine.wake_topic(&entry.queues);
+        entry.flush()?;
+        self.engine.note_released();
+        purged
+    }
+
+    fn purge_dead(&self, entry: &Entry) -> Result<u64> {
+        let _redriving = entry.redriving.lock();
+        let view = entry.view(&self.engine);
+        let mut tally = view.tally.lock();
+        tally.validate(&self.engine);
+        view.update_letters(&mut tally)?;
+        entry.set_dead_from(&mut entry.state(), tally.letters.end)?;
+        Ok(tally.letters.offsets.len() as u64)
+    }
+
+    fn purge_queues(&self, entry: &Entry, purged: JobState) -> Result<u64> {
+        let ids = entry.view(&self.engine).queue_ids();
+        let mut state = entry.state();
+        let now_ms = self.engine.clock.now_ms();
+        state.update_time(now_ms);
+        let mut count = 0;
+        for queue in ids.into_iter().filter_map(|id| self.engine.queues.find(&entry.topic, id)) {
+            let progress = state.queues.entry(queue.id()).or_default();
+            let bounds = queue.bounds();
+            if purged == JobState::Ready {
+                let new = progress.next()..bounds.max.get().max(progress.next());
+                count += Sum::of(queue, new.start.max(bounds.min.get())..new.end)?.messages;
+                count += sum_of_restored(&self.engine, queue, &progress.lost.offsets)?.messages;
+                progress.skip(new);
+                if progress.has_lost() {
+                    progress.lost = Skipped { is_changed: true, ..Skipped::default() };
+                }
+            }
+            let pending: Vec<_> = progress.in_state(purged, now_ms).map(|(at, _)| at).collect();
+            for offset in pending {
+                progress.skip(offset..offset + 1);
+                count += u64::from(offset >= bounds.min.get());
+            }
+        }
+        Ok(count)
+    }
+
+    /// Sends up to `max` dead letters back, oldest first. Returns their number.
+    pub fn redrive(&self, entry: &Entry, max: u64, appender: &dyn Appender) -> Result<u64> {
+        let _redriving = entry.redriving.lock();
+        self.engine.index_appended();
+        // Jobs that fail again are appended after this.
+        let end = end_of_letters(&self.engine, &entry.name);
+        let mut redrive = Redrive { entry, appender, end, max, sent: 0 };
+        entry.state().is_redriving = true;
+        let outcome = redrive.run(&self.engine);
+        entry.state().is_redriving = false;
+        self.engine.note_released();
+        outcome.and_then(|()| entry.flush()).map(|()| redrive.sent)
+    }
+
+    /// Calls `delete`, which deletes the messages of the cursors' topic, and empties the cursors.
+    /// No poll runs in between: it would report the messages as missed.
+    ///
+    /// Requires: the cursors are ordered by name, because all of them are locked.
+    pub fn clear(&self, entries: &[Arc<Entry>], delete: impl FnOnce() -> Result<()>) -> Result<()> {
+        let mut states: Vec<_> = entries.iter().map(|entry| entry.state()).collect();
+        delete()?;
+        for (entry, state) in entries.iter().zip(&mut states) {
+            self.skip_deleted_topic(entry, state)?;
+            self.engine.wake_topic(&entry.queues);
+        }
+        Ok(())
+    }
+
+    fn skip_deleted_topic(&self, entry: &Entry, state: &mut CursorState) -> Result<()> {
+        for queue in self.engine.queues.of_topic(&entry.topic) {
+            if !state.fixed_queues || state.queues.contains_key(&queue.id()) {
+                state.queues.entry(queue.id()).or_default().skip(0..queue.bounds().min.get());
+            }
+        }
+        state.is_deleted = true;
+        entry.save(state)?;
+        entry.set_dead_from(state, end_of_letters(&self.engine, &entry.name))
+    }
+
+    /// Deletes a cursor that is no longer open, if its topic was deleted and not used again.
+    pub(super) fn remove_if_deleted(&self, entry: &Entry) {
+        let is_unused = || {
+            self.engine.index_appended();
+            self.engine.queues.of_topic(&entry.topic).iter().all(|queue| queue.is_deleted())
+        };
+        let is_deleted = entry.state().is_deleted;
+        if is_deleted
+            && !entry.is_open()
+            && is_unused()
+            && let Err(error) = self.remove(&entry.topic, &entry.name)
+        {
+            log::debug!("cannot delete cursor {} of a deleted topic: {error}", entry.name);
+        }
+    }
+}
+
+/// A call that sends dead letters back.
+struct Redrive<'a> {
+    entry: &'a Entry,
+    appender: &'a dyn Appender,
+    /// The end of the dead-letter topic when the call began.
+    end: u64,
+    max: u64,
+    sent: u64,
+}
+
+impl Redrive<'_> {
+    fn run(&mut self, engine: &Engine) -> Result<()> {
+        let cursor = (&*self.entry.topic, &*self.entry.name);
+        loop {
+            let first = self.entry.state().dead_from;
+            if first >= self.end || self.sent == self.max {
+                return Ok(());
+            }
+            let mut next = first;
+            let Some(batch) = read_letters(engine, cursor, &mut next)? else { return Ok(()) };
+            let sent_before = self.sent;
+            let outcome = self.send(&batch, &mut next);
+            // Retention cannot free a segment that is in use.
+            drop(batch);
+            if self.sent > sent_before {
+                self.appender.secure()?;
+            }
+            self.entry.set_dead_from(&mut self.entry.state(), next)?;
+            engine.note_released();
+            // Otherwise the letters that were sent may have made room for the next one.
+            if next == first {
+                return outcome;
+            }
+        }
+    }
+
+    /// Sends the letters of a batch. If it stops early, sets `next` to the first one not sent.
+    fn send(&mut self, batch: &Batch, next: &mut u64) -> Result<()> {
+        let cursor = (&*self.entry.topic, &*self.entry.name);
+        let end_of_batch = *next;
+        for stored in batch.iter() {
+            *next = stored.queue_offset().get();
+            if *next >= self.end || self.sent == self.max {
+                return Ok(());
+            }
+            let append = |job: &Message<'_>| self.appender.append(job, stored.position());
+            if stored.decode().map_or(Ok(false), |letter| send_back(&letter, cursor, append))? {
+                self.sent += 1;
+            } else {
+                log::warn!("not sending back the corrupt dead letter at {}", stored.position());
+            }
+        }
+        *next = end_of_batch;
+        Ok(())
+    }
+}

@@ -1,0 +1,85 @@
+//! What a cursor remembers between reports, so that their cost does not grow with its backlog.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::consume_queue::ConsumeQueue;
+use spanlog_engine::error::Result;
+
+use crate::cursor::letters::Letters;
+
+/// A number of messages, and the total length of their records.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sum {
+    pub messages: u64,
+    pub bytes: u64,
+}
+
+impl Sum {
+    /// Adds up the index entries at these offsets.
+    pub fn of(queue: &ConsumeQueue, offsets: Range<u64>) -> Result<Self> {
+        let mut sum = Self::default();
+        let start = QueueOffset::new(offsets.start);
+        queue.visit(start, QueueOffset::new(offsets.end), &mut |_, entry| {
+            if let Some(entry) = entry.filter(|entry| !entry.is_filler()) {
+                sum.messages += 1;
+                sum.bytes += u64::from(entry.size);
+            }
+        })?;
+        Ok(sum)
+    }
+
+    pub fn plus(self, other: Self) -> Self {
+        Self { messages: self.messages + other.messages, bytes: self.bytes + other.bytes }
+    }
+
+    fn minus(self, other: Self) -> Self {
+        let messages = self.messages.saturating_sub(other.messages);
+        Self { messages, bytes: self.bytes.saturating_sub(other.bytes) }
+    }
+}
+
+/// What the last report on a cursor has found.
+#[derive(Debug, Default)]
+pub struct Tally {
+    /// The version of the store's losses. Losing or restoring messages changes what was read.
+    version: u64,
+    /// The offsets of each queue that were not delivered, and their sum.
+    undelivered: BTreeMap<u32, (Range<u64>, Sum)>,
+    pub letters: Letters,
+}
+
+impl Tally {
+    /// Forgets everything if messages were lost or restored since the last call.
+    pub fn validate(&mut self, engine: &Engine) {
+        let version = engine.losses.version();
+        if self.version != version {
+            *self = Self { version, ..Self::default() };
+        }
+    }
+
+    /// Returns the sum of the messages from `next` on. Reads only the index entries that were
+    /// delivered or appended since the last call, unless the others are fewer.
+    pub fn undelivered(&mut self, queue: &ConsumeQueue, next: u64) -> Result<Sum> {
+        let bounds = queue.bounds();
+        let new = next.clamp(bounds.min.get(), bounds.max.get())..bounds.max.get();
+        let is_useful = |(old, _): &(Range<u64>, Sum)| {
+            (bounds.min.get()..=new.start).contains(&old.start)
+                && (new.start..=new.end).contains(&old.end)
+                && new.start - old.start < old.end - new.start
+        };
+        let sum = match self.undelivered.remove(&queue.id()).filter(is_useful) {
+            Some((old, sum)) => sum
+                .minus(Sum::of(queue, old.start..new.start)?)
+                .plus(Sum::of(queue, old.end..new.end)?),
+            None => Sum::of(queue, new.clone())?,
+        };
+        // Otherwise retention may have deleted entries before they were read.
+        if queue.bounds().min == bounds.min {
+            self.undelivered.insert(queue.id(), (new, sum));
+        }
+        Ok(sum)
+    }
+}

@@ -1,0 +1,277 @@
+//! [`CursorView`]: counts and lists the jobs of a cursor.
+//!
+//! It copies little of the cursor's state, and reads no file while that is locked. A job moves from
+//! the parked messages through a queue to the dead letters, so they are counted in this order.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::consume_queue::{Bounds, ConsumeQueue};
+use spanlog_engine::error::Result;
+use spanlog_engine::read::{ReadLimits, end_of_lost, read_queue};
+
+use crate::cursor::jobs::{JobCounts, JobReport, JobState};
+use crate::cursor::letters::{is_for_another, read_letters, source_queue};
+use crate::cursor::progress::Progress;
+use crate::cursor::report::{CursorQueue, CursorReport, Lag};
+use crate::cursor::state::CursorState;
+use crate::cursor::tally::{Sum, Tally};
+
+/// Number of pending messages of a queue whose lengths are looked up.
+const SAMPLED: usize = 4096;
+
+/// The number of messages that wait for their delay, by topic and queue.
+pub type DelayedCounts = BTreeMap<String, BTreeMap<u32, u64>>;
+
+/// A cursor, as reports see it.
+pub struct CursorView<'a> {
+    pub engine: &'a Engine,
+    pub topic: &'a str,
+    pub name: &'a str,
+    pub is_open: bool,
+    pub state: &'a Mutex<CursorState>,
+    /// Locked before the state.
+    pub tally: &'a Mutex<Tally>,
+}
+
+/// What a report needs of the progress in a queue.
+struct Excerpt {
+    floor: u64,
+    next: u64,
+    /// The pending messages that retention has not deleted.
+    pending: JobCounts,
+    /// The offsets of the first ones.
+    sample: Vec<u64>,
+    lost: Vec<Range<u64>>,
+}
+
+impl Excerpt {
+    fn of(progress: &Progress, min: u64, now_ms: i64) -> Self {
+        Self {
+            floor: progress.floor(),
+            next: progress.next(),
+            pending: progress.counts(min, now_ms),
+            sample: progress.pending().range(min..).map(|(&at, _)| at).take(SAMPLED).collect(),
+            lost: progress.lost.offsets.clone(),
+        }
+    }
+
+    fn sum_of_pending(&self, queue: &ConsumeQueue) -> Result<Sum> {
+        let mut bytes = 0;
+        for run in self.sample.chunk_by(|one, next| one + 1 == *next) {
+            bytes += Sum::of(queue, run[0]..run[0] + run.len() as u64)?.bytes;
+        }
+        let messages = self.pending.ready + self.pending.running + self.pending.delayed;
+        let bytes = (bytes * messages).checked_div(self.sample.len() as u64).unwrap_or(0);
+        Ok(Sum { messages, bytes })
+    }
+}
+
+impl CursorView<'_> {
+    /// Returns the cursor's options, lag and counts.
+    pub fn report(&self, delayed: &DelayedCounts) -> Result<CursorReport> {
+        self.engine.index_appended();
+        let mut tally = self.tally.lock();
+        tally.validate(self.engine);
+        let mut report = self.empty_report();
+        let delayed = delayed.get(self.topic).into_iter().flatten();
+        let covered = delayed.filter(|(queue, _)| self.covers(**queue));
+        report.counts.delayed = covered.map(|(_, count)| count).sum();
+        for id in self.queue_ids() {
+            self.add_queue(&mut report, id, &mut tally)?;
+        }
+        // Monitoring has to work while a disk is offline.
+        if let Err(error) = self.update_letters(&mut tally) {
+            log::debug!("cannot count all dead letters of cursor {}: {error}", self.name);
+        }
+        report.counts.dead = tally.letters.offsets.len() as u64;
+        Ok(report)
+    }
+
+    /// Returns true if the cursor consumes the queue.
+    pub fn covers(&self, queue: u32) -> bool {
+        let state = self.state.lock();
+        !state.fixed_queues || state.queues.contains_key(&queue)
+    }
+
+    pub(super) fn queue_ids(&self) -> Vec<u32> {
+        let mut ids: Vec<_> = self.state.lock().queues.keys().copied().collect();
+        let existing = self.engine.queues.of_topic(self.topic);
+        ids.extend(existing.iter().map(|queue| queue.id()).filter(|&id| self.covers(id)));
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+
+    pub(super) fn update_letters(&self, tally: &mut Tally) -> Result<()> {
+        let from = self.state.lock().dead_from;
+        self.engine.index_appended();
+        tally.letters.update(self.engine, (self.topic, self.name), from)
+    }
+
+    /// Calls `read` with the progress in a queue, and the current time.
+    fn with_progress<T>(&self, id: u32, read: impl FnOnce(&Progress, i64) -> T) -> T {
+        let mut state = self.state.lock();
+        let now_ms = self.engine.clock.now_ms();
+        state.update_time(now_ms);
+        read(state.queues.get(&id).unwrap_or(&Progress::default()), now_ms)
+    }
+
+    fn empty_report(&self) -> CursorReport {
+        let state = self.state.lock();
+        CursorReport {
+            topic: self.topic.to_owned(),
+            name: self.name.to_owned(),
+            is_open: self.is_open,
+            hold_age_ms: state.hold_age_ms,
+            hold_bytes: state.hold_bytes,
+            visibility_ms: state.settings.visibility_ms(),
+            max_pending: state.settings.max_pending(),
+            max_attempts: state.settings.max_attempts(),
+            by_priority: state.settings.by_priority(),
+            ordered: state.settings.ordered(),
+            lag: Lag::default(),
+            counts: JobCounts::default(),
+            position: None,
+            queues: Vec::new(),
+        }
+    }
+
+    /// Counts messages by their index entries. Only the record of the oldest one is read.
+    fn add_queue(&self, report: &mut CursorReport, id: u32, tally: &mut Tally) -> Result<()> {
+        let queue = self.engine.queues.find(self.topic, id);
+        let bounds = queue.map_or_else(Bounds::default, |queue| queue.bounds());
+        let min = bounds.min.get();
+        let excerpt = self.with_progress(id, |progress, now_ms| Excerpt::of(progress, min, now_ms));
+        let mut lag = Lag::default();
+        if let Some(queue) = queue {
+            let restored = sum_of_restored(self.engine, queue, &excerpt.lost)?;
+            let waiting = tally.undelivered(queue, excerpt.next)?.plus(restored);
+            let Sum { messages, bytes } = waiting.plus(excerpt.sum_of_pending(queue)?);
+            let first = excerpt.sample.first().copied().unwrap_or(excerpt.next.max(min));
+            let oldest = queue.next_entry(first, bounds.max.get())?.filter(|_| messages > 0);
+            let age_ms = oldest.and_then(|(offset, _)| self.age_ms(id, offset));
+            lag = Lag { messages, bytes, age_ms };
+            let position: Option<Position> = oldest.map(|(_, entry)| entry.position);
+            report.position = report.position.into_iter().chain(position).min();
+            report.counts.ready += waiting.messages + excerpt.pending.ready;
+            report.counts.running += excerpt.pending.running;
+            report.counts.delayed += excerpt.pending.delayed;
+        }
+        report.lag = report.lag.add(lag);
+        let acknowledged = QueueOffset::new(excerpt.floor);
+        let next = QueueOffset::new(excerpt.next);
+        report.queues.push(CursorQueue { queue: id, acknowledged, next, bounds, lag });
+        Ok(())
+    }
+
+    /// Returns the age of a message in milliseconds, if it can be read.
+    fn age_ms(&self, queue: u32, offset: u64) -> Option<u64> {
+        let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        let found = read_queue(self.engine, (self.topic, queue), QueueOffset::new(offset), one);
+        let stored_ms = found.ok()?.get(0)?.decode().ok()?.store_ms();
+        Some(u64::try_from(self.engine.clock.now_ms().saturating_sub(stored_ms)).unwrap_or(0))
+    }
+
+    /// Returns the first jobs in a state, apart from those that are parked.
+    pub fn list(&self, state: JobState, max: usize) -> Result<Vec<JobReport>> {
+        self.engine.index_appended();
+        if state == JobState::Dead {
+            return self.list_dead(max);
+        }
+        let mut ids = self.queue_ids();
+        if self.state.lock().settings.by_priority() {
+            ids.reverse();
+        }
+        let mut jobs = Vec::new();
+        for id in ids {
+            // Those that are not listed by time must not hide the earlier ones of other queues.
+            let room = if state == JobState::Ready { max - jobs.len() } else { max };
+            jobs.extend(self.list_queue(id, state, room)?);
+        }
+        jobs.sort_by_key(|job| job.due_ms);
+        jobs.truncate(max);
+        Ok(jobs)
+    }
+
+    fn list_queue(&self, id: u32, state: JobState, max: usize) -> Result<Vec<JobReport>> {
+        let (pending, next) = self.with_progress(id, |progress, now_ms| {
+            (progress.in_state(state, now_ms).take(max).collect::<Vec<_>>(), progress.next())
+        });
+        let mut jobs = Vec::new();
+        for (offset, pending) in pending {
+            let due_ms = (state != JobState::Ready).then_some(pending.due_ms);
+            let job = self.read_jobs(id, state, offset..offset + 1, 1)?.pop();
+            jobs.extend(job.map(|job| JobReport { attempts: pending.attempts, due_ms, ..job }));
+        }
+        if state == JobState::Ready {
+            jobs.extend(self.read_jobs(id, state, next..u64::MAX, max - jobs.len())?);
+        }
+        Ok(jobs)
+    }
+
+    /// Reads the first `max` jobs at these offsets of a queue.
+    fn read_jobs(
+        &self,
+        id: u32,
+        state: JobState,
+        offsets: Range<u64>,
+        max: usize,
+    ) -> Result<Vec<JobReport>> {
+        let mut jobs = Vec::new();
+        let mut from = QueueOffset::new(offsets.start);
+        while jobs.len() < max && from.get() < offsets.end {
+            let limits = ReadLimits { max_messages: max - jobs.len(), ..ReadLimits::default() };
+            let batch = read_queue(self.engine, (self.topic, id), from, limits)?;
+            for stored in batch.iter().filter(|stored| stored.queue_offset().get() < offsets.end) {
+                let view = stored.decode()?;
+                if !is_for_another(&view, self.name) {
+                    let queue_offset = Some(stored.queue_offset());
+                    jobs.push(JobReport { queue_offset, ..JobReport::of(state, id, &view) });
+                }
+            }
+            if batch.next() <= from {
+                break;
+            }
+            from = batch.next();
+        }
+        Ok(jobs)
+    }
+
+    fn list_dead(&self, max: usize) -> Result<Vec<JobReport>> {
+        let mut jobs = Vec::new();
+        let mut from = self.state.lock().dead_from;
+        while jobs.len() < max
+            && let Some(batch) = read_letters(self.engine, (self.topic, self.name), &mut from)?
+        {
+            for letter in batch.iter().take(max - jobs.len()) {
+                let letter = letter.decode()?;
+                let queue = source_queue(&letter, self.topic).unwrap_or_default();
+                jobs.push(JobReport::of(JobState::Dead, queue, &letter));
+            }
+        }
+        Ok(jobs)
+    }
+}
+
+/// Returns the skipped messages that were restored. The next poll makes them pending.
+pub fn sum_of_restored(engine: &Engine, queue: &ConsumeQueue, lost: &[Range<u64>]) -> Result<Sum> {
+    let snapshot = engine.log.snapshot();
+    let bounds = queue.bounds();
+    let mut sum = Sum::default();
+    for lost in lost {
+        let end = lost.end.min(bounds.max.get());
+        let start = lost.start.max(bounds.min.get()).min(end);
+        let from = end_of_lost(&engine.log.reader(), queue, start..end)?;
+        queue.visit(QueueOffset::new(from), QueueOffset::new(end), &mut |_, entry| {
+            let entry = entry.filter(|entry| !entry.is_filler());
+            if let Some(entry) = entry.filter(|entry| snapshot.find(entry.position).is_some()) {
+                sum = sum.plus(Sum { messages: 1, bytes: entry.size.into() });
+            }
+        })?;
+    }
+    Ok(sum)
+}

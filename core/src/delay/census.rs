@@ -1,0 +1,98 @@
+//! Counts and cancels the delayed messages of a topic. The set of parked messages does not know
+//! their topics, so the first count reads each record, and later ones only the new records.
+
+use std::collections::BTreeMap;
+
+use spanlog_engine::error::Result;
+
+use crate::delay::record::{destination, is_parked};
+use crate::delay::replay::read_parked;
+use crate::delay::requests::append_cancellation;
+use crate::delay::set::TIMER;
+use crate::delay::state::{Destination, ParkingState};
+
+impl ParkingState {
+    /// Returns the number of delayed messages by topic and queue. Omits those that cannot be read,
+    /// because monitoring has to work while a disk is offline.
+    pub fn count_delayed(&mut self) -> BTreeMap<String, BTreeMap<u32, u64>> {
+        if let Err(error) = self.read_destinations() {
+            log::debug!("cannot count all delayed messages: {error}");
+        }
+        let mut counts = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for ((topic, queue), blocks) in &self.destinations.blocks {
+            let count = blocks.iter().map(|(_, bits)| u64::from(bits.count_ones())).sum();
+            counts.entry(topic.clone()).or_default().insert(*queue, count);
+        }
+        counts
+    }
+
+    /// Cancels the delayed messages for the selected queues of a topic, and adds each to `count`.
+    /// Like [`ParkingState::cancel`], this omits those that RocketMQ has no cancellation for.
+    pub fn cancel_all(
+        &mut self,
+        topic: &str,
+        is_selected: impl Fn(u32) -> bool,
+        count: &mut u64,
+    ) -> Result<()> {
+        self.read_destinations()?;
+        let all = self.destinations.blocks.iter();
+        let selected = all.filter(|((other, queue), _)| other == topic && is_selected(*queue));
+        let blocks: Vec<_> = selected.flat_map(|(_, blocks)| blocks.iter().copied()).collect();
+        for (block, bits) in blocks.into_iter().filter(|(block, _)| block.0 == TIMER) {
+            let mut offsets = Vec::new();
+            read_parked(&self.engine, TIMER, &offsets_of(block, bits), |stored| {
+                offsets.extend(stored.decode()?.unique_id().map(|_| stored.queue_offset().get()));
+                Ok(())
+            })?;
+            for offset in offsets {
+                self.end((TIMER, offset), append_cancellation)?;
+                *count += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes `destinations` agree with the set. Continues past blocks that cannot be read.
+    fn read_destinations(&mut self) -> Result<()> {
+        let mut outcome = self.refresh();
+        let Self { engine, set, destinations, .. } = self;
+        destinations.blocks.retain(|_, blocks| {
+            blocks.retain_mut(|(block, bits)| {
+                *bits &= set.bits(*block);
+                *bits != 0
+            });
+            !blocks.is_empty()
+        });
+        destinations.read.retain(|block, _| set.bits(*block) != 0);
+        for block in set.blocks(0..=TIMER) {
+            let read = destinations.read.entry(block).or_default();
+            let unread = set.bits(block) & !*read;
+            if unread == 0 {
+                continue;
+            }
+            let mut found = BTreeMap::<Destination, u64>::new();
+            let visited = read_parked(engine, block.0, &offsets_of(block, unread), |stored| {
+                let view = stored.decode().ok().filter(is_parked);
+                if let Some((topic, queue)) = view.as_ref().and_then(destination) {
+                    let bit = 1 << (stored.queue_offset().get() % 64);
+                    *found.entry((topic.to_owned(), queue)).or_default() |= bit;
+                }
+                Ok(())
+            });
+            if visited.is_err() {
+                outcome = visited;
+                continue;
+            }
+            *read |= unread;
+            for (destination, bits) in found {
+                destinations.blocks.entry(destination).or_default().push((block, bits));
+            }
+        }
+        outcome
+    }
+}
+
+/// Returns the offsets that the bits of a block stand for.
+fn offsets_of(block: (u64, u64), bits: u64) -> Vec<u64> {
+    (0..64).filter(|bit| bits >> bit & 1 == 1).map(|bit| block.1 + bit).collect()
+}

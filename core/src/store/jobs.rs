@@ -1,0 +1,125 @@
+//! The jobs of a cursor: count, list and purge them, and send dead letters back. This joins what
+//! the cursor knows with the messages that are parked for its topic.
+
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::record::{Message, MessageView};
+
+use crate::cursor::{
+    Appender, CursorView, JobCounts, JobReport, JobState, no_cursor, read_cursors,
+};
+use crate::delay::{ParkedMessage, TIMER};
+use crate::store::LocalStore;
+
+impl LocalStore {
+    pub(crate) fn job_counts(&self, topic: &str, name: &str) -> Result<JobCounts> {
+        self.with_cursor(topic, name, |cursor| {
+            Ok(cursor.report(&self.cursors.count_delayed())?.counts)
+        })
+    }
+
+    pub(crate) fn jobs(
+        &self,
+        topic: &str,
+        name: &str,
+        state: JobState,
+        max_messages: usize,
+    ) -> Result<Vec<JobReport>> {
+        self.with_cursor(topic, name, |cursor| {
+            self.with_refresh(|| {
+                let mut jobs = cursor.list(state, max_messages)?;
+                if state == JobState::Delayed {
+                    jobs.extend(self.parked_jobs(cursor, max_messages)?);
+                    jobs.sort_by_key(|job| job.due_ms);
+                    jobs.truncate(max_messages);
+                }
+                Ok(jobs)
+            })
+        })
+    }
+
+    fn parked_jobs(&self, cursor: &CursorView<'_>, max: usize) -> Result<Vec<JobReport>> {
+        let is_wanted =
+            |parked: &ParkedMessage| parked.topic == cursor.topic && cursor.covers(parked.queue);
+        // Held so that retention does not move the records.
+        let mut parking = self.parking.lock();
+        let mut jobs = Vec::new();
+        for parked in parking.list(TIMER, max, is_wanted)? {
+            let record = self.record_at(parked.position)?;
+            let Ok(view) = MessageView::parse(&record) else { continue };
+            let job = JobReport::of(JobState::Delayed, parked.queue, &view);
+            jobs.push(JobReport { due_ms: Some(parked.time_ms), ..job });
+        }
+        Ok(jobs)
+    }
+
+    fn with_cursor<T>(
+        &self,
+        topic: &str,
+        name: &str,
+        read: impl FnOnce(&CursorView<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let engine = &self.engine;
+        engine.check_open()?;
+        if !self.journal.is_followed() {
+            return read(&self.cursors.get(topic, name)?.view(engine));
+        }
+        let mut all = read_cursors(engine, &self.journal)?;
+        let state = all.remove(&(topic.to_owned(), name.to_owned()));
+        let state = &Mutex::new(state.ok_or_else(|| no_cursor(topic, name))?);
+        read(&CursorView { engine, topic, name, is_open: false, state, tally: &Mutex::default() })
+    }
+
+    pub(crate) fn purge(&self, topic: &str, name: &str, state: JobState) -> Result<u64> {
+        self.engine.check_writable()?;
+        if state == JobState::Running {
+            let text = "state is \"running\": it must be ready, delayed or dead";
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        let entry = self.cursors.get(topic, name)?;
+        let mut canceled = 0;
+        if state == JobState::Delayed {
+            let mut all = self.cursors.all()?;
+            all.retain(|other| &*other.topic == topic);
+            // A parked message belongs to all cursors that cover its queue.
+            canceled = self.cancel_delayed(topic, |queue| {
+                all.iter().all(|one| one.view(&self.engine).covers(queue) == (&*one.name == name))
+            })?;
+        }
+        Ok(canceled + self.cursors.purge(&entry, state)?)
+    }
+
+    /// Cancels the delayed messages for the selected queues of a topic, durably.
+    pub(super) fn cancel_delayed(
+        &self,
+        topic: &str,
+        is_selected: impl Fn(u32) -> bool,
+    ) -> Result<u64> {
+        let mut count = 0;
+        self.end_parked(|parking| parking.cancel_all(topic, &is_selected, &mut count))?;
+        self.engine.log.flush_to(self.engine.log.appended())?;
+        Ok(count)
+    }
+
+    pub(crate) fn redrive(&self, topic: &str, name: &str, max: Option<u32>) -> Result<u64> {
+        self.engine.check_writable()?;
+        self.engine.log.check_unfenced()?;
+        let entry = self.cursors.get(topic, name)?;
+        self.cursors.redrive(&entry, max.map_or(u64::MAX, u64::from), self)
+    }
+}
+
+impl Appender for LocalStore {
+    fn append(&self, message: &Message<'_>, original: Position) -> Result<()> {
+        self.engine.check_open()?;
+        self.cleaner.with_room(|| self.engine.write_ending(message, original, false)).map(drop)
+    }
+
+    fn secure(&self) -> Result<()> {
+        let end = self.engine.log.appended();
+        self.engine.log.flush_to(end)?;
+        self.engine.publish_appended()?;
+        self.acks.wait(end)
+    }
+}

@@ -495,7 +495,7 @@ fn power_failure_leaves_no_cursor_past_queue_end() {
     cursor.ack_up_to(0, QueueOffset::new(6)).unwrap();
     ack(&cursor, 0, 8).unwrap();
     // The system writes the journal before the log.
-    let journal = Path::new("/store/.spanlog/journal");
+    let journal = std::path::Path::new("/store/.spanlog/journal");
     world.disk.open(journal, spanlog_engine::disk::Access::Write).unwrap().sync().unwrap();
     std::mem::forget(cursor);
     let world = world.after_crash(true);

@@ -592,7 +592,8 @@ export class Store {
 
   /**
    * Stores a message that only appears in its topic after {@link Store.commit}. Returns the id of
-   * the transaction: the message's property `UNIQ_KEY`, or else a new unique id.
+   * the transaction: the message's `id`, its property `UNIQ_KEY`, or else a new unique id. Nothing
+   * is stored if the topic has had this id within `idWindow`, or has an open transaction with it.
    *
    * The transaction stays open until it is decided, across restarts and regardless of retention.
    * Preparing and deciding are as durable as an append.
@@ -1104,6 +1105,17 @@ export interface NewMessage {
   delayMs?: number;
   /** When the message appears in its topic. With `delayMs`, the later time applies. */
   deliverAtMs?: number;
+  /**
+   * An id that makes the append safe to repeat: if the topic has had this id within the option
+   * `idWindow`, nothing is stored, and the receipt is that of the first message. Such messages of a
+   * batch are left out.
+   */
+  id?: string;
+  /**
+   * Time after which cursors no longer deliver the message, from the append or from the end of the
+   * delay: at least 1. Default: no limit.
+   */
+  ttlMs?: number;
 }
 
 /**
@@ -1617,6 +1629,11 @@ export interface Options {
    * appends are refused once the disks are full. Default: as saved, or `true`.
    */
   forcedClean?: boolean;
+  /**
+   * Time for which the id of a message is remembered, so that an append with the same topic and id
+   * stores nothing. Default: as saved, or `10m`; range: `1s` to `365d`.
+   */
+  idWindow?: Duration;
   /**
    * Age at which a segment moves to a directory with the role `cold`, if there is one. Default: as
    * saved, or `24h`.
@@ -2210,10 +2227,8 @@ export type FindingKind =
   | 'key'
   /** A file of the key index that is unusable. */
   | 'key_file'
-  /** The file with the progress of all cursors. */
-  | 'cursor'
-  /** The file with the state of the host. */
-  | 'state'
+  /** The file with the progress of all cursors and the state of the host. */
+  | 'journal'
   /** The list of deleted topics. */
   | 'deletions'
   /** The role of a replicated store. */
@@ -2416,6 +2431,8 @@ export interface Metrics {
   redeliveredMessages: number;
   /** Number of messages that cursors moved to dead-letter topics. */
   deadLetters: number;
+  /** Number of messages that cursors did not deliver because their time to live had ended. */
+  expiredMessages: number;
   /** Number of messages that were lost with their disks, and are neither restored nor expired. */
   lostMessages: number;
   /** Number of bytes of the log that are lost. */
@@ -2664,6 +2681,11 @@ export interface Receipt {
   end: bigint;
   /** Store time, in milliseconds since 1970. */
   storeMs: number;
+  /**
+   * True if nothing was stored, because the id of the message was known. The other fields then
+   * describe the first message with that id.
+   */
+  isDuplicate: boolean;
 }
 
 /** The result of recovery when a store was opened: what was found and repaired. */

@@ -71,6 +71,7 @@
  *   retention=72h
  *   delete_hours=4
  *   forced_clean=true
+ *   id_window=10m (1s to 365d)
  *   cold_after=24h
  *   move_rate=100MiB
  *   record_checksum=true
@@ -528,6 +529,16 @@ typedef struct spanlog_message {
      * past stand for now. If `delay_ms` is set too, the later time applies.
      */
     int64_t deliver_at_ms;
+    /**
+     * An id that makes the append idempotent, or NULL: if the topic has had a message with this id
+     * within the option `id_window`, nothing is stored, and the receipt is that of this message.
+     */
+    const char *id;
+    /**
+     * The time to live, in milliseconds from the append or from the end of the delay, or 0 for no
+     * limit. After it, cursors do not deliver the message.
+     */
+    uint64_t ttl_ms;
 } spanlog_message;
 #define SPANLOG_MESSAGE_INIT SPANLOG_SIZED(spanlog_message)
 
@@ -543,6 +554,13 @@ typedef struct spanlog_receipt {
     uint64_t end;
     /** Store time, in milliseconds since 1970. */
     int64_t store_ms;
+    /**
+     * 1 if nothing was stored, because the id of the message was known; otherwise 0. The other
+     * fields then describe the first message with that id.
+     */
+    int32_t is_duplicate;
+    /** Always 0. */
+    int32_t reserved;
 } spanlog_receipt;
 
 /**
@@ -582,7 +600,8 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_append_durable(
  * appended or none. `receipt` is that of the first one and can be NULL.
  *
  * If the process crashes, either all messages survive or none. After a power failure, the first
- * part of a batch may survive if this call had not returned.
+ * part of a batch may survive if this call had not returned. Messages whose ids are known are
+ * left out, and the receipt is that of the others, if there are any.
  *
  * Errors: as spanlog_store_append(). Also SPANLOG_STATUS_INVALID if there are no messages, or if
  * their topics or queues differ.
@@ -1490,7 +1509,7 @@ SPANLOG_API spanlog_status spanlog_store_delete_cursor(
 
 /**
  * Stores a message that only appears in its topic after spanlog_store_commit(). `id` identifies
- * the transaction, and becomes the unique id of the message.
+ * the transaction, and replaces the id of the message, so the call can be repeated.
  *
  * The transaction stays open until it is decided, across restarts and regardless of retention.
  * Preparing and deciding are as durable as an append.

@@ -246,6 +246,13 @@ public:
     }
     /// Sets when the message appears in its topic, in milliseconds since 1970.
     Message &deliver_at_ms(std::int64_t time_ms) { return raw_.deliver_at_ms = time_ms, *this; }
+    /// Sets the id, with which the append can be repeated without storing the message twice.
+    Message &id(const char *id) { return raw_.id = id, *this; }
+    /// Sets the time to live, at least 1 ms. After it, cursors do not deliver the message.
+    Message &ttl(std::chrono::milliseconds ttl) {
+        raw_.ttl_ms = ttl.count() > 0 ? static_cast<std::uint64_t>(ttl.count()) : 1;
+        return *this;
+    }
 
     /// Returns the C structure. It is valid until this message changes.
     spanlog_message raw() const noexcept {

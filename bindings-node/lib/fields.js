@@ -15,7 +15,7 @@ const ITERATION = 'signal persistent';
 const VERIFY = 'signal onProgress';
 const POP = 'maxRecords maxBytes';
 const MESSAGE = 'queue tags keys properties flag sysFlag bornMs bornHost reconsumeTimes'
-  + ' preparedPosition delayMs deliverAtMs';
+  + ' preparedPosition delayMs deliverAtMs id ttlMs';
 
 const THRESHOLDS = fields('clean force refuse cleanFreeBytes forceFreeBytes refuseFreeBytes'
   + ' hysteresis');
@@ -25,10 +25,10 @@ const STORE = [
   'directories',
   // Generated from Options::LIST (fields):
   'placement', 'segmentSize', 'keyIndex', 'durability', 'capacity', 'thresholds', 'cleanOn',
-  'forceOn', 'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'coldAfter',
-  'moveRate', 'recordChecksum', 'maxBody', 'storeHost', 'onDamage', 'allowOffline', 'adopt',
-  'readOnly', 'create', 'background', 'delayLevels', 'shared', 'ownerTimeout', 'deliver', 'peers',
-  'master', 'minFollowers', 'replicationTimeout', 'peerListen', 'peerTimeout', 'peerAllow',
+  'forceOn', 'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'idWindow',
+  'coldAfter', 'moveRate', 'recordChecksum', 'maxBody', 'storeHost', 'onDamage', 'allowOffline',
+  'adopt', 'readOnly', 'create', 'background', 'delayLevels', 'shared', 'ownerTimeout', 'deliver',
+  'peers', 'master', 'minFollowers', 'replicationTimeout', 'peerListen', 'peerTimeout', 'peerAllow',
   'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries',
   'maxMaps', 'prefault', 'checkpointInterval', 'checkpointBytes', 'probeInterval', 'cleanInterval',
   'maxForcedPerRound',

@@ -8,7 +8,7 @@ const { outOfRange, wrongType } = require('./errors');
 const { checkMessage } = require('./fields');
 
 /** Number of 32-bit words of a message before the lengths of its keys and properties. */
-const HEAD_WORDS = 18;
+const HEAD_WORDS = 21;
 
 /** Blocks up to this size are reused. Larger ones are replaced after the call. */
 const MAX_REUSED_BYTES = 4 << 20;
@@ -184,13 +184,14 @@ class Packer extends Writer {
       throw wrongType(`a message must be an object, not ${typeName(message)}`);
     }
     checkMessage(call, message);
-    const { topic, tags, bornHost } = message;
+    const { topic, tags, bornHost, id } = message;
     const keys = keysOf(message);
     const properties = propertiesOf(message);
     const body = toBody(message.body);
     let units = checkString('topic', topic).length;
     if (tags !== undefined) units += checkString('tags', tags).length;
     if (bornHost !== undefined) units += checkString('bornHost', bornHost).length;
+    if (id !== undefined) units += checkString('id', id).length;
     units += totalLength('each of keys', keys) + totalLength('each of properties', properties);
     const lists = HEAD_WORDS + keys.length + properties.length;
     if (this.at === 0) this.#writeTopicAndTags(topic, tags);
@@ -207,6 +208,11 @@ class Packer extends Writer {
       at = this.#topicAndTags(head + 9, topic, tags, at);
     }
     if (bornHost !== undefined) at += words[head + 11] = this.text(bornHost, at);
+    if (id !== undefined) {
+      const length = this.text(id, at);
+      words[head + 20] = length + 1;
+      at += length;
+    }
     if (keys.length + properties.length > 0) {
       words[head + 12] = keys.length;
       words[head + 13] = properties.length / 2;
@@ -242,10 +248,11 @@ class Packer extends Writer {
     if (reconsumeTimes !== undefined) {
       words[head + 3] = toInteger('reconsumeTimes', reconsumeTimes, 0, MAX_I32, MIN_I32);
     }
-    const { delayMs, deliverAtMs } = message;
+    const { delayMs, deliverAtMs, ttlMs } = message;
     if (bornMs !== undefined) this.#time(head + 4, 'bornMs', bornMs);
     if (delayMs !== undefined) this.#time(head + 14, 'delayMs', delayMs);
     if (deliverAtMs !== undefined) this.#time(head + 16, 'deliverAtMs', deliverAtMs);
+    if (ttlMs !== undefined) this.#time(head + 18, 'ttlMs', ttlMs, 1);
     if (preparedPosition !== undefined) {
       const position = toOffset('preparedPosition', preparedPosition);
       words[head + 6] = Number(position & 0xffff_ffffn);
@@ -254,9 +261,9 @@ class Packer extends Writer {
   }
 
   /** Writes a number of milliseconds as two words. */
-  #time(word, name, value) {
+  #time(word, name, value, min = 0) {
     const { words } = this.block;
-    words[word] = toInteger(name, value);
+    words[word] = toInteger(name, value, 0, Number.MAX_SAFE_INTEGER, min);
     words[word + 1] = value / WORD;
   }
 

@@ -68,6 +68,7 @@ class Store {
       queueOffset: numbers[1],
       end: numbers[2],
       storeMs: Number(numbers[3]),
+      isDuplicate: numbers[4] === 1n,
     };
   }
 

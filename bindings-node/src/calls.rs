@@ -71,14 +71,16 @@ impl Calls<Queue> {
 
 impl Calls<Store> {
     /// Creates `append(count)`, which appends the messages in the scratch block. It returns the
-    /// receipt in the numbers: position, queue offset, end and store time.
+    /// receipt in the numbers: position, queue offset, end, store time, and 1 for a duplicate.
     pub fn append<'env>(self: &Rc<Self>, env: &'env Env) -> Result<Function<'env, u32, ()>> {
         self.function(env, "append", |calls, count: u32| {
             let receipt = calls.handle.with(|store| {
                 calls.scratch.with_messages(count as usize, |all| store.append_batch(all))
             })?;
-            let Receipt { position, queue_offset, end, store_ms } = receipt;
-            let numbers = [position.get(), queue_offset.get(), end.get(), store_ms as u64];
+            let Receipt { position, queue_offset, end, store_ms, is_duplicate } = receipt;
+            let time = store_ms as u64;
+            let numbers =
+                [position.get(), queue_offset.get(), end.get(), time, is_duplicate.into()];
             calls.numbers.borrow_mut().write(numbers)
         })
     }

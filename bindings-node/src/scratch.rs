@@ -12,11 +12,12 @@
 //! | 4 to 7 | born time and prepared position, each with the lower half first |
 //! | 8 to 11 | lengths of body, topic, tags and born host |
 //! | 12, 13 | number of keys, number of properties |
-//! | 14 to 17 | delay and delivery time, each with the lower half first |
-//! | 18 on | length of each key, then of each property's name and value |
+//! | 14 to 19 | delay, delivery time and time to live, each with the lower half first |
+//! | 20 | length of the id plus 1, or 0 if there is none |
+//! | 21 on | length of each key, then of each property's name and value |
 //!
-//! The bytes follow: topic, tags, born host, keys, names and values, body. The length `u32::MAX`
-//! stands for the topic and tags at the start of the block, which are not repeated.
+//! The bytes follow: topic, tags, born host, id, keys, names and values, body. The length
+//! `u32::MAX` stands for the topic and tags at the start of the block, which are not repeated.
 //!
 //! For a record queue, the block contains only records. Each starts at a multiple of 4 bytes and
 //! consists of its length as a word, and its bytes.
@@ -29,7 +30,7 @@ use spanlog::{Message, Result};
 use crate::errors::invalid;
 
 /// Number of words of a message before the lengths of its keys and properties.
-const HEAD_WORDS: usize = 18;
+const HEAD_WORDS: usize = 21;
 
 /// Length that stands for the topic and tags at the start of the block.
 const SAME: usize = u32::MAX as usize;
@@ -139,8 +140,8 @@ impl<B: AsRef<[u8]>, W: AsRef<[u32]>> Scratch<B, W> {
         let words = self.words().get(*at / 4..).unwrap_or_default();
         let (head, lens) = words.split_first_chunk::<HEAD_WORDS>().ok_or_else(too_short)?;
         let [queue, flag, sys_flag, times, born, born_high, prepared, prepared_high, ..] = *head;
-        let [.., delay, delay_high, due, due_high] = *head;
-        let [.., body, topic, tags, host, keys, properties, _, _, _, _] =
+        let [.., delay, delay_high, due, due_high, ttl, ttl_high, id] = *head;
+        let [.., body, topic, tags, host, keys, properties, _, _, _, _, _, _, _] =
             head.map(|word| word as usize);
         let (keys, lens) = lens.split_at_checked(keys).ok_or_else(too_short)?;
         let pairs = lens.get(..2 * properties).ok_or_else(too_short)?;
@@ -152,6 +153,7 @@ impl<B: AsRef<[u8]>, W: AsRef<[u32]>> Scratch<B, W> {
             _ => cursor.topic_and_tags(topic, tags)?,
         };
         let host = cursor.text(host)?;
+        let id = id.checked_sub(1).map(|len| cursor.text(len as usize)).transpose()?;
         for &len in keys {
             lists.keys.push(cursor.text(len as usize)?);
         }
@@ -167,6 +169,8 @@ impl<B: AsRef<[u8]>, W: AsRef<[u32]>> Scratch<B, W> {
         message.tags = tags;
         message.delay_ms = wide(delay, delay_high);
         message.deliver_at_ms = wide(due, due_high) as i64;
+        message.id = id;
+        message.ttl_ms = wide(ttl, ttl_high);
         message.prepared_position = wide(prepared, prepared_high);
         if !host.is_empty() {
             let bad = |_| invalid(format!("bornHost is {host:?}: it must be address:port"));

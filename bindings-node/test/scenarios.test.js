@@ -147,8 +147,8 @@ const messageResult = (message) => ({
   reconsume_times: message.reconsumeTimes,
 });
 
-const receiptResult = ({ position, queueOffset, end, storeMs }) =>
-  ({ position, queue_offset: queueOffset, end, store_ms: storeMs });
+const receiptResult = ({ position, queueOffset, end, storeMs, isDuplicate }) =>
+  ({ position, queue_offset: queueOffset, end, store_ms: storeMs, is_duplicate: isDuplicate });
 
 /** Converts a batch to the format of scenarios. Throws if a message is corrupt. */
 function batchResult(batch) {

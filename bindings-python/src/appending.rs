@@ -6,7 +6,7 @@ use pyo3::pybacked::PyBackedStr;
 
 use crate::arguments::{self, Properties, items};
 use crate::calls::call;
-use crate::new_message::{MessageArgument, PropertyLists, delay_ms};
+use crate::new_message::{MessageArgument, PropertyLists, delay_ms, ttl_ms};
 use crate::receipt::Receipt;
 use crate::store::Store;
 
@@ -25,9 +25,10 @@ impl Store {
         let store = self.inner()?;
         // If this fails, the append fails in the same way.
         let may_wait = store.may_wait_for_flush() || store.is_throttled().unwrap_or(true);
+        // The search for an id may read from a disk, or wait for another thread that does.
         let receipt = if durable {
             call(py, || store.append_durable(message))
-        } else if may_wait || message.body.len() > LARGE_BODY_BYTES {
+        } else if may_wait || message.id.is_some() || message.body.len() > LARGE_BODY_BYTES {
             call(py, || store.append(message))
         } else {
             self.handle.call_briefly(|store| store.append(message))
@@ -54,6 +55,10 @@ impl Store {
     ///         receipt then refers to the system topic in which it waits. Default: None.
     ///     deliver_at_ms: When the message appears in its topic, in milliseconds since 1970.
     ///         Default: None.
+    ///     id: An id that makes the call safe to repeat: if the topic has had this id within the
+    ///         option id_window, nothing is stored. Default: None.
+    ///     ttl: Time after which cursors no longer deliver the message, in seconds from the append
+    ///         or from the end of the delay. Default: None (no limit).
     ///     durable: Whether to wait until the message is durable. Default: False.
     ///
     /// Returns:
@@ -71,7 +76,7 @@ impl Store {
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
         topic, body, *, queue=0, tags=None, keys=None, properties=None, delay=None,
-        deliver_at_ms=None, durable=false
+        deliver_at_ms=None, id=None, ttl=None, durable=false
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     pub fn append(
@@ -85,12 +90,16 @@ impl Store {
         #[pyo3(from_py_with = arguments::properties)] properties: Option<Properties>,
         #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
         #[pyo3(from_py_with = arguments::deliver_at_ms)] deliver_at_ms: Option<i64>,
+        #[pyo3(from_py_with = arguments::id)] id: Option<&str>,
+        #[pyo3(from_py_with = arguments::ttl)] ttl: Option<f64>,
         #[pyo3(from_py_with = arguments::durable)] durable: bool,
     ) -> PyResult<Receipt> {
         let has_more = tags.is_some()
             || keys.is_some()
             || delay.is_some()
             || deliver_at_ms.is_some()
+            || id.is_some()
+            || ttl.is_some()
             || properties.as_ref().is_some_and(|properties| !properties.is_empty());
         let keys = keys.unwrap_or_default();
         let properties = properties.unwrap_or_default();
@@ -100,10 +109,13 @@ impl Store {
                 let mut message = lists.apply_to(body.message(topic, queue, tags));
                 message.delay_ms = delay_ms(delay)?;
                 message.deliver_at_ms = deliver_at_ms.unwrap_or(0);
+                message.id = id;
+                message.ttl_ms = ttl_ms(ttl)?;
                 self.put(py, &message, durable)
             }
             MessageArgument::NewMessage(_) if has_more => {
-                let text = "pass tags, keys, properties and delays to the NewMessage instead";
+                let text =
+                    "pass tags, keys, properties, delay, id and ttl to the NewMessage instead";
                 Err(PyTypeError::new_err(text))
             }
             MessageArgument::NewMessage(new_message) => {
@@ -120,7 +132,8 @@ impl Store {
     /// Appends messages to one queue, one after the other. Either all of them are appended or none.
     ///
     /// If the process crashes, either all messages survive or none. Together they must fit into one
-    /// segment.
+    /// segment. Messages whose ids are known are left out, and the receipt is that of the others,
+    /// if there are any.
     ///
     /// Args:
     ///     topic: The topic.

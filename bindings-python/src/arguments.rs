@@ -105,7 +105,7 @@ arguments! {
     durable end flag from_end from_ms hold_age_ms hold_bytes id index keep_leases key keys kind
     max_attempts max_bytes max_messages max_pending max_records name offset ordered path position
     prepared_position queue queues reconsume_times root state sys_flag tags task time time_ms
-    timeout to to_ms topic used_bytes verify visibility_ms
+    timeout to to_ms topic ttl used_bytes verify visibility_ms
 }
 
 /// Converts the argument `where`, which is a keyword in Rust.

@@ -23,6 +23,10 @@ impl Cursor {
     ///     properties: Additional properties, a dict of str to str. Default: None.
     ///     delay: Time until the job can be taken, in seconds. Default: None.
     ///     deliver_at_ms: When the job can be taken, in milliseconds since 1970. Default: None.
+    ///     id: An id that makes the call safe to repeat: if the topic has had this id within the
+    ///         option id_window, nothing is stored. Default: None.
+    ///     ttl: Time after which cursors no longer deliver the message, in seconds from the append
+    ///         or from the end of the delay. Default: None (no limit).
     ///     durable: Whether to wait until the message is durable. Default: False.
     ///
     /// Returns:
@@ -33,7 +37,7 @@ impl Cursor {
     ///     ClosedError: The cursor or its store was closed.
     #[pyo3(signature = (
         body, *, queue=0, tags=None, keys=None, properties=None, delay=None, deliver_at_ms=None,
-        durable=false
+        id=None, ttl=None, durable=false
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     fn put(
@@ -46,12 +50,27 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::properties)] properties: Option<Properties>,
         #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
         #[pyo3(from_py_with = arguments::deliver_at_ms)] deliver_at_ms: Option<i64>,
+        #[pyo3(from_py_with = arguments::id)] id: Option<&str>,
+        #[pyo3(from_py_with = arguments::ttl)] ttl: Option<f64>,
         #[pyo3(from_py_with = arguments::durable)] durable: bool,
     ) -> PyResult<Receipt> {
         let cursor = self.inner()?;
         let store = self.store();
         let topic = cursor.topic();
-        store.append(py, topic, body, queue, tags, keys, properties, delay, deliver_at_ms, durable)
+        store.append(
+            py,
+            topic,
+            body,
+            queue,
+            tags,
+            keys,
+            properties,
+            delay,
+            deliver_at_ms,
+            id,
+            ttl,
+            durable,
+        )
     }
 
     /// Returns the next message: one that is due again, or else a new one.

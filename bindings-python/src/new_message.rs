@@ -74,9 +74,13 @@ impl Body {
 ///         receipt then refers to the system topic in which it waits. Default: None.
 ///     deliver_at_ms: When the message appears in its topic, in milliseconds since 1970.
 ///         Default: None.
+///     id: An id that makes the call safe to repeat: if the topic has had this id within the
+///         option id_window, nothing is stored. Default: None.
+///     ttl: Time after which cursors no longer deliver the message, in seconds from the append
+///         or from the end of the delay. Default: None (no limit).
 ///
 /// Raises:
-///     ValueError: born_host is not an address with a port.
+///     ValueError: born_host is not an address with a port, or ttl is not positive.
 #[pyclass(frozen, module = "spanlog")]
 pub struct NewMessage {
     body: Body,
@@ -91,6 +95,8 @@ pub struct NewMessage {
     prepared_position: u64,
     delay_ms: u64,
     deliver_at_ms: i64,
+    id: Option<PyBackedStr>,
+    ttl_ms: u64,
 }
 
 #[pymethods]
@@ -98,7 +104,8 @@ impl NewMessage {
     #[new]
     #[pyo3(signature = (
         body, *, tags=None, keys=None, properties=None, flag=0, sys_flag=0, born_ms=None,
-        born_host=None, reconsume_times=0, prepared_position=0, delay=None, deliver_at_ms=None
+        born_host=None, reconsume_times=0, prepared_position=0, delay=None, deliver_at_ms=None,
+        id=None, ttl=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     fn new(
@@ -114,6 +121,8 @@ impl NewMessage {
         #[pyo3(from_py_with = arguments::prepared_position)] prepared_position: u64,
         #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
         #[pyo3(from_py_with = arguments::deliver_at_ms)] deliver_at_ms: Option<i64>,
+        #[pyo3(from_py_with = arguments::id)] id: Option<PyBackedStr>,
+        #[pyo3(from_py_with = arguments::ttl)] ttl: Option<f64>,
     ) -> PyResult<Self> {
         let born_host = born_host.map(|host| parse_host("born_host", host)).transpose()?;
         Ok(Self {
@@ -129,6 +138,8 @@ impl NewMessage {
             prepared_position,
             delay_ms: delay_ms(delay)?,
             deliver_at_ms: deliver_at_ms.unwrap_or(0),
+            id,
+            ttl_ms: ttl_ms(ttl)?,
         })
     }
 
@@ -143,6 +154,15 @@ pub fn delay_ms(delay: Option<f64>) -> PyResult<u64> {
         None => Ok(0),
         Some(delay) if delay.is_nan() => Err(PyValueError::new_err("delay must not be NaN")),
         Some(delay) => Ok((delay * 1000.0).round() as u64),
+    }
+}
+
+/// Converts the argument `ttl`.
+pub fn ttl_ms(ttl: Option<f64>) -> PyResult<u64> {
+    match ttl {
+        None => Ok(0),
+        Some(ttl) if ttl > 0.0 => Ok((ttl * 1000.0).ceil() as u64),
+        Some(ttl) => Err(PyValueError::new_err(format!("ttl is {ttl}: it must be positive"))),
     }
 }
 
@@ -229,6 +249,8 @@ impl NewMessage {
             prepared_position: self.prepared_position,
             delay_ms: self.delay_ms,
             deliver_at_ms: self.deliver_at_ms,
+            id: self.id.as_deref(),
+            ttl_ms: self.ttl_ms,
             ..default
         }
     }

@@ -61,6 +61,8 @@ use crate::store::Store;
 ///     forced_clean: Whether segments may be deleted before they expire when disks are above
 ///         `force`; if not, appends are refused once the disks are full. Default: as saved, or
 ///         True.
+///     id_window: Time for which the id of a message is remembered, so that an append with the same
+///         topic and id stores nothing. Default: as saved, or "10m"; range: "1s" to "365d".
 ///     cold_after: Age at which a segment moves to a directory with the role `cold`, if there is
 ///         one. Default: as saved, or "24h".
 ///     move_rate: Maximum number of bytes per second that are copied to move segments between
@@ -161,14 +163,14 @@ use crate::store::Store;
     text_signature = "(root, *, directories=None, placement=None, segment_size=None, \
         key_index=None, durability=None, capacity=None, thresholds=None, clean_on=None, \
         force_on=None, refuse_on=None, refuse_reads=None, retention=None, delete_hours=None, \
-        forced_clean=None, cold_after=None, move_rate=None, record_checksum=None, max_body=None, \
-        store_host=None, on_damage=None, allow_offline=None, adopt=None, read_only=None, \
-        create=None, background=None, delay_levels=None, shared=None, owner_timeout=None, \
-        deliver=None, peers=None, master=None, min_followers=None, replication_timeout=None, \
-        peer_listen=None, peer_timeout=None, peer_allow=None, peer_cert=None, peer_key=None, \
-        peer_ca=None, peer_allow_plain=None, queue_file_size=None, index_slots=None, \
-        index_entries=None, max_maps=None, prefault=None, checkpoint_interval=None, \
-        checkpoint_bytes=None, probe_interval=None, clean_interval=None, \
+        forced_clean=None, id_window=None, cold_after=None, move_rate=None, record_checksum=None, \
+        max_body=None, store_host=None, on_damage=None, allow_offline=None, adopt=None, \
+        read_only=None, create=None, background=None, delay_levels=None, shared=None, \
+        owner_timeout=None, deliver=None, peers=None, master=None, min_followers=None, \
+        replication_timeout=None, peer_listen=None, peer_timeout=None, peer_allow=None, \
+        peer_cert=None, peer_key=None, peer_ca=None, peer_allow_plain=None, queue_file_size=None, \
+        index_slots=None, index_entries=None, max_maps=None, prefault=None, \
+        checkpoint_interval=None, checkpoint_bytes=None, probe_interval=None, clean_interval=None, \
         max_forced_per_round=None)"
     // End of the generated lines.
 )]

@@ -1,6 +1,7 @@
 //! Methods of `Store` for transactions.
 
 use pyo3::prelude::*;
+use spanlog::Message;
 
 use crate::arguments;
 use crate::calls::call;
@@ -18,28 +19,34 @@ impl Store {
     ///     topic: The topic.
     ///     body: The payload (bytes or another buffer of bytes), or a NewMessage.
     ///     queue: Number of the queue within the topic, 0 to 2^31 - 1. Default: 0.
+    ///     id: The id of the transaction. Nothing is stored if the topic has had it within the
+    ///         option id_window, or has an open transaction with it. Default: None (the id of the
+    ///         NewMessage, its property UNIQ_KEY, or else a new unique id).
     ///
     /// Returns:
-    ///     The id of the transaction: the message's property UNIQ_KEY, or else a new unique id.
+    ///     The id of the transaction.
     ///
     /// Raises:
     ///     InvalidError: The message has a delay.
     ///     SpanlogError: Any error of append.
-    #[pyo3(signature = (topic, body, *, queue=0))]
+    #[pyo3(signature = (topic, body, *, queue=0, id=None))]
     fn prepare(
         &self,
         py: Python<'_>,
         #[pyo3(from_py_with = arguments::topic)] topic: &str,
         body: &Bound<'_, PyAny>,
         #[pyo3(from_py_with = arguments::queue)] queue: u32,
+        #[pyo3(from_py_with = arguments::id)] id: Option<&str>,
     ) -> PyResult<String> {
         let store = self.inner()?;
         let given = MessageArgument::new("body", body)?;
+        let prepare =
+            |message: Message<'_>| store.prepare(&Message { id: id.or(message.id), ..message });
         call(py, || match &given {
-            MessageArgument::Body(body) => store.prepare(&body.message(topic, queue, None)),
+            MessageArgument::Body(body) => prepare(body.message(topic, queue, None)),
             MessageArgument::NewMessage(new_message) => {
                 let lists = PropertyLists::of(new_message.get());
-                store.prepare(&lists.apply_to(new_message.get().message(topic, queue)))
+                prepare(lists.apply_to(new_message.get().message(topic, queue)))
             }
         })
     }

@@ -1,11 +1,12 @@
 //! The result of an append.
 
+use std::hash::{Hash, Hasher};
+
 use pyo3::prelude::*;
 
 /// Where a message was stored. For append_many, position and queue_offset are those of the first
-/// message.
+/// message. The receipt of a duplicate equals that of the first message with its id.
 #[pyclass(frozen, get_all, eq, hash, module = "spanlog")]
-#[derive(PartialEq, Eq, Hash)]
 pub struct Receipt {
     /// Position of the record in the log, in bytes.
     position: u64,
@@ -15,15 +16,36 @@ pub struct Receipt {
     end: u64,
     /// Store time, in milliseconds since 1970.
     store_ms: i64,
+    /// True if nothing was stored, because the id of the message was known.
+    is_duplicate: bool,
+}
+
+impl Receipt {
+    fn place(&self) -> (u64, u64, u64, i64) {
+        (self.position, self.queue_offset, self.end, self.store_ms)
+    }
+}
+
+impl PartialEq for Receipt {
+    fn eq(&self, other: &Self) -> bool {
+        self.place() == other.place()
+    }
+}
+
+impl Hash for Receipt {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.place().hash(hasher);
+    }
 }
 
 #[pymethods]
 impl Receipt {
     fn __repr__(&self) -> String {
-        let Self { position, queue_offset, end, store_ms } = self;
+        let Self { position, queue_offset, end, store_ms, is_duplicate } = self;
+        let duplicate = if *is_duplicate { ", is_duplicate=True" } else { "" };
         format!(
             "Receipt(position={position}, queue_offset={queue_offset}, end={end}, \
-             store_ms={store_ms})"
+             store_ms={store_ms}{duplicate})"
         )
     }
 }
@@ -35,6 +57,7 @@ impl From<spanlog::Receipt> for Receipt {
             queue_offset: receipt.queue_offset.get(),
             end: receipt.end.get(),
             store_ms: receipt.store_ms,
+            is_duplicate: receipt.is_duplicate,
         }
     }
 }

@@ -37,8 +37,10 @@ def body(value: Any) -> bytes:
 
 
 def new_message(given: Step) -> spanlog.NewMessage:
-    names = ("tags", "keys", "properties", "flag", "sys_flag", "born_ms", "deliver_at_ms")
+    names = ("tags", "keys", "properties", "flag", "sys_flag", "born_ms", "deliver_at_ms", "id")
     others = {name: given[name] for name in names if name in given}
+    if "ttl_ms" in given:
+        others["ttl"] = given["ttl_ms"] / 1000
     return spanlog.NewMessage(body(given["body"]), delay=given.get("delay_ms", 0) / 1000, **others)
 
 
@@ -178,7 +180,7 @@ class World:
             receipt = store.append(topic, messages[0], queue=integer(queue), durable=durable)
         else:
             receipt = store.append_many(topic, messages, queue=integer(queue), durable=durable)
-        names = ("position", "queue_offset", "end", "store_ms")
+        names = ("position", "queue_offset", "end", "store_ms", "is_duplicate")
         return {name: getattr(receipt, name) for name in names}
 
     def op_append(self, step: Step) -> Step:

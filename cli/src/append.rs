@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
+use std::ops::Not;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -35,7 +36,8 @@ A store that does not exist is created with the default options; `spanlog init` 
 After a single message, the command prints its queue offset and position. After --lines, it prints
 a summary. With --acks or --json, it prints one line for each message as soon as the message is in
 the log, or with --durable as soon as it is flushed to disk. In JSON the line has these fields:
-  {\"topic\",\"queue\",\"offset\",\"position\",\"stored_ms\"}";
+  {\"topic\",\"queue\",\"offset\",\"position\",\"stored_ms\"}
+For a message whose id is known, they are those of the first one, and \"is_duplicate\" is added.";
 
 /// The arguments of `spanlog append`.
 #[derive(Args, Debug)]
@@ -85,6 +87,17 @@ pub struct AppendArgs {
     /// Like --delay, with the time at which the messages appear
     #[arg(long, value_name = "TIME", value_parser = crate::message::time_ms)]
     pub deliver_at: Option<i64>,
+    /// Id of the message: it is not appended if the topic has had this id within the option
+    /// id-window, so the command can be repeated
+    #[arg(long, conflicts_with = "lines")]
+    pub id: Option<String>,
+    /// Use column N of each line as its id, see --id
+    #[arg(long, value_name = "N", conflicts_with_all = ["body", "body_file", "batch"],
+        value_parser = value_parser!(u16).range(1..))]
+    pub id_column: Option<u16>,
+    /// Time after which cursors no longer deliver the messages, from the end of the delay
+    #[arg(long, value_name = "DURATION", value_parser = ttl_ms)]
+    pub ttl: Option<u64>,
     /// Flush each batch to disk before acknowledging it
     #[arg(long)]
     pub durable: bool,
@@ -106,6 +119,13 @@ fn property(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err("expected NAME=VALUE".into()),
+    }
+}
+
+fn ttl_ms(text: &str) -> Result<u64, String> {
+    match spanlog::quantity::parse_duration_ms(text) {
+        Ok(0) => Err("expected at least 1ms".into()),
+        outcome => outcome.map_err(|error| error.to_string()),
     }
 }
 
@@ -226,10 +246,11 @@ struct Draft {
     body: Vec<u8>,
     tags: Option<String>,
     keys: Vec<String>,
+    id: Option<String>,
 }
 
 impl Draft {
-    /// Creates a message with the tags and keys of the arguments and of the columns of its body.
+    /// Creates a message with the tags, keys and id of the arguments and of the columns of its body.
     ///
     /// # Errors
     /// `Invalid` for a column that is not UTF-8.
@@ -238,7 +259,8 @@ impl Draft {
         let mut keys: Vec<String> = args.keys.iter().flat_map(words).collect();
         keys.extend(column(&body, args.key_column)?);
         let tags = column(&body, args.tag_column)?.or_else(|| args.tags.clone());
-        Ok(Self { body, tags, keys })
+        let id = column(&body, args.id_column)?.or_else(|| args.id.clone());
+        Ok(Self { body, tags, keys, id })
     }
 }
 
@@ -264,6 +286,8 @@ struct Ack<'a> {
     offset: u64,
     position: u64,
     stored_ms: i64,
+    #[serde(skip_serializing_if = "Not::not")]
+    is_duplicate: bool,
 }
 
 /// Appends drafts and prints the results.
@@ -349,6 +373,8 @@ impl<'a> Appender<'a> {
                 tags: draft.tags.as_deref(),
                 delay_ms: self.args.delay.unwrap_or(0),
                 deliver_at_ms: self.args.deliver_at.unwrap_or(0),
+                id: draft.id.as_deref(),
+                ttl_ms: self.args.ttl.unwrap_or(0),
                 ..message
             });
         }
@@ -364,22 +390,28 @@ impl<'a> Appender<'a> {
             return Ok(());
         }
         let mut position = receipt.position;
-        // The offset of a delayed message is that in the system topic in which it waits.
-        let parked = (self.args.delay.is_some() || self.args.deliver_at.is_some())
-            .then(|| self.store.get(position))
-            .transpose()?;
-        let view = parked.as_ref().and_then(|record| MessageView::parse(record).ok());
+        let Receipt { store_ms: stored_ms, is_duplicate, .. } = *receipt;
+        // A delayed message is in the system topic in which it waits, and the first one with an id
+        // may be in another queue.
+        let may_differ =
+            self.args.delay.is_some() || self.args.deliver_at.is_some() || is_duplicate;
+        let record = match may_differ.then(|| self.store.get(position)) {
+            Some(Err(error)) if error.kind() == ErrorKind::Gone => None,
+            other => other.transpose()?,
+        };
+        let view = record.as_ref().and_then(|record| MessageView::parse(record).ok());
         let (topic, queue) =
             view.map_or((&*self.args.topic, queue), |view| (view.topic(), view.queue()));
         for number in 0..count as u64 {
             let offset = receipt.queue_offset.get() + number;
-            let stored_ms = receipt.store_ms;
-            let ack = Ack { topic, queue, offset, position: position.get(), stored_ms };
+            let ack =
+                Ack { topic, queue, offset, position: position.get(), stored_ms, is_duplicate };
             if self.output.is_json() {
                 self.output.object(&ack)?;
             } else {
+                let note = if is_duplicate { " (duplicate, not appended again)" } else { "" };
                 self.output
-                    .line(format_args!("{topic}/{queue} #{offset} at position {position}"))?;
+                    .line(format_args!("{topic}/{queue} #{offset} at position {position}{note}"))?;
             }
             if number + 1 < count as u64 {
                 position = self.record_end(position)?;
@@ -422,6 +454,8 @@ fn cleared(mut drafts: Vec<Draft>) -> Vec<Draft> {
 struct Tally {
     /// Number of appended messages.
     messages: u64,
+    /// Number of messages whose ids were known.
+    duplicates: u64,
     body_bytes: u64,
     start: Option<Position>,
     end: Option<Position>,
@@ -431,11 +465,16 @@ struct Tally {
 impl Tally {
     /// Starts the measurement.
     fn start() -> Self {
-        Self { messages: 0, body_bytes: 0, start: None, end: None, began: Instant::now() }
+        let began = Instant::now();
+        Self { messages: 0, duplicates: 0, body_bytes: 0, start: None, end: None, began }
     }
 
     /// Adds a batch.
     fn add(&mut self, messages: u64, body_bytes: u64, receipt: &Receipt) {
+        if receipt.is_duplicate {
+            self.duplicates += messages;
+            return;
+        }
         self.messages += messages;
         self.body_bytes += body_bytes;
         self.start = self.start.or(Some(receipt.position));
@@ -446,6 +485,7 @@ impl Tally {
     fn to_json(&self) -> Value {
         json!({
             "appended": self.messages,
+            "duplicates": self.duplicates,
             "body_bytes": self.body_bytes,
             "start": self.start.map(Position::get),
             "end": self.end.map(Position::get),
@@ -462,6 +502,9 @@ impl Tally {
         let mut text = format!("appended {messages}, {bytes}, in {seconds:.2} s ({per_second}/s)");
         if let (Some(start), Some(end)) = (self.start, self.end) {
             text += &format!(", positions {start} to {end}");
+        }
+        if self.duplicates > 0 {
+            text += &format!(", skipped {}", counted(self.duplicates, "duplicate"));
         }
         text
     }

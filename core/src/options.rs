@@ -114,6 +114,7 @@ impl From<&Options> for EngineOptions {
             retention,
             delete_hours,
             forced_clean,
+            id_window,
             cold_after,
             move_rate,
             record_checksum,

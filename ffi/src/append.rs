@@ -22,6 +22,11 @@ pub struct spanlog_receipt {
     pub end: u64,
     /// Store time, in milliseconds since 1970.
     pub store_ms: i64,
+    /// 1 if nothing was stored, because the id of the message was known; otherwise 0. The other
+    /// fields then describe the first message with that id.
+    pub is_duplicate: i32,
+    /// Always 0.
+    pub reserved: i32,
 }
 
 impl From<Receipt> for spanlog_receipt {
@@ -31,6 +36,8 @@ impl From<Receipt> for spanlog_receipt {
             queue_offset: receipt.queue_offset.get(),
             end: receipt.end.get(),
             store_ms: receipt.store_ms,
+            is_duplicate: receipt.is_duplicate.into(),
+            reserved: 0,
         }
     }
 }
@@ -127,7 +134,8 @@ pub extern "C" fn spanlog_store_append_durable(
 /// appended or none. `receipt` is that of the first one and can be NULL.
 ///
 /// If the process crashes, either all messages survive or none. After a power failure, the first
-/// part of a batch may survive if this call had not returned.
+/// part of a batch may survive if this call had not returned. Messages whose ids are known are
+/// left out, and the receipt is that of the others, if there are any.
 ///
 /// Errors: as spanlog_store_append(). Also SPANLOG_STATUS_INVALID if there are no messages, or if
 /// their topics or queues differ.

@@ -50,14 +50,14 @@ fn layouts() -> Vec<Layout> {
         spanlog_message {
             struct_size, topic, body, body_len, tags, keys, key_count, properties, property_count,
             born_host, born_ms, prepared_position, queue, flag, sys_flag, reconsume_times,
-            reserved, reserved2, delay_ms, deliver_at_ms,
+            reserved, reserved2, delay_ms, deliver_at_ms, id, ttl_ms,
         }
         spanlog_message_view {
             topic, body, stored_body, tags, keys, unique_id, record, queue_offset, position,
             prepared_position, born_ms, store_ms, queue, flag, sys_flag, reconsume_times,
             body_status, reserved,
         }
-        spanlog_receipt { position, queue_offset, end, store_ms }
+        spanlog_receipt { position, queue_offset, end, store_ms, is_duplicate, reserved }
         spanlog_read_options {
             struct_size, max_messages, max_bytes, verify, reserved, tags, r#where,
         }

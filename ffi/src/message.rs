@@ -65,6 +65,12 @@ pub struct spanlog_message<'a> {
     /// When the message appears in its topic, in milliseconds since 1970. 0 and other times in the
     /// past stand for now. If `delay_ms` is set too, the later time applies.
     pub deliver_at_ms: i64,
+    /// An id that makes the append idempotent, or NULL: if the topic has had a message with this id
+    /// within the option `id_window`, nothing is stored, and the receipt is that of this message.
+    pub id: In<'a, c_char>,
+    /// The time to live, in milliseconds from the append or from the end of the delay, or 0 for no
+    /// limit. After it, cursors do not deliver the message.
+    pub ttl_ms: u64,
 }
 
 versioned!(spanlog_message<'_>);
@@ -116,6 +122,8 @@ impl<'a> spanlog_message<'a> {
         message.prepared_position = self.prepared_position;
         message.delay_ms = self.delay_ms;
         message.deliver_at_ms = self.deliver_at_ms;
+        message.id = self.id.text_or_none("id")?;
+        message.ttl_ms = self.ttl_ms;
         message.born_ms = Some(self.born_ms);
         if !self.born_host.is_null() {
             let born_host = host(self.born_host, "born_host")?;

@@ -2,8 +2,6 @@
 
 use std::ffi::c_char;
 
-use spanlog_core::record::property;
-
 use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::input::In;
@@ -13,7 +11,7 @@ use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
 
 /// Stores a message that only appears in its topic after spanlog_store_commit(). `id` identifies
-/// the transaction, and becomes the unique id of the message.
+/// the transaction, and replaces the id of the message, so the call can be repeated.
 ///
 /// The transaction stays open until it is decided, across restarts and regardless of retention.
 /// Preparing and deciding are as durable as an append.
@@ -32,8 +30,7 @@ pub extern "C" fn spanlog_store_prepare(
         let given = message.read()?;
         let mut lists = Lists::default();
         given.read_lists(&mut lists)?;
-        let properties = [&lists.properties[..], &[(property::UNIQ_KEY, id.text("id")?)]].concat();
-        let message = given.message(&lists.keys, &properties)?;
+        let message = given.message(&lists.keys, &lists.properties)?.id(id.text("id")?);
         open.change(|store| store.prepare(&message)).map(drop)
     })
 }

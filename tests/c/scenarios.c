@@ -91,6 +91,7 @@ static spanlog_status append(spanlog_store *store, const char *op, const cJSON *
     put_number(result, "position", receipt.position);
     put_number(result, "end", receipt.end);
     put_signed(result, "store_ms", receipt.store_ms);
+    cJSON_AddBoolToObject(result, "is_duplicate", receipt.is_duplicate);
     return status;
 }
 
@@ -198,6 +199,7 @@ static spanlog_status prepare(spanlog_store *store, const cJSON *step, cJSON *re
     struct draft draft;
     spanlog_message message = draft_message(field(step, "message"), &draft);
     const char *id = text(field(field(step, "message"), "properties"), "UNIQ_KEY");
+    if (message.id) id = message.id;
     spanlog_status status = spanlog_store_prepare(store, id, &message, error);
     cJSON_AddStringToObject(result, "id", id);
     free(draft.body);

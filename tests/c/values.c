@@ -109,6 +109,8 @@ spanlog_message draft_message(const cJSON *given, struct draft *draft) {
     message.sys_flag = (int32_t)number(given, "sys_flag", 0);
     message.delay_ms = number(given, "delay_ms", 0);
     message.deliver_at_ms = (int64_t)number(given, "deliver_at_ms", 0);
+    message.id = text(given, "id");
+    message.ttl_ms = number(given, "ttl_ms", 0);
     message.born_ms = (int64_t)number(given, "born_ms", 0);
     return message;
 }

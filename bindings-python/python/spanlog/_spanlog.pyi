@@ -89,6 +89,7 @@ def open(
     retention: str | None = None,
     delete_hours: str | None = None,
     forced_clean: bool | None = None,
+    id_window: str | None = None,
     cold_after: str | None = None,
     move_rate: int | str | None = None,
     record_checksum: bool | None = None,
@@ -155,6 +156,8 @@ class NewMessage:
         prepared_position: int = 0,
         delay: float | None = None,
         deliver_at_ms: int | None = None,
+        id: str | None = None,
+        ttl: float | None = None,
     ) -> Self: ...
 
 @final
@@ -167,6 +170,8 @@ class Receipt:
     def end(self) -> int: ...
     @property
     def store_ms(self) -> int: ...
+    @property
+    def is_duplicate(self) -> bool: ...
     def __eq__(self, other: object, /) -> bool: ...
     def __ne__(self, other: object, /) -> bool: ...
     def __hash__(self) -> int: ...
@@ -250,6 +255,8 @@ class Store:
         properties: dict[str, str] | None = None,
         delay: float | None = None,
         deliver_at_ms: int | None = None,
+        id: str | None = None,
+        ttl: float | None = None,
         durable: bool = False,
     ) -> Receipt: ...
     def append_many(
@@ -261,7 +268,9 @@ class Store:
         tags: str | None = None,
         durable: bool = False,
     ) -> Receipt: ...
-    def prepare(self, topic: str, body: Buffer | NewMessage, *, queue: int = 0) -> str: ...
+    def prepare(
+        self, topic: str, body: Buffer | NewMessage, *, queue: int = 0, id: str | None = None
+    ) -> str: ...
     def commit(self, id: str) -> None: ...
     def rollback(self, id: str) -> None: ...
     def read(
@@ -425,6 +434,8 @@ class Cursor(Iterator[Message]):
         properties: dict[str, str] | None = None,
         delay: float | None = None,
         deliver_at_ms: int | None = None,
+        id: str | None = None,
+        ttl: float | None = None,
         durable: bool = False,
     ) -> Receipt: ...
     def get(self, *, timeout: float | None = None) -> Message | None: ...

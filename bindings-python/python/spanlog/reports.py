@@ -303,8 +303,7 @@ FindingKind = Literal[
     "checkpoint",
     "key",
     "key_file",
-    "cursor",
-    "state",
+    "journal",
     "deletions",
     "replication",
     "file",
@@ -516,6 +515,8 @@ class Metrics:
         redelivered_messages: Number of deliveries of messages that the same cursor had delivered
             before.
         dead_letters: Number of messages that cursors moved to dead-letter topics.
+        expired_messages: Number of messages that cursors did not deliver because their time to live
+            had ended.
         lost_messages: Number of messages that were lost with their disks, and are neither restored
             nor expired.
         lost_bytes: Number of bytes of the log that are lost.
@@ -545,6 +546,7 @@ class Metrics:
     delivered_bytes: int
     redelivered_messages: int
     dead_letters: int
+    expired_messages: int
     lost_messages: int
     lost_bytes: int
     offline_messages: int

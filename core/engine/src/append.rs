@@ -22,8 +22,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::indexer::RecordInfo;
 use crate::key_index::{hash_message, hash_topic};
 use crate::record::{
-    DELAY_TOPIC, Encoding, Message, Stamp, record_bytes, stamp_checksum, stamp_fields, sys_flag,
-    write_record,
+    DELAY_TOPIC, Encoding, Message, MessageView, Stamp, record_bytes, stamp_checksum, stamp_fields,
+    sys_flag, write_record,
 };
 
 /// Where a message was stored. For a batch, position and offset are those of the first message.
@@ -38,6 +38,25 @@ pub struct Receipt {
     pub end: Position,
     /// Store time, in milliseconds since 1970.
     pub store_ms: i64,
+    /// True if nothing was stored, because the id of the message was known. The other fields then
+    /// describe the first message with that id.
+    pub is_duplicate: bool,
+}
+
+impl Receipt {
+    /// Returns the receipt of a stored record.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of(view: &MessageView<'_>) -> Self {
+        let position = Position::new(view.position());
+        Self {
+            position,
+            queue_offset: QueueOffset::new(view.queue_offset()),
+            end: position + u64::from(view.size()),
+            store_ms: view.store_ms(),
+            is_duplicate: false,
+        }
+    }
 }
 
 /// Encoded records that are about to be appended.
@@ -71,8 +90,8 @@ thread_local! {
 
 impl Engine {
     /// Appends messages of one topic and queue: all of them or none. They are durable when this
-    /// returns if `durable` is true, or with group durability. Delays are ignored: the caller
-    /// has to append such a message to another topic.
+    /// returns if `durable` is true, or with group durability. Delays, ids and times to live
+    /// are ignored: the caller has to express them as topics and properties.
     pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         let receipt = self.write(messages, durable)?;
         self.complete(receipt.position..receipt.end, durable)?;
@@ -268,7 +287,8 @@ impl Engine {
         )?;
         let end = position + bytes.len() as u64;
         let Stamp { queue_offset, store_ms, .. } = first_stamp.get();
-        Ok(Receipt { position, queue_offset: QueueOffset::new(queue_offset), end, store_ms })
+        let queue_offset = QueueOffset::new(queue_offset);
+        Ok(Receipt { position, queue_offset, end, store_ms, is_duplicate: false })
     }
 
     /// Passes the records to the index step, which then need not read them from the log. Requires:

@@ -12,6 +12,7 @@ pub struct CursorCounters {
     pub delivered_bytes: AtomicU64,
     pub redelivered_messages: AtomicU64,
     pub dead_letters: AtomicU64,
+    pub expired_messages: AtomicU64,
 }
 
 impl CursorCounters {

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use spanlog_engine::base::counters;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::condition::{WaitCondition, WaitTarget};
 use spanlog_engine::consume_queue::ConsumeQueue;
@@ -251,6 +252,10 @@ impl Member {
         let has_met_loss = batch.has_met_loss();
         let end = match batch.status() {
             ReadStatus::Found if delivery.has_room_for(&batch) => {
+                let expired = batch.remove_expired(self.engine.clock.precise_now_ms());
+                let expired = expired.iter().filter(|at| offsets.contains(&at.get())).count();
+                counters::count(&self.cursors.counters.expired_messages, expired as u64);
+                delivery.is_incomplete |= expired > 0;
                 let end = self.record_deliveries(progress, &mut batch, offsets);
                 let attempts = batch.iter().map(|stored| stored.attempt());
                 self.cursors.counters.add_delivery(attempts, batch.len_bytes());

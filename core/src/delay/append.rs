@@ -14,9 +14,13 @@ use crate::delay::record::{
 /// and with other options, a record checksum and an IPv6 address.
 const RESERVED: &str = "000000000000000000000000000000000000000000000000000000000000000000000000";
 
-/// Like [`Engine::write`], for a batch in which a message has a delay. Unless all messages are
-/// due, all are parked, so that the batch is still appended atomically.
-pub fn write_delayed(engine: &Engine, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+/// Calls `write` with the records for a batch in which a message has a delay. Unless all messages
+/// are due, all are parked, so that the batch is still appended atomically.
+pub fn write_delayed<T>(
+    engine: &Engine,
+    messages: &[Message<'_>],
+    write: impl FnOnce(&[Message<'_>]) -> Result<T>,
+) -> Result<T> {
     // First, because a message that is parked claims the spelling of its topic.
     engine.check_appendable()?;
     check_batch(messages)?;
@@ -24,7 +28,7 @@ pub fn write_delayed(engine: &Engine, messages: &[Message<'_>], durable: bool) -
     let times = messages.iter().map(|message| due_ms(message, now_ms));
     let times = times.collect::<Result<Vec<_>>>()?;
     if times.iter().all(|&due_ms| due_ms == now_ms) {
-        return engine.write(messages, durable);
+        return write(messages);
     }
     let queue = messages[0].queue.to_string();
     let times: Vec<_> =
@@ -36,18 +40,16 @@ pub fn write_delayed(engine: &Engine, messages: &[Message<'_>], durable: bool) -
     }
     let pairs = messages.iter().zip(&lists);
     let parked: Vec<_> = pairs.map(|(message, list)| parked(message, TIMER_TOPIC, list)).collect();
-    engine.write(&parked, durable)
+    write(&parked)
 }
 
-/// Like [`Engine::write`], for a prepared message. Also returns the id of its transaction.
-pub fn prepare(engine: &Engine, message: &Message<'_>) -> Result<(String, Receipt)> {
+/// Like [`Engine::write`], for the prepared message of the transaction `id`.
+pub fn prepare(engine: &Engine, message: &Message<'_>, id: &str) -> Result<Receipt> {
     engine.check_writable()?;
     if message.has_delay() {
         return Err(Error::new(ErrorKind::Invalid, "a prepared message cannot have a delay"));
     }
     let given = |name| message.properties.iter().rfind(|pair| pair.0 == name).map(|pair| pair.1);
-    let new_id = engine.ids.next(engine.clock.now_ms());
-    let id = given(property::UNIQ_KEY).unwrap_or(new_id.as_str());
     let queue = message.queue.to_string();
     let added = [
         (REAL_QUEUE, &*queue),
@@ -58,8 +60,7 @@ pub fn prepare(engine: &Engine, message: &Message<'_>) -> Result<(String, Receip
         ("PGROUP", given("PGROUP").unwrap_or("spanlog")),
     ];
     let properties = parked_properties(engine, message, HALF_TOPIC, &added)?;
-    let receipt = engine.write(&[parked(message, HALF_TOPIC, &properties)], false)?;
-    Ok((id.to_owned(), receipt))
+    engine.write(&[parked(message, HALF_TOPIC, &properties)], false)
 }
 
 /// Returns the properties of a message that is parked in `topic`. Fails if the message could

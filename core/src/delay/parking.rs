@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
-use spanlog_engine::append::Receipt;
 use spanlog_engine::background::Step;
 use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::offsets::NextOffsets;
@@ -49,12 +48,18 @@ impl Parking {
         self.state.lock()
     }
 
-    /// Like [`Engine::write`], for a batch in which a message has a delay.
-    #[cold]
-    pub fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        let receipt = write_delayed(&self.engine, messages, durable)?;
+    /// Calls `write` with the records for `messages`, which are parked if one has a delay.
+    pub fn write<T>(
+        &self,
+        messages: &[Message<'_>],
+        write: impl FnOnce(&[Message<'_>]) -> Result<T>,
+    ) -> Result<T> {
+        if !messages.iter().any(Message::has_delay) {
+            return write(messages);
+        }
+        let written = write_delayed(&self.engine, messages, write)?;
         self.notifier.notify();
-        Ok(receipt)
+        Ok(written)
     }
 
     /// Fences the log, or lifts its fence, between two deliveries. The parked messages are then

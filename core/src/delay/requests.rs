@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::Engine;
+use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::key_index::KeyKind;
-use spanlog_engine::read::{KeyQuery, query_from};
+use spanlog_engine::read::{KeyQuery, query_in};
 use spanlog_engine::record::{Message, MessageView, sys_flag};
 
 use crate::delay::record::{
@@ -121,6 +122,17 @@ impl ParkingState {
         self.mark(offset)
     }
 
+    /// Returns the receipt of the open transaction with this topic and id.
+    pub fn find_prepared(&mut self, topic: &str, id: &str) -> Result<Option<Receipt>> {
+        let offsets = self.find(HALF, id, |message| message.id == id && message.topic == topic)?;
+        let mut receipt = None;
+        read_parked(&self.engine, HALF, &offsets, |stored| {
+            receipt = Some(Receipt::of(&stored.decode()?));
+            Ok(())
+        })?;
+        Ok(receipt)
+    }
+
     fn find_transaction(&mut self, id: &str) -> Result<u64> {
         self.find(HALF, id, |message| message.id == id)?
             .first()
@@ -187,7 +199,7 @@ impl ParkingState {
         let from = queue.position_from(first)?.unwrap_or_default();
         let mut newest = KeyQuery { kind, ..KeyQuery::default() };
         loop {
-            let batch = query_from(&self.engine, topic, key, &newest, from)?;
+            let batch = query_in(&self.engine, topic, key, &newest, from..Position::MAX_STORED)?;
             if batch.len() < newest.max_messages {
                 return Ok(Some(batch.iter().map(|stored| stored.queue_offset().get()).collect()));
             }

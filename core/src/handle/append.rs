@@ -34,6 +34,21 @@ impl Store {
     ///
     /// After an error the message is not in the log, with two exceptions: after `Unreplicated`, and
     /// if the flush fails with group durability, the message may or may not survive.
+    ///
+    /// With an [id](Message::id), the call can be repeated after any error or crash. If the id is
+    /// known, it waits until the first message is as safe as this one would be, and returns its
+    /// receipt. That needs no space.
+    ///
+    /// ```
+    /// # use spanlog::{Message, Options, Store};
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// let store = Store::open(dir.path(), Options::new())?;
+    /// let message = Message::new("orders", 0, b"tea").id("order-17");
+    /// let first = store.append(&message)?;
+    /// let second = store.append(&message)?;
+    /// assert!(second.is_duplicate && second.position == first.position);
+    /// # Ok::<(), spanlog::Error>(())
+    /// ```
     pub fn append(&self, message: &Message<'_>) -> Result<Receipt> {
         self.append_batch(std::slice::from_ref(message))
     }
@@ -44,6 +59,9 @@ impl Store {
     /// If the process crashes, either all messages survive or none. After a power failure, the
     /// first part of a batch may survive if this call had not returned. So it may after a change
     /// of the leader.
+    ///
+    /// Messages whose ids are known are left out, so repeating such a batch completes it. The
+    /// receipt is that of the others, and a duplicate only if there are none.
     ///
     /// # Errors
     /// As [`Store::append`]. Also `Invalid` if there are no messages, or if their topics, queues or
@@ -129,8 +147,9 @@ impl Store {
     }
 
     /// Stores a message that only appears in its topic after [`Store::commit`], and returns the id
-    /// of this transaction. That is the message's unique id, which the caller can set as property
-    /// `UNIQ_KEY`.
+    /// of this transaction. That is the message's [id](Message::id), its property `UNIQ_KEY`, or
+    /// else a new unique id. Nothing is stored if the topic has had this id within the option
+    /// `id_window`, or has an open transaction with it.
     ///
     /// The transaction stays open until it is decided, across restarts and regardless of retention.
     /// Preparing and deciding are as durable as an append: without group durability, call
@@ -145,7 +164,8 @@ impl Store {
         }
     }
 
-    /// Appends a prepared message to its topic. If several have this id, only one is committed.
+    /// Appends a prepared message to its topic. If several topics have this id, only one is
+    /// committed.
     ///
     /// # Errors
     /// `Invalid` if the transaction is unknown or was already decided. Otherwise as

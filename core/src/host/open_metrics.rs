@@ -93,6 +93,7 @@ fn write_counters(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.counter("delivered_messages", "Deliveries by cursors.", metrics.delivered_messages)?;
     out.counter("delivered_bytes", "Bytes delivered by cursors.", metrics.delivered_bytes)?;
     out.counter("redelivered_messages", "Repeated deliveries.", metrics.redelivered_messages)?;
+    out.counter("expired_messages", "Jobs whose time to live ended.", metrics.expired_messages)?;
     out.counter("dead_letters", "Messages moved to dead-letter topics.", metrics.dead_letters)
 }
 

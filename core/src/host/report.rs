@@ -160,6 +160,8 @@ pub struct Metrics {
     pub redelivered_messages: u64,
     /// Number of messages that cursors moved to dead-letter topics.
     pub dead_letters: u64,
+    /// Number of messages that cursors did not deliver because their time to live had ended.
+    pub expired_messages: u64,
     /// Number of messages that were lost with their disks, and are neither restored nor expired.
     pub lost_messages: u64,
     /// Number of bytes of the log that are lost.

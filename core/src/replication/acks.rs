@@ -84,8 +84,8 @@ impl Acks {
 
     /// Like [`Acks::confirm`] for each successful append, but waits only once.
     pub fn confirm_each(&self, results: &mut [Result<Receipt>]) {
-        let Some(last) = results.iter().flatten().next_back() else { return };
-        let Err(error) = self.wait(last.end) else { return };
+        let Some(end) = results.iter().flatten().map(|receipt| receipt.end).max() else { return };
+        let Err(error) = self.wait(end) else { return };
         let acknowledged = self.position();
         for result in results {
             if let Ok(receipt) = result

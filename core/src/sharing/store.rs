@@ -18,7 +18,7 @@ use spanlog_engine::error::Result;
 use spanlog_engine::layout::socket_path;
 use spanlog_engine::options::{OptionScope, Table};
 use spanlog_engine::read::{KeyQuery, ReadLimits};
-use spanlog_engine::record::{Message, MessageView, UniqueIds, property};
+use spanlog_engine::record::{Message, MessageView, UniqueId, UniqueIds, property};
 use spanlog_engine::recovery::{Recovery, find_root, unique_ids};
 
 use crate::delay::record::{destination, is_parking_topic};
@@ -51,9 +51,14 @@ pub enum Request<'a> {
         durable: bool,
         repeated: Option<Position>,
     },
+    AppendWithIds {
+        messages: Vec<SentMessage<'a>>,
+        durable: bool,
+        is_repeated: bool,
+    },
     Prepare {
         message: SentMessage<'a>,
-        repeated: Option<Position>,
+        is_repeated: bool,
     },
     Decide {
         id: &'a str,
@@ -100,6 +105,8 @@ pub struct SentMessage<'a> {
     prepared_position: u64,
     delay_ms: u64,
     deliver_at_ms: i64,
+    id: Option<&'a str>,
+    ttl_ms: u64,
 }
 
 impl<'a> SentMessage<'a> {
@@ -119,7 +126,14 @@ impl<'a> SentMessage<'a> {
             prepared_position: message.prepared_position,
             delay_ms: message.delay_ms,
             deliver_at_ms: message.deliver_at_ms,
+            id: message.id,
+            ttl_ms: message.ttl_ms,
         }
+    }
+
+    /// Like [`SentMessage::new`], but with `new_id` if the message has no unique id.
+    fn with_id(message: &Message<'a>, new_id: &'a UniqueId) -> Self {
+        Self { id: Some(message.unique_id().unwrap_or(new_id.as_str())), ..Self::new(message) }
     }
 
     pub fn message(&self) -> Message<'_> {
@@ -138,6 +152,8 @@ impl<'a> SentMessage<'a> {
             prepared_position: self.prepared_position,
             delay_ms: self.delay_ms,
             deliver_at_ms: self.deliver_at_ms,
+            id: self.id,
+            ttl_ms: self.ttl_ms,
         }
     }
 
@@ -146,13 +162,8 @@ impl<'a> SentMessage<'a> {
         let parked_for = if is_parking_topic(view.topic()) { destination(view) } else { None };
         [Some((view.topic(), view.queue())), parked_for].contains(&Some((self.topic, self.queue)))
             && view.stored_body() == self.body.0
-            && unique_id(&self.properties).is_none_or(|id| view.unique_id() == Some(id))
+            && self.message().unique_id().is_none_or(|id| view.unique_id() == Some(id))
     }
-}
-
-/// Returns the unique id that is set in the properties of a message.
-pub fn unique_id<'a>(properties: &[(&str, &'a str)]) -> Option<&'a str> {
-    properties.iter().rfind(|(name, _)| *name == property::UNIQ_KEY).map(|pair| pair.1)
 }
 
 /// A handle of a shared store.
@@ -238,12 +249,41 @@ impl RemoteStore {
         self.client.call(&request)
     }
 
+    /// Stores messages once, even if the owner ends before it answers.
     pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        let receipt: Receipt = self.send_once(messages, &|messages, repeated| {
-            encode(&Request::Append { messages, durable, repeated })
-        })?;
+        let receipt = if messages.iter().any(|message| message.id.is_some()) {
+            self.append_with_ids(messages, durable)?
+        } else {
+            self.append_without_ids(messages, durable)?
+        };
         self.learn_end(receipt.end);
         Ok(receipt)
+    }
+
+    /// The next owner knows the ids, so the messages that have none get one.
+    fn append_with_ids(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let new_ids: Vec<_> = messages.iter().map(|_| self.ids.next(self.clock.now_ms())).collect();
+        self.write(&|is_repeated| {
+            let pairs = messages.iter().zip(&new_ids);
+            let messages = pairs.map(|(message, id)| SentMessage::with_id(message, id)).collect();
+            encode(&Request::AppendWithIds { messages, durable, is_repeated })
+        })
+    }
+
+    /// The next owner searches the end of the log for the unique id of the first message. This
+    /// keeps the cost of ids away from all other appends.
+    fn append_without_ids(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        // Earlier messages can have an id that the caller supplies, so they must not be searched.
+        let has_id = messages.first().is_some_and(|first| first.unique_id().is_some());
+        let before = if has_id { self.call(Request::End)? } else { self.recent_end()? };
+        let id = self.ids.next(self.clock.now_ms());
+        self.write(&|is_repeated| {
+            let mut messages: Vec<_> = messages.iter().map(SentMessage::new).collect();
+            if let Some(first) = messages.first_mut().filter(|_| !has_id) {
+                first.properties.insert(0, (property::UNIQ_KEY, id.as_str()));
+            }
+            encode(&Request::Append { messages, durable, repeated: is_repeated.then_some(before) })
+        })
     }
 
     /// With group durability, each message waits separately.
@@ -258,8 +298,9 @@ impl RemoteStore {
     }
 
     pub fn prepare(&self, message: &Message<'_>) -> Result<String> {
-        self.send_once(std::slice::from_ref(message), &|mut messages, repeated| {
-            encode(&Request::Prepare { message: messages.remove(0), repeated })
+        let id = self.ids.next(self.clock.now_ms());
+        self.write(&|is_repeated| {
+            encode(&Request::Prepare { message: SentMessage::with_id(message, &id), is_repeated })
         })
     }
 
@@ -268,26 +309,6 @@ impl RemoteStore {
         let before = self.recent_end()?;
         self.write(&|is_repeated| {
             encode(&Request::Decide { id, commits, repeated: is_repeated.then_some(before) })
-        })
-    }
-
-    /// Stores messages once, even if the owner ends before it answers: the next owner looks for
-    /// the unique id of the first one.
-    fn send_once<T: DeserializeOwned>(
-        &self,
-        messages: &[Message<'_>],
-        request: &impl Fn(Vec<SentMessage<'_>>, Option<Position>) -> Result<Vec<u8>>,
-    ) -> Result<T> {
-        // Earlier messages can have an id that the caller supplies, so they must not be searched.
-        let has_id = messages.first().is_some_and(|first| unique_id(first.properties).is_some());
-        let before = if has_id { self.call(Request::End)? } else { self.recent_end()? };
-        let id = self.ids.next(self.clock.now_ms());
-        self.write(&|is_repeated| {
-            let mut messages: Vec<_> = messages.iter().map(SentMessage::new).collect();
-            if let Some(first) = messages.first_mut().filter(|_| !has_id) {
-                first.properties.insert(0, (property::UNIQ_KEY, id.as_str()));
-            }
-            request(messages, is_repeated.then_some(before))
         })
     }
 

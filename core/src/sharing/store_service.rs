@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use spanlog_engine::Engine;
 use spanlog_engine::append::Receipt;
-use spanlog_engine::base::offsets::{Position, QueueOffset};
-use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
 use crate::sharing::cursor::OpenRequest;
 use crate::sharing::server::Service;
 use crate::sharing::space::serve_space;
-use crate::sharing::store::{Description, Request, SentMessage, unique_id};
+use crate::sharing::store::{Description, Request, SentMessage};
 use crate::sharing::wire::client_limits;
 use crate::store::LocalStore;
 
@@ -38,8 +38,12 @@ impl Service for LocalStore {
             Request::Append { messages, durable, repeated } => {
                 encode(&self.append_once(&messages, durable, repeated)?)
             }
-            Request::Prepare { message, repeated } => {
-                encode(&self.prepare_once(&message, repeated)?)
+            Request::AppendWithIds { messages, durable, is_repeated } => {
+                let messages: Vec<_> = messages.iter().map(SentMessage::message).collect();
+                encode(&self.secured(self.append(&messages, durable), is_repeated)?)
+            }
+            Request::Prepare { message, is_repeated } => {
+                encode(&self.secured(self.prepare(&message.message()), is_repeated)?)
             }
             Request::Decide { id, commits, repeated } => {
                 encode(&self.decide_once(id, commits, repeated)?)
@@ -128,16 +132,15 @@ impl LocalStore {
         self.append(&messages, durable)
     }
 
-    fn prepare_once(&self, sent: &SentMessage<'_>, repeated: Option<Position>) -> Result<String> {
-        let message = sent.message();
-        if let Some(from) = repeated
-            && let Some(id) = unique_id(message.properties)
-            && find_appended(&self.engine, std::slice::from_ref(sent), from)?.is_some()
-        {
+    /// Returns the outcome of a request with ids. If it was repeated, an earlier owner may have
+    /// stored its messages.
+    fn secured<T>(&self, outcome: Result<T>, is_repeated: bool) -> Result<T> {
+        // `NotLeader` would promise that nothing was stored.
+        let is_fenced = |error: &Error| error.kind() == ErrorKind::NotLeader;
+        if is_repeated && outcome.as_ref().map_or_else(is_fenced, |_| true) {
             self.secure_earlier_records()?;
-            return Ok(id.to_owned());
         }
-        self.prepare(&message)
+        outcome
     }
 
     /// Decides a transaction. Also succeeds if an earlier owner has made the same decision.
@@ -168,11 +171,8 @@ fn find_appended(
             count = 0;
         }
         if sent.get(count).is_some_and(|next| next.is_stored_as(view)) {
-            let position = Position::new(view.position());
-            let store_ms = view.store_ms();
-            let queue_offset = QueueOffset::new(view.queue_offset());
-            let end = position + u64::from(view.size());
-            found.get_or_insert(Receipt { position, queue_offset, end, store_ms }).end = end;
+            let receipt = Receipt::of(view);
+            found.get_or_insert(receipt).end = receipt.end;
             count += 1;
         }
     })?;

@@ -3,14 +3,18 @@
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
+use spanlog_engine::Engine;
 use spanlog_engine::append::Receipt;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::cleaner::skip_first_segment;
+use spanlog_engine::disk::Clock;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::record::{Message, MessageView, Stamp, stamp};
+use spanlog_engine::record::{Message, MessageView, Stamp, property, record_bytes, stamp};
 
 use crate::delay::prepare;
+use crate::delay::record::due_ms;
 use crate::store::LocalStore;
+use crate::store::ids::Written;
 
 impl LocalStore {
     /// Appends a batch. Every append for a caller ends with the wait for followers.
@@ -26,21 +30,41 @@ impl LocalStore {
     ) -> Result<Vec<Result<Receipt>>> {
         self.engine.check_open()?;
         let mut results: Vec<_> = messages.chunks(1).map(|one| self.write(one, false)).collect();
-        let mut receipts = results.iter().flatten();
-        if let Some(first) = receipts.next() {
-            let last = receipts.next_back().unwrap_or(first);
-            debug_assert!(first.position <= last.position, "messages are appended in order");
-            self.engine.complete(first.position..last.end, true)?;
+        // A duplicate has the receipt of an earlier record.
+        let start = results.iter().flatten().map(|receipt| receipt.position).min();
+        let end = results.iter().flatten().map(|receipt| receipt.end).max();
+        if let Some((start, end)) = start.zip(end) {
+            self.engine.complete(start..end, true)?;
         }
         self.acks.confirm_each(&mut results);
         Ok(results)
     }
 
     pub(crate) fn prepare(&self, message: &Message<'_>) -> Result<String> {
-        let (id, receipt) = self.cleaner.with_room(|| prepare(&self.engine, message))?;
+        // Any id that the caller has chosen names one transaction.
+        let messages = [Message { id: message.unique_id(), ..message.clone() }];
+        let new_id = self.engine.ids.next(self.engine.clock.now_ms());
+        let id = messages[0].id.unwrap_or(new_id.as_str());
+        let receipt = self.write_new(&messages, |messages| {
+            let receipt = match self.find_prepared(&messages[0]) {
+                Some(receipt) => receipt,
+                None => prepare(&self.engine, &messages[0], id)?,
+            };
+            Ok(vec![Written { receipt, queue: None }])
+        })?;
         self.engine.complete(receipt.position..receipt.end, false)?;
         self.acks.confirm(receipt)?;
-        Ok(id)
+        Ok(id.to_owned())
+    }
+
+    /// Finds an open transaction with the id of `message`, which may be older than the window. An
+    /// unreadable transaction must not prevent all others.
+    fn find_prepared(&self, message: &Message<'_>) -> Option<Receipt> {
+        let id = message.id?;
+        self.parking.lock().find_prepared(message.topic, id).unwrap_or_else(|error| {
+            log::debug!("cannot search the open transactions for {id:?}: {error}");
+            None
+        })
     }
 
     pub(crate) fn wait_space(&self, timeout: Duration) -> Result<bool> {
@@ -56,10 +80,32 @@ impl LocalStore {
 
     #[inline]
     fn write(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
-        if messages.iter().any(Message::has_delay) {
-            return self.cleaner.with_room(|| self.parking.write(messages, durable));
+        let is_special = |one: &Message<'_>| one.has_delay() || one.ttl_ms != 0 || one.id.is_some();
+        if messages.iter().any(is_special) {
+            return self.write_special(messages, durable);
         }
         self.cleaner.with_room(|| self.engine.write(messages, durable))
+    }
+
+    /// Like [`Engine::write`], for a batch with a delay, an id or a time to live.
+    #[cold]
+    fn write_special(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let topic = messages[0].topic;
+        self.write_new(messages, |messages| {
+            self.parking
+                .write(messages, |records| write_each(&self.engine, topic, records, durable))
+        })
+    }
+
+    /// Calls `write` with the messages that are not duplicates. Their ids and times to live have
+    /// become properties then.
+    fn write_new(
+        &self,
+        messages: &[Message<'_>],
+        write: impl Fn(&[Message<'_>]) -> Result<Vec<Written>>,
+    ) -> Result<Receipt> {
+        let write = |new: &[Message<'_>]| with_properties(&self.engine.clock, new, &write);
+        self.cleaner.with_room(|| self.ids.write_new(messages, write))
     }
 
     /// Appends a record of another store. Only its position is changed; its queue continues after
@@ -81,6 +127,7 @@ impl LocalStore {
                 .with_offset(queue_offset)
                 .with_limit(queue.next()));
         }
+        self.ids.reset();
         let mut bytes = view.bytes().to_vec();
         engine.log.append(
             &mut bytes,
@@ -101,4 +148,59 @@ impl LocalStore {
         let is_new = self.engine.log.appended() == Position::ZERO;
         if is_new { skip_first_segment(&self.engine) } else { Ok(()) }
     }
+}
+
+/// Calls `write` with messages whose properties contain their ids and times to live.
+fn with_properties<T>(
+    clock: &Clock,
+    messages: &[Message<'_>],
+    write: impl FnOnce(&[Message<'_>]) -> Result<T>,
+) -> Result<T> {
+    let id_ms = clock.now_ms().to_string();
+    let now_ms = clock.precise_now_ms();
+    let mut expiries = Vec::new();
+    for message in messages {
+        let expires_ms = due_ms(message, now_ms)?.saturating_add_unsigned(message.ttl_ms);
+        expiries.push((message.ttl_ms != 0).then(|| expires_ms.to_string()));
+    }
+    let mut lists = Vec::new();
+    for (message, expires_ms) in messages.iter().zip(&expiries) {
+        let mut list = message.properties.to_vec();
+        let mut set = |name, value| {
+            list.retain(|pair| pair.0 != name);
+            list.push((name, value));
+        };
+        if let Some(id) = message.id {
+            set(property::UNIQ_KEY, id);
+            set(property::ID_MS, &id_ms);
+        }
+        if let Some(expires_ms) = expires_ms {
+            set(property::EXPIRES_MS, expires_ms);
+        }
+        lists.push(list);
+    }
+    let pairs = messages.iter().zip(&lists);
+    let messages: Vec<_> = pairs.map(|(message, list)| message.clone().properties(list)).collect();
+    write(&messages)
+}
+
+/// Like [`Engine::write`], but describes each record. Those that are not in `topic` are parked.
+fn write_each(
+    engine: &Engine,
+    topic: &str,
+    records: &[Message<'_>],
+    durable: bool,
+) -> Result<Vec<Written>> {
+    let batch = engine.write(records, durable)?;
+    let mut receipt = batch;
+    let mut written = Vec::with_capacity(records.len());
+    for record in records {
+        let len = record_bytes(record, &engine.encoding).expect("the record was appended");
+        receipt.end = receipt.position + len as u64;
+        written.push(Written { receipt, queue: (record.topic == topic).then_some(record.queue) });
+        receipt.position = receipt.end;
+        receipt.queue_offset += 1;
+    }
+    assert_eq!(receipt.end, batch.end, "the records of a batch have no gaps");
+    Ok(written)
 }

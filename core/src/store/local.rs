@@ -25,6 +25,7 @@ use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::{Acks, Replica};
+use crate::store::ids::Ids;
 use crate::store::task::Task;
 
 /// The parts of an open store.
@@ -36,6 +37,7 @@ pub struct LocalStore {
     pub(super) cleaner: Arc<Cleaner>,
     pub(super) mover: Arc<Mover>,
     pub parking: Arc<Parking>,
+    pub(super) ids: Arc<Ids>,
     pub acks: Arc<Acks>,
     pub journal: Arc<Journal>,
     pub recovery: Recovery,
@@ -128,6 +130,7 @@ impl LocalStore {
             Cleaner::new(&engine, holds)
         });
         let cursors = cursors.expect("created with the cleaner");
+        let ids = Arc::new(Ids::new(&engine));
         Self {
             cleaner,
             mover: Arc::new(Mover::new(&engine)),
@@ -136,7 +139,7 @@ impl LocalStore {
                 options,
                 &acks,
                 &journal,
-                set_fenced(&parking, &cursors),
+                set_fenced(&parking, &cursors, &ids),
             ),
             workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
             steps: Mutex::default(),
@@ -146,6 +149,7 @@ impl LocalStore {
             recovery,
             acks,
             parking,
+            ids,
             cursors,
             journal,
             engine,
@@ -282,14 +286,17 @@ fn with_implied(options: &Options) -> Result<Options> {
 fn set_fenced(
     parking: &Arc<Parking>,
     cursors: &Arc<Cursors>,
+    ids: &Arc<Ids>,
 ) -> impl Fn(bool) + Send + Sync + use<> {
     let parking = Arc::clone(parking);
     let cursors = Arc::clone(cursors);
+    let ids = Arc::clone(ids);
     move |is_fenced| {
         if !is_fenced && let Err(error) = cursors.reload() {
             log::warn!("cannot load the cursors of the old leader: {error}");
         }
         parking.set_fenced(is_fenced);
+        ids.reset();
     }
 }
 

@@ -11,7 +11,7 @@
 //!    joins the background threads while it holds the first two, so no step may take them. A change
 //!    of the directories holds the last one while it waits for appends and flushes.
 //! 2. In a read-only store, the scan of its view. In others, `Cleaner::deleting`.
-//! 3. `Node::state` of replication, then the lock of `Parking`.
+//! 3. `Node::state` of replication, the lock of `Ids`, then that of `Parking`.
 //! 4. The locks of `cursor`, then those of `journal`.
 //! 5. The other locks of the engine.
 
@@ -23,6 +23,9 @@ mod cursors;
 mod delete;
 mod destroy;
 mod directories;
+mod ids;
+#[cfg(test)]
+mod ids_tests;
 mod jobs;
 mod local;
 mod maintenance;

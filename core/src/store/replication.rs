@@ -19,6 +19,7 @@ impl LocalStore {
 
     /// See [`Store::append_log`](crate::Store::append_log).
     pub(crate) fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
+        self.ids.reset();
         let end = self.replica.append_log(position, bytes)?;
         if self.journal.is_usable() && self.journal.follow()? {
             self.cursors.reload()?;

@@ -125,6 +125,7 @@ impl LocalStore {
             delivered_bytes: get(&self.cursors.counters.delivered_bytes),
             redelivered_messages: get(&self.cursors.counters.redelivered_messages),
             dead_letters: get(&self.cursors.counters.dead_letters),
+            expired_messages: get(&self.cursors.counters.expired_messages),
             lost_messages: total(false, |loss| loss.messages),
             lost_bytes: total(false, |loss| loss.bytes),
             offline_messages: total(true, |loss| loss.messages),

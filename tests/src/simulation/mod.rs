@@ -21,6 +21,7 @@ mod coverage;
 mod damage;
 mod faults;
 mod guarantees;
+mod ids;
 mod jobs;
 mod liveness;
 mod loss;

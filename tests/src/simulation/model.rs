@@ -81,6 +81,8 @@ pub struct Sent {
     pub body: Vec<u8>,
     pub key: Option<&'static str>,
     pub kind: Kind,
+    /// When it was sent, by the clock, if it has an id and may be sent again.
+    pub id_ms: Option<i64>,
     /// The states that it may have now.
     pub allowed: Vec<State>,
     /// The states that it had, each with the end that a log needs in order to contain it.
@@ -184,6 +186,7 @@ impl Model {
             body,
             key,
             kind,
+            id_ms: None,
             allowed: vec![State::Absent],
             history: Vec::new(),
             stored_ms: 0,

@@ -8,7 +8,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, STATE_KEYS, State, TOPICS};
 use super::view::LIMITS;
 use super::world::{HOUR_MS, World};
-use super::{Fault, jobs, listed, loss, maintenance, moves, policy, space};
+use super::{Fault, ids, jobs, listed, loss, maintenance, moves, policy, space};
 
 listed! {
     /// An operation.
@@ -17,6 +17,8 @@ listed! {
         Append,
         /// Appends and waits for the disk.
         AppendDurable,
+        /// Sends an earlier message again, with its id.
+        Repeat,
         /// Reads and looks up everything through a writer's handle, and holds a batch.
         Read,
         /// Flushes the log.
@@ -73,6 +75,7 @@ impl Operation {
         match self {
             Self::Append => append(world, false),
             Self::AppendDurable => append(world, true),
+            Self::Repeat => ids::repeat(world),
             Self::Read => read(world),
             Self::Flush => flush(world),
             Self::Background => run_tasks(world),
@@ -118,7 +121,8 @@ fn send<T>(
         // A batch fits into the smallest segment.
         let len = world.rng.usize(..3200 / count - 250);
         let key = KEYS.get(world.rng.usize(..=KEYS.len())).copied();
-        world.model.add(queue, len, key, kind);
+        let number = world.model.add(queue, len, key, kind);
+        world.model.messages[number].id_ms = (len % 3 > 0).then(|| world.clock.now_ms());
     }
     let process = world.any_process();
     let (topic, number) = world.model.queues[queue];
@@ -126,11 +130,8 @@ fn send<T>(
     let sent = &world.model.messages[first..];
     let ids: Vec<_> = (first..first + count).map(|number| number.to_string()).collect();
     let properties: Vec<_> = ids.iter().map(|id| [("UNIQ_KEY", id.as_str())]).collect();
-    let messages = sent.iter().zip(&properties).map(|(sent, properties)| {
-        let message = Message::new(topic, number, &sent.body).keys(sent.key.as_slice());
-        let due_ms = if let Kind::Delayed(due_ms) = kind { due_ms } else { 0 };
-        message.properties(properties).deliver_at_ms(due_ms)
-    });
+    let pairs = sent.iter().zip(&properties);
+    let messages = pairs.map(|(sent, properties)| ids::message(&world.model, sent, properties));
     let outcome = call(&world.processes[process].store, &messages.collect::<Vec<_>>());
     let stored = if kind == Kind::Plain { State::Published } else { State::Parked };
     for message in &mut world.model.messages[first..] {
@@ -402,6 +403,7 @@ fn delete_topic(world: &mut World) -> Checked {
             message.allow(State::Absent);
         }
         message.ack = message.ack.min(Ack::Maybe);
+        message.id_ms = None;
     }
     world.snapshot = None;
     world.any_store().delete_topic(topic, false)?;

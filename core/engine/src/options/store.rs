@@ -79,6 +79,9 @@ macro_rules! store_options {
     /// Whether segments may be deleted before they expire when disks are above `force`; if not,
     /// appends are refused once the disks are full.
     forced_clean: bool = "true";
+    /// Time for which the id of a message is remembered, so that an append with the same topic and
+    /// id stores nothing.
+    id_window: Duration = "10m" from "1s" to "365d";
     /// Age at which a segment moves to a directory with the role `cold`, if there is one.
     cold_after: Duration = "24h";
     /// Maximum number of bytes per second that are copied to move segments between directories; 0

@@ -186,6 +186,23 @@ impl Batch {
         (0..self.messages.len()).map(|at| Stored { batch: self, at })
     }
 
+    /// Removes the messages whose time to live has ended at `now_ms`, and returns their offsets.
+    #[doc(hidden)]
+    pub fn remove_expired(&mut self, now_ms: i64) -> Vec<QueueOffset> {
+        let Self { messages, reader, bytes, .. } = self;
+        let is_expired = |(_, span): &mut (QueueOffset, Span)| {
+            let Ok(view) = MessageView::parse(reader.bytes(*span)) else { return false };
+            // A corrupt time must not hide a message.
+            view.expires_ms().is_some_and(|ms| ms <= now_ms) && view.verify().is_ok()
+        };
+        let mut offsets = Vec::new();
+        for (offset, span) in messages.extract_if(.., is_expired) {
+            *bytes -= u64::from(span.len);
+            offsets.push(offset);
+        }
+        offsets
+    }
+
     /// Sets [`Stored::attempt`] of the first messages, and removes the others.
     #[doc(hidden)]
     pub fn set_attempts(&mut self, attempts: Vec<u32>) {

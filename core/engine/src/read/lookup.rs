@@ -43,38 +43,41 @@ impl Default for KeyQuery {
 
 /// Finds the messages of `topic` with the given key, newest first. Rebuilds a corrupt key index.
 pub fn query(engine: &Engine, topic: &str, key: &str, query: &KeyQuery) -> Result<Batch> {
-    query_from(engine, topic, key, query, Position::ZERO)
+    query_in(engine, topic, key, query, Position::ZERO..Position::MAX_STORED)
 }
 
-/// Like [`query`], but may omit the records before the one at `from`.
-pub fn query_from(
+/// Like [`query`], but may omit the records that do not begin in `range`.
+pub fn query_in(
     engine: &Engine,
     topic: &str,
     key: &str,
     query: &KeyQuery,
-    from: Position,
+    range: Range<Position>,
 ) -> Result<Batch> {
     if query.max_messages == 0 {
         let text = "max_messages is 0: it must be at least 1";
         return Err(Error::new(ErrorKind::Invalid, text).with_offset(0));
     }
-    if engine.indexed() < engine.log.visible().end() {
+    if engine.indexed() < range.end.min(engine.log.visible().end()) {
         engine.index_appended();
     }
-    engine.add_deferred_keys();
+    let lacks_keys = || engine.keys.indexed() < range.end.min(engine.indexed());
+    if lacks_keys() {
+        engine.add_deferred_keys();
+    }
     let mut finder = Finder::new(engine, topic, key, *query);
-    match finder.find(from) {
+    match finder.find(&range) {
         Err(error) if finder.is_index_damaged => {
             log::warn!("rebuilding the key index: {error}");
             engine.rebuild_keys()?;
             finder = Finder::new(engine, topic, key, *query);
-            finder.find(from)?;
+            finder.find(&range)?;
         }
         found => found?,
     }
     // Waking the index step costs as much as a lookup, so do it only if there is something to
     // index.
-    if engine.keys.is_writable() && engine.keys.indexed() < engine.indexed() {
+    if engine.keys.is_writable() && lacks_keys() {
         engine.notifiers.index.notify();
     }
     Ok(finder.batch)
@@ -137,10 +140,10 @@ impl<'a> Finder<'a> {
         Self { engine, topic, key, query, batch, oldest, is_index_damaged: false }
     }
 
-    fn find(&mut self, from: Position) -> Result<()> {
+    fn find(&mut self, range: &Range<Position>) -> Result<()> {
         let reader = &self.batch.reader;
-        let end = self.engine.indexed().min(reader.end());
-        let start = reader.start().max(from);
+        let end = self.engine.indexed().min(reader.end()).min(range.end);
+        let start = reader.start().max(range.start);
         for source in self.engine.keys.sources(start.min(end)..end, self.query.kind) {
             match source {
                 Source::Log(range) => self.search_log(range)?,

@@ -14,8 +14,8 @@ mod watch;
 
 pub use batch::{Batch, ReadLimits, ReadStatus, Stored};
 pub use filtered::{read_filtered, read_where};
-pub use lookup::{KeyQuery, find_by_id, query, query_from};
+pub use lookup::{KeyQuery, find_by_id, query, query_in};
 pub use queue::{end_of_lost, read_queue};
 pub use read_only::{ReadOnlyView, retry_reading};
-pub use seek_time::{Boundary, offset_at};
+pub use seek_time::{Boundary, offset_at, position_before};
 pub use watch::Watcher;

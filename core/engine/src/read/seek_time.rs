@@ -5,6 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
+use crate::cleaner::last_store_ms;
 use crate::consume_queue::{ConsumeQueue, EntryFile, IndexEntry, Queues, TimeRun, Times};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
@@ -49,6 +50,22 @@ pub fn offset_at(
             found => return found,
         }
     }
+}
+
+/// Returns the start of a segment before which all records were stored before `time_ms`.
+pub fn position_before(engine: &Engine, time_ms: i64) -> Position {
+    let snapshot = engine.log.snapshot();
+    let times = engine.queues.times().saved();
+    let now_ms = engine.clock.now_ms();
+    for (at, segment) in snapshot.segments().iter().enumerate().rev().skip(1) {
+        // If the clock was set back, earlier records have later times.
+        let high_ms = times.high_before(segment.base()..segment.end(), now_ms);
+        let last_ms = last_store_ms(&snapshot, at, engine.indexed());
+        if last_ms.is_some_and(|last_ms| last_ms < time_ms) && high_ms < Some(time_ms) {
+            return segment.end();
+        }
+    }
+    engine.log.start()
 }
 
 fn seek(

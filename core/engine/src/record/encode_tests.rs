@@ -375,7 +375,7 @@ proptest! {
         let message = Message {
             topic: &topic, queue, body: &body, tags: tags.as_deref(), keys: &keys,
             properties: &pairs, flag, sys_flag, born_ms: Some(born_ms), born_host,
-            reconsume_times, prepared_position, delay_ms: 0, deliver_at_ms: 0,
+            reconsume_times, prepared_position, delay_ms: 0, deliver_at_ms: 0, id: None, ttl_ms: 0,
         };
         let encoding = Encoding { store_host, ..encoding(record_checksum, V4) };
         let mut record = stamped(&message, &encoding);

@@ -3,6 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
+use super::properties::property;
+
 /// Bits of a record's system flags (RocketMQ's `MessageSysFlag`).
 pub mod sys_flag {
     /// The producer compressed the body.
@@ -96,6 +98,13 @@ pub struct Message<'a> {
     /// When the message appears in its topic, in ms since 1970. 0 and other times in the past stand
     /// for now. If `delay_ms` is set too, the later time applies.
     pub deliver_at_ms: i64,
+    /// An id that makes the append idempotent: if the topic has had a message with this id within
+    /// the option `id_window`, a `Store` returns the receipt of that one and stores nothing. The id
+    /// becomes the message's unique id.
+    pub id: Option<&'a str>,
+    /// The time to live, in ms from the append or from the end of the delay, or 0 for no limit.
+    /// After it, cursors do not deliver the message. It can still be read.
+    pub ttl_ms: u64,
 }
 
 impl<'a> Message<'a> {
@@ -117,6 +126,8 @@ impl<'a> Message<'a> {
             prepared_position: 0,
             delay_ms: 0,
             deliver_at_ms: 0,
+            id: None,
+            ttl_ms: 0,
         }
     }
 
@@ -155,11 +166,32 @@ impl<'a> Message<'a> {
         self
     }
 
+    /// Sets the id, with which the append can be repeated without storing the message twice.
+    #[must_use]
+    pub const fn id(mut self, id: &'a str) -> Self {
+        self.id = Some(id);
+        self
+    }
+
+    /// Sets the time to live, which is at least 1 ms.
+    #[must_use]
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl_ms = ttl.as_millis().max(1).try_into().unwrap_or(u64::MAX);
+        self
+    }
+
     /// Returns true if a delay or a delivery time is set.
     #[inline]
     #[doc(hidden)]
     pub fn has_delay(&self) -> bool {
         self.delay_ms != 0 || self.deliver_at_ms != 0
+    }
+
+    /// Returns the id, or else the unique id that is set as a property.
+    #[doc(hidden)]
+    pub fn unique_id(&self) -> Option<&'a str> {
+        let given = self.properties.iter().rfind(|(name, _)| *name == property::UNIQ_KEY);
+        self.id.or(given.map(|pair| pair.1))
     }
 
     /// Sets the flag, whose meaning the application defines.

@@ -16,6 +16,10 @@ pub mod property {
     pub const TAGS: &str = "TAGS";
     /// The unique id, which the producer assigned or, if it did not, the store.
     pub const UNIQ_KEY: &str = "UNIQ_KEY";
+    /// When the message was appended, in ms since 1970, if its unique id makes appends idempotent.
+    pub const ID_MS: &str = "__ID_MS";
+    /// When the time to live ends, in ms since 1970.
+    pub const EXPIRES_MS: &str = "__EXPIRES_MS";
     /// The delay level of a delayed message, as a decimal number.
     pub const DELAY: &str = "DELAY";
     /// The checksum of the whole record, which is always in the record's last 20 bytes.

@@ -297,6 +297,12 @@ impl<'a> MessageView<'a> {
         self.property(property::UNIQ_KEY)
     }
 
+    /// Returns when the message's time to live ends, in ms since 1970, if it has one.
+    #[must_use]
+    pub fn expires_ms(&self) -> Option<i64> {
+        self.property(property::EXPIRES_MS)?.parse().ok()
+    }
+
     /// Returns true if the message has an entry in its consume queue. Prepared and rolled-back
     /// messages have none.
     #[must_use]

@@ -13,6 +13,7 @@ pub fn receipt(receipt: Receipt) -> Value {
         "position": receipt.position.get(),
         "end": receipt.end.get(),
         "store_ms": receipt.store_ms,
+        "is_duplicate": receipt.is_duplicate,
     })
 }
 

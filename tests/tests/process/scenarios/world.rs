@@ -43,6 +43,8 @@ struct Draft<'a> {
     born_ms: Option<i64>,
     delay_ms: u64,
     deliver_at_ms: i64,
+    id: Option<&'a str>,
+    ttl_ms: u64,
 }
 
 impl<'a> Draft<'a> {
@@ -61,6 +63,8 @@ impl<'a> Draft<'a> {
             sys_flag: int("sys_flag").unwrap_or(0) & !(sys_flag::BORN_V6 | sys_flag::STORE_V6),
             delay_ms: number(value, "delay_ms", 0),
             deliver_at_ms: number(value, "deliver_at_ms", 0) as i64,
+            id: value["id"].as_str(),
+            ttl_ms: number(value, "ttl_ms", 0),
             born_ms: integer(&value["born_ms"])
                 .map(|ms| i64::try_from(ms).expect("expected 64 bits")),
         }
@@ -76,6 +80,8 @@ impl<'a> Draft<'a> {
             born_ms: self.born_ms,
             delay_ms: self.delay_ms,
             deliver_at_ms: self.deliver_at_ms,
+            id: self.id,
+            ttl_ms: self.ttl_ms,
             ..Message::new(self.topic, self.queue, &self.body)
         }
     }

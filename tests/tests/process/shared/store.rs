@@ -124,6 +124,18 @@ fn a_repeated_append_is_not_mistaken_for_an_earlier_message_with_its_id() {
     }
 }
 
+#[test]
+fn a_batch_with_ids_survives_a_lost_response() {
+    let dir = tempdir().unwrap();
+    let owner = open(&dir);
+    let (client, was_lost) = lossy_client(dir.path());
+    let known = Message::new("jobs", 0, b"known").id("17");
+    owner.append(&known).unwrap();
+    client.append_batch(&[known, Message::new("jobs", 0, b"lost")]).unwrap();
+    assert!(was_lost.load(Ordering::Relaxed));
+    assert_eq!(bodies(&client), ["known", "lost"]);
+}
+
 /// Opens a store whose clock stands still, so that a grace period does not end.
 fn open_frozen(root: &Path) -> Store {
     Store::open_on(Arc::new(OsDisk), Arc::new(Clock::manual(1 << 40)), root, options()).unwrap()

@@ -10,7 +10,7 @@ use crate::record::MessageView;
 impl ConsumeQueue {
     /// Returns the offset below which all messages were deleted with their topic.
     #[must_use]
-    pub(crate) fn deleted_below(&self) -> u64 {
+    pub fn deleted_below(&self) -> u64 {
         self.deleted_below.load(Ordering::Acquire)
     }
 

@@ -1,0 +1,276 @@
+//! [`Ids`]: keeps a message from being stored if its id was stored within the window.
+//!
+//! The log is the only record of ids: a message with one has the property `ID_MS`. The ids of the
+//! latest appends are in memory, and earlier ones are found with the key index. Without one, all
+//! ids of the window are read into memory. Nothing is done before the first append with an id
+//! (decision 74).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+use std::sync::Arc;
+
+use spanlog_engine::Engine;
+use spanlog_engine::append::{Receipt, check_batch};
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::key_index::KeyKind;
+use spanlog_engine::options::millis;
+use spanlog_engine::read::{KeyQuery, position_before, query_in};
+use spanlog_engine::record::{Message, MessageView, property};
+
+use crate::delay::record::{HALF_TOPIC, TIMER_TOPIC, destination, is_parking_topic};
+
+/// Number of ids that a store with a key index keeps in memory. They take about 40 MB.
+const MAX_RECENT: usize = if cfg!(test) { 100 } else { 250_000 };
+
+/// A hash of a topic and an id. It is so long that no two are equal, and callers cannot predict it.
+type Key = [u64; 2];
+
+/// The ids of an open store. Thread-safe.
+#[derive(Debug)]
+pub struct Ids {
+    engine: Arc<Engine>,
+    /// Held from the search for an id until its message is in the log, but not for the flush.
+    window: Mutex<Option<Window>>,
+}
+
+impl Ids {
+    /// Creates the state without reading anything.
+    pub fn new(engine: &Arc<Engine>) -> Self {
+        Self { engine: Arc::clone(engine), window: Mutex::default() }
+    }
+
+    /// Discards the ids in memory. Must be called when the log gets records of another store.
+    pub fn reset(&self) {
+        *self.window.lock() = None;
+    }
+
+    /// Calls `write` with those messages of a batch that are not duplicates. It returns the record
+    /// of each. Returns the receipt of these messages, or of the duplicates if there are no others.
+    pub fn write_new(
+        &self,
+        messages: &[Message<'_>],
+        write: impl FnOnce(&[Message<'_>]) -> Result<Vec<Written>>,
+    ) -> Result<Receipt> {
+        if messages.iter().all(|message| message.id.is_none()) {
+            return Ok(joined(write(messages)?.iter().map(|record| record.receipt)));
+        }
+        let engine = &*self.engine;
+        let mut guard = self.window.lock();
+        check(engine, messages)?;
+        let window = match guard.take().filter(|window| window.is_current(engine)) {
+            Some(window) => guard.insert(window),
+            None => guard.insert(Window::load(engine)?),
+        };
+        window.evict(engine);
+
+        let mut new = Vec::new();
+        let mut duplicates = Vec::new();
+        let mut ids_of_batch = BTreeSet::new();
+        for message in messages {
+            let Some(id) = message.id else {
+                new.push(message.clone());
+                continue;
+            };
+            match window.find(engine, message.topic, id)? {
+                Some(first) => duplicates.push(Receipt { is_duplicate: true, ..first }),
+                None if ids_of_batch.insert(id) => new.push(message.clone()),
+                None => {}
+            }
+        }
+        if new.is_empty() {
+            return Ok(joined(duplicates.into_iter()));
+        }
+
+        let records = write(&new)?;
+        assert_eq!(records.len(), new.len(), "each message has a record");
+        let time_ms = window.now_ms(engine);
+        for (message, &record) in new.iter().zip(&records) {
+            let Some(id) = message.id else { continue };
+            window.insert(window.key(message.topic, id), Entry { record, time_ms });
+        }
+        Ok(joined(records.iter().map(|record| record.receipt)))
+    }
+}
+
+/// Checks what applies to duplicates too. They need no space, so a full store accepts them.
+fn check(engine: &Engine, messages: &[Message<'_>]) -> Result<()> {
+    engine.check_writable()?;
+    engine.log.poison().check()?;
+    engine.log.check_unfenced()?;
+    if messages.iter().any(|message| message.id == Some("")) {
+        return Err(Error::new(ErrorKind::Invalid, "the id is empty"));
+    }
+    check_batch(messages)
+}
+
+/// Returns the first receipt, with the end of all records.
+fn joined(receipts: impl Iterator<Item = Receipt>) -> Receipt {
+    let join = |first: Receipt, next: Receipt| Receipt { end: first.end.max(next.end), ..first };
+    receipts.reduce(join).expect("no batch is empty")
+}
+
+/// The record of a message.
+#[derive(Clone, Copy, Debug)]
+pub struct Written {
+    pub receipt: Receipt,
+    /// Its queue in the message's topic, or `None` if it is parked.
+    pub queue: Option<u32>,
+}
+
+/// The first message with an id.
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    record: Written,
+    /// When it was appended, by [`Window::now_ms`].
+    time_ms: i64,
+}
+
+/// The ids that were stored within the option `id_window`.
+#[derive(Debug)]
+struct Window {
+    len_ms: u64,
+    /// The version of the store's losses. A lost message may be stored again.
+    losses: u64,
+    hasher: RandomState,
+    recent: BTreeMap<Key, Entry>,
+    /// The key and position of each entry, oldest first.
+    order: VecDeque<(Key, Position)>,
+    /// The records whose ids have to be found with the key index.
+    earlier: Range<Position>,
+    /// None of them was appended after this time.
+    earlier_ms: i64,
+}
+
+impl Window {
+    fn load(engine: &Engine) -> Result<Self> {
+        let end = engine.log.appended();
+        engine.flush_and_index_to(end)?;
+        let mut window = Self {
+            len_ms: millis(engine.policy().id_window),
+            losses: engine.losses.version(),
+            hasher: RandomState::new(),
+            recent: BTreeMap::new(),
+            order: VecDeque::new(),
+            earlier: end..end,
+            earlier_ms: engine.clock.now_ms(),
+        };
+        let start = position_before(engine, window.start_ms(engine)).min(end);
+        if engine.options.key_index {
+            window.earlier.start = start;
+        } else {
+            window.read(engine, start..end)?;
+        }
+        Ok(window)
+    }
+
+    /// Adds the ids of a range of the log. Those of unreadable records stay unknown.
+    fn read(&mut self, engine: &Engine, range: Range<Position>) -> Result<()> {
+        let start_ms = self.start_ms(engine);
+        let now_ms = self.now_ms(engine);
+        engine.log.walk(range, &mut |view| {
+            let Some((topic, id, time_ms)) = id_of(view) else { return };
+            let key = self.key(topic, id);
+            let is_first = !self.recent.contains_key(&key);
+            if is_first && time_ms > start_ms && !engine.queues.is_deleted(view) {
+                let queue = (view.topic() == topic).then(|| view.queue());
+                let record = Written { receipt: Receipt::of(view), queue };
+                self.insert(key, Entry { record, time_ms: time_ms.min(now_ms) });
+            }
+        })?;
+        Ok(())
+    }
+
+    fn is_current(&self, engine: &Engine) -> bool {
+        self.len_ms == millis(engine.policy().id_window) && self.losses == engine.losses.version()
+    }
+
+    /// Returns the current time.
+    fn now_ms(&self, engine: &Engine) -> i64 {
+        engine.clock.now_ms()
+    }
+
+    /// Returns the latest time that is not in the window.
+    fn start_ms(&self, engine: &Engine) -> i64 {
+        self.now_ms(engine).saturating_sub_unsigned(self.len_ms)
+    }
+
+    fn key(&self, topic: &str, id: &str) -> Key {
+        [0, 1].map(|half| self.hasher.hash_one((half, topic, id)))
+    }
+
+    fn insert(&mut self, key: Key, entry: Entry) {
+        self.order.push_back((key, entry.record.receipt.position));
+        self.recent.insert(key, entry);
+    }
+
+    /// Removes the ids that have left the window, and leaves the oldest ones to the key index if
+    /// there are too many.
+    fn evict(&mut self, engine: &Engine) {
+        let start_ms = self.start_ms(engine);
+        while let Some(&(key, position)) = self.order.front() {
+            // A later entry has replaced this one if its topic was deleted.
+            let entry =
+                self.recent.get(&key).filter(|entry| entry.record.receipt.position == position);
+            if let Some(entry) = entry {
+                if entry.time_ms <= start_ms {
+                    self.earlier.start = self.earlier.start.max(position);
+                } else if engine.options.key_index && self.order.len() > MAX_RECENT {
+                    self.earlier.end = self.earlier.end.max(entry.record.receipt.end);
+                    self.earlier_ms = entry.time_ms;
+                } else {
+                    return;
+                }
+                self.recent.remove(&key);
+            }
+            self.order.pop_front();
+        }
+    }
+
+    /// Returns the receipt of the first message with this topic and id.
+    fn find(&self, engine: &Engine, topic: &str, id: &str) -> Result<Option<Receipt>> {
+        let start_ms = self.start_ms(engine);
+        if let Some(entry) = self.recent.get(&self.key(topic, id)) {
+            let is_known = entry.time_ms > start_ms && !is_deleted(engine, topic, entry);
+            return Ok(is_known.then_some(entry.record.receipt));
+        }
+        if self.earlier.is_empty() || self.earlier_ms <= start_ms {
+            return Ok(None);
+        }
+        engine.flush_and_index_to(self.earlier.end)?;
+        let query = KeyQuery {
+            from_ms: start_ms,
+            max_messages: usize::MAX,
+            kind: KeyKind::UniqueId,
+            ..KeyQuery::default()
+        };
+        let is_used = |parking: &&str| engine.queues.find(parking, 0).is_some();
+        let parking = [TIMER_TOPIC, HALF_TOPIC].into_iter().filter(is_used);
+        let mut found = Vec::new();
+        for stored_in in parking.chain([topic]) {
+            for stored in query_in(engine, stored_in, id, &query, self.earlier.clone())?.iter() {
+                let view = stored.decode()?;
+                if id_of(&view).is_some_and(|(to, _, time_ms)| to == topic && time_ms > start_ms) {
+                    found.push(Receipt::of(&view));
+                }
+            }
+        }
+        // The others are copies: the delivery of a delayed message, for example.
+        Ok(found.into_iter().min_by_key(|receipt| receipt.position))
+    }
+}
+
+/// Returns the topic for which a record was appended, its id, and the time of that append.
+fn id_of<'a>(view: &MessageView<'a>) -> Option<(&'a str, &'a str, i64)> {
+    let time_ms = view.property(property::ID_MS)?.parse().ok()?;
+    let topic = if is_parking_topic(view.topic()) { destination(view)?.0 } else { view.topic() };
+    Some((topic, view.unique_id()?, time_ms))
+}
+
+/// Returns true if the message was deleted with its topic.
+fn is_deleted(engine: &Engine, topic: &str, entry: &Entry) -> bool {
+    let queue = entry.record.queue.and_then(|queue| engine.queues.find(topic, queue));
+    queue.is_some_and(|queue| entry.record.receipt.queue_offset.get() < queue.deleted_below())
+}

@@ -100,7 +100,7 @@ fn dump_continues_after_corrupt_records() {
 #[test]
 fn dump_reports_every_corrupt_file_that_has_a_checksum() {
     let cli = Cli::filled(10);
-    for name in ["progress", "state", "deleted", "parked", "replication", "queue"] {
+    for name in ["journal", "deleted", "parked", "replication", "queue"] {
         fs::write(cli.path("store/.spanlog").join(name), b"").unwrap();
     }
     for (path, _) in entries_below(&cli.path("store/.spanlog")) {

@@ -101,16 +101,8 @@ impl Journal {
     }
 
     fn recover(&self) -> Result<()> {
-        let engine = &self.engine;
-        let is_ahead = self.with(|state| {
-            let is_ahead = state.file().is_stale();
-            if state.content.moment.next < next_offset(engine) {
-                // With group durability, recovered records can only be read after a flush.
-                engine.flush_and_index_to(engine.log.appended())?;
-                state.catch_up(engine)?;
-            }
-            Ok(is_ahead)
-        })?;
+        let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
+        self.with(|state| state.catch_up(&self.engine))?;
         self.hide_deleted()?;
         // Before appends make the frames look valid that were ignored.
         if is_ahead || self.with(|state| Ok(state.needs_flush))? { self.flush() } else { Ok(()) }

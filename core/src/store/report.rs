@@ -104,7 +104,8 @@ impl LocalStore {
         let counters = &engine.log.counters;
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let flush_buckets: Vec<_> = counters.flush_buckets.iter().map(get).collect();
-        let ends = engine.queues.all().into_iter().map(|queue| queue.next());
+        let queues = engine.queues.all().into_iter().filter(|queue| queue.topic() != JOURNAL_TOPIC);
+        let ends = queues.map(|queue| queue.next());
         let losses = self.known_losses()?;
         let total = |is_offline: bool, count: fn(&Loss) -> u64| {
             losses.iter().filter(|loss| loss.is_offline == is_offline).map(count).sum()

@@ -190,8 +190,8 @@ fn duplicate_segments_are_resolved_by_their_content() {
 
 #[test]
 fn corrupt_metadata_files_lose_no_message() {
-    let [marks, queues, progress] = ["marks", "queues", "progress"].map(metadata_file);
-    let names = [marks, queues, progress, Path::new(ROOT).join("checkpoint")];
+    let [marks, queues, journal] = ["marks", "queues", "journal"].map(metadata_file);
+    let names = [marks, queues, journal, Path::new(ROOT).join("checkpoint")];
     let registry = metadata_file("store");
     for clean in [true, false] {
         for path in names.iter().chain([&registry]) {

@@ -130,7 +130,7 @@ fn links_to_top_level_directories_are_followed() {
     let mut verification = Verification::new(&link, &options()).unwrap();
     verification.run().unwrap();
     assert!(verification.is_sound(), "{:?}", verification.findings());
-    assert_eq!(verification.report().records, 6);
+    assert_eq!(verification.report().records, 7, "six messages, and the new cursor");
 }
 
 /// `destroy` deletes only the store's own files, even if its directories contain others.

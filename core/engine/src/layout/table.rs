@@ -161,7 +161,7 @@ impl StoreFile {
         private(
             FileKind::Deletions,
             &[DELETIONS],
-            IfBad::Refused("remove the file and delete the topics again"),
+            IfBad::Refused("remove the file to have it rebuilt from the journal"),
         ),
         private(
             FileKind::Replication,

@@ -193,8 +193,8 @@ impl Survey {
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
-        let loaded = load(&engine)?;
         prepare(&engine, stuck)?;
+        let loaded = load(&engine)?;
         Ok(Opened { engine, loaded, recovery: report, lock: None })
     }
 

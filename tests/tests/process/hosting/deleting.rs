@@ -142,8 +142,7 @@ fn a_corrupt_list_of_deleted_topics_is_reported() {
     assert_eq!((error.kind(), error.path()), (ErrorKind::Corrupt, Some(Path::new(FILE))));
     assert!(verified(&disk).findings().iter().any(|found| found.kind == FindingKind::Deletions));
     let store = open(&disk, options().on_damage(OnDamage::Skip)).unwrap();
-    check(&store, 0..6);
-    store.delete_topic(TOPIC, false).unwrap();
+    assert_eq!(store.queues().unwrap(), [], "the journal has the list too");
     close_and_verify(&store, &disk);
 }
 
@@ -162,9 +161,10 @@ fn repeated_copies_have_the_state_and_the_deletions() {
     append(&source, 30..40);
     source.delete_topic(TOPIC, false).unwrap();
     source.set_state("old", None).and_then(|()| source.set_state("new", Some(b"2"))).unwrap();
-    assert_eq!((copy(&target), copy(&target)), (10, 0));
+    // Each append after a change adds a record of the journal.
+    assert_eq!((copy(&target), copy(&target)), (11, 0));
     append(&source, 40..50);
-    assert_eq!(copy(&target), 10);
+    assert_eq!(copy(&target), 11);
     close_and_verify(&target, &disk);
     check(&open(&disk, options()).unwrap(), 40..50);
 }

@@ -1135,6 +1135,11 @@ export class Message {
   /** How many times a cursor has delivered the message, or 0 if it was read without a cursor. */
   readonly attempt: number;
   /**
+   * Identifies this delivery, if a cursor has delivered the message. The text can be stored or sent
+   * to another thread or process, and passed to the cursor in place of the message.
+   */
+  readonly lease: string | undefined;
+  /**
    * The payload, decompressed if the producer compressed it. Other bodies are views of the batch's
    * memory and keep all of it in use: copy those that you keep for long.
    *
@@ -1351,43 +1356,52 @@ export class Cursor implements AsyncIterable<Message> {
   pollNow(options?: BatchOptions): Delivery;
 
   /**
-   * Acknowledges a delivered message. The order does not matter, and repeating it has no effect.
+   * Acknowledges a delivered message, given the message or its {@link Message.lease}. The order
+   * does not matter, and repeating it has no effect. It succeeds after `visibilityMs` too, unless
+   * the message was delivered again.
    *
-   * @throws `SPANLOG_INVALID` if the message was not delivered.
+   * @throws `SPANLOG_LEASE_LOST` if the message was delivered again, rejected or released.
+   * @throws `SPANLOG_INVALID` if this cursor has not delivered the message.
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the acknowledgement cannot be saved: repeat the call.
    */
-  ack(message: Message): void;
-  /** Like {@link Cursor.ack}, for the message at an offset of a queue. */
-  ackAt(queue: number, offset: Offset): void;
+  ack(message: Message | string): void;
   /**
-   * Acknowledges all messages of a queue before `end`.
+   * Acknowledges the messages of a queue before `end` that this handle is processing. Those of
+   * other handles, and those that wait for a retry, stay pending.
    *
-   * @throws The errors of {@link Cursor.ack}.
+   * @throws `SPANLOG_INVALID` if a message before `end` was not delivered.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` as {@link Cursor.ack} does.
    */
   ackUpTo(queue: number, end: Offset): void;
   /**
-   * Rejects a message that could not be processed. It is delivered again after `delayMs`
-   * milliseconds (default: 0), also if the store is reopened in the meantime.
+   * Rejects a message that could not be processed. It is delivered again after the delay, also if
+   * the store is reopened in the meantime. After the last attempt, it becomes a dead letter
+   * instead. Repeating the call has no effect.
    *
-   * @throws The errors of {@link Cursor.ack}, and `SPANLOG_INVALID` if the message was already
-   * acknowledged.
+   * @throws The errors of {@link Cursor.ack}.
    */
-  nack(message: Message, options?: { delayMs?: number }): void;
+  nack(message: Message | string, options?: NackOptions): void;
+  /**
+   * Gives back a message that was not started. This delivery does not count as an attempt.
+   *
+   * @throws The errors of {@link Cursor.ack}.
+   */
+  release(message: Message | string): void;
   /**
    * Extends the time for processing a message: it is delivered again `ms` milliseconds from now,
-   * unless it is acknowledged.
+   * unless it is acknowledged. With `Infinity`, the lease lasts as long as this handle.
    *
-   * @throws The errors of {@link Cursor.nack}.
+   * @throws The errors of {@link Cursor.ack}.
    */
-  extend(message: Message, ms: number): void;
+  extend(message: Message | string, ms: number): void;
   /**
    * Moves a delivered message to the topic `%DLQ%NAME` now, and acknowledges it. NAME is the name
-   * of the cursor. Has no effect if the message is already acknowledged or moved. Resolves when the
-   * copy is durable.
+   * of the cursor. The copy has the properties `DLQ_ATTEMPTS` and `DLQ_REASON`. Repeating the call
+   * has no effect. Resolves when the copy is durable.
    *
    * @throws The errors of {@link Cursor.ack}, {@link Store.read} and {@link Store.append}.
    */
-  deadLetter(message: Message): Promise<void>;
+  deadLetter(message: Message | string, options?: DeadLetterOptions): Promise<void>;
   /**
    * Makes all acknowledgements so far survive a power failure, including those of the store's other
    * cursors.
@@ -1446,6 +1460,18 @@ export class Cursor implements AsyncIterable<Message> {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/** Options for {@link Cursor.deadLetter}. */
+export interface DeadLetterOptions {
+  /** What failed. Its first 1024 bytes become the property `DLQ_REASON` of the dead letter. */
+  reason?: string;
+}
+
+/** Options for {@link Cursor.nack}. */
+export interface NackOptions extends DeadLetterOptions {
+  /** Time until the message is delivered again, in milliseconds. Default: 0. */
+  delayMs?: number;
+}
+
 /**
  * Options for {@link Store.cursor}. The holds, `visibilityMs`, `maxPending`, `maxAttempts`,
  * `byPriority` and `ordered` are saved with the cursor. Their defaults apply to a new cursor; an
@@ -1464,12 +1490,12 @@ export interface CursorOptions {
   fromEnd?: boolean;
   /**
    * Time after which a message that was not acknowledged is delivered again, in milliseconds. At
-   * least 1. Default: 30,000.
+   * least 1. With `Infinity`, a lease lasts as long as its handle and process. Default: 30,000.
    */
   visibilityMs?: number;
   /**
    * Maximum number of messages per queue that may be in process: delivered, and neither
-   * acknowledged nor rejected. From 1 to 65,536. Default: 1024.
+   * acknowledged nor rejected. At least 1. Default: 1024.
    */
   maxPending?: number;
   /**
@@ -2029,6 +2055,11 @@ export type ErrorCode =
    * suspended. The call may or may not take effect. The handle remains usable.
    */
   | 'SPANLOG_UNRESPONSIVE'
+  /**
+   * The delivery of a job has ended, and another worker may have the job now. Nothing was changed.
+   * Stop processing it.
+   */
+  | 'SPANLOG_LEASE_LOST'
   /** A bug in spanlog. */
   | 'SPANLOG_INTERNAL';
 
@@ -2348,6 +2379,18 @@ export interface Lag {
   bytes: number;
   /** Time since the oldest message was stored, in milliseconds, or `None` if there is none. */
   ageMs?: number;
+}
+
+/** Identifies one delivery of one message, like a receipt handle of Amazon SQS. */
+export interface Lease {
+  /** Identifies the store, the topic and the cursor. */
+  cursor: number;
+  /** Identifies the poll that delivered the message. */
+  delivery: number;
+  /** Number of the message's queue. */
+  queue: number;
+  /** Offset of the message in its queue. */
+  offset: bigint;
 }
 
 /** A part of the log that was lost with its disk, or whose disk is offline. */

@@ -282,6 +282,11 @@ SPANLOG_ENUM(spanlog_status) {
      */
     SPANLOG_STATUS_UNRESPONSIVE = -15,
     /**
+     * The delivery of a message has ended, and another consumer may have the message now. Nothing
+     * was changed. Stop processing it.
+     */
+    SPANLOG_STATUS_LEASE_LOST = -16,
+    /**
      * A bug in spanlog interrupted the call. If the call was changing a store, further changes
      * fail with SPANLOG_STATUS_POISONED.
      */
@@ -1153,12 +1158,12 @@ typedef struct spanlog_cursor_options {
     size_t queue_count;
     /**
      * Time after which a message that was not acknowledged is delivered again, in milliseconds. At
-     * least 1. Default: 30,000.
+     * least 1. With INT64_MAX, a lease lasts as long as its handle. Default: 30,000.
      */
     uint64_t visibility_ms;
     /**
      * Maximum number of messages per queue that may be in process: delivered, and neither
-     * acknowledged nor rejected. From 1 to 65,536. Default: 1024.
+     * acknowledged nor rejected. Default: 1024.
      */
     uint64_t max_pending;
     /**
@@ -1264,21 +1269,28 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_cursor_poll(
     spanlog_cursor *cursor, const spanlog_read_options *options, int64_t timeout_ms,
     spanlog_delivery **delivery, spanlog_error **error);
 
+typedef struct spanlog_lease spanlog_lease;
+
 /**
- * Acknowledges a delivered message. The order does not matter, and repeating it has no effect.
+ * Acknowledges a delivered message. The order does not matter, and repeating it has no effect. It
+ * succeeds after the visibility time too, unless the message was delivered again.
  *
  * When this returns, the acknowledgement survives a kill of the process.
  *
- * Errors: SPANLOG_STATUS_INVALID if the message was not delivered; SPANLOG_STATUS_IO or
- * SPANLOG_STATUS_FULL if the acknowledgement cannot be saved: repeat the call.
+ * Errors:
+ * - SPANLOG_STATUS_LEASE_LOST: the delivery has ended in another way. Nothing was changed.
+ * - SPANLOG_STATUS_INVALID: the lease is from another cursor, topic or store.
+ * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the acknowledgement cannot be saved. Repeat the call.
  */
 SPANLOG_API spanlog_status spanlog_cursor_ack(
-    spanlog_cursor *cursor, uint32_t queue, uint64_t offset, spanlog_error **error);
+    spanlog_cursor *cursor, const spanlog_lease *lease, spanlog_error **error);
 
 /**
- * Acknowledges all messages of a queue before `end`.
+ * Acknowledges the messages of a queue before `end` that this handle is processing. Those of other
+ * handles, and those that wait for a retry, stay pending.
  *
- * Errors: as spanlog_cursor_ack().
+ * Errors: SPANLOG_STATUS_INVALID if a message before `end` was not delivered; SPANLOG_STATUS_IO or
+ * SPANLOG_STATUS_FULL as in spanlog_cursor_ack().
  */
 SPANLOG_API spanlog_status spanlog_cursor_ack_up_to(
     spanlog_cursor *cursor, uint32_t queue, uint64_t end, spanlog_error **error);
@@ -1286,35 +1298,42 @@ SPANLOG_API spanlog_status spanlog_cursor_ack_up_to(
 /**
  * Rejects a message that could not be processed (negative acknowledgement). It is delivered again
  * after `delay_ms` milliseconds, also if the store is reopened in the meantime. 0 makes it due at
- * once.
+ * once. After the last attempt, it becomes a dead letter with `reason`, which can be NULL.
  *
- * Errors: as spanlog_cursor_ack(), and SPANLOG_STATUS_INVALID if the message was acknowledged or
- * `delay_ms` is negative.
+ * Errors: as spanlog_cursor_ack(), and SPANLOG_STATUS_INVALID if `delay_ms` is negative.
  */
 SPANLOG_API spanlog_status spanlog_cursor_nack(
-    spanlog_cursor *cursor, uint32_t queue, uint64_t offset, int64_t delay_ms,
+    spanlog_cursor *cursor, const spanlog_lease *lease, int64_t delay_ms, const char *reason,
     spanlog_error **error);
+
+/**
+ * Gives back a message that was not started, for example at a shutdown. It is due at once, and
+ * this delivery does not count as an attempt.
+ *
+ * Errors: as spanlog_cursor_ack().
+ */
+SPANLOG_API spanlog_status spanlog_cursor_release(
+    spanlog_cursor *cursor, const spanlog_lease *lease, spanlog_error **error);
 
 /**
  * Extends the time for processing a message: it is delivered again `time_ms` milliseconds from
  * now, unless it is acknowledged. If this handle is closed before, it is delivered again at once,
- * except with `keep_leases`.
+ * except with `keep_leases`. INT64_MAX never elapses.
  *
- * Errors: SPANLOG_STATUS_INVALID if `time_ms` is negative; otherwise as spanlog_cursor_nack().
+ * Errors: as spanlog_cursor_ack(), and SPANLOG_STATUS_INVALID if `time_ms` is negative.
  */
 SPANLOG_API spanlog_status spanlog_cursor_extend(
-    spanlog_cursor *cursor, uint32_t queue, uint64_t offset, int64_t time_ms,
-    spanlog_error **error);
+    spanlog_cursor *cursor, const spanlog_lease *lease, int64_t time_ms, spanlog_error **error);
 
 /**
  * Moves a delivered message to the topic "%DLQ%NAME" now, and acknowledges it. NAME is the name of
- * the cursor. Has no effect if the message is already acknowledged or moved. Waits until the copy
- * is durable.
+ * the cursor. The copy has the properties DLQ_ATTEMPTS, and DLQ_REASON unless `reason` is NULL.
+ * Repeating the call has no effect. Waits until the copy is durable.
  *
  * Errors: as spanlog_cursor_ack(), spanlog_store_read() and spanlog_store_append().
  */
 SPANLOG_API spanlog_status spanlog_cursor_dead_letter(
-    spanlog_cursor *cursor, uint32_t queue, uint64_t offset, spanlog_error **error);
+    spanlog_cursor *cursor, const spanlog_lease *lease, const char *reason, spanlog_error **error);
 
 /**
  * Makes everything that the cursors of this store have saved survive a power failure, with one
@@ -1400,8 +1419,9 @@ SPANLOG_API spanlog_status spanlog_cursor_lag(
 typedef struct spanlog_watch spanlog_watch;
 
 /**
- * Creates a watch for new messages of the topic: see spanlog_store_watch(). It does not report
- * messages that are due again: see spanlog_cursor_next_due().
+ * Creates a watch for new messages of the topic, and for those that other calls or the end of a
+ * handle make due: see spanlog_store_watch(). It does not report that time has passed: see
+ * spanlog_cursor_next_due().
  */
 SPANLOG_API spanlog_status spanlog_cursor_watch(
     const spanlog_cursor *cursor, spanlog_watch **watch, spanlog_error **error);
@@ -1421,13 +1441,30 @@ SPANLOG_API spanlog_status spanlog_cursor_next_due(
  */
 struct spanlog_delivery;
 
+/**
+ * Identifies one delivery of one message. The delivery ends when the message is acknowledged,
+ * rejected, released or delivered again. A lease is plain data: it can be copied, stored, and
+ * passed to any handle of the cursor, in any process.
+ */
+struct spanlog_lease {
+    /** Identifies the store, the topic and the cursor. */
+    uint64_t cursor;
+    /** Identifies the poll that delivered the message. */
+    uint64_t delivery;
+    /** Offset of the message in its queue. */
+    uint64_t offset;
+    /** Number of the message's queue. */
+    uint32_t queue;
+    /** 0. */
+    int32_t reserved;
+};
+
 /** A delivered message. */
 typedef struct spanlog_delivered {
-    /**
-     * The message. Pass its `queue` and `queue_offset` to spanlog_cursor_ack() or
-     * spanlog_cursor_nack().
-     */
+    /** The message. */
     spanlog_message_view message;
+    /** Pass it to spanlog_cursor_ack() or spanlog_cursor_nack(). */
+    spanlog_lease lease;
     /** How many times the message has been delivered, starting at 1. Restarts do not reset it. */
     uint32_t attempt;
     /** 0. */
@@ -1451,7 +1488,7 @@ typedef struct spanlog_missed_range {
 
 /**
  * A queue or message that could not be read. The next poll tries the queue again, and the message
- * once it is due. To continue after a corrupt message, acknowledge it or use
+ * once it is due. To continue after a corrupt message, use spanlog_cursor_ack_up_to() or
  * spanlog_cursor_seek().
  */
 typedef struct spanlog_failure {

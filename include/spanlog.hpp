@@ -402,11 +402,16 @@ private:
 class Delivered : public MessageView {
 public:
     explicit Delivered(const spanlog_delivered &raw) noexcept
-        : MessageView(raw.message), attempt_(raw.attempt) {}
+        : MessageView(raw.message), lease_(raw.lease), attempt_(raw.attempt) {}
     /// Returns how many times the message has been delivered, starting at 1.
     std::uint32_t attempt() const noexcept { return attempt_; }
+    /// Returns the lease: plain data that identifies this delivery, and may outlive it.
+    const spanlog_lease &lease() const noexcept { return lease_; }
+    /// Converts to the lease, so that the message can be passed to Cursor::ack().
+    operator const spanlog_lease &() const noexcept { return lease_; }
 
 private:
+    spanlog_lease lease_;
     std::uint32_t attempt_;
 };
 
@@ -529,51 +534,45 @@ public:
         return Delivery(delivery);
     }
     /// Acknowledges a delivered message. The order does not matter. When this returns, the
-    /// acknowledgement survives a kill of the process.
-    void ack(const MessageView &message) { ack(message.queue(), message.queue_offset()); }
-    /// Acknowledges the message at `offset` of a queue.
-    void ack(std::uint32_t queue, std::uint64_t offset) {
+    /// acknowledgement survives a kill of the process. Like the other calls that take a lease, it
+    /// throws SPANLOG_STATUS_LEASE_LOST if the delivery has ended in another way.
+    void ack(const spanlog_lease &lease) {
         detail::called([&](auto error) {
-            return spanlog_cursor_ack(cursor_.get(), queue, offset, error);
+            return spanlog_cursor_ack(cursor_.get(), &lease, error);
         }).value();
     }
-    /// Acknowledges all messages of a queue before `end`.
+    /// Acknowledges the messages of a queue before `end` that this object is processing.
     void ack_up_to(std::uint32_t queue, std::uint64_t end) {
         detail::called([&](auto error) {
             return spanlog_cursor_ack_up_to(cursor_.get(), queue, end, error);
         }).value();
     }
-    /// Rejects a message that could not be processed. It is delivered again after `delay`.
-    void nack(const MessageView &message, std::chrono::milliseconds delay = {}) {
-        nack(message.queue(), message.queue_offset(), delay);
-    }
-    /// Rejects the message at `offset` of a queue.
-    void nack(std::uint32_t queue, std::uint64_t offset, std::chrono::milliseconds delay = {}) {
+    /// Rejects a message that could not be processed. It is delivered again after `delay`. After
+    /// the last attempt, it becomes a dead letter with `reason`.
+    void nack(const spanlog_lease &lease, std::chrono::milliseconds delay = {},
+              const std::string &reason = {}) {
         detail::called([&](auto error) {
-            return spanlog_cursor_nack(cursor_.get(), queue, offset, delay.count(), error);
+            return spanlog_cursor_nack(cursor_.get(), &lease, delay.count(), reason.c_str(), error);
+        }).value();
+    }
+    /// Gives back a message that was not started. This delivery does not count as an attempt.
+    void release(const spanlog_lease &lease) {
+        detail::called([&](auto error) {
+            return spanlog_cursor_release(cursor_.get(), &lease, error);
         }).value();
     }
     /// Extends the time for processing a message: it is delivered again `time` from now, unless it
-    /// is acknowledged.
-    void extend(const MessageView &message, std::chrono::milliseconds time) {
-        extend(message.queue(), message.queue_offset(), time);
-    }
-    /// Extends the time for processing the message at `offset` of a queue.
-    void extend(std::uint32_t queue, std::uint64_t offset, std::chrono::milliseconds time) {
+    /// is acknowledged. The maximum never elapses.
+    void extend(const spanlog_lease &lease, std::chrono::milliseconds time) {
         detail::called([&](auto error) {
-            return spanlog_cursor_extend(cursor_.get(), queue, offset, time.count(), error);
+            return spanlog_cursor_extend(cursor_.get(), &lease, time.count(), error);
         }).value();
     }
     /// Moves a delivered message to the topic "%DLQ%NAME" now, and acknowledges it. NAME is the
-    /// name of the cursor. Has no effect if the message is already acknowledged or moved. Waits
-    /// until the copy is durable.
-    void dead_letter(const MessageView &message) {
-        dead_letter(message.queue(), message.queue_offset());
-    }
-    /// Moves the message at `offset` of a queue to the dead-letter topic.
-    void dead_letter(std::uint32_t queue, std::uint64_t offset) {
+    /// name of the cursor. Repeating the call has no effect. Waits until the copy is durable.
+    void dead_letter(const spanlog_lease &lease, const std::string &reason = {}) {
         detail::called([&](auto error) {
-            return spanlog_cursor_dead_letter(cursor_.get(), queue, offset, error);
+            return spanlog_cursor_dead_letter(cursor_.get(), &lease, reason.c_str(), error);
         }).value();
     }
     /// Makes everything that the cursors of the store have saved survive a power failure.

@@ -22,7 +22,7 @@ fn process(store: &Store, cursor: &Cursor, count: u64, batch: usize) -> Outcome<
             let delivery = cursor.poll(limits, Duration::ZERO)?;
             for job in delivery.iter() {
                 job.decode_verified()?;
-                cursor.ack(job.queue(), job.queue_offset())?;
+                cursor.ack(job.lease())?;
                 done += 1;
             }
         }
@@ -54,7 +54,7 @@ pub fn many(setup: &Setup) -> Outcome<Vec<Figure>> {
     let opened = start.elapsed();
     for cursor in &cursors {
         for job in cursor.poll(ReadLimits::default(), Duration::ZERO)?.iter() {
-            cursor.ack(job.queue(), job.queue_offset())?;
+            cursor.ack(job.lease())?;
         }
     }
     let start = Instant::now();

@@ -28,7 +28,7 @@ fn work(store: &Store, count: u64, batch: usize) -> Outcome<()> {
         store.append_batch(&jobs)?;
         for job in cursor.poll(limits, Duration::MAX)?.iter() {
             job.decode_verified()?;
-            cursor.ack(job.queue(), job.queue_offset())?;
+            cursor.ack(job.lease())?;
         }
     }
     Ok(())

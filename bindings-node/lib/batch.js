@@ -23,7 +23,7 @@ const STATUSES = [
 const JSON_FIELDS = [
   'topic', 'queue', 'queueOffset', 'position', 'attempt', 'body', 'tags', 'keys', 'uniqueId',
   'properties', 'flag', 'sysFlag', 'bornMs', 'storeMs', 'bornHost', 'storeHost', 'reconsumeTimes',
-  'preparedPosition',
+  'preparedPosition', 'lease',
 ];
 
 // Each message has this function as its own property, so that structuredClone and postMessage throw
@@ -74,6 +74,11 @@ class Message {
 
   get attempt() {
     return this.#block.words[2 * this.#row + 22];
+  }
+
+  get lease() {
+    const { poll } = this.#block;
+    return poll === undefined ? undefined : `${poll}:${this.queue}:${this.queueOffset}`;
   }
 
   get sysFlag() {
@@ -229,6 +234,7 @@ function allocateBlock(columns, count, size) {
     longs: new BigUint64Array(memory, 0, columns * count),
     words: new Uint32Array(memory, 0, 2 * columns * count),
     bytes: Buffer.from(memory, rowBytes, size),
+    poll: undefined,
   };
 }
 
@@ -268,6 +274,8 @@ function createMessage(numbers, source) {
 function createDelivery(result, source) {
   const fields = parseResult(result);
   const { count, errors, block } = takeMessages(fields, source);
+  // The leases of a poll differ only in their last two parts, the queue and the offset.
+  if (block) block.poll = fields.lease.split(':', 2).join(':');
   const toFailure = ({ queue, ...error }) => ({ queue, error: new SpanlogError(error) });
   const failures = [...fields.failures, ...errors].map(toFailure);
   if (count === 0 && fields.missed.length === 0 && failures.length > 0) throw failures[0].error;

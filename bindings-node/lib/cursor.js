@@ -4,7 +4,7 @@
 const { Message, createDelivery } = require('./batch');
 const { SpanlogError, closed, native, nativeAsync, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions } = require('./fields');
-const { MAX_U32, parseReport, toInteger, toJson, toOffset } = require('./numbers');
+const { MAX_U32, MAX_U64, parseReport, toInteger, toJson, toOffset } = require('./numbers');
 const { CloseOnce, ITEMS_PER_TURN, yieldToEventLoop } = require('./waiting');
 
 /** Checks the target of a seek and converts it for the native module. */
@@ -26,10 +26,21 @@ function missedError({ queue, offsets }) {
   return new SpanlogError({ kind: 'gone', message, limit: offsets.end, range: offsets });
 }
 
-/** Returns the location of a delivered message. `call` is the name of the public function. */
-function locationOf(call, message) {
-  if (!(message instanceof Message)) throw wrongType(`${call} expects a delivered message`);
-  return { queue: message.queue, offset: message.queueOffset };
+/** Returns the lease of a delivered message. `call` is the name of the public function. */
+function leaseOf(call, message) {
+  if (typeof message === 'string') return message;
+  if (!(message instanceof Message)) throw wrongType(`${call} expects a message or its lease`);
+  const { lease } = message;
+  if (lease !== undefined) return lease;
+  const text = 'invalid: the message was not delivered by a cursor';
+  throw new SpanlogError({ kind: 'invalid', message: text });
+}
+
+/** Checks the reason for a dead letter, and replaces lone surrogates, which JSON would escape. */
+function toReason(reason) {
+  if (reason === undefined) return undefined;
+  if (typeof reason !== 'string') throw wrongType(`reason must be a string, not ${typeof reason}`);
+  return Buffer.from(reason).toString();
 }
 
 class Cursor {
@@ -115,36 +126,37 @@ class Cursor {
     return this.messages();
   }
 
-  #acknowledge(queue, offset, isEnd) {
-    const number = toInteger('queue', queue, 0, MAX_U32);
-    native(() => this.#native.ack(number, offset, isEnd));
-  }
-
   ack(message) {
-    const { queue, offset } = locationOf('ack', message);
-    this.#acknowledge(queue, offset, false);
-  }
-
-  ackAt(queue, offset) {
-    this.#acknowledge(queue, toOffset('offset', offset), false);
+    const lease = leaseOf('ack', message);
+    native(() => this.#native.ack(lease));
   }
 
   ackUpTo(queue, end) {
-    this.#acknowledge(queue, toOffset('end', end), true);
+    const number = toInteger('queue', queue, 0, MAX_U32);
+    this.#call('ackUpTo', { queue: number, end: toOffset('end', end) });
   }
 
   nack(message, options) {
-    const { delayMs } = checkOptions('nack', options, FIELDS.NackOptions);
-    const args = { ...locationOf('nack', message), delayMs: toInteger('delayMs', delayMs, 0) };
-    this.#call('nack', args);
+    const { delayMs, reason } = checkOptions('nack', options, FIELDS.NackOptions);
+    this.#call('nack', {
+      lease: leaseOf('nack', message),
+      delayMs: toInteger('delayMs', delayMs, 0),
+      reason: toReason(reason),
+    });
+  }
+
+  release(message) {
+    this.#call('release', { lease: leaseOf('release', message) });
   }
 
   extend(message, ms) {
-    this.#call('extend', { ...locationOf('extend', message), ms: toInteger('ms', ms) });
+    const time = ms === Infinity ? MAX_U64 : toInteger('ms', ms);
+    this.#call('extend', { lease: leaseOf('extend', message), ms: time });
   }
 
-  async deadLetter(message) {
-    const json = toJson(locationOf('deadLetter', message));
+  async deadLetter(message, options) {
+    const { reason } = checkOptions('deadLetter', options, FIELDS.DeadLetterOptions);
+    const json = toJson({ lease: leaseOf('deadLetter', message), reason: toReason(reason) });
     await nativeAsync(() => this.#native.deadLetter(json));
   }
 

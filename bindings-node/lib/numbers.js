@@ -78,5 +78,5 @@ const MAX_I32 = 2 ** 31 - 1;
 const MIN_I32 = -(2 ** 31);
 
 module.exports = {
-  MAX_I32, MAX_U32, MIN_I32, parseReport, parseResult, toInteger, toJson, toOffset,
+  MAX_I32, MAX_U32, MAX_U64, MIN_I32, parseReport, parseResult, toInteger, toJson, toOffset,
 };

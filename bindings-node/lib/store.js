@@ -8,7 +8,7 @@ const { Batcher } = require('./batcher');
 const { Cursor } = require('./cursor');
 const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions, fields } = require('./fields');
-const { MAX_U32, parseReport, toInteger, toJson, toOffset } = require('./numbers');
+const { MAX_U32, MAX_U64, parseReport, toInteger, toJson, toOffset } = require('./numbers');
 const { checkBoolean, checkString, optionsToJson, toDirectory, toPath } = require('./options');
 const { Packer } = require('./packing');
 const { checkName } = require('./topics');
@@ -252,7 +252,9 @@ class Store {
   async cursor(name, topic, options) {
     checkString('name', name);
     checkString('topic', topic);
-    const json = toJson(checkOptions('cursor', options, FIELDS.CursorOptions));
+    const checked = { ...checkOptions('cursor', options, FIELDS.CursorOptions) };
+    if (checked.visibilityMs === Infinity) checked.visibilityMs = MAX_U64;
+    const json = toJson(checked);
     const handle = await nativeAsync(() => this.#native.cursor(name, topic, json));
     const append = (message) => this.append(message);
     const onClose = (cursor) => this.#cursors.delete(cursor);

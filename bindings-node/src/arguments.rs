@@ -52,6 +52,15 @@ impl Arguments {
         self.required("queue")?.integer32()
     }
 
+    pub fn lease(&self) -> Result<spanlog::Lease> {
+        self.required("lease")?.parsed()
+    }
+
+    /// Returns the reason for a dead letter.
+    pub fn reason(&self) -> Result<Option<&str>> {
+        self.get("reason").map(Field::text).transpose()
+    }
+
     pub fn offset(&self, name: &str) -> Result<QueueOffset> {
         self.required(name)?.offset()
     }

@@ -130,7 +130,7 @@ impl Messages {
         match self {
             Self::Batch(batch) => batch.iter().map(Item::Stored).collect(),
             Self::Record(record) => vec![Item::Record(record)],
-            Self::Delivery(delivery) => delivery.iter().map(Item::Stored).collect(),
+            Self::Delivery(delivery) => delivery.iter().map(|one| Item::Stored(*one)).collect(),
         }
     }
 
@@ -174,14 +174,18 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Describes a delivery as JSON: number and total length of its messages, missed ranges, and queues
-/// that could not be read.
+/// Describes a delivery as JSON: number and total length of its messages, the lease of the first one,
+/// missed ranges, and queues that could not be read.
 pub fn describe(delivery: &Delivery) -> Value {
     let count = delivery.len();
     let bytes = delivery.len_bytes();
     let failures = delivery.failures().iter();
     let failures: Value = failures.map(|(queue, error)| failure(*queue, error)).collect();
-    json!({ "count": count, "bytes": bytes, "missed": delivery.missed(), "failures": failures })
+    let lease = delivery.iter().next().map(|first| first.lease().to_string());
+    let missed = delivery.missed();
+    json!({
+        "count": count, "bytes": bytes, "lease": lease, "missed": missed, "failures": failures,
+    })
 }
 
 /// Converts the error of a queue to JSON.

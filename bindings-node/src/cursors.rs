@@ -6,7 +6,7 @@ use std::sync::Arc;
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 use serde_json::{Value, json};
-use spanlog::{Cursor, QueueOffset};
+use spanlog::Cursor;
 
 use crate::arguments::{Arguments, Field};
 use crate::batch::{self, Messages, Unfetched};
@@ -73,14 +73,10 @@ impl NativeCursor {
         guarded(|| unfetched.ok_or_else(|| invalid("there are no messages"))?.fill(rows, bytes))
     }
 
-    /// Acknowledges the message at `offset`, or all messages before it if `isEnd` is true.
+    /// Acknowledges the message of a lease.
     #[napi(catch_unwind)]
-    pub fn ack(&self, queue: u32, offset: BigInt, is_end: bool) -> Result<()> {
-        let offset = QueueOffset::new(offset.get_u64().1);
-        guarded(|| match (self.opened()?, is_end) {
-            (cursor, false) => cursor.ack(queue, offset),
-            (cursor, true) => cursor.ack_up_to(queue, offset),
-        })
+    pub fn ack(&self, lease: String) -> Result<()> {
+        guarded(|| self.opened()?.ack(lease.parse()?))
     }
 
     /// Calls a method by name. Arguments and result are JSON.
@@ -90,14 +86,12 @@ impl NativeCursor {
             let cursor = self.opened()?;
             let args = Arguments::parse(&args)?;
             let result = match &*method {
+                "ackUpTo" => json!(cursor.ack_up_to(args.queue()?, args.offset("end")?)?),
                 "nack" => {
-                    let delay = args.duration("delayMs")?;
-                    json!(cursor.nack(args.queue()?, args.offset("offset")?, delay)?)
+                    json!(cursor.nack(args.lease()?, args.duration("delayMs")?, args.reason()?)?)
                 }
-                "extend" => {
-                    let time = args.duration("ms")?;
-                    json!(cursor.extend(args.queue()?, args.offset("offset")?, time)?)
-                }
+                "release" => json!(cursor.release(args.lease()?)?),
+                "extend" => json!(cursor.extend(args.lease()?, args.duration("ms")?)?),
                 "seek" => json!(cursor.seek(args.seek()?)?),
                 "lag" => json!(cursor.lag()?),
                 "jobs" => {
@@ -127,7 +121,7 @@ impl NativeCursor {
         let cursor = self.opened();
         Work::json(move || {
             let args = Arguments::parse(&args)?;
-            cursor?.dead_letter(args.queue()?, args.offset("offset")?).map(|()| Value::Null)
+            cursor?.dead_letter(args.lease()?, args.reason()?).map(|()| Value::Null)
         })
     }
 

@@ -64,7 +64,7 @@ const CURSOR = {
   pollNow: [],
   messages: [],
   [Symbol.asyncIterator]: [],
-  ackAt: [0, 0],
+  release: ['0:0:0:0'],
   ackUpTo: [0, 0],
   commit: [],
   seek: ['end'],

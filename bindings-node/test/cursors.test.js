@@ -42,7 +42,7 @@ test('acknowledgements survive reopening the store', async () => {
   assert.ok(lag.bytes > 0 && lag.ageMs >= 0);
   assert.deepEqual(cursor.lag().messages, 7);
   assert.ok(cursor.nextDueMs >= polledMs + HANG_TIMEOUT_MS);
-  cursor.ackAt(0, 3n);
+  cursor.ack(delivery.at(3).lease);
   await store.close();
   const reopened = open(root, SMALL);
   const other = await reopened.cursor('billing', 'orders', { visibilityMs: HANG_TIMEOUT_MS });
@@ -59,7 +59,7 @@ test('unacknowledged messages are delivered again', async () => {
     assert.deepEqual([delivery.at(0).text(), delivery.at(0).attempt], ['0', attempt]);
     assert.ok(cursor.nextDueMs >= delivery.at(0).storeMs + 30);
   }
-  cursor.ackAt(0, 0);
+  cursor.ackUpTo(0, 1);
   assert.equal(cursor.nextDueMs, undefined);
   assert.equal((await cursor.poll({ timeoutMs: 50 })).length, 0);
   await store.close();
@@ -178,12 +178,12 @@ test('seek moves a cursor to offsets and times', async () => {
   assert.throws(() => cursor.seek({ queue: 1, offset: 0 }), { code: 'SPANLOG_INVALID' });
   assert.throws(() => cursor.seek('middle'), { code: 'SPANLOG_INVALID' });
   assert.throws(() => cursor.seek(5), TypeError);
-  assert.throws(() => cursor.ackAt(0, 6), { code: 'SPANLOG_INVALID' });
-  assert.throws(() => cursor.ackAt(3, 0), { code: 'SPANLOG_INVALID' });
-  assert.throws(() => cursor.ackAt('0', 0), TypeError);
+  assert.throws(() => cursor.ackUpTo(0, 6), { code: 'SPANLOG_INVALID' });
+  assert.throws(() => cursor.ack(store.read('orders', 0, 0).at(0)), { code: 'SPANLOG_INVALID' });
+  assert.throws(() => cursor.ackUpTo('0', 0), TypeError);
   assert.throws(() => cursor.ack({ queue: 0, queueOffset: 0n }), TypeError);
   assert.throws(() => cursor.pollNow({ maxMessages: 0 }), { code: 'SPANLOG_INVALID' });
-  for (const options of [{ visibilityMs: 0 }, { maxPending: 65_537 }, { queues: [-1] }, { holdBytes: 'a' }]) {
+  for (const options of [{ visibilityMs: 0 }, { maxPending: 0 }, { queues: [-1] }, { holdBytes: 'a' }]) {
     await assert.rejects(store.cursor('a', 'orders', options), { code: 'SPANLOG_INVALID' });
   }
   await assert.rejects(store.cursor('a/b', 'orders'), { code: 'SPANLOG_INVALID' });

@@ -41,6 +41,7 @@ class World {
     this.path = folder();
     this.stores = new Map();
     this.cursors = new Map();
+    this.delivered = [];
     this.queues = new Map();
   }
 
@@ -239,10 +240,10 @@ function toSeek({ to, queue, offset, time_ms: timeMs }) {
   return timeMs === undefined ? { queue, offset: toInteger(offset) } : { timeMs: Number(timeMs) };
 }
 
-/** Returns a message with this location, which need not exist. */
-const messageAt = ({ queue, offset }) => Object.create(spanlog.Message.prototype, {
-  queue: { value: queue }, queueOffset: { value: BigInt(offset) },
-});
+/** Returns the last delivered message with the step's queue, offset and attempt. */
+const deliveredOf = (world, { queue, offset, attempt }) => world.delivered.findLast((one) =>
+  one.queue === queue && one.queueOffset === BigInt(offset) &&
+  one.attempt === (attempt ?? one.attempt));
 
 const cursorOf = (world, { cursor = 'main' }) => world.cursors.get(cursor);
 
@@ -254,6 +255,7 @@ const CURSORS = {
     const { max_messages: maxMessages, max_bytes: maxBytes, timeout_ms: timeoutMs = 0 } = step;
     const delivery = await cursorOf(world, step).poll({ maxMessages, maxBytes, timeoutMs });
     assert.deepEqual(delivery.failures, []);
+    world.delivered.push(...delivery);
     return {
       messages: [...delivery].map((message) =>
         ({ ...messageResult(message), attempt: message.attempt })),
@@ -261,11 +263,13 @@ const CURSORS = {
         ({ queue, from: offsets.start, to: offsets.end })),
     };
   },
-  ack: (world, step) => cursorOf(world, step).ackAt(step.queue, toInteger(step.offset)),
-  dead_letter: (world, step) => cursorOf(world, step).deadLetter(messageAt(step)),
-  nack: (world, step) =>
-    cursorOf(world, step).nack(messageAt(step), { delayMs: step.delay_ms }),
-  extend: (world, step) => cursorOf(world, step).extend(messageAt(step), step.time_ms),
+  ack: (world, step) => cursorOf(world, step).ack(deliveredOf(world, step)),
+  dead_letter: (world, step) =>
+    cursorOf(world, step).deadLetter(deliveredOf(world, step), { reason: step.reason }),
+  nack: (world, { delay_ms: delayMs, reason, ...step }) =>
+    cursorOf(world, step).nack(deliveredOf(world, step), { delayMs, reason }),
+  release: (world, step) => cursorOf(world, step).release(deliveredOf(world, step)),
+  extend: (world, step) => cursorOf(world, step).extend(deliveredOf(world, step), step.time_ms),
   ack_up_to: (world, step) => cursorOf(world, step).ackUpTo(step.queue, toInteger(step.end)),
   commit: (world, step) => cursorOf(world, step).commit(),
   close_cursor: (world, step) => cursorOf(world, step).close(),

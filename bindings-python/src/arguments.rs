@@ -9,7 +9,9 @@ use pyo3::exceptions::{PyAttributeError, PyOverflowError, PyTypeError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use pyo3::types::PyDict;
+use spanlog::{Error, ErrorKind, Lease};
 
+use crate::errors::into_exception;
 use crate::message::{Message, QueueRecord};
 
 /// Maximum number of characters of a value that an error message shows.
@@ -104,8 +106,8 @@ arguments! {
     allow_offline available_bytes born_host born_ms boundary by_priority copy delay deliver_at_ms
     durable end flag from_end from_ms hold_age_ms hold_bytes id index keep_leases key keys kind
     max_attempts max_bytes max_messages max_pending max_records name offset ordered path position
-    prepared_position queue queues reconsume_times root state sys_flag tags task time time_ms
-    timeout to to_ms topic ttl used_bytes verify visibility_ms
+    prepared_position queue queues reason reconsume_times root state sys_flag tags task time time_ms
+    timeout to to_ms topic ttl used_bytes verify
 }
 
 /// Converts the argument `where`, which is a keyword in Rust.
@@ -113,10 +115,25 @@ pub fn condition<'a>(value: &'a Bound<'_, PyAny>) -> PyResult<Option<&'a str>> {
     extract("where", value)
 }
 
-/// Converts a message that was read.
-pub fn message<'a>(value: &'a Bound<'_, PyAny>) -> PyResult<&'a Message> {
-    let wrong_type = |error: PyErr| argument_error("message", "a spanlog.Message", value, error);
-    value.cast::<Message>().map(Bound::get).map_err(|error| wrong_type(error.into()))
+/// Converts a message that a cursor has delivered, or its lease.
+pub fn lease(value: &Bound<'_, PyAny>) -> PyResult<Lease> {
+    let Ok(message) = value.cast::<Message>() else {
+        let expected = "a spanlog.Message or its lease";
+        let text = value.extract::<&str>();
+        let text = text.map_err(|error| argument_error("message", expected, value, error))?;
+        return text.parse().map_err(into_exception);
+    };
+    message.get().lease.ok_or_else(|| {
+        into_exception(Error::new(ErrorKind::Invalid, "the message was not delivered by a cursor"))
+    })
+}
+
+/// Converts a visibility time in milliseconds, which may be `math.inf`.
+pub fn visibility_ms(value: &Bound<'_, PyAny>) -> PyResult<Option<u64>> {
+    if value.extract::<f64>().is_ok_and(|ms| ms == f64::INFINITY) {
+        return Ok(Some(u64::MAX));
+    }
+    extract("visibility_ms", value)
 }
 
 /// Converts a record that was popped.

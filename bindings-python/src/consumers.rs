@@ -26,9 +26,10 @@ impl Store {
     ///     from_end: Whether a new cursor starts at the end of its queues instead of at their
     ///         start. Default: False.
     ///     visibility_ms: Time after which a message that was not acknowledged is delivered again,
-    ///         in milliseconds. Default: 30,000; at least 1.
+    ///         in milliseconds. With math.inf, a lease lasts as long as this handle and its
+    ///         process. Default: 30,000; at least 1.
     ///     max_pending: Maximum number of messages per queue that may be in process: delivered, and
-    ///         neither acknowledged nor rejected. Default: 1024; range: 1 to 65,536.
+    ///         neither acknowledged nor rejected. Default: 1024; at least 1.
     ///     hold_age_ms: A cursor holds the messages that it has not acknowledged: a full store
     ///         refuses appends rather than delete them. This ends the hold at an age in
     ///         milliseconds. Default: None (the saved value, or no limit).

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::PyList;
-use spanlog::{Error, ErrorKind, QueueOffset, ReadLimits, Seek};
+use spanlog::{Error, ErrorKind, Lease, QueueOffset, ReadLimits, Seek};
 
 use crate::arguments;
 use crate::calls::{Detached, call};
@@ -143,7 +143,7 @@ impl Polled {
             match stored.decode_verified() {
                 Ok(_) => polled.messages.push(
                     Message::new(stored.slice(), stored.queue_offset().get(), false)
-                        .with_attempt(stored.attempt()),
+                        .with_delivery(stored.attempt(), stored.lease()),
                 ),
                 Err(error) => polled.failures.push((stored.queue(), error)),
             }
@@ -215,37 +215,24 @@ impl Cursor {
 
     /// Acknowledges a delivered message. The order does not matter, and repeating it has no effect.
     ///
-    /// When this returns, the acknowledgement survives a crash of the process.
+    /// It succeeds after the visibility time too, unless the message was delivered again. When this
+    /// returns, the acknowledgement survives a crash of the process.
     ///
     /// Args:
-    ///     message: The Message.
+    ///     message: The Message, or its lease.
     ///
     /// Raises:
-    ///     InvalidError: The message was not delivered.
+    ///     LeaseLostError: The message was delivered again, rejected or released. Nothing changed.
+    ///     InvalidError: This cursor has not delivered the message. Nothing changed.
     ///     StorageError, FullError: The acknowledgement cannot be saved. Repeat the call.
     ///     ClosedError: The cursor or its store was closed.
-    fn ack(&self, #[pyo3(from_py_with = arguments::message)] message: &Message) -> PyResult<()> {
-        let (queue, offset) = message.queue_and_offset();
-        self.ack_at(queue, offset)
+    fn ack(&self, #[pyo3(from_py_with = arguments::lease)] message: Lease) -> PyResult<()> {
+        self.call_briefly(|cursor| cursor.ack(message))
     }
 
-    /// Acknowledges a delivered message, given its queue and offset.
+    /// Acknowledges the messages of a queue before an offset that this handle is processing.
     ///
-    /// Args:
-    ///     queue: Number of the queue within the topic.
-    ///     offset: Queue offset of the message.
-    ///
-    /// Raises:
-    ///     SpanlogError: Any error of ack.
-    fn ack_at(
-        &self,
-        #[pyo3(from_py_with = arguments::queue)] queue: u32,
-        #[pyo3(from_py_with = arguments::offset)] offset: u64,
-    ) -> PyResult<()> {
-        self.call_briefly(|cursor| cursor.ack(queue, QueueOffset::new(offset)))
-    }
-
-    /// Acknowledges all messages of a queue before an offset.
+    /// Those of other handles, and those that wait for a retry, stay pending.
     ///
     /// Args:
     ///     queue: Number of the queue within the topic.
@@ -335,9 +322,9 @@ impl Cursor {
         reports::report(py, &call(py, || cursor.report())?)
     }
 
-    /// Creates a watch for new messages of the topic.
+    /// Creates a watch for new messages of the topic, and for those that come back.
     ///
-    /// It does not report messages that are due again: see next_due_ms.
+    /// It does not report that the time of a lease or of a delay has passed: see next_due_ms.
     ///
     /// Returns:
     ///     A Watch.

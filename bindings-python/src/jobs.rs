@@ -2,7 +2,7 @@
 
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
-use spanlog::QueueOffset;
+use spanlog::Lease;
 
 use crate::arguments::{self, Properties};
 use crate::calls::call;
@@ -99,71 +99,80 @@ impl Cursor {
 
     /// Rejects a message that could not be processed. It is delivered again after the delay.
     ///
-    /// The delay survives a crash of the process.
+    /// The delay survives a crash of the process. After the last attempt, the message becomes a
+    /// dead letter instead. Repeating the call has no effect.
     ///
     /// Args:
-    ///     message: The Message.
+    ///     message: The Message, or its lease.
     ///     delay: Time until the message is delivered again, in seconds. Default: 0.
+    ///     reason: What failed, for the dead letter: see dead_letter. Default: None.
     ///
     /// Raises:
     ///     ValueError: The delay is negative.
-    ///     InvalidError: The message was not delivered, or was acknowledged.
-    ///     StorageError, FullError: The change cannot be saved. Repeat the call.
-    ///     ClosedError: The cursor or its store was closed.
-    #[pyo3(signature = (message, delay=0.0))]
+    ///     SpanlogError: Any error of ack.
+    #[pyo3(signature = (message, delay=0.0, reason=None))]
     fn nack(
         &self,
-        #[pyo3(from_py_with = arguments::message)] message: &Message,
+        #[pyo3(from_py_with = arguments::lease)] message: Lease,
         #[pyo3(from_py_with = arguments::delay)] delay: f64,
+        #[pyo3(from_py_with = arguments::reason)] reason: Option<String>,
     ) -> PyResult<()> {
-        let (queue, offset) = message.queue_and_offset();
         let delay = seconds("delay", delay)?;
-        self.call_briefly(|cursor| cursor.nack(queue, QueueOffset::new(offset), delay))
+        self.call_briefly(|cursor| cursor.nack(message, delay, reason.as_deref()))
+    }
+
+    /// Gives back a message that was not started. This delivery does not count as an attempt.
+    ///
+    /// Args:
+    ///     message: The Message, or its lease.
+    ///
+    /// Raises:
+    ///     SpanlogError: Any error of ack.
+    fn release(&self, #[pyo3(from_py_with = arguments::lease)] message: Lease) -> PyResult<()> {
+        self.call_briefly(|cursor| cursor.release(message))
     }
 
     /// Extends the time for a message that is still being processed.
     ///
     /// Args:
-    ///     message: The Message.
+    ///     message: The Message, or its lease.
     ///     time: Time from now until the message is delivered again, unless it is acknowledged, in
-    ///         seconds.
+    ///         seconds. With math.inf, the lease lasts as long as this handle and its process.
     ///
     /// Raises:
     ///     ValueError: The time is negative.
-    ///     InvalidError: The message was not delivered, or was acknowledged.
-    ///     StorageError, FullError: The change cannot be saved. Repeat the call.
-    ///     ClosedError: The cursor or its store was closed.
+    ///     SpanlogError: Any error of ack.
     fn extend(
         &self,
-        #[pyo3(from_py_with = arguments::message)] message: &Message,
+        #[pyo3(from_py_with = arguments::lease)] message: Lease,
         #[pyo3(from_py_with = arguments::time)] time: f64,
     ) -> PyResult<()> {
-        let (queue, offset) = message.queue_and_offset();
         let time = seconds("time", time)?;
-        self.call_briefly(|cursor| cursor.extend(queue, QueueOffset::new(offset), time))
+        self.call_briefly(|cursor| cursor.extend(message, time))
     }
 
     /// Moves a delivered message to the topic %DLQ%NAME now, and acknowledges it.
     ///
-    /// NAME is the name of the cursor. Has no effect if the message is already acknowledged or
-    /// moved. Waits until the copy is durable.
+    /// NAME is the name of the cursor. The copy has the properties DLQ_ATTEMPTS and DLQ_REASON.
+    /// Repeating the call has no effect. Waits until the copy is durable.
     ///
     /// Args:
-    ///     message: The Message.
+    ///     message: The Message, or its lease.
+    ///     reason: What failed. Its first 1024 bytes are kept. Default: None.
     ///
     /// Raises:
-    ///     InvalidError: The message was not delivered, or %DLQ%NAME is not a valid topic.
+    ///     InvalidError: %DLQ%NAME is not a valid topic.
     ///     CorruptError: The message is corrupt.
-    ///     StorageError, FullError: The change cannot be saved. Repeat the call.
-    ///     ClosedError: The cursor or its store was closed.
+    ///     SpanlogError: Any error of ack or Store.append.
+    #[pyo3(signature = (message, reason=None))]
     fn dead_letter(
         &self,
         py: Python<'_>,
-        #[pyo3(from_py_with = arguments::message)] message: &Message,
+        #[pyo3(from_py_with = arguments::lease)] message: Lease,
+        #[pyo3(from_py_with = arguments::reason)] reason: Option<String>,
     ) -> PyResult<()> {
-        let (queue, offset) = message.queue_and_offset();
         let cursor = self.inner()?;
-        call(py, || cursor.dead_letter(queue, QueueOffset::new(offset)))
+        call(py, || cursor.dead_letter(message, reason.as_deref()))
     }
 
     /// Returns the number of messages that are not acknowledged, including those being processed.

@@ -11,7 +11,7 @@ use pyo3::exceptions::PyBufferError;
 use pyo3::ffi;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
-use spanlog::{MessageView, Slice};
+use spanlog::{Lease, MessageView, Slice};
 
 use crate::calls::call;
 
@@ -34,6 +34,7 @@ pub struct Message {
     /// way.
     #[pyo3(get)]
     attempt: u32,
+    pub lease: Option<Lease>,
 }
 
 /// The bytes of a record: in a mapped file, or copied.
@@ -47,17 +48,12 @@ impl Message {
     pub fn new(record: Slice, queue_offset: u64, copy: bool) -> Self {
         let record =
             if copy { Record::Copied(record.to_vec().into()) } else { Record::Mapped(record) };
-        Self { record, decompressed: OnceLock::new(), queue_offset, attempt: 0 }
+        Self { record, decompressed: OnceLock::new(), queue_offset, attempt: 0, lease: None }
     }
 
-    /// Sets how many times a cursor has delivered the message.
-    pub fn with_attempt(self, attempt: u32) -> Self {
-        Self { attempt, ..self }
-    }
-
-    /// Returns the number of the queue and the offset in it.
-    pub fn queue_and_offset(&self) -> (u32, u64) {
-        (self.queue(), self.queue_offset)
+    /// Sets how many times a cursor has delivered the message, and the lease of this delivery.
+    pub fn with_delivery(self, attempt: u32, lease: Lease) -> Self {
+        Self { attempt, lease: Some(lease), ..self }
     }
 
     fn bytes(&self) -> &[u8] {
@@ -103,6 +99,13 @@ impl Message {
     #[getter]
     fn record<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
         PyBytes::new(py, self.bytes())
+    }
+
+    /// Identifies this delivery, or None if the message was read without a cursor. The text can be
+    /// stored or sent to another process, and passed to the cursor in place of the message.
+    #[getter]
+    fn lease(&self) -> Option<String> {
+        self.lease.map(|lease| lease.to_string())
     }
 
     /// The topic.
@@ -209,6 +212,11 @@ impl Message {
         self.body(py)
     }
 
+    /// True even if the body is empty.
+    fn __bool__(&self) -> bool {
+        true
+    }
+
     fn __len__(&self, py: Python<'_>) -> PyResult<usize> {
         Ok(self.payload(py)?.len())
     }
@@ -275,6 +283,11 @@ impl QueueRecord {
 
     fn __bytes__<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
         self.body(py)
+    }
+
+    /// True even if the payload is empty.
+    fn __bool__(&self) -> bool {
+        true
     }
 
     fn __len__(&self) -> usize {

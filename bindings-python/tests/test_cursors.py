@@ -125,7 +125,7 @@ def test_acknowledged_messages_are_not_delivered_again(root: Path) -> None:
                 if message.queue == 0:
                     cursor.ack(message)
             cursor.ack_up_to(1, 2)
-            cursor.ack_at(2, 1)
+            cursor.ack(delivery.messages[7].lease or "")
             assert cursor.lag().messages == 3
     with spanlog.open(root) as store:
         (report,) = store.cursors()
@@ -162,7 +162,7 @@ def test_cursors_can_be_moved_and_deleted(store: spanlog.Store) -> None:
         with pytest.raises(TypeError):
             cursor.seek(**wrong)
     with pytest.raises(spanlog.InvalidError):
-        cursor.ack_at(0, 99)
+        cursor.ack(store.read("orders")[0])
     with pytest.raises(spanlog.LockedError):
         store.delete_cursor("orders", "a")
     cursor.close()
@@ -174,7 +174,7 @@ def test_cursors_can_be_moved_and_deleted(store: spanlog.Store) -> None:
 
 
 CALLS: dict[str, Callable[[spanlog.Cursor], object]] = {
-    "ack_at": lambda cursor: cursor.ack_at(0, 0),
+    "release": lambda cursor: cursor.release("0:0:0:0"),
     "ack_up_to": lambda cursor: cursor.ack_up_to(0, 0),
     "commit": lambda cursor: cursor.commit(),
     "get": lambda cursor: cursor.get(),

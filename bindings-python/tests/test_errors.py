@@ -35,6 +35,7 @@ def test_every_error_kind_has_a_class() -> None:
         "not_leader",
         "unreplicated",
         "unresponsive",
+        "lease_lost",
     }
     for cls in spanlog.errors.CLASSES.values():
         assert issubclass(cls, spanlog.SpanlogError) and getattr(spanlog, cls.__name__) is cls

@@ -68,6 +68,7 @@ class World:
         self.folder = folder.resolve()
         self.stores: dict[str, spanlog.Store] = {}
         self.cursors: dict[str, spanlog.Cursor] = {}
+        self.delivered: list[spanlog.Message] = []
         self.queues: dict[str, spanlog.Queue] = {}
 
     def step(self, step: Step) -> None:
@@ -290,6 +291,7 @@ class World:
         limits = {name: step[name] for name in ("max_messages", "max_bytes") if name in step}
         found = self.cursor(step).poll(timeout=step.get("timeout_ms", 0) / 1000, **limits)
         assert found.failures == []
+        self.delivered += found.messages
         rows = [{**self.message(row), "attempt": row.attempt} for row in found.messages]
         missed = [
             {"queue": row.queue, "from": row.offsets.start, "to": row.offsets.stop}
@@ -297,26 +299,33 @@ class World:
         ]
         return {"messages": rows, "missed": missed}
 
+    def delivery(self, step: Step) -> spanlog.Message:
+        """Returns the last delivered message with the step's queue, offset and attempt."""
+        return next(
+            one
+            for one in reversed(self.delivered)
+            if (one.queue, one.queue_offset) == (step["queue"], step["offset"])
+            and one.attempt == step.get("attempt", one.attempt)
+        )
+
     def op_ack(self, step: Step) -> None:
-        self.cursor(step).ack_at(step["queue"], step["offset"])
+        self.cursor(step).ack(self.delivery(step))
 
     def op_ack_up_to(self, step: Step) -> None:
         self.cursor(step).ack_up_to(step["queue"], step["end"])
 
-    def message_at(self, step: Step) -> spanlog.Message:
-        """Returns a message with this queue and offset, which need not have been delivered."""
-        with spanlog.open(self.folder / "other", segment_size=1 << 16) as other:
-            other.append_many("jobs", [b""] * (step["offset"] + 1), queue=step["queue"])
-            return other.read("jobs", step["queue"], step["offset"])[0]
-
     def op_dead_letter(self, step: Step) -> None:
-        self.cursor(step).dead_letter(self.message_at(step))
+        self.cursor(step).dead_letter(self.delivery(step), step.get("reason"))
 
     def op_nack(self, step: Step) -> None:
-        self.cursor(step).nack(self.message_at(step), step.get("delay_ms", 0) / 1000)
+        delay = step.get("delay_ms", 0) / 1000
+        self.cursor(step).nack(self.delivery(step), delay, step.get("reason"))
+
+    def op_release(self, step: Step) -> None:
+        self.cursor(step).release(self.delivery(step))
 
     def op_extend(self, step: Step) -> None:
-        self.cursor(step).extend(self.message_at(step), step["time_ms"] / 1000)
+        self.cursor(step).extend(self.delivery(step), step["time_ms"] / 1000)
 
     def op_commit(self, step: Step) -> None:
         self.cursor(step).commit()

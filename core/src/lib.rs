@@ -109,8 +109,8 @@ pub use spanlog_engine::read::{Batch, Boundary, KeyQuery, ReadLimits, ReadStatus
 pub use spanlog_engine::recovery::Recovery;
 
 pub use cursor::{
-    CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivery, JobCounts, JobReport,
-    JobState, Lag, MissedRange, Seek,
+    CursorOffsets, CursorOptions, CursorQueue, CursorReport, Delivered, Delivery, JobCounts,
+    JobReport, JobState, Lag, Lease, MissedRange, Seek,
 };
 pub use delay::ParkedMessage;
 pub use describe::{DescribeOptions, Element, Elements, describe_file};

@@ -44,11 +44,9 @@ int main(int argc, char **argv) {
         size_t count = 0;
         const spanlog_delivered *job = spanlog_delivery_messages(delivery, &count);
         for (; count > 0; count--, job++) {
-            uint32_t queue = job->message.queue;
-            uint64_t offset = job->message.queue_offset;
             check(succeeds(job->message.body)
-                      ? spanlog_cursor_ack(cursor, queue, offset, &error)
-                      : spanlog_cursor_nack(cursor, queue, offset, 1000, &error));
+                      ? spanlog_cursor_ack(cursor, &job->lease, &error)
+                      : spanlog_cursor_nack(cursor, &job->lease, 1000, "it failed", &error));
         }
         spanlog_delivery_free(delivery);
     }

@@ -4,7 +4,7 @@ use std::ffi::c_char;
 
 use spanlog_core::{Cursor, CursorOptions, QueueOffset, Result, Seek};
 
-use crate::delivery::{self, spanlog_delivery};
+use crate::delivery::{self, spanlog_delivery, spanlog_lease};
 use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::handle::{Held, Table};
@@ -52,10 +52,10 @@ pub struct spanlog_cursor_options<'a> {
     /// Number of elements in `queues`.
     pub queue_count: usize,
     /// Time after which a message that was not acknowledged is delivered again, in milliseconds. At
-    /// least 1. Default: 30,000.
+    /// least 1. With INT64_MAX, a lease lasts as long as its handle. Default: 30,000.
     pub visibility_ms: u64,
     /// Maximum number of messages per queue that may be in process: delivered, and neither
-    /// acknowledged nor rejected. From 1 to 65,536. Default: 1024.
+    /// acknowledged nor rejected. Default: 1024.
     pub max_pending: u64,
     /// A cursor holds the messages that it has not acknowledged: neither their age nor a full disk
     /// deletes them, and a full store refuses appends instead. This ends the hold for segments
@@ -206,25 +206,29 @@ pub extern "C" fn spanlog_cursor_poll(
     })
 }
 
-/// Acknowledges a delivered message. The order does not matter, and repeating it has no effect.
+/// Acknowledges a delivered message. The order does not matter, and repeating it has no effect. It
+/// succeeds after the visibility time too, unless the message was delivered again.
 ///
 /// When this returns, the acknowledgement survives a kill of the process.
 ///
-/// Errors: SPANLOG_STATUS_INVALID if the message was not delivered; SPANLOG_STATUS_IO or
-/// SPANLOG_STATUS_FULL if the acknowledgement cannot be saved: repeat the call.
+/// Errors:
+/// - SPANLOG_STATUS_LEASE_LOST: the delivery has ended in another way. Nothing was changed.
+/// - SPANLOG_STATUS_INVALID: the lease is from another cursor, topic or store.
+/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the acknowledgement cannot be saved. Repeat the call.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_cursor_ack(
     cursor: *mut spanlog_cursor,
-    queue: u32,
-    offset: u64,
+    lease: In<'_, spanlog_lease>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || self::cursor(cursor)?.ack(queue, QueueOffset::new(offset)))
+    call(error, || self::cursor(cursor)?.ack(delivery::lease(lease)?))
 }
 
-/// Acknowledges all messages of a queue before `end`.
+/// Acknowledges the messages of a queue before `end` that this handle is processing. Those of other
+/// handles, and those that wait for a retry, stay pending.
 ///
-/// Errors: as spanlog_cursor_ack().
+/// Errors: SPANLOG_STATUS_INVALID if a message before `end` was not delivered; SPANLOG_STATUS_IO or
+/// SPANLOG_STATUS_FULL as in spanlog_cursor_ack().
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_cursor_ack_up_to(
     cursor: *mut spanlog_cursor,
@@ -237,56 +241,69 @@ pub extern "C" fn spanlog_cursor_ack_up_to(
 
 /// Rejects a message that could not be processed (negative acknowledgement). It is delivered again
 /// after `delay_ms` milliseconds, also if the store is reopened in the meantime. 0 makes it due at
-/// once.
+/// once. After the last attempt, it becomes a dead letter with `reason`, which can be NULL.
 ///
-/// Errors: as spanlog_cursor_ack(), and SPANLOG_STATUS_INVALID if the message was acknowledged or
-/// `delay_ms` is negative.
+/// Errors: as spanlog_cursor_ack(), and SPANLOG_STATUS_INVALID if `delay_ms` is negative.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_cursor_nack(
     cursor: *mut spanlog_cursor,
-    queue: u32,
-    offset: u64,
+    lease: In<'_, spanlog_lease>,
     delay_ms: i64,
+    reason: In<'_, c_char>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
         let delay = duration(delay_ms, "delay_ms")?;
-        self::cursor(cursor)?.nack(queue, QueueOffset::new(offset), delay)
+        self::cursor(cursor)?.nack(delivery::lease(lease)?, delay, reason.text_or_none("reason")?)
     })
+}
+
+/// Gives back a message that was not started, for example at a shutdown. It is due at once, and
+/// this delivery does not count as an attempt.
+///
+/// Errors: as spanlog_cursor_ack().
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_cursor_release(
+    cursor: *mut spanlog_cursor,
+    lease: In<'_, spanlog_lease>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || self::cursor(cursor)?.release(delivery::lease(lease)?))
 }
 
 /// Extends the time for processing a message: it is delivered again `time_ms` milliseconds from
 /// now, unless it is acknowledged. If this handle is closed before, it is delivered again at once,
-/// except with `keep_leases`.
+/// except with `keep_leases`. INT64_MAX never elapses.
 ///
-/// Errors: SPANLOG_STATUS_INVALID if `time_ms` is negative; otherwise as spanlog_cursor_nack().
+/// Errors: as spanlog_cursor_ack(), and SPANLOG_STATUS_INVALID if `time_ms` is negative.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_cursor_extend(
     cursor: *mut spanlog_cursor,
-    queue: u32,
-    offset: u64,
+    lease: In<'_, spanlog_lease>,
     time_ms: i64,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
         let time = duration(time_ms, "time_ms")?;
-        self::cursor(cursor)?.extend(queue, QueueOffset::new(offset), time)
+        self::cursor(cursor)?.extend(delivery::lease(lease)?, time)
     })
 }
 
 /// Moves a delivered message to the topic "%DLQ%NAME" now, and acknowledges it. NAME is the name of
-/// the cursor. Has no effect if the message is already acknowledged or moved. Waits until the copy
-/// is durable.
+/// the cursor. The copy has the properties DLQ_ATTEMPTS, and DLQ_REASON unless `reason` is NULL.
+/// Repeating the call has no effect. Waits until the copy is durable.
 ///
 /// Errors: as spanlog_cursor_ack(), spanlog_store_read() and spanlog_store_append().
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_cursor_dead_letter(
     cursor: *mut spanlog_cursor,
-    queue: u32,
-    offset: u64,
+    lease: In<'_, spanlog_lease>,
+    reason: In<'_, c_char>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || self::cursor(cursor)?.dead_letter(queue, QueueOffset::new(offset)))
+    call(error, || {
+        self::cursor(cursor)?.dead_letter(delivery::lease(lease)?, reason.text_or_none("reason")?)
+    })
 }
 
 /// Makes everything that the cursors of this store have saved survive a power failure, with one
@@ -411,8 +428,9 @@ pub extern "C" fn spanlog_cursor_lag(
     })
 }
 
-/// Creates a watch for new messages of the topic: see spanlog_store_watch(). It does not report
-/// messages that are due again: see spanlog_cursor_next_due().
+/// Creates a watch for new messages of the topic, and for those that other calls or the end of a
+/// handle make due: see spanlog_store_watch(). It does not report that time has passed: see
+/// spanlog_cursor_next_due().
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_cursor_watch(
     cursor: *const spanlog_cursor,

@@ -3,10 +3,11 @@
 use std::ffi::{CString, c_char};
 use std::os::unix::ffi::OsStrExt;
 
-use spanlog_core::{Delivery, Error, MissedRange, Result, Stored};
+use spanlog_core::{Delivered, Delivery, Error, Lease, MissedRange, QueueOffset, Result};
 
 use crate::error::c_text;
 use crate::handle::Table;
+use crate::input::{In, check_reserved};
 use crate::output::Out;
 use crate::panics::call_or;
 use crate::status::spanlog_status;
@@ -19,13 +20,41 @@ pub struct spanlog_delivery {
     _opaque: [u8; 0],
 }
 
+/// Identifies one delivery of one message. The delivery ends when the message is acknowledged,
+/// rejected, released or delivered again. A lease is plain data: it can be copied, stored, and
+/// passed to any handle of the cursor, in any process.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub struct spanlog_lease {
+    /// Identifies the store, the topic and the cursor.
+    pub cursor: u64,
+    /// Identifies the poll that delivered the message.
+    pub delivery: u64,
+    /// Offset of the message in its queue.
+    pub offset: u64,
+    /// Number of the message's queue.
+    pub queue: u32,
+    /// 0.
+    pub reserved: i32,
+}
+
+/// Converts the argument `lease`.
+pub fn lease(given: In<'_, spanlog_lease>) -> Result<Lease> {
+    // SAFETY: the argument points to one lease.
+    let given = unsafe { given.array(1, "lease") }?[0];
+    check_reserved("spanlog_lease", given.reserved)?;
+    let spanlog_lease { cursor, delivery, offset, queue, .. } = given;
+    Ok(Lease { cursor, delivery, queue, offset: QueueOffset::new(offset) })
+}
+
 /// A delivered message.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_delivered {
-    /// The message. Pass its `queue` and `queue_offset` to spanlog_cursor_ack() or
-    /// spanlog_cursor_nack().
+    /// The message.
     pub message: spanlog_message_view,
+    /// Pass it to spanlog_cursor_ack() or spanlog_cursor_nack().
+    pub lease: spanlog_lease,
     /// How many times the message has been delivered, starting at 1. Restarts do not reset it.
     pub attempt: u32,
     /// 0.
@@ -48,7 +77,7 @@ pub struct spanlog_missed_range {
 }
 
 /// A queue or message that could not be read. The next poll tries the queue again, and the message
-/// once it is due. To continue after a corrupt message, acknowledge it or use
+/// once it is due. To continue after a corrupt message, use spanlog_cursor_ack_up_to() or
 /// spanlog_cursor_seek().
 #[derive(Clone, Copy)]
 #[repr(C)]
@@ -109,10 +138,12 @@ impl Content {
     }
 }
 
-fn view(stored: &Stored<'_>, verify: bool, bodies: &mut Bodies) -> Result<spanlog_delivered> {
+fn view(stored: &Delivered<'_>, verify: bool, bodies: &mut Bodies) -> Result<spanlog_delivered> {
     let view = if verify { stored.decode_verified() } else { stored.decode() }?;
     let message = bodies.view(&view, stored.queue_offset().get());
-    Ok(spanlog_delivered { message, attempt: stored.attempt(), reserved: 0 })
+    let Lease { cursor, delivery, queue, offset } = stored.lease();
+    let lease = spanlog_lease { cursor, delivery, offset: offset.get(), queue, reserved: 0 };
+    Ok(spanlog_delivered { message, lease, attempt: stored.attempt(), reserved: 0 })
 }
 
 /// Converts an error. Its strings are added to `texts`.

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use crate::append::spanlog_receipt;
 use crate::batch::spanlog_batch_info;
 use crate::cursor::{spanlog_cursor_options, spanlog_lag, spanlog_seek};
-use crate::delivery::{spanlog_delivered, spanlog_failure, spanlog_missed_range};
+use crate::delivery::{spanlog_delivered, spanlog_failure, spanlog_lease, spanlog_missed_range};
 use crate::lookup::spanlog_query_options;
 use crate::message::{spanlog_message, spanlog_property};
 use crate::output::spanlog_bytes;
@@ -72,7 +72,8 @@ fn layouts() -> Vec<Layout> {
         }
         spanlog_seek { struct_size, offset, time_ms, queue, kind }
         spanlog_lag { struct_size, messages, bytes, age_ms, has_age, reserved }
-        spanlog_delivered { message, attempt, reserved }
+        spanlog_lease { cursor, delivery, offset, queue, reserved }
+        spanlog_delivered { message, lease, attempt, reserved }
         spanlog_missed_range { from, to, queue, reserved }
         spanlog_failure { text, path, offset, queue, status }
         spanlog_record { payload, position, end, number }

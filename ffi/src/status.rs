@@ -53,6 +53,9 @@ pub enum spanlog_status {
     /// The owner of a shared store or queue did not answer in time, for example because it is
     /// suspended. The call may or may not take effect. The handle remains usable.
     Unresponsive = -15,
+    /// The delivery of a message has ended, and another consumer may have the message now. Nothing
+    /// was changed. Stop processing it.
+    LeaseLost = -16,
     /// A bug in spanlog interrupted the call. If the call was changing a store, further changes
     /// fail with SPANLOG_STATUS_POISONED.
     Internal = -99,
@@ -68,7 +71,7 @@ impl From<()> for Status {
 }
 
 impl Status {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Ok,
         Self::End,
         Self::Timeout,
@@ -87,6 +90,7 @@ impl Status {
         Self::NotLeader,
         Self::Unreplicated,
         Self::Unresponsive,
+        Self::LeaseLost,
         Self::Internal,
     ];
 
@@ -107,6 +111,7 @@ impl Status {
             ErrorKind::NotLeader => Self::NotLeader,
             ErrorKind::Unreplicated => Self::Unreplicated,
             ErrorKind::Unresponsive => Self::Unresponsive,
+            ErrorKind::LeaseLost => Self::LeaseLost,
             // A kind that is missing here. The test below finds it.
             _ => Self::Internal,
         }
@@ -142,6 +147,7 @@ impl Status {
             Self::NotLeader => c"not_leader",
             Self::Unreplicated => c"unreplicated",
             Self::Unresponsive => c"unresponsive",
+            Self::LeaseLost => c"lease_lost",
             Self::Internal => c"internal",
         }
     }
@@ -158,7 +164,7 @@ pub extern "C" fn spanlog_status_name(status: i32) -> *const c_char {
 mod tests {
     use super::*;
 
-    const KINDS: [ErrorKind; 15] = [
+    const KINDS: [ErrorKind; 16] = [
         ErrorKind::Invalid,
         ErrorKind::TooLarge,
         ErrorKind::Full,
@@ -174,6 +180,7 @@ mod tests {
         ErrorKind::NotLeader,
         ErrorKind::Unreplicated,
         ErrorKind::Unresponsive,
+        ErrorKind::LeaseLost,
     ];
 
     #[test]

@@ -256,7 +256,7 @@ fn consume(store: &Store) {
         let Ok(cursor) = store.cursor(name, "orders", CursorOptions::default()) else { continue };
         let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).expect("poll failed");
         for message in delivery.iter() {
-            cursor.ack(message.queue(), message.queue_offset()).expect("ack failed");
+            cursor.ack(message.lease()).expect("ack failed");
         }
         assert!(cursor.lag().expect("lag failed").messages <= 8);
     }

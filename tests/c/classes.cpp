@@ -138,7 +138,7 @@ static void cursor_destructor_commits(const std::string &folder) {
         CHECK(cursor.lag().messages == 1);
         CHECK(cursor.poll(std::chrono::milliseconds(0)).empty());
         try {
-            cursor.ack(2, 9);
+            cursor.ack(spanlog_lease{});
             FAIL("expected an error");
         } catch (const spanlog::Error &error) {
             CHECK(error.status() == SPANLOG_STATUS_INVALID);
@@ -178,7 +178,9 @@ static void rejected_jobs_become_dead_letters(const std::string &folder) {
     cursor.nack(*delivery.begin(), std::chrono::milliseconds(1));
     const auto again = cursor.poll(HANG_TIMEOUT);
     CHECK(again.size() == 1 && (*again.begin()).attempt() == 2);
-    cursor.nack(2, 0);
+    const spanlog_lease lease = (*again.begin()).lease();
+    cursor.release(lease);
+    cursor.nack(*cursor.poll(HANG_TIMEOUT).begin(), {}, "no water");
     CHECK(cursor.poll(std::chrono::milliseconds(0)).empty());
     const auto dead = store.read("%DLQ%workers", 0, 0);
     CHECK(dead.size() == 1 && dead[0].body() == "tea");

@@ -10,6 +10,24 @@ struct named {
 
 static struct named cursors[MAX_HANDLES], queues[MAX_HANDLES];
 
+/* The deliveries of the scenario so far. Only their leases and attempts remain valid. */
+enum { MAX_DELIVERED = 1024 };
+static spanlog_delivered delivered[MAX_DELIVERED];
+static size_t delivered_count;
+
+/* Returns the lease of the last delivery with the step's queue, offset and attempt. */
+static const spanlog_lease *lease_of(const cJSON *step) {
+    for (size_t at = delivered_count; at-- > 0;) {
+        const spanlog_delivered *one = &delivered[at];
+        if (one->lease.queue == number(step, "queue", 0) &&
+            one->lease.offset == number(step, "offset", 0) &&
+            one->attempt == number(step, "attempt", one->attempt)) {
+            return &one->lease;
+        }
+    }
+    FAIL("no poll has delivered the message of %s", text(step, "op"));
+}
+
 /* Returns the variable for the handle that a step names. Creates the name if `create` is not 0. */
 static void **named_handle(struct named *rows, const cJSON *step, const char *key, int create) {
     const char *name = text(step, key);
@@ -25,6 +43,7 @@ static void **named_handle(struct named *rows, const cJSON *step, const char *ke
 }
 
 void close_consumers(void) {
+    delivered_count = 0;
     for (int at = 0; at < MAX_HANDLES; at++) {
         (void)spanlog_cursor_close(cursors[at].handle, NULL);
         (void)spanlog_queue_close(queues[at].handle, NULL);
@@ -99,6 +118,8 @@ static spanlog_status poll_cursor(spanlog_cursor *cursor, const cJSON *step, cJS
         cJSON *row = cJSON_CreateObject();
         put_message(row, &messages[at].message);
         put_number(row, "attempt", messages[at].attempt);
+        CHECK(delivered_count < MAX_DELIVERED);
+        delivered[delivered_count++] = messages[at];
         cJSON_AddItemToArray(list, row);
     }
     list = cJSON_AddArrayToObject(result, "missed");
@@ -134,19 +155,22 @@ int on_cursor(const char *op, const cJSON *step, cJSON *result, spanlog_error **
               spanlog_status *status) {
     static const char *const known[] = {"poll",   "ack",  "ack_up_to", "nack",   "extend",
                                         "commit", "seek", "lag",       "report", "close_cursor",
-                                        "dead_letter", NULL};
+                                        "dead_letter", "release", NULL};
     if (word(op, known) == INT32_MAX) return 0;
     spanlog_cursor *cursor = *named_handle(cursors, step, "cursor", 0);
     uint32_t queue = (uint32_t)number(step, "queue", 0);
-    uint64_t offset = number(step, "offset", 0);
+    const char *reason = text(step, "reason");
     int64_t delay_ms = (int64_t)number(step, "delay_ms", 0);
     int64_t time_ms = (int64_t)number(step, "time_ms", 0);
     spanlog_seek seek = seek_of(step);
     if (IS("poll")) *status = poll_cursor(cursor, step, result, error);
-    if (IS("ack")) *status = spanlog_cursor_ack(cursor, queue, offset, error);
-    if (IS("nack")) *status = spanlog_cursor_nack(cursor, queue, offset, delay_ms, error);
-    if (IS("extend")) *status = spanlog_cursor_extend(cursor, queue, offset, time_ms, error);
-    if (IS("dead_letter")) *status = spanlog_cursor_dead_letter(cursor, queue, offset, error);
+    if (IS("ack")) *status = spanlog_cursor_ack(cursor, lease_of(step), error);
+    if (IS("nack")) *status = spanlog_cursor_nack(cursor, lease_of(step), delay_ms, reason, error);
+    if (IS("release")) *status = spanlog_cursor_release(cursor, lease_of(step), error);
+    if (IS("extend")) *status = spanlog_cursor_extend(cursor, lease_of(step), time_ms, error);
+    if (IS("dead_letter")) {
+        *status = spanlog_cursor_dead_letter(cursor, lease_of(step), reason, error);
+    }
     if (IS("ack_up_to")) {
         *status = spanlog_cursor_ack_up_to(cursor, queue, number(step, "end", 0), error);
     }

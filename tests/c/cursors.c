@@ -32,6 +32,9 @@ static spanlog_cursor *cursor_of(spanlog_store *store, uint64_t visibility_ms) {
     return cursor;
 }
 
+/* The last lease of each message that polled() has delivered, by queue and offset. */
+static spanlog_lease leases[4][10];
+
 /* Returns the bodies delivered by one poll, each with its attempt: "tea1 milk1 ". */
 static const char *polled(spanlog_cursor *cursor, int64_t timeout_ms) {
     static char text[1024];
@@ -41,6 +44,8 @@ static const char *polled(spanlog_cursor *cursor, int64_t timeout_ms) {
     const spanlog_delivered *messages = spanlog_delivery_messages(delivery, &count);
     text[0] = '\0';
     for (size_t at = 0; at < count; at++) {
+        spanlog_lease lease = messages[at].lease;
+        if (lease.queue < 4 && lease.offset < 10) leases[lease.queue][lease.offset] = lease;
         spanlog_bytes body = messages[at].message.body;
         len += (size_t)snprintf(text + len, sizeof(text) - len, "%.*s%u ", (int)body.len, body.data,
                                 messages[at].attempt);
@@ -70,7 +75,7 @@ static void unacknowledged_messages_are_redelivered(void) {
     append(store, 0, "milk");
     append(store, 3, "sugar");
     CHECK_TEXT(cursor, "tea1 milk1 sugar1 ");
-    CHECK_OK(spanlog_cursor_ack(cursor, 0, 1, &error), error);
+    CHECK_OK(spanlog_cursor_ack(cursor, &leases[0][1], &error), error);
     CHECK(lag(cursor) == 2);
     int64_t due_ms = 0;
     CHECK(spanlog_cursor_next_due(cursor, &due_ms, NULL) == SPANLOG_STATUS_OK && due_ms > 1);
@@ -79,10 +84,10 @@ static void unacknowledged_messages_are_redelivered(void) {
     CHECK(strcmp(again, "tea2 ") == 0 || strcmp(again, "tea2 sugar2 ") == 0 ||
           strcmp(again, "sugar2 ") == 0 || strcmp(again, "sugar2 tea2 ") == 0);
     CHECK_OK(spanlog_cursor_ack_up_to(cursor, 0, 2, &error), error);
-    CHECK_OK(spanlog_cursor_ack(cursor, 3, 0, &error), error);
+    CHECK_OK(spanlog_cursor_ack(cursor, &leases[3][0], &error), error);
     CHECK(lag(cursor) == 0);
     CHECK(spanlog_cursor_next_due(cursor, &due_ms, NULL) == SPANLOG_STATUS_END);
-    CHECK(spanlog_cursor_ack(cursor, 0, 9, &error) == SPANLOG_STATUS_INVALID);
+    CHECK(spanlog_cursor_ack(cursor, &leases[0][9], &error) == SPANLOG_STATUS_INVALID);
     spanlog_error_free(error);
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
     CHECK_OK(spanlog_store_close(store, &error), error);
@@ -95,11 +100,11 @@ static void handles_of_a_cursor_share_its_messages(void) {
     spanlog_cursor *cursor = cursor_of(store, 0), *second = cursor_of(store, 0);
     CHECK_TEXT(cursor, "tea1 milk1 ");
     CHECK_TEXT(second, "");
-    CHECK_OK(spanlog_cursor_nack(cursor, 0, 1, 0, &error), error);
+    CHECK_OK(spanlog_cursor_nack(cursor, &leases[0][1], 0, NULL, &error), error);
     CHECK_TEXT(second, "milk2 ");
-    CHECK_OK(spanlog_cursor_extend(second, 0, 1, INT64_MAX, &error), error);
-    CHECK(spanlog_cursor_extend(second, 0, 1, -1, NULL) == SPANLOG_STATUS_INVALID);
-    CHECK(spanlog_cursor_nack(second, 0, 1, -1, &error) == SPANLOG_STATUS_INVALID);
+    CHECK_OK(spanlog_cursor_extend(second, &leases[0][1], INT64_MAX, &error), error);
+    CHECK(spanlog_cursor_extend(second, &leases[0][1], -1, NULL) == SPANLOG_STATUS_INVALID);
+    CHECK(spanlog_cursor_nack(second, &leases[0][1], -1, NULL, &error) == SPANLOG_STATUS_INVALID);
     CHECK(strstr(spanlog_error_message(error), "delay_ms is -1") != NULL);
     spanlog_error_free(error);
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
@@ -146,12 +151,12 @@ static void acknowledged_messages_are_not_redelivered(void) {
     append(store, 0, "milk");
     spanlog_cursor *cursor = cursor_of(store, 0);
     CHECK_TEXT(cursor, "tea1 milk1 ");
-    CHECK_OK(spanlog_cursor_ack(cursor, 0, 0, &error), error);
+    CHECK_OK(spanlog_cursor_ack(cursor, &leases[0][0], &error), error);
     CHECK_OK(spanlog_cursor_commit(cursor, &error), error);
     /* Closing the store commits its cursors. */
-    CHECK_OK(spanlog_cursor_ack(cursor, 0, 1, &error), error);
+    CHECK_OK(spanlog_cursor_ack(cursor, &leases[0][1], &error), error);
     CHECK_OK(spanlog_store_close(store, &error), error);
-    CHECK(spanlog_cursor_ack(cursor, 0, 1, NULL) == SPANLOG_STATUS_CLOSED);
+    CHECK(spanlog_cursor_ack(cursor, &leases[0][1], NULL) == SPANLOG_STATUS_CLOSED);
     CHECK(spanlog_cursor_close(cursor, NULL) == SPANLOG_STATUS_OK);
     CHECK(spanlog_cursor_close(cursor, NULL) == SPANLOG_STATUS_CLOSED);
     store = open_in("commit");
@@ -200,7 +205,7 @@ static void cursors_are_listed_and_deleted(void) {
     append(store, 2, "tea");
     spanlog_cursor *cursor = cursor_of(store, 0);
     CHECK_TEXT(cursor, "tea1 ");
-    CHECK_OK(spanlog_cursor_ack(cursor, 2, 0, &error), error);
+    CHECK_OK(spanlog_cursor_ack(cursor, &leases[2][0], &error), error);
     CHECK(spanlog_store_delete_cursor(store, "orders", "billing", NULL) == SPANLOG_STATUS_LOCKED);
     spanlog_report *report = NULL;
     CHECK_OK(spanlog_cursor_report(cursor, &report, &error), error);

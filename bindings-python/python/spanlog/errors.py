@@ -169,6 +169,15 @@ class UnresponsiveError(SpanlogError):
     kind = "unresponsive"
 
 
+class LeaseLostError(SpanlogError):
+    """The delivery of a job has ended, and another worker may have the job now.
+
+    Nothing was changed. Stop processing the job.
+    """
+
+    kind = "lease_lost"
+
+
 CLASSES: dict[str, type[SpanlogError]] = {
     cls.kind: cls
     for cls in (
@@ -187,6 +196,7 @@ CLASSES: dict[str, type[SpanlogError]] = {
         NotLeaderError,
         UnreplicatedError,
         UnresponsiveError,
+        LeaseLostError,
     )
 }
 

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ProxyMessageExt, ReceiveMessageRequest, ReceivedMessage};
-use spanlog::{Cursor, Delivery, MissedRange, QueueOffset, ReadLimits};
+use spanlog::{Cursor, Delivery, Lease, MissedRange, ReadLimits};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::acknowledge::{MAX_INVISIBLE, ReceiptHandle, check_invisible, now_ms, time_after};
+use crate::acknowledge::{MAX_INVISIBLE, check_invisible, now_ms};
 use crate::broker::Broker;
 use crate::connection::{CONNECTION, Connection};
 use crate::message::for_consumer;
 use crate::status::{Refusal, Reply};
-use crate::subscription::{Lease, PUSH_LEASE, Subscription};
+use crate::subscription::{PUSH_LEASE, Renewal, Subscription};
 
 /// The property from which the proxy takes the receipt handle.
 const RECEIPT_HANDLE: &str = "POP_CK";
@@ -30,15 +30,10 @@ impl Broker {
         let subscription = self.subscription(&request.group, &request.target.topic).await?;
         let attempt = request.attempt_id.as_deref().inspect(|id| subscription.abandon(id));
         let messages = self.long_poll(&subscription, request).await?;
-        let lease = request.auto_renew.then(|| Lease::new(client, attempt, CONNECTION.get()));
-        let expiry_ms = if request.auto_renew { i64::MAX } else { time_after(invisible_duration) };
-        let deliver = |mut message: ProxyMessageExt| {
-            let queue = message.queue_id.cast_unsigned();
-            let offset = QueueOffset::new(message.queue_offset.cast_unsigned());
-            subscription.set_renewal((queue, offset), lease.clone());
-            let handle =
-                ReceiptHandle { queue, offset, store_ms: message.store_timestamp, expiry_ms };
-            message.message.put_property(RECEIPT_HANDLE, handle.to_string());
+        let renewal = request.auto_renew.then(|| Renewal::new(client, attempt, CONNECTION.get()));
+        let deliver = |(mut message, lease): (ProxyMessageExt, Lease)| {
+            subscription.set_renewal(lease, renewal.clone());
+            message.message.put_property(RECEIPT_HANDLE, lease.to_string());
             ReceivedMessage { message, invisible_duration }
         };
         Ok(messages.into_iter().map(deliver).collect())
@@ -48,7 +43,7 @@ impl Broker {
         self: &Arc<Self>,
         subscription: &Arc<Subscription>,
         request: &ReceiveMessageRequest,
-    ) -> Reply<Vec<ProxyMessageExt>> {
+    ) -> Reply<Vec<(ProxyMessageExt, Lease)>> {
         let deadline = Instant::now() + request.long_polling_timeout;
         let _turn = self.wait_until(deadline, subscription.turn.lock()).await;
         loop {
@@ -88,7 +83,7 @@ impl Broker {
         self: &Arc<Self>,
         subscription: &Arc<Subscription>,
         request: &ReceiveMessageRequest,
-    ) -> Reply<(Vec<ProxyMessageExt>, Option<i64>)> {
+    ) -> Reply<(Vec<(ProxyMessageExt, Lease)>, Option<i64>)> {
         let subscription = Arc::clone(subscription);
         let connection = CONNECTION.get();
         let terms = (request.filter_expression.clone(), invisible_time(request)?);
@@ -115,7 +110,7 @@ fn copy_valid(
     subscription: &Subscription,
     delivery: &Delivery,
     connection: &Connection,
-) -> Vec<ProxyMessageExt> {
+) -> Vec<(ProxyMessageExt, Lease)> {
     let mut copies = Vec::new();
     let mut blocked = None;
     for stored in delivery.iter() {
@@ -123,7 +118,7 @@ fn copy_valid(
             continue;
         }
         match for_consumer(&stored, connection) {
-            Ok(copy) => copies.push(copy),
+            Ok(copy) => copies.push((copy, stored.lease())),
             Err(error) => {
                 log::error!("cannot deliver to group {}: {error}", subscription.cursor.name());
                 blocked = subscription.is_fifo.then_some(stored.queue());

@@ -240,24 +240,23 @@ impl ConsumerService for Services {
 
     fn change_invisible_duration<'a>(
         &'a self,
-        context: &'a ProxyContext,
+        _: &'a ProxyContext,
         request: &'a proxy::ChangeInvisibleDurationRequest,
     ) -> ProxyServiceFuture<'a, proxy::ChangeInvisibleDurationPlan> {
         Box::pin(async {
-            let reply = self.0.set_invisible(context.require_client_id()?, request).await;
-            let unchanged = |_| request.receipt_handle.clone();
-            let receipt_handle = reply.as_ref().map_or_else(unchanged, ToString::to_string);
+            let reply = self.0.set_invisible(request).await;
+            let receipt_handle = request.receipt_handle.clone();
             Ok(proxy::ChangeInvisibleDurationPlan { status: status(&reply), receipt_handle })
         })
     }
 
     fn forward_message_to_dead_letter_queue<'a>(
         &'a self,
-        context: &'a ProxyContext,
+        _: &'a ProxyContext,
         request: &'a proxy::ForwardMessageToDeadLetterQueueRequest,
     ) -> ProxyServiceFuture<'a, proxy::ForwardMessageToDeadLetterQueuePlan> {
         Box::pin(async {
-            let status = status(&self.0.dead_letter(context.require_client_id()?, request).await);
+            let status = status(&self.0.dead_letter(request).await);
             Ok(proxy::ForwardMessageToDeadLetterQueuePlan { status })
         })
     }

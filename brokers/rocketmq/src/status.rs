@@ -24,7 +24,7 @@ impl Refusal {
     pub fn invalid_as(invalid: Code) -> impl Fn(Error) -> Self {
         move |error| {
             let code = match error.kind() {
-                ErrorKind::Invalid | ErrorKind::Gone => invalid,
+                ErrorKind::Invalid | ErrorKind::Gone | ErrorKind::LeaseLost => invalid,
                 ErrorKind::TooLarge => Code::PayloadTooLarge,
                 // Clients retry after a delay.
                 ErrorKind::Full => Code::TooManyRequests,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ClientSessionRegistry, ConsumerFilterExpression};
-use spanlog::{Cursor, CursorOptions, PropertyFilter, QueueOffset, Store, TagFilter, Watch};
+use spanlog::{Cursor, CursorOptions, Lease, PropertyFilter, QueueOffset, Store, TagFilter, Watch};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::Instant;
@@ -55,13 +55,13 @@ pub struct Subscription {
     /// Notified after the watch was cleared.
     cleared: Notify,
     /// The messages that push consumers are processing.
-    leases: Mutex<HashMap<Address, Lease>>,
+    leases: Mutex<HashMap<Lease, Renewal>>,
     last_used: Mutex<Instant>,
 }
 
 /// A push consumer's claim on a message.
 #[derive(Clone)]
-pub struct Lease {
+pub struct Renewal {
     client: Arc<str>,
     /// The id of the request that received the message.
     attempt: Option<Arc<str>>,
@@ -149,34 +149,29 @@ impl Subscription {
     }
 
     /// Starts to renew the lease of a message, or stops with `None`.
-    pub fn set_renewal(&self, address: Address, lease: Option<Lease>) {
-        match lease {
-            Some(lease) => self.leases.lock().insert(address, lease),
-            None => self.leases.lock().remove(&address),
+    pub fn set_renewal(&self, lease: Lease, renewal: Option<Renewal>) {
+        match renewal {
+            Some(renewal) => self.leases.lock().insert(lease, renewal),
+            None => self.leases.lock().remove(&lease),
         };
     }
 
     /// Stops renewing the leases of a request. A client repeats its id if it got no response.
     pub fn abandon(&self, attempt: &str) {
-        self.leases.lock().retain(|_, lease| lease.attempt.as_deref() != Some(attempt));
-    }
-
-    /// Returns true if another push consumer than `client` is processing the message.
-    pub fn is_held_by_other(&self, address: Address, client: &str) -> bool {
-        self.leases.lock().get(&address).is_some_and(|lease| *lease.client != *client)
+        self.leases.lock().retain(|_, renewal| renewal.attempt.as_deref() != Some(attempt));
     }
 
     /// Renews the leases of the push consumers that are still connected. Uses a thread of its own,
     /// so that a slow poll of this group delays no other.
     pub fn renew_leases(self: &Arc<Self>, sessions: &ClientSessionRegistry) {
         let mut due = Vec::new();
-        self.leases.lock().retain(|&address, lease| {
-            if !lease.is_due() {
+        self.leases.lock().retain(|&lease, renewal| {
+            if !renewal.is_due() {
                 return true;
             }
-            lease.renewed = Instant::now();
-            due.push(address);
-            lease.is_held(sessions)
+            renewal.renewed = Instant::now();
+            due.push(lease);
+            renewal.is_held(sessions)
         });
         if !due.is_empty() {
             let subscription = Arc::clone(self);
@@ -186,17 +181,17 @@ impl Subscription {
         }
     }
 
-    fn renew(&self, address @ (queue, offset): Address) {
+    fn renew(&self, lease: Lease) {
         let _no_poll = self.polling.blocking_read();
         // The lock keeps a renewal from replacing the delay of a message that was rejected.
         let mut leases = self.leases.lock();
-        if leases.contains_key(&address) && self.cursor.extend(queue, offset, PUSH_LEASE).is_err() {
-            leases.remove(&address);
+        if leases.contains_key(&lease) && self.cursor.extend(lease, PUSH_LEASE).is_err() {
+            leases.remove(&lease);
         }
     }
 }
 
-impl Lease {
+impl Renewal {
     pub fn new(client: &str, attempt: Option<&str>, connection: Arc<Connection>) -> Self {
         let now = Instant::now();
         let client = client.into();

@@ -137,7 +137,7 @@ fn redeliver(
     while let Some(stored) = cursor.poll(one, Duration::ZERO)?.iter().next() {
         let offset = stored.queue_offset();
         if offset.get() < end && !wanted.contains(&(queue, offset)) {
-            cursor.ack(queue, offset)?;
+            cursor.ack(stored.lease())?;
         }
         if offset.get() + 1 >= end {
             break;

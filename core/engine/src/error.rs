@@ -52,6 +52,9 @@ pub enum ErrorKind {
     /// The owner of a shared store or queue did not answer in time, for example because it is
     /// suspended. The call may or may not take effect. The handle remains usable.
     Unresponsive,
+    /// The delivery of a message has ended, and another consumer may have the message now. Nothing
+    /// was changed. Stop processing it.
+    LeaseLost,
 }
 
 impl ErrorKind {
@@ -74,6 +77,7 @@ impl ErrorKind {
             Self::NotLeader => "not_leader",
             Self::Unreplicated => "unreplicated",
             Self::Unresponsive => "unresponsive",
+            Self::LeaseLost => "lease_lost",
         }
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::cleaner::Hold;
+use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::Message;
 use spanlog_engine::retention::{Holder, Reason};
@@ -21,6 +22,7 @@ use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::saved::{SavedCursors, read_cursors, truncate};
 use crate::cursor::state::CursorState;
+use crate::cursor::time::{self, MIN_STEP_MS};
 use crate::cursor::view::DelayedCounts;
 use crate::journal::Journal;
 
@@ -40,6 +42,10 @@ pub struct Cursors {
     entries: Mutex<BTreeMap<Key, Arc<Entry>>>,
     /// Number of members that ever joined a cursor.
     joined: AtomicU32,
+    /// The id of the next poll. It starts at random, because no counter survives a power failure.
+    pub(super) next_delivery: AtomicU64,
+    /// The wall clock minus the monotonic clock, when the cursors last saved their time.
+    skew_ms: AtomicI64,
     pub counters: CursorCounters,
     /// Appends dead letters.
     pub(super) append_dead_letter: AppendDeadLetter,
@@ -53,12 +59,17 @@ impl Cursors {
         append_dead_letter: AppendDeadLetter,
         count_delayed: CountDelayed,
     ) -> Self {
+        for entry in saved.entries.values() {
+            entry.state().time.update(&engine.clock);
+        }
         Self {
             engine: Arc::clone(engine),
             journal: saved.journal,
             failure: Mutex::new(saved.failure),
             entries: Mutex::new(saved.entries),
             joined: AtomicU32::new(0),
+            next_delivery: AtomicU64::new(random_number()),
+            skew_ms: AtomicI64::new(i64::MIN),
             counters: CursorCounters::default(),
             append_dead_letter,
             count_delayed,
@@ -83,7 +94,8 @@ impl Cursors {
         let saved = read_cursors(&self.engine, &self.journal);
         *self.failure.lock() = saved.as_ref().err().map(Error::duplicate);
         let mut old = std::mem::take(&mut *entries);
-        for ((topic, name), state) in saved? {
+        for ((topic, name), mut state) in saved? {
+            state.time.update(&self.engine.clock);
             let entry = old.remove(&(topic.as_str().into(), name.as_str().into()));
             let journal = Arc::clone(&self.journal);
             let new = || Arc::new(Entry::new(journal, &topic, &name, CursorState::default()));
@@ -136,9 +148,9 @@ impl Cursors {
         let entry = self.find_or_new(&entries, topic, name)?;
         let is_new = !entries.contains_key(&entry.key());
         let mut state = entry.state();
-        let new = if is_new { initial } else { state.clone().with_queues(initial) };
-        if is_new || new != *state {
-            entry.replace(&mut state, new)?;
+        let new = if is_new { initial } else { state.with_missing_queues(initial) };
+        if is_new || new.fixed_queues != state.fixed_queues || !new.queues.is_empty() {
+            entry.update(&mut state, new)?;
         }
         drop(state);
         entries.insert(entry.key(), Arc::clone(&entry));
@@ -193,6 +205,25 @@ impl Cursors {
         truncate(self.all()?.iter(), journal, &self.engine.queues)
     }
 
+    /// Saves the time of all cursors if the wall clock has made a step. The next opening would
+    /// otherwise take the step for time that has passed.
+    pub fn save_clock_step(&self) {
+        let (steady_ms, wall_ms) = time::read(&self.engine.clock);
+        let skew_ms = wall_ms.saturating_sub(steady_ms);
+        if skew_ms.abs_diff(self.skew_ms.load(Ordering::Relaxed)) < MIN_STEP_MS {
+            return;
+        }
+        let save = |entry: &Arc<Entry>| {
+            let mut state = entry.state();
+            state.time.update(&self.engine.clock);
+            if state.time.has_stepped() { entry.save(&mut state) } else { Ok(()) }
+        };
+        // After an error, the next call tries again.
+        if self.all().and_then(|all| all.iter().try_for_each(save)).is_ok() {
+            self.skew_ms.store(skew_ms, Ordering::Relaxed);
+        }
+    }
+
     /// Wakes the consumers that wait, because messages that they have skipped may be back.
     pub fn wake_all(&self) {
         for entry in self.all().unwrap_or_default() {
@@ -214,24 +245,19 @@ impl Cursors {
         };
         let mut state = entry.state();
         let is_limit = |limit: &u64| *limit < u64::MAX;
-        let mut new = CursorState {
+        let new = CursorState {
             hold_age_ms: options.hold_age_ms.or(state.hold_age_ms).filter(is_limit),
             hold_bytes: options.hold_bytes.or(state.hold_bytes).filter(is_limit),
             settings: options.settings().or(state.settings),
-            ..CursorState::default()
+            queues: BTreeMap::new(),
+            ..*state
         };
         let old_options = state.describe_options();
         let new_options = new.describe_options();
         if old_options == new_options {
             return Ok(());
         }
-        new.fixed_queues = state.fixed_queues;
-        new.queues.clone_from(&state.queues);
-        new.updated_ms = state.updated_ms;
-        new.is_ordered = state.is_ordered;
-        new.dead_from = state.dead_from;
-        new.is_redriving = state.is_redriving;
-        entry.replace(&mut state, new)?;
+        entry.update(&mut state, new)?;
         self.engine.directories.shortage.reconsider();
         drop(state);
         drop(entries);
@@ -254,7 +280,7 @@ impl Cursors {
         let mut state = entry.state().clone();
         // The members of `from` do not process the messages of `to`.
         for progress in state.queues.values_mut() {
-            progress.release(|_| true);
+            progress.abandon(0..=u32::MAX);
         }
         state.dead_from = end_of_letters(&self.engine, to);
         state.is_redriving = false;
@@ -316,7 +342,7 @@ impl Hold for Cursors {
             // If the progress cannot be saved, all messages are kept.
             let state = state.ok().filter(|_| is_durable).unwrap_or_else(|| {
                 let state = entry.state();
-                CursorState { queues: BTreeMap::new(), fixed_queues: false, ..state.clone() }
+                CursorState { queues: BTreeMap::new(), fixed_queues: false, ..*state }
             });
             holder(engine, &entry.topic, &entry.name, &state)
         };

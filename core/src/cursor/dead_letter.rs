@@ -2,62 +2,85 @@
 //! broker (`AbstractSendMessageProcessor.consumerSendMsgBack`).
 
 use spanlog_engine::base::counters::count;
-use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::{ReadLimits, read_queue};
 use spanlog_engine::record::{Message, offset_id, property};
 
-use crate::cursor::delivery::Delivery;
-use crate::cursor::letters::{CORRUPT, SOURCE};
-use crate::cursor::member::Member;
+use crate::cursor::lease::Lease;
+use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE};
+use crate::cursor::member::{Member, clean_reason};
 use crate::cursor::name::dead_letter_topic;
-use crate::cursor::progress::Progress;
 
 /// Properties that the broker adds: where the message came from.
 const ORIGIN: [&str; 4] =
     ["RETRY_TOPIC", "ORIGIN_MESSAGE_ID", "DLQ_ORIGIN_TOPIC", "DLQ_ORIGIN_MESSAGE_ID"];
 
-/// Properties that are not copied: those that the store writes itself, and the delay.
-const REPLACED: [&str; 5] =
-    [SOURCE, property::KEYS, property::TAGS, property::DELAY, property::RECORD_CHECKSUM];
+/// Properties that are not copied: those that the store writes itself, the delay, and those of an
+/// earlier failure.
+const REPLACED: [&str; 7] = [
+    property::KEYS,
+    property::TAGS,
+    property::DELAY,
+    property::RECORD_CHECKSUM,
+    SOURCE,
+    ATTEMPTS,
+    REASON,
+];
+
+/// Time for moving a message, in milliseconds. If that fails, a poll tries again afterwards.
+pub(super) const MOVE_MS: i64 = 5000;
 
 impl Member {
-    pub fn dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
-        self.engine.check_open()?;
+    pub fn dead_letter(&self, lease: Lease, reason: Option<&str>) -> Result<()> {
         let _moving = self.entry.moving.lock();
-        let check = |progress: &Progress| progress.is_pending(offset.get());
-        let is_pending = check(self.entry.state().queues.get(&queue).unwrap_or(&Progress::new(0)))?;
-        if is_pending {
-            self.copy_dead_letter(queue, offset)?;
-        }
-        // Also if it is not pending: an earlier call may have failed to save this.
-        self.ack(queue, offset)
-    }
-
-    /// Moves the messages of a poll that were delivered too often. If this fails, they remain due.
-    pub(crate) fn move_dead_letters(&self, delivery: &mut Delivery) {
-        for (queue, offset, due_ms) in std::mem::take(&mut delivery.exhausted) {
-            if !self.renew(queue, offset, due_ms) {
-                continue;
+        let attempts = self.change_leased(lease, &|progress, time| {
+            if progress.is_acknowledged(lease) {
+                return Ok(None);
             }
-            if let Err(error) = self.dead_letter(queue, offset) {
-                delivery.fail(queue, error);
-            }
+            // No poll may deliver it while it is being copied.
+            let pending = progress.check(lease)?;
+            let due_ms = time.after(&self.engine.clock, MOVE_MS.unsigned_abs());
+            progress.extend(lease, pending.stage, pending.due_ms.max(due_ms))?;
+            Ok(Some(pending.attempts))
+        })?;
+        let Some(attempts) = attempts else { return Ok(()) };
+        self.move_message(lease, attempts, reason.and_then(clean_reason).as_deref())
+    }
+
+    /// Moves the messages of a poll that were delivered too often. Returns false if that fails. It
+    /// is not the consumer's error, who has to continue: only that frees a full disk.
+    pub(crate) fn move_dead_letters(&self, exhausted: &[Lease]) -> bool {
+        let outcome = exhausted.iter().try_for_each(|&lease| self.move_exhausted(lease));
+        if let Err(error) = &outcome
+            && error.kind() != ErrorKind::Closed
+        {
+            log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
         }
+        outcome.is_ok()
     }
 
-    /// Extends the time for moving a message, which ends at `due_ms`. Returns false if another poll
-    /// moves it, because moving the messages before it took too long.
-    fn renew(&self, queue: u32, offset: QueueOffset, due_ms: i64) -> bool {
-        let mut state = self.entry.state();
-        let Some(progress) = state.queues.get_mut(&queue) else { return false };
-        let pending = progress.pending().get(&offset.get());
-        let is_unchanged = pending.is_some_and(|pending| pending.due_ms == due_ms);
-        let due_ms = self.due_ms(self.engine.clock.now_ms());
-        is_unchanged && progress.postpone(offset.get(), Some(self.id), due_ms).is_ok()
+    fn move_exhausted(&self, lease: Lease) -> Result<()> {
+        let _moving = self.entry.moving.lock();
+        let found = self.entry.state().queues.get(&lease.queue).and_then(|progress| {
+            let reason = progress.reason(lease.offset.get()).map(str::to_owned);
+            Some((progress.last_delivery(lease)?.attempts, reason))
+        });
+        // Otherwise another poll moves it, because moving the messages before it took too long.
+        let Some((attempts, reason)) = found else { return Ok(()) };
+        self.move_message(lease, attempts, reason.as_deref())
     }
 
-    fn copy_dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
+    /// Requires: `Entry::moving` is held.
+    fn move_message(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
+        self.copy_dead_letter(lease, attempts, reason)?;
+        self.change_leased(lease, &|progress, _| {
+            progress.finish(lease);
+            Ok(())
+        })
+    }
+
+    fn copy_dead_letter(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
+        let Lease { queue, offset, .. } = lease;
         let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
         let batch = read_queue(&self.engine, (self.topic(), queue), offset, one)?;
         let Some(stored) = batch.get(0).filter(|stored| stored.queue_offset() == offset) else {
@@ -67,14 +90,16 @@ impl Member {
         let view = stored.decode()?;
         let topic = dead_letter_topic(self.name());
         let id = offset_id(view.store_host(), view.position());
+        let source = format!("{}/{queue}", self.topic());
+        let attempts = attempts.to_string();
         let origin = ORIGIN.into_iter().zip([self.topic(), &id, self.topic(), &id]);
         let origin = origin.filter(|(name, _)| view.property(name).is_none());
         let kept = view.properties().filter(|(name, _)| !REPLACED.contains(name));
         let mark = view.verify().is_err().then_some((CORRUPT, "true"));
         let kept: Vec<_> = kept.chain(mark).collect();
-        let source = format!("{}/{queue}", self.topic());
-        let origin = origin.chain([(SOURCE, &*source)]);
-        let properties: Vec<_> = kept.iter().copied().chain(origin).collect();
+        let essential = [(SOURCE, &*source), (ATTEMPTS, &*attempts)];
+        let added = essential.into_iter().chain(reason.map(|text| (REASON, text))).chain(origin);
+        let properties: Vec<_> = kept.iter().copied().chain(added).collect();
         let keys: Vec<_> = view.keys().collect();
         let message = Message {
             keys: &keys,
@@ -84,11 +109,14 @@ impl Member {
         };
         // The acknowledgement must not become durable before the copy.
         let append = |message| (self.cursors.append_dead_letter)(&message, stored.position());
-        append(message.clone()).or_else(|error| match error.kind() {
-            // The properties have no room for the origin.
-            ErrorKind::TooLarge => append(Message { properties: &kept, ..message }),
-            _ => Err(error),
-        })?;
+        let mut outcome = append(message.clone());
+        // The message may have no room for all that is added.
+        for len in [kept.len() + essential.len(), kept.len()] {
+            if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::TooLarge) {
+                outcome = append(Message { properties: &properties[..len], ..message.clone() });
+            }
+        }
+        outcome?;
         count(&self.cursors.counters.dead_letters, 1);
         Ok(())
     }

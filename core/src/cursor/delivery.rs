@@ -1,11 +1,13 @@
 //! [`Delivery`], the messages of a poll.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::{Error, Result};
 use spanlog_engine::read::{Batch, ReadLimits, Stored};
+
+use crate::cursor::lease::Lease;
 
 /// Messages delivered by one poll, grouped by queue and in queue order.
 ///
@@ -22,11 +24,40 @@ pub struct Delivery {
     failures: Vec<(u32, Error)>,
     /// Limits of the poll.
     limits: ReadLimits,
-    /// Messages that were delivered too often: queue, offset, and the end of the time for moving
-    /// them.
-    pub(super) exhausted: Vec<(u32, QueueOffset, i64)>,
+    /// The values of [`Lease::cursor`] and [`Lease::delivery`] for all messages.
+    cursor: u64,
+    pub(super) id: u64,
+    /// When the leases end, in the cursor's time.
+    pub(super) due_ms: i64,
+    /// Messages that were delivered too often.
+    pub(super) exhausted: Vec<Lease>,
+    /// No more messages may be added, because one has to be delivered without others.
+    pub(super) is_closed: bool,
     /// Messages may follow those that did not match the cursor's filter.
     pub(super) is_incomplete: bool,
+}
+
+/// A message of a [`Delivery`], with its lease.
+#[derive(Clone, Copy, Debug)]
+pub struct Delivered<'a> {
+    stored: Stored<'a>,
+    delivery: &'a Delivery,
+}
+
+impl Delivered<'_> {
+    /// Returns the lease, for [`Cursor::ack`](crate::Cursor::ack) and the other calls about it.
+    #[must_use]
+    pub fn lease(&self) -> Lease {
+        self.delivery.lease(self.queue(), self.queue_offset())
+    }
+}
+
+impl<'a> Deref for Delivered<'a> {
+    type Target = Stored<'a>;
+
+    fn deref(&self) -> &Stored<'a> {
+        &self.stored
+    }
 }
 
 /// Messages that retention deleted, or that were lost with their disk, before the cursor
@@ -40,7 +71,7 @@ pub struct MissedRange {
 }
 
 impl Delivery {
-    pub(crate) fn new(limits: ReadLimits) -> Self {
+    pub(crate) fn new(limits: ReadLimits, cursor: u64, id: u64) -> Self {
         Self {
             batches: Vec::new(),
             len: 0,
@@ -48,14 +79,22 @@ impl Delivery {
             missed: Vec::new(),
             failures: Vec::new(),
             limits,
+            cursor,
+            id,
+            due_ms: 0,
             exhausted: Vec::new(),
+            is_closed: false,
             is_incomplete: false,
         }
     }
 
     /// Returns the messages.
-    pub fn iter(&self) -> impl Iterator<Item = Stored<'_>> {
-        self.batches.iter().flat_map(Batch::iter)
+    pub fn iter(&self) -> impl Iterator<Item = Delivered<'_>> {
+        self.batches.iter().flat_map(Batch::iter).map(|stored| Delivered { stored, delivery: self })
+    }
+
+    pub(super) fn lease(&self, queue: u32, offset: QueueOffset) -> Lease {
+        Lease { cursor: self.cursor, delivery: self.id, queue, offset }
     }
 
     /// Returns the number of messages.
@@ -141,7 +180,7 @@ impl Delivery {
         let max_messages = self.limits.max_messages.saturating_sub(len + self.missed.len());
         let max_bytes = self.limits.max_bytes.saturating_sub(bytes);
         let is_full = max_messages == 0 || (max_bytes == 0 && !self.is_empty());
-        (!is_full).then(|| ReadLimits {
+        (!is_full && !self.is_closed).then(|| ReadLimits {
             max_messages: len + max_messages.div_ceil(queues),
             max_bytes: bytes + max_bytes.max(1).div_ceil(queues as u64),
         })

@@ -1,5 +1,6 @@
 //! [`Entry`]: one cursor, which all its members share, and its values in the journal.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -9,10 +10,11 @@ use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
 
-use crate::cursor::progress::Progress;
+use crate::cursor::pages::{Part, encode_changes, saved_parts, set_saved, set_unsaved};
 use crate::cursor::settings::Settings;
-use crate::cursor::state::{CursorState, encode_lost, encode_progress, encode_settings};
+use crate::cursor::state::{CursorState, encode_settings};
 use crate::cursor::tally::Tally;
+use crate::cursor::time::CursorTime;
 use crate::cursor::view::CursorView;
 use crate::journal::{Change, Journal};
 
@@ -66,19 +68,26 @@ impl Entry {
         format!("{}/{}", self.topic, self.name)
     }
 
-    fn queue_key(&self, queue: u32) -> String {
-        format!("{}/{}/{queue}", self.topic, self.name)
+    fn time_key(&self) -> String {
+        format!("{}/time", self.settings_key())
     }
 
-    fn lost_key(&self, queue: u32) -> String {
-        format!("{}/lost", self.queue_key(queue))
+    fn queue_key(&self, queue: u32, part: Part) -> String {
+        let head = format!("{}/{}/{queue}", self.topic, self.name);
+        match part {
+            Part::Head => head,
+            Part::Page(page) => format!("{head}/{page}"),
+            Part::Lost => head + "/lost",
+        }
     }
 
-    /// Returns the keys of the lists of lost messages that `state` has or had.
-    fn lost_keys(&self, state: &CursorState) -> Vec<String> {
-        let has_key = |progress: &Progress| progress.lost.is_changed || progress.has_lost();
-        let queues = state.queues.iter().filter(|(_, progress)| has_key(progress));
-        queues.map(|(&queue, _)| self.lost_key(queue)).collect()
+    /// Returns the changes that remove `state` from the journal.
+    fn removals(&self, state: &CursorState) -> Vec<Change> {
+        let mut keys = vec![self.settings_key(), self.time_key()];
+        for (&queue, progress) in &state.queues {
+            keys.extend(saved_parts(progress).map(|part| self.queue_key(queue, part)));
+        }
+        keys.into_iter().map(|key| (key, None)).collect()
     }
 
     /// Returns what counts and lists the cursor's jobs.
@@ -142,20 +151,30 @@ impl Entry {
 
     /// Replaces the cursor's state, which `state` locks, with `new`.
     pub fn replace(&self, state: &mut CursorState, mut new: CursorState) -> Result<()> {
-        let old = state.queues.keys().filter(|queue| !new.queues.contains_key(queue));
-        let removed = old.map(|&queue| (self.queue_key(queue), None));
-        let mut changes = vec![(self.settings_key(), Some(encode_settings(&new)))];
-        changes.extend(removed);
-        let kept = self.lost_keys(&new);
-        let emptied = self.lost_keys(state).into_iter().filter(|key| !kept.contains(key));
-        changes.extend(emptied.map(|key| (key, None)));
-        for progress in new.queues.values_mut() {
-            progress.is_changed = true;
-            progress.lost.is_changed |= progress.has_lost();
-        }
+        new.queues.values_mut().for_each(set_unsaved);
+        // A map, so that each key is changed once.
+        let mut changes: BTreeMap<_, _> = self.removals(state).into_iter().collect();
+        changes.insert(self.settings_key(), Some(encode_settings(&new)));
+        changes.insert(
+            self.time_key(),
+            (new.time != CursorTime::default()).then(|| new.time.encode()),
+        );
         changes.extend(self.changes(&new));
+        self.journal.write(changes.into_iter().collect())?;
+        new.queues.values_mut().for_each(set_saved);
+        new.time.set_saved();
+        *self.settings.write() = new.settings;
+        *state = new;
+        Ok(())
+    }
+
+    /// Gives the cursor the settings of `new`, and adds the queues of `new`.
+    pub fn update(&self, state: &mut CursorState, mut new: CursorState) -> Result<()> {
+        let mut changes = self.changes(&new);
+        changes.push((self.settings_key(), Some(encode_settings(&new))));
         self.journal.write(changes)?;
-        new.queues.values_mut().for_each(Progress::set_saved);
+        new.queues.values_mut().for_each(set_saved);
+        new.queues.append(&mut state.queues);
         *self.settings.write() = new.settings;
         *state = new;
         Ok(())
@@ -170,9 +189,11 @@ impl Entry {
 
     /// Removes the cursor from the journal, without flushing it.
     pub fn erase(&self) -> Result<()> {
-        let queues = self.state().queues.keys().map(|&queue| self.queue_key(queue)).collect();
-        let keys = [vec![self.settings_key()], queues, self.lost_keys(&self.state())].concat();
-        self.journal.write(keys.into_iter().map(|key| (key, None)).collect())
+        let mut state = self.state();
+        self.journal.write(self.removals(&state))?;
+        // A thread that still has this entry finds nothing to save.
+        state.queues.clear();
+        Ok(())
     }
 
     /// Saves the queues that changed. They survive a crash of the process then. `state` is the
@@ -181,23 +202,31 @@ impl Entry {
     /// # Errors
     /// `Closed`, or any error of the disk. The next call saves the changes as well.
     pub fn save(&self, state: &mut CursorState) -> Result<()> {
-        let changes: Vec<_> = self.changes(state).collect();
+        let mut changes = self.changes(state);
+        let is_time_due = state.time.has_stepped() || state.time.is_stale() && !changes.is_empty();
+        let saves_time = is_time_due && has_pending(state);
+        if saves_time {
+            changes.push((self.time_key(), Some(state.time.encode())));
+        }
         if !changes.is_empty() {
             self.journal.write(changes)?;
-            state.queues.values_mut().for_each(Progress::set_saved);
+            state.queues.values_mut().for_each(set_saved);
+        }
+        if saves_time {
+            state.time.set_saved();
         }
         Ok(())
     }
 
-    /// Returns the new values of the queues that changed.
-    fn changes(&self, state: &CursorState) -> impl Iterator<Item = Change> {
-        let queues = state.queues.iter().filter(|(_, progress)| progress.is_changed);
-        let lost = state.queues.iter().filter(|(_, progress)| progress.lost.is_changed);
-        let lost = lost.map(|(&queue, progress)| {
-            (self.lost_key(queue), progress.has_lost().then(|| encode_lost(&progress.lost.offsets)))
-        });
-        let value = |(&queue, progress)| (self.queue_key(queue), Some(encode_progress(progress)));
-        queues.map(value).chain(lost)
+    /// Returns the values of the queues that changed.
+    fn changes(&self, state: &CursorState) -> Vec<Change> {
+        let mut changes = Vec::new();
+        for (&queue, progress) in &state.queues {
+            encode_changes(progress, |part, value| {
+                changes.push((self.queue_key(queue, part), value));
+            });
+        }
+        changes
     }
 
     /// Makes everything saved so far durable, for all cursors of the store.
@@ -209,10 +238,15 @@ impl Entry {
         self.journal.flush()
     }
 
-    /// Saves the cursor, and returns a copy of its state.
+    /// Saves the cursor, and returns its [`CursorState::floors`].
     pub fn saved_state(&self) -> Result<CursorState> {
         let mut state = self.state();
         self.save(&mut state)?;
-        Ok(state.clone())
+        Ok(state.floors())
     }
+}
+
+/// Returns true if the cursor has messages with a time, without which its own does not matter.
+fn has_pending(state: &CursorState) -> bool {
+    state.queues.values().any(|progress| !progress.pending().is_empty())
 }

@@ -17,6 +17,12 @@ use crate::cursor::name::dead_letter_topic;
 /// The topic and queue that a dead letter was taken from, as `TOPIC/QUEUE`.
 pub const SOURCE: &str = "DLQ_SOURCE";
 
+/// The number of attempts that a dead letter has used.
+pub const ATTEMPTS: &str = "DLQ_ATTEMPTS";
+
+/// Why its last attempt failed.
+pub const REASON: &str = "DLQ_REASON";
+
 /// Marks the copy of a message with a wrong checksum, because the copy has a valid one.
 pub const CORRUPT: &str = "DLQ_CORRUPT";
 

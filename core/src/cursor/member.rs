@@ -14,13 +14,21 @@ use spanlog_engine::record::check_topic;
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::Entry;
 use crate::cursor::hold::note_finished;
+use crate::cursor::lease::{Lease, cursor_id};
 use crate::cursor::letters::end_of_letters;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::progress::Progress;
+use crate::cursor::progress::{Pending, Progress, Stage};
 use crate::cursor::report::CursorReport;
 use crate::cursor::seek::{Seek, targets};
 use crate::cursor::settings::Settings;
 use crate::cursor::state::CursorState;
+use crate::cursor::time::{CursorTime, NEVER};
+
+/// Maximum length of the reason for a dead letter.
+const MAX_REASON_BYTES: usize = 1024;
+
+/// A change of the progress in a queue.
+type Change<'a, T> = dyn Fn(&mut Progress, &CursorTime) -> Result<T> + 'a;
 
 /// One of the open handles of a cursor. [`Cursor`](crate::Cursor) documents the methods.
 #[derive(Debug)]
@@ -31,6 +39,8 @@ pub struct Member {
     pub(super) options: CursorOptions,
     /// Identifies this handle among the open handles of the cursor.
     pub(super) id: u32,
+    /// The value of [`Lease::cursor`].
+    pub(super) cursor_id: u64,
 }
 
 impl Member {
@@ -53,7 +63,9 @@ impl Member {
         let (entry, id) = cursors.join(topic, name, initial)?;
         entry.state().is_ordered |= options.settings().ordered();
         entry.state().is_deleted = false;
-        Ok(Self { engine: Arc::clone(engine), cursors: Arc::clone(cursors), entry, options, id })
+        let cursor_id = cursor_id(engine.directories.registry().store, topic, name);
+        let engine = Arc::clone(engine);
+        Ok(Self { engine, cursors: Arc::clone(cursors), entry, options, id, cursor_id })
     }
 
     /// Saves the options that were given for this handle.
@@ -81,76 +93,124 @@ impl Member {
         queues.with(&self.engine.queues, |all| all.iter().filter(is_included).cloned().collect())
     }
 
-    pub fn ack(&self, queue: u32, offset: QueueOffset) -> Result<()> {
-        self.change(queue, offset, &|progress| progress.acknowledge(offset.get()))
+    pub fn ack(&self, lease: Lease) -> Result<()> {
+        self.change_leased(lease, &|progress, _| progress.acknowledge(lease))
     }
 
     pub fn ack_up_to(&self, queue: u32, end: QueueOffset) -> Result<()> {
-        self.change(queue, end, &|progress| progress.acknowledge_below(end.get()))
-    }
-
-    pub fn nack(&self, queue: u32, offset: QueueOffset, delay: Duration) -> Result<()> {
-        let due_ms = self.time_after(delay);
-        self.change(queue, offset, &|progress| {
-            let attempts =
-                progress.pending().get(&offset.get()).map_or(0, |pending| pending.attempts);
-            let is_last = self.settings().max_attempts().is_some_and(|most| attempts >= most);
-            progress.postpone(offset.get(), None, if is_last { 0 } else { due_ms })
+        let undelivered = |next| {
+            let text = format!("a message of queue {queue} before this offset was not delivered");
+            Error::new(ErrorKind::Invalid, text).with_offset(end.get()).with_limit(next)
+        };
+        self.change(queue, &|| undelivered(0), &|progress, _| {
+            if end.get() > progress.next() {
+                return Err(undelivered(progress.next()));
+            }
+            progress.acknowledge_below(self.id, end.get());
+            Ok(())
         })
     }
 
-    pub fn extend(&self, queue: u32, offset: QueueOffset, time: Duration) -> Result<()> {
-        let member = self.lease_holder();
-        let due_ms = self.time_after(time);
-        self.change(queue, offset, &|progress| progress.postpone(offset.get(), member, due_ms))
+    pub fn nack(&self, lease: Lease, delay: Duration, reason: Option<&str>) -> Result<()> {
+        self.change_leased(lease, &|progress, time| {
+            let last = progress.last_delivery(lease);
+            if last.is_some_and(|pending| self.is_exhausted(&pending)) {
+                progress.give_back(lease, Stage::Rejected, 0, reason.and_then(clean_reason))
+            } else {
+                progress.give_back(lease, Stage::Rejected, self.time_after(time, delay), None)
+            }
+        })
     }
 
-    /// Returns the member whose closing ends the leases that this handle grants.
-    pub(super) fn lease_holder(&self) -> Option<u32> {
-        (!self.options.keep_leases).then_some(self.id)
+    pub fn release(&self, lease: Lease) -> Result<()> {
+        self.change_leased(lease, &|progress, _| {
+            progress.give_back(lease, Stage::Released, 0, None)
+        })
     }
 
-    pub(super) fn time_after(&self, delay: Duration) -> i64 {
-        let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-        let clock = &self.engine.clock;
-        let start_ms = if delay_ms == 0 { clock.now_ms() } else { clock.precise_now_ms() };
-        start_ms.saturating_add_unsigned(delay_ms)
+    pub fn extend(&self, lease: Lease, duration: Duration) -> Result<()> {
+        self.change_leased(lease, &|progress, time| {
+            let due_ms = self.time_after(time, duration);
+            progress.extend(lease, self.stage_until(due_ms), due_ms)
+        })
     }
 
-    /// Changes the progress in a queue and saves it.
-    fn change(
+    /// Returns the lease of the last delivery of a pending message.
+    #[cfg(test)]
+    pub(crate) fn lease_of(&self, queue: u32, offset: QueueOffset) -> Lease {
+        let state = self.entry.state();
+        let pending = state.queues.get(&queue).and_then(|all| all.pending().get(&offset.get()));
+        let delivery = pending.map_or(0, |pending| pending.delivery);
+        Lease { cursor: self.cursor_id, delivery, queue, offset }
+    }
+
+    /// Returns true if a message has no attempts left.
+    pub(super) fn is_exhausted(&self, pending: &Pending) -> bool {
+        self.settings().max_attempts().is_some_and(|most| pending.attempts >= most)
+    }
+
+    /// Returns the stage of a message that this handle processes until `due_ms`.
+    pub(super) fn stage_until(&self, due_ms: i64) -> Stage {
+        // A lease without an end would keep the message forever after a crash.
+        if self.options.keep_leases && due_ms != NEVER {
+            Stage::Kept(self.id)
+        } else {
+            Stage::Running(self.id)
+        }
+    }
+
+    pub(super) fn time_after(&self, time: &CursorTime, delay: Duration) -> i64 {
+        time.after(&self.engine.clock, u64::try_from(delay.as_millis()).unwrap_or(u64::MAX))
+    }
+
+    /// Like [`Member::change`], for the queue of a lease.
+    pub(super) fn change_leased<T>(&self, lease: Lease, apply: &Change<'_, T>) -> Result<T> {
+        if lease.cursor != self.cursor_id {
+            self.engine.check_open()?;
+            let text = format!(
+                "the message was not delivered by cursor {} of topic {} in this store",
+                self.name(),
+                self.topic()
+            );
+            return Err(Error::new(ErrorKind::Invalid, text).with_offset(lease.offset.get()));
+        }
+        self.change(lease.queue, &|| lease.lost(), apply)
+    }
+
+    /// Changes the progress in a queue and saves it. Fails with `missing` if there is none.
+    fn change<T>(
         &self,
         queue: u32,
-        offset: QueueOffset,
-        apply: &dyn Fn(&mut Progress) -> Result<()>,
-    ) -> Result<()> {
+        missing: &dyn Fn() -> Error,
+        apply: &Change<'_, T>,
+    ) -> Result<T> {
         self.engine.check_open()?;
         let mut state = self.entry.state();
-        state.update_time(self.engine.clock.now_ms());
-        let Some(progress) = state.queues.get_mut(&queue) else {
-            let text = format!("no message of queue {queue} was delivered");
-            return Err(Error::new(ErrorKind::Invalid, text).with_offset(offset.get()));
-        };
+        let now_ms = state.time.update(&self.engine.clock);
+        let time = state.time;
+        let progress = state.queues.get_mut(&queue).ok_or_else(missing)?;
         let due_ms = progress.next_due_ms();
-        let load = progress.load();
+        let due_count = progress.counts(now_ms).ready;
+        let in_hand = progress.in_hand();
         let all_due_ms = progress.all_due_ms();
         let floor = progress.floor();
-        apply(progress)?;
+        let result = apply(progress, &time)?;
         let finished = floor..progress.floor();
         // Waiting polls sleep until the time that was the next one before.
         let is_sooner =
             progress.next_due_ms().is_some_and(|now| due_ms.is_none_or(|due| now < due));
-        let has_room = progress.load() < load && mem::take(&mut progress.lacks_room);
+        let is_back = progress.counts(now_ms).ready > due_count;
+        let has_room = progress.in_hand() < in_hand && mem::take(&mut progress.lacks_room);
         // `None` is less than any time: the queue can deliver new messages.
         let is_unblocked =
             progress.all_due_ms() < all_due_ms && (state.is_ordered || state.settings.ordered());
         let outcome = self.entry.save(&mut state);
         drop(state);
         note_finished(&self.engine, self.topic(), queue, finished);
-        if is_sooner || has_room || is_unblocked {
+        if is_sooner || is_back || has_room || is_unblocked {
             self.engine.wake_topic(&self.entry.queues);
         }
-        outcome
+        outcome.map(|()| result)
     }
 
     pub fn commit(&self) -> Result<()> {
@@ -164,7 +224,7 @@ impl Member {
         let found = targets(&self.engine, self.topic(), &self.queues(), seek)?;
         let mut state = self.entry.state();
         for (queue, offset) in found {
-            state.queues.insert(queue, Progress::new(offset));
+            state.queues.entry(queue).or_default().seek(offset);
         }
         self.entry.save(&mut state)?;
         drop(state);
@@ -183,19 +243,23 @@ impl Member {
     }
 
     pub fn next_due_ms(&self) -> Option<i64> {
-        self.next_due_in(&self.entry.state())
+        let mut state = self.entry.state();
+        state.time.update(&self.engine.clock);
+        self.next_due_in(&state).map(|due_ms| state.time.to_wall_ms(due_ms))
     }
 
+    /// Returns when the next message is due again, in the cursor's time.
     pub(super) fn next_due_in(&self, state: &CursorState) -> Option<i64> {
         let included = state.queues.iter().filter(|(queue, _)| self.options.includes(**queue));
-        included.filter_map(|(_, progress)| self.redelivery_ms(progress)).min()
+        let due_ms = included.filter_map(|(_, progress)| self.redelivery_ms(progress)).min();
+        due_ms.filter(|&due_ms| due_ms != NEVER)
     }
 
     /// Makes the messages of this handle due again, and commits. If the store was closed, that has
     /// already committed the cursor.
-    pub(crate) fn release(&self) -> Result<()> {
+    pub(crate) fn close(&self) -> Result<()> {
         for progress in self.entry.state().queues.values_mut() {
-            progress.release(|member| member == self.id);
+            progress.abandon(self.id..=self.id);
         }
         // Closing does not wait for followers.
         self.engine.check_open().and_then(|()| self.entry.flush()).or_else(|error| {
@@ -210,7 +274,7 @@ impl Member {
 impl Drop for Member {
     fn drop(&mut self) {
         // After `close`, there is nothing left to commit.
-        if let Err(error) = self.release() {
+        if let Err(error) = self.close() {
             log::warn!("cannot commit cursor {}: {error}", self.name());
         }
         self.entry.leave();
@@ -218,6 +282,13 @@ impl Drop for Member {
         // The other members can process its messages.
         self.engine.wake_topic(&self.entry.queues);
     }
+}
+
+/// Returns the reason for a dead letter as the value of a property, unless it is empty. It is often
+/// the text of an exception, which must not make the call fail.
+pub fn clean_reason(reason: &str) -> Option<String> {
+    let start = (0..=MAX_REASON_BYTES.min(reason.len())).rev().find_map(|len| reason.get(..len))?;
+    (!start.is_empty()).then(|| start.replace(['\0', '\x01', '\x02'], " "))
 }
 
 /// Returns the state of a new cursor.

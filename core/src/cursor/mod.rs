@@ -3,8 +3,8 @@
 //!
 //! [`Cursors`] has an `Entry` for each cursor of a store, with a [`Progress`] for each of its
 //! queues. Each open handle of a cursor is a [`Member`]. `poll`, `dead_letter` and `reclaim` add
-//! one activity each to it. The journal saves all cursors; `saved` loads them, and `state` has the
-//! encoding of its values.
+//! one activity each to it. The journal saves all cursors; `saved` loads them, and `state`, `pages`
+//! and `time` have the encoding of their values.
 //!
 //! # Lock order
 //!
@@ -18,11 +18,13 @@ mod delivery;
 mod entry;
 mod hold;
 mod jobs;
+mod lease;
 mod letters;
 mod lost;
 mod member;
 mod name;
 mod options;
+mod pages;
 mod poll;
 mod progress;
 mod purge;
@@ -35,15 +37,17 @@ mod state;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod time;
 mod view;
 
 pub(crate) use cursors::{AppendDeadLetter, Cursors, no_cursor};
-pub use delivery::{Delivery, MissedRange};
+pub use delivery::{Delivered, Delivery, MissedRange};
 pub use jobs::{JobCounts, JobReport, JobState};
-pub use member::Member;
+pub use lease::Lease;
+pub use member::{Member, clean_reason};
 pub use name::check_name;
 pub use options::CursorOptions;
-pub use progress::{MAX_PENDING, Progress};
+pub use progress::Progress;
 pub use purge::Appender;
 pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
 pub use saved::{SavedCursors, decode_cursors, decode_value, read_cursors};

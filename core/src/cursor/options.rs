@@ -5,7 +5,6 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::name::dead_letter_topic;
-use crate::cursor::progress::MAX_PENDING;
 use crate::cursor::settings::Settings;
 use crate::filter::PropertyFilter;
 
@@ -35,10 +34,11 @@ pub struct CursorOptions {
     /// created later are read from their start in either case. Default false.
     pub from_end: bool,
     /// Time after which a message that was not acknowledged is delivered again, in milliseconds. At
-    /// least 1. Default `None`: the saved value, or 30,000.
+    /// least 1. With `u64::MAX`, a lease lasts until its handle is closed or its process ends.
+    /// Default `None`: the saved value, or 30,000.
     pub visibility_ms: Option<u64>,
     /// Maximum number of messages per queue that may be in process: delivered, and neither
-    /// acknowledged nor rejected. From 1 to 65,536. Default `None`: the saved value, or 1024.
+    /// acknowledged nor rejected. At least 1. Default `None`: the saved value, or 1024.
     pub max_pending: Option<usize>,
     /// A cursor *holds* the messages that it has not acknowledged: neither their age nor a full
     /// disk deletes them, and a full store refuses appends instead. This ends the hold for segments
@@ -49,7 +49,9 @@ pub struct CursorOptions {
     pub hold_bytes: Option<u64>,
     /// Maximum number of times that a message is delivered, at least 1. After that it is moved to
     /// the topic `%DLQ%NAME`, where NAME is the name of the cursor, as RocketMQ does. `u32::MAX`
-    /// removes the limit. Default `None`: the saved value, or no limit.
+    /// removes the limit. With a limit, a message whose lease has expired or whose consumer has
+    /// ended is redelivered in a poll of its own, so that it cannot use up the attempts of others.
+    /// Default `None`: the saved value, or no limit.
     pub max_attempts: Option<u32>,
     /// Whether queues with higher numbers are served first, like the priority topics of RocketMQ
     /// 5.5. Default `None`: the saved value, or fair shares for all queues.
@@ -62,7 +64,7 @@ pub struct CursorOptions {
     /// Whether a message that this handle delivers or extends stays invisible until its time ends,
     /// even if the handle is closed or the process crashes. For brokers, whose consumers outlive
     /// the handle. Like rejected messages, these do not count towards `max_pending`, which then
-    /// only limits one poll; a queue stops at 65,536 unacknowledged messages. Default false.
+    /// only limits one poll. A lease without an end is never kept. Default false.
     pub keep_leases: bool,
     /// Tags of the messages to deliver. Others are skipped, so all handles of a cursor should have
     /// the same filter. Default: all messages.
@@ -94,6 +96,8 @@ impl CursorOptions {
     /// Returns the saved options that are given, apart from the holds.
     pub(super) fn settings(&self) -> Settings {
         let Self { visibility_ms, max_pending, max_attempts, by_priority, ordered, .. } = *self;
+        // The journal has 32 bits for it.
+        let max_pending = max_pending.map(|most| most.min(u32::MAX as usize));
         Settings { visibility_ms, max_pending, max_attempts, by_priority, ordered }
     }
 
@@ -105,17 +109,14 @@ impl CursorOptions {
                 Error::new(ErrorKind::Invalid, text)
             })?;
         }
-        let most = MAX_PENDING as u64;
-        let rows = [
-            ("visibility_ms", self.visibility_ms.unwrap_or(1), i64::MAX.unsigned_abs()),
-            ("max_pending", self.max_pending.unwrap_or(1) as u64, most),
-            ("max_attempts", self.max_attempts.unwrap_or(1).into(), u32::MAX.into()),
+        let zeros = [
+            ("visibility_ms", self.visibility_ms == Some(0)),
+            ("max_pending", self.max_pending == Some(0)),
+            ("max_attempts", self.max_attempts == Some(0)),
         ];
-        if let Some((name, value, most)) =
-            rows.into_iter().find(|&(_, value, most)| value == 0 || value > most)
-        {
-            let text = format!("{name} is {value}: it must be from 1 to {most}");
-            return Err(Error::new(ErrorKind::Invalid, text).with_offset(value).with_limit(most));
+        if let Some((name, _)) = zeros.into_iter().find(|&(_, is_zero)| is_zero) {
+            let text = format!("{name} is 0: it must be at least 1");
+            return Err(Error::new(ErrorKind::Invalid, text).with_offset(0));
         }
         Ok(())
     }

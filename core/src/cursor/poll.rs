@@ -1,7 +1,9 @@
 //! Polling a cursor: which messages are delivered next.
 
+use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use spanlog_engine::base::counters;
@@ -13,12 +15,14 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::{Batch, ReadLimits, ReadStatus, read_filtered, read_queue, read_where};
 use spanlog_engine::record::MessageView;
 
+use crate::cursor::dead_letter::MOVE_MS;
 use crate::cursor::delivery::Delivery;
 use crate::cursor::hold::note_finished;
+use crate::cursor::lease::Lease;
 use crate::cursor::letters::is_for_another;
 use crate::cursor::member::Member;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::progress::Progress;
+use crate::cursor::progress::{Pending, Progress};
 
 impl Member {
     pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
@@ -27,13 +31,14 @@ impl Member {
             return Err(error.with_offset(0));
         }
         let deadline = Deadline::after(timeout);
+        let mut can_move = true;
         loop {
             self.engine.check_open()?;
             self.check_readable()?;
             let seen = self.entry.queues.total(&self.engine.queues);
-            let (mut delivery, due_ms) = self.collect(limits);
-            let has_more = delivery.is_incomplete || !delivery.exhausted.is_empty();
-            self.move_dead_letters(&mut delivery);
+            let (delivery, exhausted) = self.collect(limits);
+            let has_more = delivery.is_incomplete || !exhausted.is_empty();
+            can_move = can_move && self.move_dead_letters(&exhausted);
             // A timeout of zero checks all messages.
             let is_late = !timeout.is_zero() && deadline.remaining().is_zero();
             if has_more && !is_late && delivery.has_nothing() && delivery.failures().is_empty() {
@@ -44,14 +49,16 @@ impl Member {
             if !delivery.has_nothing() || left.is_zero() {
                 return Ok(delivery);
             }
-            self.wait_for_change(seen, left.min(self.time_until(due_ms)));
+            self.wait_for_change(seen, left.min(self.time_until_due()));
+            can_move = true;
         }
     }
 
     /// Returns the time until the next message is due again.
-    pub(crate) fn time_until(&self, due_ms: Option<i64>) -> Duration {
-        let Some(due_ms) = due_ms else { return Duration::MAX };
-        let left_ms = due_ms.saturating_sub(self.engine.clock.now_ms());
+    pub(crate) fn time_until_due(&self) -> Duration {
+        let mut state = self.entry.state();
+        let Some(due_ms) = self.next_due_in(&state) else { return Duration::MAX };
+        let left_ms = due_ms.saturating_sub(state.time.update(&self.engine.clock));
         // At least 1 ms, in case the clock does not advance.
         Duration::from_millis(u64::try_from(left_ms).unwrap_or(0).max(1))
     }
@@ -63,13 +70,14 @@ impl Member {
         self.engine.waiting.unregister(&waiter);
     }
 
-    /// Returns what can be delivered now, and when the next message is due again.
-    pub(crate) fn collect(&self, limits: ReadLimits) -> (Delivery, Option<i64>) {
+    /// Returns what can be delivered now, and the messages that were delivered too often.
+    pub(crate) fn collect(&self, limits: ReadLimits) -> (Delivery, Vec<Lease>) {
         let mut queues = self.queues();
         let mut state = self.entry.state();
-        let now_ms = self.engine.clock.now_ms();
-        state.update_time(now_ms);
-        let mut delivery = Delivery::new(limits);
+        let now_ms = state.time.update(&self.engine.clock);
+        let id = self.cursors.next_delivery.fetch_add(1, Ordering::Relaxed);
+        let mut delivery = Delivery::new(limits, self.cursor_id, id);
+        delivery.due_ms = state.time.after(&self.engine.clock, self.settings().visibility_ms());
         queues.retain(|queue| {
             let progress = state.queues.entry(queue.id()).or_default();
             self.engine.index_queue(queue, progress.next().saturating_add(1));
@@ -84,14 +92,20 @@ impl Member {
             let progress = state.queues.entry(queue.id()).or_default();
             let before = delivery.len();
             let floor = progress.floor();
+            let pending = progress.pending().len();
             let outcome = self.poll_queue(queue, progress, &mut delivery, goal, now_ms);
             // Messages that do not match the filter need no acknowledgement.
             note_finished(&self.engine, self.topic(), queue.id(), floor..progress.floor());
-            if delivery.len() > before {
-                state.served = Some(queue.id());
-            }
             if let Err(error) = outcome {
                 delivery.fail(queue.id(), error);
+            }
+            if delivery.is_closed && delivery.is_empty() {
+                // The message that was to come alone is unreadable or gone. Others may follow.
+                delivery.is_closed = false;
+                delivery.is_incomplete |= progress.pending().len() < pending;
+            }
+            if delivery.len() > before {
+                state.served = Some(queue.id());
             }
         }
         // The next acknowledgement saves the deliveries as well.
@@ -100,7 +114,8 @@ impl Member {
         {
             log::warn!("cannot save the deliveries of cursor {}: {error}", self.name());
         }
-        (delivery, self.next_due_in(&state))
+        let exhausted = mem::take(&mut delivery.exhausted);
+        (delivery, exhausted)
     }
 
     /// Sorts the queues by the order in which they are served. `served` was served last.
@@ -114,15 +129,11 @@ impl Member {
         }
     }
 
-    /// Returns when a message delivered at `now_ms` is due again.
-    pub(super) fn due_ms(&self, now_ms: i64) -> i64 {
-        now_ms.saturating_add_unsigned(self.settings().visibility_ms())
-    }
-
     /// Returns how many more messages may be delivered before one is acknowledged.
     pub(super) fn free_slots(&self, progress: &Progress) -> usize {
         let is_blocked = self.settings().ordered() && !progress.pending().is_empty();
-        if is_blocked { 0 } else { progress.free_slots(self.settings().max_pending()) }
+        let free = self.settings().max_pending().saturating_sub(progress.in_hand());
+        if is_blocked { 0 } else { free }
     }
 
     /// Returns the time of the next redelivery in a queue.
@@ -134,14 +145,14 @@ impl Member {
         self.redelivery_ms(progress).is_some_and(|due_ms| due_ms <= now_ms)
     }
 
-    /// Returns up to `count` messages to redeliver, with the number of their deliveries.
-    fn due(&self, progress: &Progress, now_ms: i64, count: usize) -> Vec<(u64, u32)> {
+    /// Returns up to `count` messages to redeliver.
+    fn due(&self, progress: &Progress, now_ms: i64, count: usize) -> Vec<(u64, Pending)> {
         if !self.settings().ordered() {
-            return progress.due(now_ms, count).collect();
+            return progress.due(now_ms).take(count).collect();
         }
         // Only the first, so that the others keep their attempts if it fails again.
         let first = progress.pending().first_key_value().filter(|_| self.is_due(progress, now_ms));
-        first.map(|(&offset, pending)| (offset, pending.attempts)).into_iter().collect()
+        first.map(|(&offset, &pending)| (offset, pending)).into_iter().collect()
     }
 
     /// Returns true if the queue has a message to deliver.
@@ -149,6 +160,16 @@ impl Member {
         let has_new = progress.next() < queue.bounds().max.get();
         let has_room = self.free_slots(progress) > 0;
         progress.lacks_room |= has_new && !has_room && !self.settings().ordered();
+        if progress.lacks_room && !mem::replace(&mut progress.has_warned, true) {
+            log::warn!(
+                "cursor {} of topic {} has reached max_pending ({}) in queue {}: new messages wait \
+                 until others are acknowledged",
+                self.name(),
+                self.topic(),
+                self.settings().max_pending(),
+                queue.id()
+            );
+        }
         has_new && has_room || self.is_due(progress, now_ms)
     }
 
@@ -172,22 +193,29 @@ impl Member {
         now_ms: i64,
     ) -> Result<()> {
         let count = goal.max_messages.saturating_sub(delivery.len());
-        let max_attempts = self.settings().max_attempts().unwrap_or(u32::MAX);
         let due = self.due(progress, now_ms, count).into_iter();
         let (dead, mut due): (Vec<_>, Vec<_>) =
-            due.partition(|&(at, attempts)| attempts >= max_attempts && !self.is_lost(queue, at));
+            due.partition(|(at, pending)| self.is_exhausted(pending) && !self.is_lost(queue, *at));
         for (offset, _) in dead {
-            // No other member may handle it at the same time.
-            let due_ms = self.due_ms(now_ms);
-            progress.postpone(offset, Some(self.id), due_ms)?;
-            delivery.exhausted.push((queue.id(), QueueOffset::new(offset), due_ms));
+            progress.exhaust(offset, delivery.id, now_ms.saturating_add(MOVE_MS));
+            delivery.exhausted.push(delivery.lease(queue.id(), QueueOffset::new(offset)));
         }
-        due.sort_unstable();
+        // A message that may have stopped its consumer could do so again, and use up the attempts
+        // of all that are delivered with it. So it comes alone, in this poll or in a later one.
+        let is_limited = self.settings().max_attempts().is_some();
+        if let Some(at) = due.iter().position(|(_, old)| is_limited && old.stage.is_open()) {
+            due.truncate(if at == 0 && delivery.is_empty() { 1 } else { at });
+            delivery.is_closed = true;
+        }
+        due.sort_unstable_by_key(|&(offset, _)| offset);
         for run in due.chunk_by(|one, next| one.0 + 1 == next.0) {
             let offsets = run[0].0..run[0].0 + run.len() as u64;
             if self.deliver_all(queue, progress, delivery, offsets.clone(), goal)? != offsets.end {
                 return Ok(());
             }
+        }
+        if delivery.is_closed {
+            return Ok(());
         }
         self.deliver_all(queue, progress, delivery, progress.next()..u64::MAX, goal).map(drop)
     }
@@ -256,7 +284,7 @@ impl Member {
                 let expired = expired.iter().filter(|at| offsets.contains(&at.get())).count();
                 counters::count(&self.cursors.counters.expired_messages, expired as u64);
                 delivery.is_incomplete |= expired > 0;
-                let end = self.record_deliveries(progress, &mut batch, offsets);
+                let end = self.record_deliveries(progress, delivery, &mut batch, offsets);
                 let attempts = batch.iter().map(|stored| stored.attempt());
                 self.cursors.counters.add_delivery(attempts, batch.len_bytes());
                 delivery.add(batch);
@@ -309,10 +337,11 @@ impl Member {
     fn record_deliveries(
         &self,
         progress: &mut Progress,
+        delivery: &Delivery,
         batch: &mut Batch,
         offsets: Range<u64>,
     ) -> u64 {
-        let due_ms = self.due_ms(self.engine.clock.now_ms());
+        let stage = self.stage_until(delivery.due_ms);
         let mut attempts = Vec::with_capacity(batch.len());
         let mut end = offsets.start;
         let read = batch.iter().map(|stored| stored.queue_offset().get());
@@ -320,7 +349,7 @@ impl Member {
             debug_assert!(offset >= end, "a batch is in the order of its queue");
             // The offsets between the messages have none that the cursor delivers.
             progress.skip(end..offset);
-            attempts.push(progress.deliver(offset, self.lease_holder(), due_ms));
+            attempts.push(progress.deliver(offset, delivery.id, stage, delivery.due_ms));
             end = offset + 1;
         }
         let last = batch.next().get().min(offsets.end);

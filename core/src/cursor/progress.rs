@@ -1,18 +1,26 @@
 //! Progress of a consumer in one queue: delivered, acknowledged and due for redelivery.
+//!
+//! Times are those of [`CursorTime`](super::time::CursorTime). The cost of a change depends on the
+//! messages that it concerns, not on the number of pending ones.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::mem;
+use std::ops::Bound::{Excluded, Included};
+use std::ops::{Range, RangeInclusive};
 
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::error::Result;
 
 use crate::cursor::jobs::{JobCounts, JobState};
+use crate::cursor::lease::Lease;
 
-/// Maximum number of messages of a queue that may be delivered and not acknowledged. All of them
-/// are saved together.
-pub const MAX_PENDING: usize = 1 << 16;
+/// Number of offsets whose pending messages are saved together.
+pub const PAGE_LEN: u64 = 32;
 
-/// The member of messages in a grace period, which count as in process.
+/// The member of messages that were delivered before the store was opened.
 pub const UNCLAIMED: u32 = u32::MAX;
+
+/// Minimum number of superseded deliveries that a queue remembers.
+const REMEMBERED: usize = 1 << 14;
 
 /// Progress in one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,16 +28,42 @@ pub struct Progress {
     /// The first offset that was not delivered. Earlier messages are pending or acknowledged.
     next: u64,
     pending: BTreeMap<u64, Pending>,
-    /// Number of pending messages that a member is processing.
-    in_hand: usize,
     /// Times of the next delivery, with the offsets of the pending messages.
     due: BTreeSet<(i64, u64)>,
-    /// There are changes to save.
-    pub is_changed: bool,
+    /// The members with the offsets of the messages that they process.
+    leased: BTreeSet<(u32, u64)>,
+    /// Number of messages in the stage [`Stage::Running`].
+    in_hand: usize,
+    /// The pending messages by state, as of `counted_ms`.
+    counts: JobCounts,
+    counted_ms: i64,
+    /// Why messages failed their last attempt, by offset.
+    reasons: BTreeMap<u64, String>,
+    /// Offsets and ids of recent deliveries that were not ended by their acknowledgement, in two
+    /// generations. Only they tell a late acknowledgement from a repeated one. Not saved.
+    superseded: [BTreeSet<(u64, u64)>; 2],
+    /// What the journal has, and what it lacks.
+    pub pages: Pages,
     /// A poll found new messages, but too many were pending. Not saved.
     pub lacks_room: bool,
+    /// That was logged. Not saved.
+    pub has_warned: bool,
     /// The lost messages that were skipped.
     pub lost: Skipped,
+}
+
+/// The pages in which pending messages are saved. The page that contains the next offset is part of
+/// the queue's own value, so that a message that is acknowledged soon changes only that one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pages {
+    /// The queue's own value has to be saved.
+    pub is_head_changed: bool,
+    /// Numbers of the other pages that have to be saved or removed.
+    pub changed: BTreeSet<u64>,
+    /// Numbers of the pages that have a value in the journal.
+    pub saved: BTreeSet<u64>,
+    /// How many those were according to the queue's value, when it was loaded.
+    pub expected: u64,
 }
 
 /// The lost messages that a cursor has skipped. It delivers them if they are restored.
@@ -63,28 +97,65 @@ impl Skipped {
 /// A message that was delivered and not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// Number of deliveries.
+    /// Number of deliveries in which it may have been processed.
     pub attempts: u32,
-    /// Time of the next delivery, in milliseconds since 1970.
+    /// Time of the next delivery.
     pub due_ms: i64,
-    /// The member that is processing it, or `None` if it was rejected or its lease is kept.
-    pub member: Option<u32>,
+    /// [`Lease::delivery`] of the last delivery.
+    pub delivery: u64,
+    /// What became of that delivery.
+    pub stage: Stage,
+}
+
+impl Pending {
+    /// Returns the number among `counts` that includes this message.
+    fn counter<'a>(&self, counts: &'a mut JobCounts, now_ms: i64) -> &'a mut u64 {
+        match self.stage.member() {
+            _ if self.due_ms <= now_ms => &mut counts.ready,
+            Some(_) => &mut counts.running,
+            None => &mut counts.delayed,
+        }
+    }
+}
+
+/// What became of the last delivery of a pending message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// A member is processing the message. It is due when the member ends.
+    Running(u32),
+    /// A member is processing it, and the lease outlives the member.
+    Kept(u32),
+    /// Its member has ended. The lease may have been passed on, so it is still valid.
+    Abandoned,
+    /// It has failed.
+    Rejected,
+    /// It was not processed.
+    Released,
+}
+
+impl Stage {
+    /// Returns the member that is processing the message.
+    #[must_use]
+    pub fn member(self) -> Option<u32> {
+        match self {
+            Self::Running(member) | Self::Kept(member) => Some(member),
+            _ => None,
+        }
+    }
+
+    /// Returns true if no consumer has reported the outcome of the delivery.
+    #[must_use]
+    pub fn is_open(self) -> bool {
+        !matches!(self, Self::Rejected | Self::Released)
+    }
 }
 
 impl Progress {
     /// Returns unsaved progress that continues at `next`.
     #[must_use]
     pub fn new(next: u64) -> Self {
-        Self { next, is_changed: true, ..Self::default() }
-    }
-
-    /// Returns progress as loaded from the journal.
-    #[must_use]
-    pub fn saved(next: u64, pending: BTreeMap<u64, Pending>) -> Self {
-        debug_assert!(pending.keys().all(|&offset| offset < next), "they were delivered");
-        let due = pending.iter().map(|(&offset, pending)| (pending.due_ms, offset)).collect();
-        let in_hand = pending.values().filter(|pending| pending.member.is_some()).count();
-        Self { next, pending, in_hand, due, ..Self::default() }
+        let pages = Pages { is_head_changed: true, ..Pages::default() };
+        Self { next, pages, ..Self::default() }
     }
 
     /// Returns the offset below which all messages are acknowledged.
@@ -105,58 +176,148 @@ impl Progress {
         &self.pending
     }
 
-    /// Returns how many more messages can be delivered before one is acknowledged or rejected.
-    /// Rejected messages that wait for their delay do not count towards `max_pending`.
+    /// Returns why a message failed its last attempt, if that is known.
     #[must_use]
-    pub fn free_slots(&self, max_pending: usize) -> usize {
-        max_pending.saturating_sub(self.in_hand).min(MAX_PENDING.saturating_sub(self.pending.len()))
+    pub fn reason(&self, offset: u64) -> Option<&str> {
+        self.reasons.get(&offset).map(String::as_str)
     }
 
-    /// Returns a number that decreases if there may be more free slots.
+    /// Returns the number of messages that count towards `max_pending`.
     #[must_use]
-    pub fn load(&self) -> usize {
-        self.in_hand + self.pending.len()
+    pub fn in_hand(&self) -> usize {
+        self.in_hand
     }
 
-    /// Records a delivery of `offset` to a member, which is repeated at `due_ms` unless the message
-    /// is acknowledged. Returns the number of deliveries of this message so far.
-    pub fn deliver(&mut self, offset: u64, member: Option<u32>, due_ms: i64) -> u32 {
-        let attempts = self.pending.get(&offset).map_or(0, |pending| pending.attempts);
-        let attempts = attempts.saturating_add(1);
-        self.set(offset, Pending { attempts, due_ms, member });
-        self.next = self.next.max(offset.saturating_add(1));
+    /// Counts the pending messages. It visits only those that became due since the last call.
+    pub fn counts(&mut self, now_ms: i64) -> JobCounts {
+        if now_ms > self.counted_ms {
+            let since = (Excluded((self.counted_ms, u64::MAX)), Included((now_ms, u64::MAX)));
+            for (_, offset) in self.due.range(since) {
+                *self.pending[offset].counter(&mut self.counts, self.counted_ms) -= 1;
+                self.counts.ready += 1;
+            }
+            self.counted_ms = now_ms;
+        }
+        self.counts
+    }
+
+    /// Like [`Progress::counts`], without the messages below `min`, which the next poll skips.
+    pub fn counts_from(&mut self, min: u64, now_ms: i64) -> JobCounts {
+        let mut counts = self.counts(now_ms);
+        for (_, pending) in self.pending.range(..min) {
+            *pending.counter(&mut counts, self.counted_ms) -= 1;
+        }
+        counts
+    }
+
+    /// Returns up to `max` pending messages in a state, in the order of their deadlines.
+    pub fn in_state(&self, state: JobState, now_ms: i64, max: usize) -> Vec<(u64, Pending)> {
+        let with_state = |offset: u64| (offset, self.pending[&offset]);
+        match state {
+            JobState::Ready => self.due(now_ms).take(max).collect(),
+            JobState::Running => {
+                let leased = self.leased.iter().map(|&(_, offset)| with_state(offset));
+                let mut running: Vec<_> = leased.filter(|(_, one)| one.due_ms > now_ms).collect();
+                running.sort_by_key(|&(offset, one)| (one.due_ms, offset));
+                running.truncate(max);
+                running
+            }
+            JobState::Delayed => {
+                let later = self.due.range((now_ms, u64::MAX)..).map(|&(_, at)| with_state(at));
+                later.filter(|(_, one)| one.stage.member().is_none()).take(max).collect()
+            }
+            JobState::Dead => Vec::new(),
+        }
+    }
+
+    /// Records a delivery, which ends the previous one. Returns the number of attempts so far.
+    pub fn deliver(&mut self, offset: u64, delivery: u64, stage: Stage, due_ms: i64) -> u32 {
+        let attempts = self.supersede(offset).map_or(0, |old| old.attempts).saturating_add(1);
+        self.set_next(self.next.max(offset.saturating_add(1)));
+        self.insert(offset, Pending { attempts, due_ms, delivery, stage });
         attempts
     }
 
-    fn set(&mut self, offset: u64, pending: Pending) {
+    /// Adds a pending message that was saved, or that replaces the previous state of its offset.
+    pub fn set(&mut self, offset: u64, pending: Pending, reason: Option<String>) {
         self.remove(offset);
-        self.in_hand += usize::from(pending.member.is_some());
-        self.pending.insert(offset, pending);
-        self.due.insert((pending.due_ms, offset));
-        debug_assert!(self.in_hand <= self.pending.len(), "members only process pending messages");
-        self.is_changed = true;
+        self.insert(offset, pending);
+        self.reasons.extend(reason.map(|reason| (offset, reason)));
     }
 
-    fn remove(&mut self, offset: u64) {
-        if let Some(old) = self.pending.remove(&offset) {
-            let was_listed = self.due.remove(&(old.due_ms, offset));
-            debug_assert!(was_listed, "each pending message has a time");
-            self.in_hand -= usize::from(old.member.is_some());
-            self.is_changed = true;
+    fn insert(&mut self, offset: u64, pending: Pending) {
+        let old = self.pending.insert(offset, pending);
+        debug_assert!(old.is_none(), "the previous state was removed");
+        self.due.insert((pending.due_ms, offset));
+        self.leased.extend(pending.stage.member().map(|member| (member, offset)));
+        self.in_hand += usize::from(matches!(pending.stage, Stage::Running(_)));
+        *pending.counter(&mut self.counts, self.counted_ms) += 1;
+        self.note_change(offset);
+    }
+
+    fn remove(&mut self, offset: u64) -> Option<Pending> {
+        let old = self.pending.remove(&offset)?;
+        let was_listed = self.due.remove(&(old.due_ms, offset));
+        debug_assert!(was_listed, "each pending message has a time");
+        if let Some(member) = old.stage.member() {
+            self.leased.remove(&(member, offset));
         }
+        self.in_hand -= usize::from(matches!(old.stage, Stage::Running(_)));
+        *old.counter(&mut self.counts, self.counted_ms) -= 1;
+        self.reasons.remove(&offset);
+        self.note_change(offset);
+        Some(old)
+    }
+
+    /// Removes a message that its consumer has not acknowledged.
+    fn supersede(&mut self, offset: u64) -> Option<Pending> {
+        let old = self.remove(offset)?;
+        let [recent, older] = &mut self.superseded;
+        if recent.len() >= REMEMBERED {
+            *older = mem::take(recent);
+        }
+        recent.insert((offset, old.delivery));
+        Some(old)
+    }
+
+    fn note_change(&mut self, offset: u64) {
+        if offset / PAGE_LEN == self.next / PAGE_LEN {
+            self.pages.is_head_changed = true;
+        } else {
+            self.pages.changed.insert(offset / PAGE_LEN);
+        }
+    }
+
+    fn set_next(&mut self, next: u64) {
+        if next / PAGE_LEN != self.next / PAGE_LEN {
+            self.pages.changed.extend([self.next / PAGE_LEN, next / PAGE_LEN]);
+        }
+        self.pages.is_head_changed |= next != self.next;
+        self.next = next;
     }
 
     /// Records that there are no messages at these offsets. Some of them may have been delivered
     /// before.
     pub fn skip(&mut self, offsets: Range<u64>) {
-        let pending: Vec<u64> = self.pending.range(offsets.clone()).map(|(&at, _)| at).collect();
-        for offset in pending {
-            self.remove(offset);
+        if offsets.start < self.next {
+            self.forget(offsets.clone());
         }
-        if self.next < offsets.end {
-            self.next = offsets.end;
-            self.is_changed = true;
+        self.set_next(self.next.max(offsets.end));
+    }
+
+    fn forget(&mut self, offsets: Range<u64>) {
+        while let Some((&offset, _)) = self.pending.range(offsets.clone()).next() {
+            self.supersede(offset);
         }
+    }
+
+    /// Ends all deliveries, and continues at `next`.
+    pub fn seek(&mut self, next: u64) {
+        self.forget(0..u64::MAX);
+        self.set_next(next);
+        self.pages.is_head_changed = true;
+        self.lost.is_changed |= self.has_lost();
+        self.lost.offsets.clear();
     }
 
     /// Remembers the unacknowledged messages among `offsets` as lost, before they are skipped.
@@ -176,151 +337,139 @@ impl Progress {
     /// Makes a message due that was skipped because it was lost.
     pub fn requeue(&mut self, offset: u64) {
         if offset < self.next && !self.pending.contains_key(&offset) {
-            self.set(offset, Pending { attempts: 0, due_ms: 0, member: None });
+            let pending = Pending { attempts: 0, due_ms: 0, delivery: 0, stage: Stage::Released };
+            self.insert(offset, pending);
         }
     }
 
-    /// Records that the progress was saved.
-    pub fn set_saved(&mut self) {
-        self.is_changed = false;
-        self.lost.is_changed = false;
+    /// Returns the messages that are due for redelivery, in the order of their deadlines.
+    pub fn due(&self, now_ms: i64) -> impl Iterator<Item = (u64, Pending)> {
+        let due = self.due.iter().take_while(move |(due_ms, _)| *due_ms <= now_ms);
+        due.map(|&(_, offset)| (offset, self.pending[&offset]))
     }
 
-    /// Returns up to `count` messages that are due for redelivery, in the order of their deadlines,
-    /// with the number of their deliveries.
-    pub fn due(&self, now_ms: i64, count: usize) -> impl Iterator<Item = (u64, u32)> {
-        let due = self.due.iter().take_while(move |(due_ms, _)| *due_ms <= now_ms).take(count);
-        due.map(|&(_, offset)| (offset, self.pending[&offset].attempts))
-    }
-
-    /// Returns the pending messages in a state, in the order of their deadlines.
-    pub fn in_state(&self, state: JobState, now_ms: i64) -> impl Iterator<Item = (u64, Pending)> {
-        let all = self.due.iter().map(|&(_, offset)| (offset, self.pending[&offset]));
-        all.filter(move |(_, pending)| match pending.member {
-            _ if pending.due_ms <= now_ms => state == JobState::Ready,
-            Some(_) => state == JobState::Running,
-            None => state == JobState::Delayed,
-        })
-    }
-
-    /// Counts the pending messages from the offset `min` on.
-    #[must_use]
-    pub fn counts(&self, min: u64, now_ms: i64) -> JobCounts {
-        let count = |state| self.in_state(state, now_ms).filter(|(at, _)| *at >= min).count();
-        let [ready, running, delayed, dead] = JobState::ALL.map(|state| count(state) as u64);
-        JobCounts { ready, running, delayed, dead }
-    }
-
-    /// Returns the time of the next redelivery in milliseconds since 1970.
+    /// Returns the time of the next redelivery.
     #[must_use]
     pub fn next_due_ms(&self) -> Option<i64> {
         self.due.first().map(|&(due_ms, _)| due_ms)
     }
 
-    /// Returns the time at which all pending messages are due, in milliseconds since 1970.
+    /// Returns the time at which all pending messages are due.
     #[must_use]
     pub fn all_due_ms(&self) -> Option<i64> {
         self.due.last().map(|&(due_ms, _)| due_ms)
     }
 
-    /// Changes the time of the next delivery of a pending message. `member` continues to process
-    /// it; `None` means that the time does not depend on a member.
+    /// Returns the state of a message, if `lease` is that of its last delivery.
+    #[must_use]
+    pub fn last_delivery(&self, lease: Lease) -> Option<Pending> {
+        let pending = self.pending.get(&lease.offset.get());
+        pending.copied().filter(|pending| pending.delivery == lease.delivery)
+    }
+
+    /// Returns the state of a message. Every call about a delivery passes this check.
     ///
     /// # Errors
-    /// `Invalid` if the message is not pending.
-    pub fn postpone(&mut self, offset: u64, member: Option<u32>, due_ms: i64) -> Result<()> {
-        let Some(&Pending { attempts, .. }) = self.pending.get(&offset) else {
-            self.check_delivered(offset.saturating_add(1), offset)?;
-            let text = "the message was already acknowledged";
-            return Err(Error::new(ErrorKind::Invalid, text).with_offset(offset));
-        };
-        self.set(offset, Pending { attempts, due_ms, member });
+    /// `LeaseLost` if the delivery has ended.
+    pub fn check(&self, lease: Lease) -> Result<Pending> {
+        let pending = self.last_delivery(lease).filter(|pending| pending.stage.is_open());
+        pending.ok_or_else(|| lease.lost())
+    }
+
+    /// Returns true if the message is finished, and `lease` is not known to have ended otherwise.
+    #[must_use]
+    pub fn is_acknowledged(&self, lease: Lease) -> bool {
+        let offset = lease.offset.get();
+        let is_finished = offset < self.next && !self.pending.contains_key(&offset);
+        is_finished
+            && !self.superseded.iter().any(|ended| ended.contains(&(offset, lease.delivery)))
+    }
+
+    /// Acknowledges a message. Repeating this does nothing.
+    ///
+    /// # Errors
+    /// As [`Progress::check`], like the other methods that take a lease.
+    pub fn acknowledge(&mut self, lease: Lease) -> Result<()> {
+        if !self.is_acknowledged(lease) {
+            self.check(lease)?;
+            self.remove(lease.offset.get());
+        }
         Ok(())
     }
 
-    /// Makes the messages of the members that `is_gone` selects due immediately, because these
-    /// process them no more.
-    pub fn release(&mut self, is_gone: impl Fn(u32) -> bool) {
-        let abandoned = |(&offset, pending): (&u64, &Pending)| {
-            pending.member.is_some_and(&is_gone).then_some((offset, *pending))
+    /// Removes a message that was copied to the dead letters, even if that took so long that it was
+    /// delivered again.
+    pub fn finish(&mut self, lease: Lease) {
+        if self.last_delivery(lease).is_some() {
+            self.remove(lease.offset.get());
+        } else {
+            self.supersede(lease.offset.get());
+        }
+    }
+
+    /// Acknowledges the messages below `end` that `member` is processing.
+    pub fn acknowledge_below(&mut self, member: u32, end: u64) {
+        while let Some(&(_, offset)) = self.leased.range((member, 0)..(member, end)).next() {
+            self.remove(offset);
+        }
+    }
+
+    /// Ends a delivery as `Rejected` or `Released`. Repeating this does nothing.
+    pub fn give_back(
+        &mut self,
+        lease: Lease,
+        stage: Stage,
+        due_ms: i64,
+        reason: Option<String>,
+    ) -> Result<()> {
+        debug_assert!(!stage.is_open(), "the delivery ends");
+        if self.last_delivery(lease).is_none_or(|pending| pending.stage != stage) {
+            let old = self.check(lease)?;
+            let attempts = old.attempts.saturating_sub(u32::from(stage == Stage::Released));
+            self.set(lease.offset.get(), Pending { attempts, due_ms, stage, ..old }, reason);
+        }
+        Ok(())
+    }
+
+    /// Changes who is processing a message, and until when.
+    pub fn extend(&mut self, lease: Lease, stage: Stage, due_ms: i64) -> Result<()> {
+        debug_assert!(stage.is_open(), "the delivery continues");
+        let old = self.check(lease)?;
+        self.set(lease.offset.get(), Pending { due_ms, stage, ..old }, None);
+        Ok(())
+    }
+
+    /// Ends the last delivery of a message that has no attempts left, and reserves the message
+    /// until `due_ms` for the poll `delivery`, which moves it to the dead letters.
+    pub fn exhaust(&mut self, offset: u64, delivery: u64, due_ms: i64) {
+        let given = self.reasons.remove(&offset);
+        let old = self.supersede(offset).expect("the message is pending");
+        let reason = match old.stage {
+            Stage::Abandoned | Stage::Running(UNCLAIMED) => Some("worker ended".to_owned()),
+            Stage::Running(_) | Stage::Kept(_) => Some("lease expired".to_owned()),
+            Stage::Rejected | Stage::Released => given,
         };
-        for (offset, pending) in self.pending.iter().filter_map(abandoned).collect::<Vec<_>>() {
-            self.set(offset, Pending { due_ms: 0, member: None, ..pending });
+        self.set(offset, Pending { due_ms, delivery, stage: Stage::Rejected, ..old }, reason);
+    }
+
+    /// Makes the messages of `members` due immediately, unless their leases are kept.
+    pub fn abandon(&mut self, members: RangeInclusive<u32>) {
+        let leased = self.leased.range((*members.start(), 0)..=(*members.end(), u64::MAX));
+        for (_, offset) in leased.copied().collect::<Vec<_>>() {
+            let old = self.pending[&offset];
+            if matches!(old.stage, Stage::Running(_)) {
+                self.set(offset, Pending { due_ms: 0, stage: Stage::Abandoned, ..old }, None);
+            }
         }
     }
 
     /// Delays the messages that were in process when the store was last open until `due_ms`, so
     /// that their members can reclaim them.
     pub fn start_grace_period(&mut self, due_ms: i64) {
-        for (offset, attempts) in self.due(0, usize::MAX).collect::<Vec<_>>() {
-            self.set(offset, Pending { attempts, due_ms, member: Some(UNCLAIMED) });
+        let abandoned = self.due(0).filter(|(_, pending)| pending.stage == Stage::Abandoned);
+        for (offset, old) in abandoned.collect::<Vec<_>>() {
+            self.set(offset, Pending { due_ms, stage: Stage::Running(UNCLAIMED), ..old }, None);
         }
-    }
-
-    /// Restores a delivery, unless the message was acknowledged or delivered again in the meantime.
-    pub fn reclaim(&mut self, offset: u64, delivery: Pending) {
-        if self.pending.get(&offset).is_some_and(|pending| pending.attempts == delivery.attempts) {
-            self.set(offset, delivery);
-        }
-    }
-
-    /// Undoes a delivery that no consumer has received, unless there was a later one.
-    pub fn withdraw(&mut self, offset: u64, attempt: u32, now_ms: i64) {
-        debug_assert!(attempt > 0, "attempts are counted from 1");
-        if self.pending.get(&offset).is_some_and(|pending| pending.attempts == attempt) {
-            self.set(offset, Pending { attempts: attempt - 1, due_ms: now_ms, member: None });
-        }
-    }
-
-    /// Makes all messages due `ms` milliseconds earlier, because the clock was set back by as much.
-    pub fn move_back(&mut self, ms: i64) {
-        debug_assert!(ms > 0, "messages only become due earlier");
-        for pending in self.pending.values_mut() {
-            pending.due_ms = pending.due_ms.saturating_sub(ms).max(0);
-        }
-        let is_changed = !self.pending.is_empty() || self.is_changed;
-        let lost = std::mem::take(&mut self.lost);
-        let moved = Self::saved(self.next, std::mem::take(&mut self.pending));
-        *self = Self { is_changed, lacks_room: self.lacks_room, lost, ..moved };
-    }
-
-    /// Returns true if the message is pending, false if it is acknowledged.
-    ///
-    /// # Errors
-    /// `Invalid` if the message was not delivered.
-    pub fn is_pending(&self, offset: u64) -> Result<bool> {
-        self.check_delivered(offset.saturating_add(1), offset)?;
-        Ok(self.pending.contains_key(&offset))
-    }
-
-    /// Acknowledges one message. Repeating this does nothing.
-    ///
-    /// # Errors
-    /// `Invalid` if the message was not delivered.
-    pub fn acknowledge(&mut self, offset: u64) -> Result<()> {
-        self.check_delivered(offset.saturating_add(1), offset)?;
-        self.remove(offset);
-        Ok(())
-    }
-
-    /// Acknowledges all messages below `end`.
-    ///
-    /// # Errors
-    /// `Invalid` if some of them were not delivered.
-    pub fn acknowledge_below(&mut self, end: u64) -> Result<()> {
-        self.check_delivered(end, end)?;
-        self.skip(0..end);
-        Ok(())
-    }
-
-    /// Checks that all messages below `end` were delivered. The error contains `named`.
-    fn check_delivered(&self, end: u64, named: u64) -> Result<()> {
-        if end > self.next {
-            return Err(Error::new(ErrorKind::Invalid, "the message was not delivered")
-                .with_offset(named)
-                .with_limit(self.next));
-        }
-        Ok(())
     }
 
     /// Skips the offsets below `min`, which retention has deleted. Returns the range that was
@@ -339,14 +488,13 @@ impl Progress {
     pub fn truncate(&mut self, max: u64) -> bool {
         let is_truncated = max < self.next;
         if is_truncated {
-            self.skip(max..self.next);
-            self.next = max;
+            self.forget(max..self.next);
+            self.set_next(max);
             self.lost.is_changed |= self.lost.offsets.last().is_some_and(|last| max < last.end);
             self.lost.offsets.retain_mut(|offsets| {
                 offsets.end = offsets.end.min(max);
                 !offsets.is_empty()
             });
-            self.is_changed = true;
         }
         is_truncated
     }

@@ -56,8 +56,7 @@ impl Cursors {
     fn purge_queues(&self, entry: &Entry, purged: JobState) -> Result<u64> {
         let ids = entry.view(&self.engine).queue_ids();
         let mut state = entry.state();
-        let now_ms = self.engine.clock.now_ms();
-        state.update_time(now_ms);
+        let now_ms = state.time.update(&self.engine.clock);
         let mut count = 0;
         for queue in ids.into_iter().filter_map(|id| self.engine.queues.find(&entry.topic, id)) {
             let progress = state.queues.entry(queue.id()).or_default();
@@ -71,8 +70,7 @@ impl Cursors {
                     progress.lost = Skipped { is_changed: true, ..Skipped::default() };
                 }
             }
-            let pending: Vec<_> = progress.in_state(purged, now_ms).map(|(at, _)| at).collect();
-            for offset in pending {
+            for (offset, _) in progress.in_state(purged, now_ms, usize::MAX) {
                 progress.skip(offset..offset + 1);
                 count += u64::from(offset >= bounds.min.get());
             }

@@ -4,16 +4,16 @@
 //! messages are therefore delayed for a grace period, in which the consumers reclaim theirs, as NFS
 //! does with locks.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::Result;
 
 use crate::cursor::cursors::Cursors;
 use crate::cursor::delivery::Delivery;
+use crate::cursor::lease::Lease;
 use crate::cursor::member::Member;
-use crate::cursor::progress::{Pending, Progress};
+use crate::cursor::progress::{Pending, Stage, UNCLAIMED};
+use crate::cursor::state::CursorState;
 
 /// Time for clients to reclaim their messages from a new owner, in milliseconds.
 const GRACE_MS: i64 = 2000;
@@ -26,32 +26,39 @@ impl Member {
 
     /// Takes back a delivery that has not reached its consumer.
     pub fn withdraw_delivery(&self, delivery: &Delivery) -> Result<()> {
-        let now_ms = self.engine.clock.now_ms();
-        self.change_deliveries(|queues| {
-            for message in delivery.iter() {
-                if let Some(progress) = queues.get_mut(&message.queue()) {
-                    progress.withdraw(message.queue_offset().get(), message.attempt(), now_ms);
+        self.change_deliveries(|state| {
+            for lease in delivery.iter().map(|message| message.lease()) {
+                if let Some(progress) = state.queues.get_mut(&lease.queue) {
+                    // It fails if there was a later delivery.
+                    drop(progress.give_back(lease, Stage::Released, 0, None));
                 }
             }
         })
     }
 
-    /// Assigns messages to this member, given their queues, offsets, attempts and remaining times.
-    pub fn reclaim(&self, held: Vec<(u32, QueueOffset, u32, Duration)>) -> Result<()> {
-        self.change_deliveries(|queues| {
-            for (queue, offset, attempts, time) in held {
-                let due_ms = self.time_after(time);
-                let member = Some(self.id);
-                if let Some(progress) = queues.get_mut(&queue) {
-                    progress.reclaim(offset.get(), Pending { attempts, due_ms, member });
-                }
+    /// Assigns messages to this member, given their leases and remaining times.
+    pub fn reclaim(&self, held: Vec<(Lease, Duration)>) -> Result<()> {
+        self.change_deliveries(|state| {
+            for (lease, remaining) in held {
+                let Some(progress) = state.queues.get_mut(&lease.queue) else { continue };
+                let Ok(old) = progress.check(lease) else { continue };
+                let due_ms = self.time_after(&state.time, remaining);
+                let new = match old.stage {
+                    Stage::Kept(UNCLAIMED) => Pending { stage: Stage::Kept(self.id), ..old },
+                    // Another handle has extended the lease.
+                    Stage::Kept(_) => continue,
+                    Stage::Running(other) if other != UNCLAIMED && old.due_ms > due_ms => continue,
+                    _ => Pending { stage: Stage::Running(self.id), due_ms, ..old },
+                };
+                progress.set(lease.offset.get(), new, None);
             }
         })
     }
 
-    fn change_deliveries(&self, change: impl FnOnce(&mut BTreeMap<u32, Progress>)) -> Result<()> {
+    fn change_deliveries(&self, change: impl FnOnce(&mut CursorState)) -> Result<()> {
         let mut state = self.entry.state();
-        change(&mut state.queues);
+        state.time.update(&self.engine.clock);
+        change(&mut state);
         let outcome = self.entry.save(&mut state);
         drop(state);
         // Some messages may be due sooner now.
@@ -62,10 +69,10 @@ impl Member {
 
 impl Cursors {
     /// Gives the clients of the previous owner time to reclaim the messages that they process.
-    pub fn start_grace_period(&self, now_ms: i64) {
+    pub fn start_grace_period(&self) {
         for entry in self.all().unwrap_or_default() {
             let mut state = entry.state();
-            state.update_time(now_ms);
+            let now_ms = state.time.update(&self.engine.clock);
             for progress in state.queues.values_mut() {
                 progress.start_grace_period(now_ms.saturating_add(GRACE_MS));
             }

@@ -10,11 +10,13 @@ use spanlog_engine::layout::with_remedy;
 
 use crate::cursor::entry::{Entry, Key};
 use crate::cursor::name::dead_letter_topic;
-use crate::cursor::state::{CursorState, decode_lost, decode_progress, decode_settings};
+use crate::cursor::pages::{check_pages, decode_head, decode_lost, decode_page};
+use crate::cursor::state::{CursorState, decode_settings};
+use crate::cursor::time::CursorTime;
 use crate::journal::{CURSORS, Journal, Values, journal_path};
 
-/// Maximum number of pending messages of all cursors together, so that a crafted file cannot use up
-/// the memory.
+/// Maximum number of pending messages in the heads of all queues together, so that a crafted file
+/// cannot use up the memory. Pages need no limit, because each has few messages.
 const MAX_PENDING_OF_ALL: usize = 1 << 24;
 
 /// The cursors of a store that is being opened. They become its [`Cursors`](super::Cursors).
@@ -118,11 +120,12 @@ pub fn decode_cursors(values: &Values) -> Result<BTreeMap<(String, String), Curs
             return Err(corrupt("the cursors have too many pending messages".to_owned()));
         }
     }
+    cursors.values_mut().flat_map(|state| state.queues.values_mut()).for_each(check_pages);
     Ok(cursors)
 }
 
-/// Decodes one value, and returns its number of pending messages. The settings of a cursor are
-/// sorted before its queues, and a queue before its lost messages.
+/// Decodes one value, and returns its number of pending messages if it is a head. The settings of a
+/// cursor are sorted before its queues, and a queue's head before its other values.
 pub fn decode_value(
     cursors: &mut BTreeMap<(String, String), CursorState>,
     key: &str,
@@ -138,7 +141,15 @@ pub fn decode_value(
         state.queues.entry(queue.parse().ok()?).or_default().lost.offsets = decode_lost(value)?;
         return Some(0);
     }
-    let progress = decode_progress(value)?;
+    if let Some((queue, page)) = queue.split_once('/') {
+        let progress = state.queues.entry(queue.parse().ok()?).or_default();
+        return decode_page(progress, page.parse().ok()?, value).map(|()| 0);
+    }
+    if queue == "time" {
+        state.time = CursorTime::decode(value)?;
+        return Some(0);
+    }
+    let progress = decode_head(value)?;
     let pending = progress.pending().len();
     state.queues.insert(queue.parse().ok()?, progress);
     Some(pending)

@@ -2,8 +2,6 @@
 
 use spanlog_engine::base::bytes::array;
 
-use crate::cursor::progress::MAX_PENDING;
-
 /// A value is `None` unless it was given. [`CursorOptions`](crate::CursorOptions) documents them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
@@ -72,7 +70,7 @@ impl Settings {
         let visibility_ms = u64::from_be_bytes(array(from, 1)?);
         let max_pending = u32::from_be_bytes(array(from, 9)?) as usize;
         let max_attempts = u32::from_be_bytes(array(from, 13)?);
-        (max_pending <= MAX_PENDING).then_some(Self {
+        Some(Self {
             visibility_ms: (visibility_ms > 0).then_some(visibility_ms),
             max_pending: (max_pending > 0).then_some(max_pending),
             max_attempts: (max_attempts > 0).then_some(max_attempts),

@@ -1,17 +1,30 @@
 //! Tests of progress tracking and of its encoding.
 
+use std::ops::Range;
+
+use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::error::ErrorKind;
 
-use super::state::{decode_progress, decode_settings, encode_progress, encode_settings};
+use super::pages::{Part, check_pages, decode_head, decode_page, encode_changes, set_saved};
+use super::progress::Stage;
+use super::state::{decode_settings, encode_settings};
 use super::*;
 
 /// The member that messages are delivered to.
 const MEMBER: u32 = 7;
 
-fn deliver(progress: &mut Progress, offsets: std::ops::Range<u64>, due_ms: i64) {
+fn deliver(progress: &mut Progress, offsets: Range<u64>, due_ms: i64) {
     for offset in offsets {
-        progress.deliver(offset, Some(MEMBER), due_ms);
+        progress.deliver(offset, 1, Stage::Running(MEMBER), due_ms);
     }
+}
+
+fn lease(offset: u64) -> Lease {
+    Lease { cursor: 0, delivery: 1, queue: 0, offset: QueueOffset::new(offset) }
+}
+
+fn reject(progress: &mut Progress, offset: u64, due_ms: i64) {
+    progress.give_back(lease(offset), Stage::Rejected, due_ms, None).unwrap();
 }
 
 fn pending(progress: &Progress) -> Vec<u64> {
@@ -20,7 +33,37 @@ fn pending(progress: &Progress) -> Vec<u64> {
 
 /// Returns the messages that are due, with the number of their deliveries.
 fn due(progress: &Progress, now_ms: i64) -> Vec<(u64, u32)> {
-    progress.due(now_ms, 9).collect()
+    progress.due(now_ms).map(|(offset, pending)| (offset, pending.attempts)).collect()
+}
+
+/// The values of a queue in the journal: its head as `None`, and its pages by number.
+type Saved = std::collections::BTreeMap<Option<u64>, Vec<u8>>;
+
+/// Saves the changes, and returns the number of bytes written.
+fn save(progress: &mut Progress, saved: &mut Saved) -> usize {
+    let mut bytes = 0;
+    encode_changes(progress, |part, value| {
+        let key = if let Part::Page(page) = part { Some(page) } else { None };
+        bytes += 1 + value.as_ref().map_or(0, Vec::len);
+        match value {
+            Some(value) => saved.insert(key, value),
+            None => saved.remove(&key),
+        };
+    });
+    set_saved(progress);
+    bytes
+}
+
+fn load(saved: &Saved) -> Progress {
+    let mut progress = Progress::default();
+    for (key, value) in saved {
+        match key {
+            None => progress = decode_head(value).unwrap(),
+            Some(page) => decode_page(&mut progress, *page, value).unwrap(),
+        }
+    }
+    check_pages(&mut progress);
+    progress
 }
 
 #[test]
@@ -28,64 +71,39 @@ fn floor_advances_only_over_acknowledged_offsets() {
     let mut progress = Progress::new(10);
     deliver(&mut progress, 10..15, 100);
     for (offset, floor) in [(12, 10), (11, 10), (10, 13), (10, 13), (14, 13), (13, 15)] {
-        progress.acknowledge(offset).unwrap();
+        progress.acknowledge(lease(offset)).unwrap();
         assert_eq!(progress.floor(), floor, "after {offset}");
     }
     assert_eq!((progress.next(), pending(&progress)), (15, vec![]));
-}
-
-#[test]
-fn undelivered_messages_cannot_be_acknowledged_or_returned() {
-    let mut progress = Progress::new(10);
-    deliver(&mut progress, 10..12, 100);
-    let outcomes =
-        [progress.acknowledge(12), progress.acknowledge_below(13), progress.postpone(12, None, 5)];
-    for outcome in outcomes {
-        let error = outcome.unwrap_err();
-        assert_eq!((error.kind(), error.limit()), (ErrorKind::Invalid, Some(12)));
-    }
-    progress.acknowledge_below(12).unwrap();
-    progress.acknowledge_below(12).unwrap();
-    progress.acknowledge(3).unwrap();
-    assert_eq!(progress.floor(), 12);
-    assert_eq!(progress.postpone(11, None, 5).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(progress.acknowledge(lease(15)).unwrap_err().kind(), ErrorKind::LeaseLost);
 }
 
 #[test]
 fn unacknowledged_messages_are_redelivered_when_due() {
     let mut progress = Progress::new(0);
     deliver(&mut progress, 0..4, 100);
-    progress.acknowledge(1).unwrap();
+    progress.acknowledge(lease(1)).unwrap();
     assert_eq!((due(&progress, 99), progress.next_due_ms()), (vec![], Some(100)));
+    assert_eq!(progress.counts(99), JobCounts { ready: 0, running: 3, delayed: 0, dead: 0 });
     assert_eq!(due(&progress, 100), [(0, 1), (2, 1), (3, 1)]);
-    assert_eq!(progress.deliver(0, Some(MEMBER), 200), 2);
-    progress.postpone(2, None, 150).unwrap();
+    deliver(&mut progress, 0..1, 200);
+    reject(&mut progress, 2, 150);
     assert_eq!(due(&progress, 100), [(3, 1)]);
+    assert_eq!(progress.counts(100), JobCounts { ready: 1, running: 1, delayed: 1, dead: 0 });
     assert_eq!(due(&progress, 200), [(3, 1), (2, 1), (0, 2)]);
-    progress.acknowledge_below(4).unwrap();
-    assert_eq!((progress.next_due_ms(), due(&progress, i64::MAX)), (None, vec![]));
+    assert_eq!(progress.counts(200), JobCounts { ready: 3, running: 0, delayed: 0, dead: 0 });
+    progress.skip(0..4);
+    assert_eq!((progress.next_due_ms(), progress.counts(200)), (None, JobCounts::default()));
 }
 
 #[test]
-fn only_the_messages_of_a_released_member_become_due() {
+fn only_the_messages_of_a_member_that_ends_become_due() {
     let mut progress = Progress::new(0);
     deliver(&mut progress, 0..2, 100);
-    progress.deliver(2, Some(MEMBER + 1), 100);
-    progress.postpone(1, None, 100).unwrap();
-    progress.release(|member| member == MEMBER);
+    progress.deliver(2, 1, Stage::Running(MEMBER + 1), 100);
+    reject(&mut progress, 1, 100);
+    progress.abandon(MEMBER..=MEMBER);
     assert_eq!(due(&progress, 0), [(0, 1)]);
-}
-
-/// Regression test: if the clock was a year ahead at the time of delivery, redelivery took a year.
-#[test]
-fn clock_set_back_does_not_delay_redelivery() {
-    let mut state = CursorState::default();
-    state.update_time(1_000_000);
-    deliver(state.queues.entry(0).or_default(), 0..1, 1_000_100);
-    state.update_time(900_000);
-    assert_eq!(state.queues[&0].next_due_ms(), Some(900_100));
-    state.update_time(900_050);
-    assert_eq!(state.queues[&0].next_due_ms(), Some(900_100));
 }
 
 #[test]
@@ -105,8 +123,8 @@ fn retention_and_power_loss_adjust_progress() {
     let sample = || {
         let mut progress = Progress::new(10);
         deliver(&mut progress, 10..20, 100);
-        progress.acknowledge_below(12).unwrap();
-        progress.acknowledge(12 + 1).unwrap();
+        progress.acknowledge_below(MEMBER, 12);
+        progress.acknowledge(lease(13)).unwrap();
         progress
     };
     let rows = [(12, None, 12), (13, Some(12..13), 14), (15, Some(12..15), 15)];
@@ -128,47 +146,116 @@ fn retention_and_power_loss_adjust_progress() {
     }
     // Other messages get the truncated offsets. Old acknowledgements must not count for them.
     let mut progress = sample();
-    progress.acknowledge(18).unwrap();
+    progress.acknowledge(lease(18)).unwrap();
     progress.truncate(18);
-    progress.deliver(18, Some(MEMBER), 500);
+    deliver(&mut progress, 18..19, 500);
     assert_eq!(pending(&progress), [12, 14, 15, 16, 17, 18]);
 }
 
 #[test]
-fn encoding_preserves_attempts_and_delays() {
-    let mut progress = Progress::new(1 << 50);
-    let first = 1 << 50;
-    deliver(&mut progress, first..first + 300, 100);
-    deliver(&mut progress, first + 5..first + 8, 100);
-    progress.acknowledge(first + 6).unwrap();
-    progress.postpone(first + 200, None, 1_700_000_000_000).unwrap();
-    let found = decode_progress(&encode_progress(&progress)).unwrap();
-    let attempts = |progress: &Progress| -> Vec<_> {
-        progress.pending().iter().map(|(&offset, one)| (offset, one.attempts)).collect()
+fn saved_pages_always_have_the_state_in_memory() {
+    let mut seed = 1_u64;
+    let mut below = |end: u64| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (seed >> 33) % end
     };
-    assert_eq!((found.next(), attempts(&found)), (progress.next(), attempts(&progress)));
-    assert!(!found.is_changed);
-    // The messages that were being processed are due at once.
-    assert_eq!(found.due(0, 500).count(), 298);
-    assert_eq!(found.pending()[&(first + 200)].due_ms, 1_700_000_000_000);
+    let mut progress = Progress::new(1 << 50);
+    let mut saved = Saved::new();
+    for _ in 0..1000 {
+        let next = progress.next();
+        let offset = next - below(100);
+        let due_ms = below(9).cast_signed();
+        let reason = (below(2) == 0).then(|| "why".to_owned());
+        match below(20) {
+            0..3 => deliver(&mut progress, next..next + below(70), 100),
+            3..10 => drop(progress.acknowledge(lease(offset))),
+            10..16 => drop(progress.give_back(lease(offset), Stage::Rejected, due_ms, reason)),
+            16 | 17 => progress.skip(0..offset),
+            18 => drop(progress.truncate(offset)),
+            _ => progress.seek(offset),
+        }
+        save(&mut progress, &mut saved);
+        let state = |progress: &Progress| -> Vec<_> {
+            let row = |(&at, &pending)| (at, pending, progress.reason(at).map(str::to_owned));
+            progress.pending().iter().map(row).collect()
+        };
+        let mut expected = progress.clone();
+        expected.abandon(MEMBER..=MEMBER);
+        let found = load(&saved);
+        assert_eq!((found.next(), state(&found)), (expected.next(), state(&expected)));
+    }
     let state = CursorState { hold_age_ms: Some(5), fixed_queues: true, ..CursorState::default() };
     assert_eq!(decode_settings(&encode_settings(&state)), Some(state));
+}
+
+/// Regression: each call saved all pending messages, and a queue stopped at 65,536 of them.
+#[test]
+fn job_writes_as_many_bytes_beside_waiting_retries_as_without() {
+    let bytes_per_job = |waiting: u64| {
+        let mut progress = Progress::new((1 << 20) - waiting);
+        let mut saved = Saved::new();
+        for offset in progress.next()..1 << 20 {
+            deliver(&mut progress, offset..offset + 1, 100);
+            reject(&mut progress, offset, offset.cast_signed());
+        }
+        save(&mut progress, &mut saved);
+        let mut bytes = 0;
+        for offset in (1 << 20..).take(1000) {
+            deliver(&mut progress, offset..offset + 1, 100);
+            bytes += save(&mut progress, &mut saved);
+            progress.acknowledge(lease(offset)).unwrap();
+            bytes += save(&mut progress, &mut saved);
+        }
+        assert_eq!(load(&saved).pending().len() as u64, waiting);
+        bytes / 1000
+    };
+    assert!(bytes_per_job(70_000) <= bytes_per_job(0) + 8, "only the number of pages is added");
+}
+
+#[test]
+fn queue_starts_again_if_its_head_or_a_page_is_missing() {
+    for missing in [None, Some(1)] {
+        let mut progress = Progress::new(0);
+        let mut saved = Saved::new();
+        deliver(&mut progress, 0..100, 100);
+        save(&mut progress, &mut saved);
+        saved.remove(&missing).unwrap();
+        let mut found = load(&saved);
+        save(&mut found, &mut saved);
+        assert_eq!((found.floor(), found.next(), saved.len()), (0, 0, 1));
+    }
+}
+
+#[test]
+fn head_without_pages_is_divided_by_the_next_save() {
+    let mut saved = Saved::from([(None, vec![100, 5, 90, 2, 7])]);
+    let mut progress = load(&saved);
+    save(&mut progress, &mut saved);
+    let expected: Vec<_> = (5..95).map(|offset| (offset, 2)).collect();
+    assert_eq!((due(&load(&saved), 6), due(&load(&saved), 7)), (vec![], expected));
+    assert_eq!(saved.len(), 4);
 }
 
 #[test]
 fn invalid_encodings_are_rejected() {
     let mut progress = Progress::new(5);
+    let mut saved = Saved::new();
     deliver(&mut progress, 5..9, 100);
-    let bytes = encode_progress(&progress);
-    assert_eq!(bytes, [9, 5, 4, 1, 0]);
+    save(&mut progress, &mut saved);
+    let bytes = &saved[&None];
+    assert_eq!(bytes, &[9, 0, 0, 0, 5, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0]);
     for len in 0..bytes.len() {
-        assert_eq!(decode_progress(&bytes[..len]).is_some(), len == 1, "{len} bytes");
+        assert_eq!(decode_head(&bytes[..len]).is_some(), len == 1 || len == 4, "{len} bytes");
     }
     // A message past the next offset, too many messages, and numbers above 64 bits.
     let huge = [0xFF; 9];
     let rows =
         [vec![8, 5, 4, 1, 0], [&huge[..], &[1, 0], &huge, &[1, 1, 0]].concat(), vec![0xFF; 20]];
-    rows.iter().for_each(|bytes| assert_eq!(decode_progress(bytes), None, "{bytes:?}"));
+    rows.iter().for_each(|bytes| assert_eq!(decode_head(bytes), None, "{bytes:?}"));
+    // A run that leaves its page, and a page past the last offset.
+    let run = [&[30][..], &bytes[5..]].concat();
+    assert_eq!(decode_page(&mut progress, 0, &run), None);
+    assert_eq!(decode_page(&mut progress, u64::MAX, &[]), None);
     assert_eq!(decode_settings(&[0; 9]), None);
 }
 

@@ -14,11 +14,12 @@ use spanlog_engine::error::Result;
 use spanlog_engine::read::{ReadLimits, end_of_lost, read_queue};
 
 use crate::cursor::jobs::{JobCounts, JobReport, JobState};
-use crate::cursor::letters::{is_for_another, read_letters, source_queue};
+use crate::cursor::letters::{ATTEMPTS, REASON, is_for_another, read_letters, source_queue};
 use crate::cursor::progress::Progress;
 use crate::cursor::report::{CursorQueue, CursorReport, Lag};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::{Sum, Tally};
+use crate::cursor::time::NEVER;
 
 /// Number of pending messages of a queue whose lengths are looked up.
 const SAMPLED: usize = 4096;
@@ -49,11 +50,11 @@ struct Excerpt {
 }
 
 impl Excerpt {
-    fn of(progress: &Progress, min: u64, now_ms: i64) -> Self {
+    fn of(progress: &mut Progress, min: u64, now_ms: i64) -> Self {
         Self {
             floor: progress.floor(),
             next: progress.next(),
-            pending: progress.counts(min, now_ms),
+            pending: progress.counts_from(min, now_ms),
             sample: progress.pending().range(min..).map(|(&at, _)| at).take(SAMPLED).collect(),
             lost: progress.lost.offsets.clone(),
         }
@@ -113,11 +114,10 @@ impl CursorView<'_> {
     }
 
     /// Calls `read` with the progress in a queue, and the current time.
-    fn with_progress<T>(&self, id: u32, read: impl FnOnce(&Progress, i64) -> T) -> T {
+    fn with_progress<T>(&self, id: u32, read: impl FnOnce(&mut Progress, i64) -> T) -> T {
         let mut state = self.state.lock();
-        let now_ms = self.engine.clock.now_ms();
-        state.update_time(now_ms);
-        read(state.queues.get(&id).unwrap_or(&Progress::default()), now_ms)
+        let now_ms = state.time.update(&self.engine.clock);
+        read(state.queues.get_mut(&id).unwrap_or(&mut Progress::default()), now_ms)
     }
 
     fn empty_report(&self) -> CursorReport {
@@ -192,18 +192,20 @@ impl CursorView<'_> {
             let room = if state == JobState::Ready { max - jobs.len() } else { max };
             jobs.extend(self.list_queue(id, state, room)?);
         }
-        jobs.sort_by_key(|job| job.due_ms);
+        jobs.sort_by_key(|job| job.due_ms.unwrap_or(NEVER));
         jobs.truncate(max);
         Ok(jobs)
     }
 
     fn list_queue(&self, id: u32, state: JobState, max: usize) -> Result<Vec<JobReport>> {
         let (pending, next) = self.with_progress(id, |progress, now_ms| {
-            (progress.in_state(state, now_ms).take(max).collect::<Vec<_>>(), progress.next())
+            (progress.in_state(state, now_ms, max), progress.next())
         });
+        let time = self.state.lock().time;
         let mut jobs = Vec::new();
         for (offset, pending) in pending {
-            let due_ms = (state != JobState::Ready).then_some(pending.due_ms);
+            let due_ms = (state != JobState::Ready && pending.due_ms != NEVER)
+                .then(|| time.to_wall_ms(pending.due_ms));
             let job = self.read_jobs(id, state, offset..offset + 1, 1)?.pop();
             jobs.extend(job.map(|job| JobReport { attempts: pending.attempts, due_ms, ..job }));
         }
@@ -250,7 +252,12 @@ impl CursorView<'_> {
             for letter in batch.iter().take(max - jobs.len()) {
                 let letter = letter.decode()?;
                 let queue = source_queue(&letter, self.topic).unwrap_or_default();
-                jobs.push(JobReport::of(JobState::Dead, queue, &letter));
+                let [attempts, reason] = letter.property_values([ATTEMPTS, REASON]);
+                jobs.push(JobReport {
+                    attempts: attempts.and_then(|text| text.parse().ok()).unwrap_or(0),
+                    reason: reason.map(str::to_owned),
+                    ..JobReport::of(JobState::Dead, queue, &letter)
+                });
             }
         }
         Ok(jobs)

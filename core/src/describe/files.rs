@@ -265,19 +265,26 @@ fn add_entry(element: &mut Element, key: &str, value: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Adds what one value of the journal contains: the progress in a queue, or else the settings.
+/// Adds what one value of the journal contains: the time, the settings, or a part of a queue.
 fn add_cursor(element: &mut Element, key: &str, cursor: &CursorState) {
+    if cursor.time != CursorState::default().time {
+        return element.add("time", format!("{key}: {}", cursor.time));
+    }
     let Some(progress) = cursor.queues.values().next() else {
         let options = cursor.describe_options();
         let text = format!("{key}: {options}, fixed_queues {}", cursor.fixed_queues);
         return element.add("settings", text);
     };
-    let text = format!(
-        "{key}: acknowledged below {}, next offset {}, {} pending",
-        progress.floor(),
-        progress.next(),
-        progress.pending().len()
-    );
+    let pending = progress.pending().len();
+    let next = progress.next();
+    let text = match progress.pages.expected {
+        _ if !progress.pages.saved.is_empty() => format!("{key}: {pending} pending"),
+        0 => {
+            let floor = progress.floor();
+            format!("{key}: acknowledged below {floor}, next offset {next}, {pending} pending")
+        }
+        pages => format!("{key}: next offset {next}, {pending} pending, more in {pages} pages"),
+    };
     element.add("progress", text);
 }
 

@@ -9,7 +9,7 @@ use spanlog_engine::error::Error;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::ReadLimits;
 
-use crate::cursor::{CursorReport, Delivery, Lag, Member, Seek};
+use crate::cursor::{CursorReport, Delivery, Lag, Lease, Member, Seek, clean_reason};
 use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::per_process::PerProcess;
 use crate::handle::store::StoreBackend;
@@ -36,7 +36,7 @@ use crate::sharing::{CursorRequest, RemoteCursor};
 /// let delivery = cursor.poll(ReadLimits::default(), Duration::from_secs(10))?;
 /// for message in delivery.iter() {
 ///     assert_eq!(&*message.decode()?.body()?, b"tea");
-///     cursor.ack(message.queue(), message.queue_offset())?;
+///     cursor.ack(message.lease())?;
 /// }
 /// assert_eq!(cursor.lag()?.messages, 0);
 /// # Ok::<(), spanlog::Error>(())
@@ -89,23 +89,28 @@ impl Cursor {
     }
 
     /// Acknowledges a delivered message. The order does not matter, and repeating it has no effect.
+    /// It succeeds after the visibility time too, unless the message was delivered again.
     ///
     /// When this returns, the acknowledgement survives a crash of the process.
     ///
     /// # Errors
-    /// `Invalid` if the message was not delivered; `Io` or `Full` if the acknowledgement cannot be
-    /// saved: repeat the call; `Closed` if the store was closed.
-    pub fn ack(&self, queue: u32, offset: QueueOffset) -> Result<()> {
+    /// - `LeaseLost`: the delivery has ended in another way: see [`Lease`]. Nothing was changed.
+    /// - `Invalid`: the lease is from another cursor, topic or store. Nothing was changed.
+    /// - `Io`, `Full`: the acknowledgement cannot be saved. Repeat the call.
+    /// - `Closed`: the store was closed.
+    pub fn ack(&self, lease: Lease) -> Result<()> {
         match self.0.get()? {
-            Local(member) => member.ack(queue, offset),
-            Remote(remote) => remote.change(&CursorRequest::Ack(queue, offset)),
+            Local(member) => member.ack(lease),
+            Remote(remote) => remote.change(&CursorRequest::Ack(lease)),
         }
     }
 
-    /// Acknowledges all messages of a queue before `end`.
+    /// Acknowledges the messages of a queue before `end` that this handle is processing. Those of
+    /// other handles, and those that wait for a retry, stay pending.
     ///
     /// # Errors
-    /// As [`Cursor::ack`].
+    /// `Invalid` if a message before `end` was not delivered; `Io`, `Full` or `Closed` as in
+    /// [`Cursor::ack`].
     pub fn ack_up_to(&self, queue: u32, end: QueueOffset) -> Result<()> {
         match self.0.get()? {
             Local(member) => member.ack_up_to(queue, end),
@@ -115,42 +120,60 @@ impl Cursor {
 
     /// Rejects a message that could not be processed (negative acknowledgement). It is delivered
     /// again after `delay`, also if the store is reopened in the meantime. After the last attempt,
-    /// the next poll moves it to the dead-letter topic without a delay.
+    /// the next poll moves it to the dead-letter topic without a delay, with `reason` as in
+    /// [`Cursor::dead_letter`]. Repeating the call has no effect.
     ///
     /// # Errors
-    /// As [`Cursor::ack`], and `Invalid` if the message was acknowledged.
-    pub fn nack(&self, queue: u32, offset: QueueOffset, delay: Duration) -> Result<()> {
+    /// As [`Cursor::ack`].
+    pub fn nack(&self, lease: Lease, delay: Duration, reason: Option<&str>) -> Result<()> {
         match self.0.get()? {
-            Local(member) => member.nack(queue, offset, delay),
-            Remote(remote) => remote.change(&CursorRequest::Nack(queue, offset, delay)),
+            Local(member) => member.nack(lease, delay, reason),
+            Remote(remote) => {
+                remote.change(&CursorRequest::Nack(lease, delay, reason.and_then(clean_reason)))
+            }
+        }
+    }
+
+    /// Gives back a message that was not started, for example at a shutdown. It is due at once, and
+    /// this delivery does not count as an attempt. Repeating the call has no effect.
+    ///
+    /// # Errors
+    /// As [`Cursor::ack`].
+    pub fn release(&self, lease: Lease) -> Result<()> {
+        match self.0.get()? {
+            Local(member) => member.release(lease),
+            Remote(remote) => remote.change(&CursorRequest::Release(lease)),
         }
     }
 
     /// Extends the time for processing a message: it is delivered again `time` from now, unless it
-    /// is acknowledged. If the cursor is closed before, it is delivered again at once, unless it
-    /// [keeps leases](crate::CursorOptions::keep_leases).
+    /// is acknowledged. If this handle is closed before, it is delivered again at once, unless it
+    /// [keeps leases](crate::CursorOptions::keep_leases). [`Duration::MAX`] never elapses.
     ///
     /// # Errors
-    /// As [`Cursor::nack`].
-    pub fn extend(&self, queue: u32, offset: QueueOffset, time: Duration) -> Result<()> {
+    /// As [`Cursor::ack`].
+    pub fn extend(&self, lease: Lease, time: Duration) -> Result<()> {
         match self.0.get()? {
-            Local(member) => member.extend(queue, offset, time),
-            Remote(remote) => remote.change(&CursorRequest::Extend(queue, offset, time)),
+            Local(member) => member.extend(lease, time),
+            Remote(remote) => remote.change(&CursorRequest::Extend(lease, time)),
         }
     }
 
     /// Moves a delivered message to the topic `%DLQ%NAME` now, and acknowledges it. NAME is the
-    /// name of the cursor. Has no effect if the message is already acknowledged or moved.
+    /// name of the cursor. Has no effect if this lease has already acknowledged or moved it.
     ///
-    /// The copy is flushed first. After a crash, the message may be both copied and pending.
+    /// The copy has the properties `DLQ_ATTEMPTS`, and `DLQ_REASON` with the first 1024 bytes of
+    /// `reason`. It is flushed first. After a crash, the message may be both copied and pending.
     ///
     /// # Errors
     /// As [`Cursor::ack`], [`Store::read`](crate::Store::read) and
     /// [`Store::append`](crate::Store::append), which fails if `%DLQ%NAME` is not a valid topic.
-    pub fn dead_letter(&self, queue: u32, offset: QueueOffset) -> Result<()> {
+    pub fn dead_letter(&self, lease: Lease, reason: Option<&str>) -> Result<()> {
         match self.0.get()? {
-            Local(member) => member.dead_letter(queue, offset),
-            Remote(remote) => remote.change(&CursorRequest::DeadLetter(queue, offset)),
+            Local(member) => member.dead_letter(lease, reason),
+            Remote(remote) => {
+                remote.change(&CursorRequest::DeadLetter(lease, reason.and_then(clean_reason)))
+            }
         }
     }
 
@@ -205,8 +228,9 @@ impl Cursor {
         }
     }
 
-    /// Creates a watch for new messages of the topic, and for calls that unblock a queue or make a
-    /// message due sooner. It does not report that time has passed: see [`Cursor::next_due_ms`].
+    /// Creates a watch for new messages of the topic, and for anything that unblocks a queue or
+    /// makes a message due sooner: a rejection, a release, or the end of another handle. It does
+    /// not report that time has passed: see [`Cursor::next_due_ms`].
     ///
     /// # Errors
     /// `Closed` if the store was closed; `Io` if the process has no free file descriptor.
@@ -237,7 +261,7 @@ impl Cursor {
     /// `Io` or `Full` if the commit fails. The cursor is closed nevertheless.
     pub fn close(self) -> Result<()> {
         match self.0.close() {
-            Some(Local(member)) => member.release(),
+            Some(Local(member)) => member.close(),
             Some(Remote(remote)) => remote.handle.close(),
             None => Ok(()),
         }

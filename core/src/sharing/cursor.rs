@@ -12,7 +12,7 @@ use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::ReadLimits;
 
-use crate::cursor::{CursorOptions, Delivery, MAX_PENDING, Member, Seek};
+use crate::cursor::{CursorOptions, Delivery, Lease, Member, Seek};
 use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
 use crate::sharing::client::{Client, Handle, Restore};
@@ -61,22 +61,51 @@ pub enum CursorRequest {
     Poll(ReadLimits),
     /// Waits for more events than the given number, or until a message is due.
     Wait(u64, WaitTime),
-    /// Queue, offset, attempt and remaining time of the messages that the client processes.
-    Reclaim(Vec<(u32, QueueOffset, u32, Duration)>),
-    Ack(u32, QueueOffset),
+    /// Lease and remaining time of the messages that the client processes.
+    Reclaim(Vec<(Lease, Duration)>),
+    Ack(Lease),
     AckUpTo(u32, QueueOffset),
-    Nack(u32, QueueOffset, Duration),
-    Extend(u32, QueueOffset, Duration),
+    Nack(Lease, Duration, Option<String>),
+    Release(Lease),
+    Extend(Lease, Duration),
     Seek(Seek),
     Commit,
     Report,
     NextDue,
     SaveOptions,
-    DeadLetter(u32, QueueOffset),
+    DeadLetter(Lease, Option<String>),
 }
 
-/// The messages that a client processes, by queue and offset, with their attempts and deadlines.
-type Held = TimedMutex<BTreeMap<(u32, QueueOffset), (u32, Deadline)>>;
+/// The messages that a client processes.
+#[derive(Debug, Default)]
+struct Held {
+    /// Their leases and deadlines, by queue and offset.
+    leases: BTreeMap<(u32, QueueOffset), (Lease, Deadline)>,
+    /// Their number after the expired ones were last removed.
+    unexpired: usize,
+}
+
+impl Held {
+    fn insert(&mut self, lease: Lease, deadline: Deadline) {
+        self.leases.insert((lease.queue, lease.offset), (lease, deadline));
+        // Messages that other handles have finished would otherwise accumulate.
+        if self.leases.len() > MIN_HELD.max(2 * self.unexpired) {
+            self.leases.retain(|_, (_, deadline)| !deadline.remaining().is_zero());
+            self.unexpired = self.leases.len();
+        }
+    }
+
+    /// Removes a lease, but not a later one of the same message.
+    fn remove(&mut self, lease: Lease) {
+        let key = (lease.queue, lease.offset);
+        if self.leases.get(&key).is_some_and(|(known, _)| *known == lease) {
+            self.leases.remove(&key);
+        }
+    }
+}
+
+/// Number of leases up to which a client keeps those that have expired.
+const MIN_HELD: usize = 1 << 16;
 
 /// A cursor of a client.
 #[derive(Debug)]
@@ -84,10 +113,8 @@ pub struct RemoteCursor {
     pub name: String,
     pub topic: String,
     pub handle: Arc<Handle>,
-    /// If true, the journal has the leases, so there is nothing to reclaim.
-    keeps_leases: bool,
     /// Locked during the calls that change it, so that no reclaim misses their results.
-    held: Arc<Held>,
+    held: Arc<TimedMutex<Held>>,
 }
 
 impl RemoteCursor {
@@ -99,7 +126,6 @@ impl RemoteCursor {
         options: CursorOptions,
     ) -> Result<Self> {
         let condition = options.condition.as_ref().map(|condition| condition.as_str().to_owned());
-        let keeps_leases = options.keep_leases;
         let held = Arc::default();
         let request = OpenRequest::Cursor(topic, name, options, condition);
         let restore: Restore = {
@@ -107,7 +133,7 @@ impl RemoteCursor {
             Box::new(move |handle| reclaim(handle, &held))
         };
         let handle = Handle::open(client, &request, Some(restore))?;
-        Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, keeps_leases, held })
+        Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, held })
     }
 
     pub fn call<T: DeserializeOwned>(&self, request: CursorRequest) -> Result<T> {
@@ -125,24 +151,16 @@ impl RemoteCursor {
                 self.call::<()>(CursorRequest::Wait(seen, WaitTime::new(deadline.remaining())))?;
             }
         })?;
-        Ok(delivery.unwrap_or_else(|| Delivery::new(limits)))
+        Ok(delivery.unwrap_or_else(|| Delivery::new(limits, 0, 0)))
     }
 
     fn poll_once(&self, limits: ReadLimits) -> Result<(Delivery, u64)> {
         let mut held = self.handle.client.lock(&self.held)?;
         let (delivery, seen, visibility_ms): (Delivery, u64, u64) =
             self.call(CursorRequest::Poll(limits))?;
-        if self.keeps_leases {
-            return Ok((delivery, seen));
-        }
-        let before = held.len();
         let deadline = Deadline::after(Duration::from_millis(visibility_ms));
         for message in delivery.iter() {
-            held.insert((message.queue(), message.queue_offset()), (message.attempt(), deadline));
-        }
-        // Messages that other handles have finished would otherwise accumulate.
-        if held.len() / MAX_PENDING > before / MAX_PENDING {
-            held.retain(|_, (_, deadline)| !deadline.remaining().is_zero());
+            held.insert(message.lease(), deadline);
         }
         Ok((delivery, seen))
     }
@@ -152,19 +170,21 @@ impl RemoteCursor {
         let mut held = self.handle.client.lock(&self.held)?;
         self.handle.call::<()>(request)?;
         match *request {
-            CursorRequest::Ack(queue, offset)
-            | CursorRequest::DeadLetter(queue, offset)
-            | CursorRequest::Nack(queue, offset, _) => {
-                held.remove(&(queue, offset));
-            }
-            CursorRequest::Extend(queue, offset, time) => {
-                if let Some((_, deadline)) = held.get_mut(&(queue, offset)) {
-                    *deadline = Deadline::after(time);
+            CursorRequest::Ack(lease)
+            | CursorRequest::DeadLetter(lease, _)
+            | CursorRequest::Nack(lease, ..)
+            | CursorRequest::Release(lease) => held.remove(lease),
+            CursorRequest::Extend(lease, time) => held.insert(lease, Deadline::after(time)),
+            CursorRequest::AckUpTo(queue, end) => {
+                let acknowledged = (queue, QueueOffset::ZERO)..(queue, end);
+                while let Some((&key, _)) = held.leases.range(acknowledged.clone()).next() {
+                    held.leases.remove(&key);
                 }
             }
-            CursorRequest::AckUpTo(queue, end) => held.retain(|at, _| at.0 != queue || at.1 >= end),
-            CursorRequest::Seek(Seek::Offset { queue, .. }) => held.retain(|at, _| at.0 != queue),
-            _ => held.clear(),
+            CursorRequest::Seek(Seek::Offset { queue, .. }) => {
+                held.leases.retain(|at, _| at.0 != queue);
+            }
+            _ => held.leases.clear(),
         }
         Ok(())
     }
@@ -174,9 +194,9 @@ impl RemoteCursor {
     }
 }
 
-fn reclaim(handle: &Handle, held: &Held) -> Result<()> {
+fn reclaim(handle: &Handle, held: &TimedMutex<Held>) -> Result<()> {
     let held = handle.client.lock(held)?;
-    let all = held.iter().map(|(at, (attempt, due))| (at.0, at.1, *attempt, due.remaining()));
+    let all = held.leases.values().map(|(lease, deadline)| (*lease, deadline.remaining()));
     handle.call(&CursorRequest::Reclaim(all.collect()))
 }
 
@@ -189,15 +209,20 @@ impl Service for Member {
                 encode(&(delivery, seen, self.settings().visibility_ms()))
             }
             CursorRequest::Wait(seen, time) => {
-                let time = time.granted().min(self.time_until(self.next_due_ms()));
+                let time = time.granted().min(self.time_until_due());
                 encode(&self.wait_for_change(seen, time))
             }
             CursorRequest::Reclaim(held) => encode(&self.reclaim(held)?),
-            CursorRequest::Ack(queue, offset) => encode(&self.ack(queue, offset)?),
+            CursorRequest::Ack(lease) => encode(&self.ack(lease)?),
             CursorRequest::AckUpTo(queue, end) => encode(&self.ack_up_to(queue, end)?),
-            CursorRequest::Nack(queue, offset, delay) => encode(&self.nack(queue, offset, delay)?),
-            CursorRequest::Extend(queue, at, time) => encode(&self.extend(queue, at, time)?),
-            CursorRequest::DeadLetter(queue, offset) => encode(&self.dead_letter(queue, offset)?),
+            CursorRequest::Nack(lease, delay, reason) => {
+                encode(&self.nack(lease, delay, reason.as_deref())?)
+            }
+            CursorRequest::Release(lease) => encode(&self.release(lease)?),
+            CursorRequest::Extend(lease, time) => encode(&self.extend(lease, time)?),
+            CursorRequest::DeadLetter(lease, reason) => {
+                encode(&self.dead_letter(lease, reason.as_deref())?)
+            }
             CursorRequest::Seek(seek) => encode(&self.seek(seek)?),
             CursorRequest::Commit => encode(&self.commit()?),
             CursorRequest::Report => encode(&self.report()?),
@@ -213,6 +238,6 @@ impl Service for Member {
     }
 
     fn shut_down(&self) -> Result<()> {
-        self.release()
+        self.close()
     }
 }

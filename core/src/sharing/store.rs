@@ -359,7 +359,7 @@ fn open_as_owner(
     let may_have_clients = is_takeover || disk.stat(&socket_path(root))?.is_some();
     let store = LocalStore::open(disk, clock, root, &options)?;
     if may_have_clients {
-        store.cursors.start_grace_period(clock.now_ms());
+        store.cursors.start_grace_period();
     }
     Ok(store)
 }

@@ -38,8 +38,11 @@ fn ordered_queue_is_blocked_until_all_its_messages_are_acknowledged() {
         poll(&world.cursor(CursorOptions { ordered: Some(true), ..leasing() }), 9),
         [(1, 0, 1)]
     );
-    cursor.nack(0, QueueOffset::new(1), LEASE).unwrap();
+    cursor.nack(lease(&cursor, 0, 1), LEASE, None).unwrap();
     assert_eq!(poll(&cursor, 9), []);
+    ack(&cursor, 1, 0).unwrap();
+    world.clock.advance(VISIBILITY_MS as i64);
+    assert_eq!(poll(&cursor, 9), [(0, 1, 2)]);
     ack(&cursor, 0, 1).unwrap();
     assert_eq!(poll(&cursor, 9), [(0, 2, 1), (0, 3, 1)]);
 }
@@ -48,7 +51,7 @@ fn ordered_queue_is_blocked_until_all_its_messages_are_acknowledged() {
 fn poisoned_message_does_not_use_up_the_attempts_of_later_ones() {
     let (world, cursor) = filled(3, CursorOptions { max_attempts: Some(3), ..ordered() });
     poll(&cursor, 2);
-    cursor.nack(0, QueueOffset::new(1), Duration::ZERO).unwrap();
+    cursor.nack(lease(&cursor, 0, 1), Duration::ZERO, None).unwrap();
     for expected in [(0, 0, 2), (0, 0, 3), (0, 1, 2)] {
         let due_ms = world.clock.now_ms() + VISIBILITY_MS as i64;
         assert_eq!((poll(&cursor, 9), cursor.next_due_ms().unwrap()), (vec![], Some(due_ms)));
@@ -77,17 +80,17 @@ fn ordered_cursor_with_a_filter_continues_after_a_crash() {
 #[test]
 fn any_handle_that_unblocks_an_ordered_queue_wakes_the_watch() {
     let calls: [fn(&Cursor) -> Result<()>; 4] = [
-        |cursor| cursor.ack(0, FIRST),
-        |cursor| cursor.dead_letter(0, FIRST),
-        |cursor| cursor.nack(0, FIRST, Duration::ZERO),
-        |cursor| cursor.extend(0, FIRST, Duration::ZERO),
+        |cursor| cursor.ack(lease(cursor, 0, 0)),
+        |cursor| cursor.dead_letter(lease(cursor, 0, 0), None),
+        |cursor| cursor.nack(lease(cursor, 0, 0), Duration::ZERO, None),
+        |cursor| cursor.extend(lease(cursor, 0, 0), Duration::ZERO),
     ];
     for (call, count) in calls.into_iter().flat_map(|call| [(call, 1), (call, 2)]) {
         let (world, cursor) = filled(3, ordered());
         let other = world.cursor(leasing());
         let watch = cursor.watch().unwrap();
         for &(_, offset, _) in &poll(&cursor, count)[1..] {
-            cursor.nack(0, QueueOffset::new(offset), Duration::ZERO).unwrap();
+            cursor.nack(lease(&cursor, 0, offset), Duration::ZERO, None).unwrap();
         }
         watch.clear().unwrap();
         assert!(poll(&cursor, 9).is_empty() && !watch.wait(Duration::ZERO).unwrap());
@@ -102,7 +105,7 @@ fn kept_leases_survive_their_handle_and_a_crash() {
     assert_eq!([poll(&cursor, 9), poll(&cursor, 9)], [[(0, 0, 1)], [(0, 1, 1)]]);
     drop(cursor);
     let old = world.cursor(leasing());
-    old.extend(0, FIRST, LEASE * 5).unwrap();
+    old.extend(lease(&old, 0, 0), LEASE * 5).unwrap();
     let world = world.after_crash(false);
     let cursor = world.cursor(leasing());
     assert_eq!(poll(&cursor, 9), []);
@@ -114,7 +117,7 @@ fn kept_leases_survive_their_handle_and_a_crash() {
 fn last_attempt_can_be_extended() {
     let (world, cursor) = filled(1, CursorOptions { max_attempts: Some(1), ..leasing() });
     poll(&cursor, 9);
-    cursor.extend(0, FIRST, LEASE * 3).unwrap();
+    cursor.extend(lease(&cursor, 0, 0), LEASE * 3).unwrap();
     for count in [0, 1] {
         world.clock.advance(2 * VISIBILITY_MS as i64);
         assert_eq!((poll(&cursor, 9), dead_count(&world)), (vec![], count));
@@ -125,11 +128,15 @@ fn last_attempt_can_be_extended() {
 fn concurrent_calls_move_a_dead_letter_once() {
     let (world, cursor) = filled(20, quick());
     for queue in [0, 7] {
-        assert_eq!(cursor.dead_letter(queue, FIRST).unwrap_err().kind(), ErrorKind::Invalid);
+        assert_eq!(
+            cursor.dead_letter(lease(&cursor, queue, 0), None).unwrap_err().kind(),
+            ErrorKind::LeaseLost
+        );
     }
     poll(&cursor, 20);
     ack(&cursor, 0, 3).unwrap();
-    let move_all = || (0..20).for_each(|at| cursor.dead_letter(0, QueueOffset::new(at)).unwrap());
+    let move_all =
+        || (0..20).for_each(|at| cursor.dead_letter(lease(&cursor, 0, at), None).unwrap());
     thread::scope(|scope| (0..4).for_each(|_| _ = scope.spawn(move_all)));
     assert_eq!((dead_count(&world), cursor.next_due_ms().unwrap()), (19, None));
 }
@@ -139,7 +146,10 @@ fn dead_letter_without_a_valid_topic_stays_pending() {
     let (world, _) = filled(1, quick());
     let cursor = world.store.cursor("two words", "orders", quick()).unwrap();
     poll(&cursor, 1);
-    assert_eq!(cursor.dead_letter(0, FIRST).unwrap_err().kind(), ErrorKind::Invalid);
+    assert_eq!(
+        cursor.dead_letter(lease(&cursor, 0, 0), None).unwrap_err().kind(),
+        ErrorKind::Invalid
+    );
     assert_eq!(cursor.lag().unwrap().messages, 1);
 }
 
@@ -153,7 +163,7 @@ fn dead_letters_of_delayed_and_prepared_messages_are_not_parked_again() {
     world.store.run(Task::Deliver).unwrap();
     world.store.wait_indexed().unwrap();
     for (queue, offset, _) in poll(&cursor, 9) {
-        cursor.dead_letter(queue, QueueOffset::new(offset)).unwrap();
+        cursor.dead_letter(lease(&cursor, queue, offset), None).unwrap();
     }
     let world = world.after_crash(false);
     assert_eq!(dead_count(&world), 2);

@@ -20,6 +20,8 @@ use crate::store::Task;
 
 #[path = "cursor_broker_tests.rs"]
 mod broker;
+#[path = "cursor_lease_tests.rs"]
+mod leases;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 const VISIBILITY_MS: u64 = 1000;
@@ -100,7 +102,12 @@ fn summary(delivery: &Delivery) -> Vec<(u32, u64, u32)> {
 }
 
 fn ack(cursor: &Cursor, queue: u32, offset: u64) -> Result<()> {
-    cursor.ack(queue, QueueOffset::new(offset))
+    cursor.ack(lease(cursor, queue, offset))
+}
+
+/// Returns the lease of the last delivery of a message.
+fn lease(cursor: &Cursor, queue: u32, offset: u64) -> crate::Lease {
+    member(cursor).lease_of(queue, QueueOffset::new(offset))
 }
 
 fn acknowledged(report: &CursorReport) -> Vec<(u32, u64)> {
@@ -287,9 +294,9 @@ fn returned_messages_are_delivered_after_their_delay() {
     let cursor = world.cursor(quick());
     poll(&cursor, 4);
     let second = Duration::from_secs(1);
-    cursor.nack(0, QueueOffset::new(0), Duration::ZERO).unwrap();
-    cursor.nack(0, QueueOffset::new(1), 100 * second).unwrap();
-    cursor.extend(0, QueueOffset::new(2), 50 * second).unwrap();
+    cursor.nack(lease(&cursor, 0, 0), Duration::ZERO, None).unwrap();
+    cursor.nack(lease(&cursor, 0, 1), 100 * second, None).unwrap();
+    cursor.extend(lease(&cursor, 0, 2), 50 * second).unwrap();
     assert_eq!(poll(&cursor, 9), [(0, 0, 2)]);
     cursor.ack_up_to(0, QueueOffset::new(1)).unwrap();
     ack(&cursor, 0, 3).unwrap();
@@ -297,8 +304,8 @@ fn returned_messages_are_delivered_after_their_delay() {
     assert_eq!(poll(&cursor, 9), []);
     world.clock.advance(1);
     assert_eq!(poll(&cursor, 9), [(0, 2, 2)]);
-    let error = cursor.nack(0, QueueOffset::new(3), second).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Invalid);
+    let error = cursor.nack(lease(&cursor, 0, 3), second, None).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::LeaseLost);
     // The delay continues after a restart. What the killed process had in hand is due at once.
     std::mem::forget(cursor);
     let world = world.after_crash(false);
@@ -318,7 +325,7 @@ fn messages_delivered_too_often_are_moved_to_the_dead_letter_topic() {
     let cursor = world.cursor(CursorOptions { max_attempts: Some(2), ..quick() });
     for attempt in 1..=2 {
         assert_eq!(poll(&cursor, 1), [(0, 0, attempt)]);
-        cursor.nack(0, QueueOffset::ZERO, Duration::ZERO).unwrap();
+        cursor.nack(lease(&cursor, 0, 0), Duration::ZERO, None).unwrap();
     }
     assert_eq!(poll(&cursor, 9), [(0, 1, 1)]);
     ack(&cursor, 0, 1).unwrap();
@@ -342,7 +349,7 @@ fn last_rejection_needs_no_delay() {
     world.append(0, 1);
     let cursor = world.cursor(CursorOptions { max_attempts: Some(1), ..quick() });
     poll(&cursor, 1);
-    cursor.nack(0, QueueOffset::ZERO, Duration::from_secs(3600)).unwrap();
+    cursor.nack(lease(&cursor, 0, 0), Duration::from_secs(3600), None).unwrap();
     assert_eq!(poll(&cursor, 1), []);
     assert_eq!(world.store.bounds("%DLQ%billing", 0).unwrap().unwrap().max, QueueOffset::new(1));
 }
@@ -355,7 +362,7 @@ fn rejected_messages_do_not_stop_new_ones() {
     let cursor = world.cursor(CursorOptions { max_pending: Some(2), ..quick() });
     for offset in 0..4 {
         assert_eq!(poll(&cursor, 1), [(0, offset, 1)]);
-        cursor.nack(0, QueueOffset::new(offset), Duration::from_secs(3600)).unwrap();
+        cursor.nack(lease(&cursor, 0, offset), Duration::from_secs(3600), None).unwrap();
     }
     assert_eq!(poll(&cursor, 9), [(0, 4, 1), (0, 5, 1)]);
 }
@@ -391,7 +398,7 @@ fn queues_with_higher_numbers_are_served_first_by_priority() {
     (0..3).for_each(|queue| world.append(queue, 2));
     let cursor = world.cursor(CursorOptions { by_priority: Some(true), ..quick() });
     assert_eq!(poll(&cursor, 3), [(2, 0, 1), (2, 1, 1), (1, 0, 1)]);
-    cursor.nack(1, QueueOffset::ZERO, Duration::ZERO).unwrap();
+    cursor.nack(lease(&cursor, 1, 0), Duration::ZERO, None).unwrap();
     world.append(2, 1);
     assert_eq!(poll(&cursor, 9), [(2, 2, 1), (1, 0, 2), (1, 1, 1), (0, 0, 1), (0, 1, 1)]);
 }
@@ -410,7 +417,7 @@ fn returned_message_wakes_the_other_handles() {
         while !world.store.local().unwrap().engine.waiting.has_waiters() && !waits.is_finished() {
             thread::yield_now();
         }
-        one.nack(0, QueueOffset::ZERO, Duration::ZERO).unwrap();
+        one.nack(lease(&one, 0, 0), Duration::ZERO, None).unwrap();
         assert_eq!(waits.join().unwrap(), [(0, 0, 2)]);
     });
 }
@@ -628,7 +635,6 @@ fn open_cursor_cannot_be_replaced() {
     for options in [
         CursorOptions { visibility_ms: Some(0), ..quick() },
         CursorOptions { max_pending: Some(0), ..quick() },
-        CursorOptions { max_pending: Some(65_537), ..quick() },
         CursorOptions { max_attempts: Some(0), ..quick() },
     ] {
         let error = world.store.cursor("other", "orders", options).unwrap_err();
@@ -923,8 +929,8 @@ fn copied_cursor_delivers_what_the_original_is_processing() {
     world.append(0, 3);
     let cursor = world.cursor(quick());
     poll(&cursor, 3);
-    cursor.extend(0, QueueOffset::new(1), Duration::MAX).unwrap();
-    cursor.nack(0, QueueOffset::new(2), Duration::from_secs(1)).unwrap();
+    cursor.extend(lease(&cursor, 0, 1), Duration::MAX).unwrap();
+    cursor.nack(lease(&cursor, 0, 2), Duration::from_secs(1), None).unwrap();
     world.store.copy_cursor("orders", "billing", "audit").unwrap();
     let copy = world.store.cursor("audit", "orders", quick()).unwrap();
     assert_eq!(poll(&copy, 9), [(0, 0, 2), (0, 1, 2)]);
@@ -958,7 +964,7 @@ fn next_due_time_is_that_of_the_own_queues() {
     let cursor = world.cursor(CursorOptions { queues: Some(vec![0]), ..quick() });
     assert_eq!(poll(&cursor, 9), [(0, 0, 2)]);
     assert_eq!(cursor.next_due_ms().unwrap(), Some(NOW_MS + 1000));
-    assert_eq!(member(&cursor).collect(ReadLimits::default()).1, Some(NOW_MS + 1000));
+    assert_eq!(member(&cursor).time_until_due(), Duration::from_secs(1));
 }
 
 /// Polls `waiting` in another thread until `change` makes a message available to it.
@@ -983,7 +989,7 @@ fn shortened_time_wakes_the_other_handles() {
     let one = world.cursor(options.clone());
     let two = world.cursor(options);
     assert_eq!(poll(&one, 1), [(0, 0, 1)]);
-    let shorten = || one.extend(0, QueueOffset::ZERO, Duration::ZERO).unwrap();
+    let shorten = || one.extend(lease(&one, 0, 0), Duration::ZERO).unwrap();
     assert_eq!(poll_during(&world, &two, shorten), [(0, 0, 2)]);
 }
 
@@ -1009,7 +1015,7 @@ fn delay_is_kept_after_the_clock_was_set_back() {
     let cursor = world.cursor(quick());
     poll(&cursor, 1);
     world.clock.advance(-3_600_000);
-    cursor.nack(0, QueueOffset::ZERO, Duration::from_secs(60)).unwrap();
+    cursor.nack(lease(&cursor, 0, 0), Duration::from_secs(60), None).unwrap();
     assert_eq!(poll(&cursor, 1), []);
     world.clock.advance(60_000);
     assert_eq!(poll(&cursor, 1), [(0, 0, 2)]);
@@ -1040,11 +1046,10 @@ fn dead_letters_are_moved_once() {
     let two = world.cursor(once);
     poll(&one, 2);
     world.clock.advance(1000);
-    let (mut delivery, _) = member(&one).collect(ReadLimits::default());
-    world.clock.advance(1000);
+    let (_, exhausted) = member(&one).collect(ReadLimits::default());
+    world.clock.advance(60_000);
     assert_eq!(poll(&two, 9), []);
-    member(&one).move_dead_letters(&mut delivery);
-    assert!(delivery.failures().is_empty());
+    assert!(exhausted.len() == 2 && member(&one).move_dead_letters(&exhausted));
     world.store.wait_indexed().unwrap();
     assert_eq!(world.store.bounds("%DLQ%billing", 0).unwrap().unwrap().max, QueueOffset::new(2));
 }
@@ -1065,7 +1070,7 @@ fn largest_messages_are_moved_to_the_dead_letter_topic() {
     let once = CursorOptions { max_attempts: Some(1), ..quick() };
     let cursor = store.cursor("billing", "orders", once).unwrap();
     assert_eq!(poll(&cursor, 1), [(0, 0, 1)]);
-    cursor.nack(0, QueueOffset::ZERO, Duration::ZERO).unwrap();
+    cursor.nack(lease(&cursor, 0, 0), Duration::ZERO, None).unwrap();
     assert_eq!(poll(&cursor, 1), []);
     assert_eq!(cursor.lag().unwrap().messages, 0);
 }

@@ -186,8 +186,10 @@ impl LocalStore {
         match task {
             Task::Flush => {
                 let journal = Arc::clone(&self.journal);
+                let cursors = Arc::clone(&self.cursors);
                 let mut flush = flush_step(engine);
                 Box::new(move |now_ms| {
+                    cursors.save_clock_step();
                     journal.step(now_ms);
                     flush(now_ms)
                 })
@@ -237,6 +239,7 @@ impl LocalStore {
         }
         self.mover.close();
         self.cleaner.wait_for_deletion();
+        self.cursors.save_clock_step();
         let handed_over = self.parking.lock().close();
         // Wait for a change of directories that began before the store was closed.
         let locks = self.engine.directories.close();

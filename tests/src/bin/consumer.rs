@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use spanlog::{CursorOptions, Message, Options, ReadLimits, Store};
+use spanlog::{CursorOptions, Lease, Message, Options, ReadLimits, Store};
 
 fn main() -> ExitCode {
     let Some(dir) = std::env::args_os().nth(1) else { return ExitCode::FAILURE };
@@ -32,18 +32,16 @@ fn consume(dir: &Path) -> Result<(), Box<dyn Error>> {
         }
         store.wait_indexed()?;
         let delivery = cursor.poll(limits, Duration::ZERO)?;
-        let mut delivered: Vec<_> =
-            delivery.iter().map(|message| (message.queue(), message.queue_offset())).collect();
-        delivered
-            .sort_by_key(|(queue, offset)| (offset.get() * 7 + round) % 13 + u64::from(*queue));
-        for (queue, offset) in delivered {
+        let mut delivered: Vec<_> = delivery.iter().map(|message| message.lease()).collect();
+        delivered.sort_by_key(|one| (one.offset.get() * 7 + round) % 13 + u64::from(one.queue));
+        for lease @ Lease { queue, offset, .. } in delivered {
             if (offset.get() + u64::from(queue)) % 11 == round % 11 {
                 continue;
             }
             // Printed before the call: the test must know of every message that may be
             // acknowledged.
             out.write_all(format!("ack {queue} {offset}\n").as_bytes())?;
-            cursor.ack(queue, offset)?;
+            cursor.ack(lease)?;
             out.write_all(format!("done {queue} {offset}\n").as_bytes())?;
         }
         if round.is_multiple_of(3) {

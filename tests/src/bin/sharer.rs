@@ -37,7 +37,7 @@ fn main() -> Result<()> {
         for job in cursor.poll(ONE, SHORT)?.iter() {
             let body = job.decode_verified()?.stored_body();
             print("got", body);
-            cursor.ack(job.queue(), job.queue_offset())?;
+            cursor.ack(job.lease())?;
             print("done", body);
         }
     }

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{Fault, Operation, Postponed};
+use super::{Fault, Operation};
 
 /// How often each operation ran during each fault, or was the last one before it.
 #[derive(Clone, Debug, Default)]
 pub struct Coverage {
     pairs: BTreeMap<(Operation, Fault), u64>,
-    postponed: BTreeMap<Postponed, u64>,
     steps: u64,
 }
 
@@ -22,18 +21,11 @@ impl Coverage {
         *self.pairs.entry((operation, fault)).or_default() += 1;
     }
 
-    pub(super) fn count_postponed(&mut self, postponed: Postponed) {
-        *self.postponed.entry(postponed).or_default() += 1;
-    }
-
     /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.steps += other.steps;
         for (pair, count) in &other.pairs {
             *self.pairs.entry(*pair).or_default() += count;
-        }
-        for (postponed, count) in &other.postponed {
-            *self.postponed.entry(*postponed).or_default() += count;
         }
     }
 
@@ -59,10 +51,6 @@ impl fmt::Display for Coverage {
         }
         for (column, fault) in (1..).zip(Fault::ALL) {
             write!(f, "\n{column:>2}: {fault:?}")?;
-        }
-        for postponed in Postponed::ALL {
-            let count = self.postponed.get(postponed).unwrap_or(&0);
-            write!(f, "\nknown violation {postponed:?}: {count} times")?;
         }
         Ok(())
     }

@@ -183,7 +183,7 @@ impl World {
 
     fn set_skew(&mut self, skew_ms: i64) {
         self.note(format!("  the clock is wrong by {skew_ms} ms"));
-        self.clock.advance(skew_ms - self.skew_ms);
+        self.clock.set(self.clock.now_ms() + skew_ms - self.skew_ms);
         self.skew_ms = skew_ms;
         self.update_deadlines();
     }

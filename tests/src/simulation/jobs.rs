@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spanlog::{Cursor, ErrorKind, QueueOffset};
+use spanlog::{Cursor, ErrorKind, Lease};
 
 use super::Guarantee::Jobs;
 use super::guarantees::{Checked, ensure};
@@ -22,8 +22,7 @@ pub struct Worker {
 struct Job {
     /// The number of its message in the model.
     number: usize,
-    queue: u32,
-    offset: QueueOffset,
+    lease: Lease,
 }
 
 /// Takes jobs in a random process, finishes some of them, and may commit.
@@ -38,11 +37,15 @@ pub fn work(world: &mut World) -> Checked {
         let count = worker(world, process).taken.len();
         let Some(at) = world.rng.choice(0..count) else { break };
         let job = worker(world, process).taken.swap_remove(at);
-        match world.rng.u32(..6) {
+        match world.rng.u32(..8) {
+            6 => release(world, process, job)?,
+            7 => pass_foreign_lease(world, process, job)?,
             0 | 1 => reject(world, process, job)?,
             2 if world.cursor_options.max_attempts.is_some() => {
                 world.model.messages[job.number].attempts = u32::MAX;
-                finish(world, process, job, Cursor::dead_letter)?;
+                finish(world, process, job, |cursor, lease| {
+                    cursor.dead_letter(lease, Some("bad"))
+                })?;
             }
             _ => finish(world, process, job, Cursor::ack)?,
         }
@@ -92,7 +95,10 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
     let outcome = worker(world, process).cursor.poll(LIMITS, Duration::ZERO);
     if outcome.as_ref().map_or(true, |delivery| !delivery.failures().is_empty()) {
         // A poll that fails can use up an attempt.
-        world.model.of_topic(JOBS).for_each(|sent| sent.attempts = sent.attempts.saturating_add(1));
+        for sent in world.model.of_topic(JOBS) {
+            sent.attempts = sent.attempts.saturating_add(1);
+            sent.lease = None;
+        }
     }
     let delivery = outcome?;
     for stored in delivery.iter() {
@@ -102,9 +108,10 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         let is_open = message.ack < Ack::Saved || message.is_abandoned;
         ensure!(Jobs, is_open, "job {number} is delivered after its acknowledgement");
         message.attempts = message.attempts.saturating_add(1);
+        message.lease = Some(stored.lease());
         let most = world.cursor_options.max_attempts.unwrap_or(u32::MAX);
         ensure!(Jobs, stored.attempt() <= most, "job {number} exceeds {most} attempts");
-        let job = Job { number, queue: stored.queue(), offset: stored.queue_offset() };
+        let job = Job { number, lease: stored.lease() };
         worker(world, process).taken.push(job);
     }
     Ok(!delivery.is_empty() || !delivery.missed().is_empty())
@@ -114,26 +121,57 @@ fn finish(
     world: &mut World,
     process: usize,
     job: Job,
-    call: fn(&Cursor, u32, QueueOffset) -> spanlog::Result<()>,
+    call: fn(&Cursor, Lease) -> spanlog::Result<()>,
 ) -> Checked {
     world.note(format!("  finish {}", job.number));
     let ack = world.model.messages[job.number].ack;
     world.model.messages[job.number].ack = ack.max(Ack::Maybe);
-    call(&worker(world, process).cursor, job.queue, job.offset)?;
-    world.model.messages[job.number].ack = ack.max(Ack::Saved);
+    let outcome = call(&worker(world, process).cursor, job.lease);
+    let has_taken_effect = check_lease(world, job, outcome, ack)?;
+    world.model.messages[job.number].ack = if has_taken_effect { ack.max(Ack::Saved) } else { ack };
     Ok(())
 }
 
 fn reject(world: &mut World, process: usize, job: Job) -> Checked {
     world.note(format!("  reject {}", job.number));
     let delay = Duration::from_secs([0, 20, 1000][world.rng.usize(..3)]);
-    let outcome = worker(world, process).cursor.nack(job.queue, job.offset, delay);
-    // Another delivery may have finished it, or retention may have deleted it.
-    let message = &world.model.messages[job.number];
-    let is_spent = world.cursor_options.max_attempts.is_some_and(|most| message.attempts >= most);
-    let is_over = message.ack > Ack::No || is_spent || message.may_expire;
-    match outcome {
-        Err(error) if error.kind() == ErrorKind::Invalid && is_over => Ok(()),
-        outcome => Ok(outcome?),
+    let outcome = worker(world, process).cursor.nack(job.lease, delay, Some("failed"));
+    check_lease(world, job, outcome, world.model.messages[job.number].ack).map(drop)
+}
+
+fn release(world: &mut World, process: usize, job: Job) -> Checked {
+    world.note(format!("  release {}", job.number));
+    let outcome = worker(world, process).cursor.release(job.lease);
+    check_lease(world, job, outcome, world.model.messages[job.number].ack).map(drop)
+}
+
+/// Acknowledges a job of another cursor with the same offset. This job stays with its worker.
+fn pass_foreign_lease(world: &mut World, process: usize, job: Job) -> Checked {
+    world.note(format!("  finish {} of another cursor", job.number));
+    worker(world, process).taken.push(job);
+    match worker(world, process).cursor.ack(Lease { cursor: !job.lease.cursor, ..job.lease }) {
+        Err(error) if error.kind() == ErrorKind::Invalid => Ok(()),
+        outcome => {
+            ensure!(Jobs, outcome.is_err(), "the lease of another cursor was accepted");
+            Ok(outcome?)
+        }
     }
+}
+
+/// Checks that a call succeeded if, and only if, it named the last delivery of an unfinished job.
+/// `ack` is the state before the call. Returns false if the lease was lost.
+fn check_lease(world: &World, job: Job, outcome: spanlog::Result<()>, ack: Ack) -> Checked<bool> {
+    let number = job.number;
+    let message = &world.model.messages[number];
+    // Another delivery may have finished it, or retention may have deleted it.
+    let is_spent = world.cursor_options.max_attempts.is_some_and(|most| message.attempts >= most);
+    let is_over = ack > Ack::No || is_spent || message.may_expire || message.is_abandoned;
+    if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::LeaseLost) {
+        ensure!(Jobs, is_over || message.lease != Some(job.lease), "job {number} lost its lease");
+        return Ok(false);
+    }
+    outcome?;
+    let is_stale = message.lease.is_some_and(|last| last != job.lease);
+    ensure!(Jobs, is_over || !is_stale, "a stale lease of job {number} was accepted");
+    Ok(true)
 }

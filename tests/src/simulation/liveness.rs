@@ -9,7 +9,7 @@ use super::Guarantee::Liveness;
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, Kind, State};
 use super::world::{HOUR_MS, World};
-use super::{Postponed, jobs, maintenance, operations};
+use super::{jobs, maintenance, operations};
 
 /// Ends the faults, and checks that a durable append succeeds.
 pub fn check_appends_resume(world: &mut World) -> Checked {
@@ -92,11 +92,8 @@ fn check_jobs(world: &mut World) -> Checked {
             break;
         }
         let time_ms = jobs::time_until_due(world)?.unwrap_or(0);
-        // No delay is that long, so the clock must have been wrong.
-        if time_ms > HOUR_MS {
-            world.tolerate(Postponed::ClockStepDelaysJob);
-        }
-        world.wait(time_ms.max(HOUR_MS));
+        ensure!(Liveness, time_ms < HOUR_MS, "a job waits {time_ms} ms, longer than any delay");
+        world.wait(HOUR_MS);
     }
     world.check_guarantees()?;
     let lag: u64 = world.owner().cursors()?.iter().map(|cursor| cursor.lag.messages).sum();

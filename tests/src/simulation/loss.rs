@@ -146,7 +146,7 @@ fn audit(world: &World) -> Checked<(Messages, Messages)> {
         let delivery = cursor.poll(LIMITS, Duration::ZERO)?;
         for job in delivery.iter() {
             delivered.insert((index(job.queue()), job.queue_offset().get()));
-            cursor.ack(job.queue(), job.queue_offset())?;
+            cursor.ack(job.lease())?;
         }
         for range in delivery.missed() {
             for offset in range.offsets.start.get()..range.offsets.end.get() {

@@ -15,7 +15,6 @@
 //! | `view.rs`, `model.rs` | what a store contains, and what it may contain |
 //! | `guarantees.rs`, `liveness.rs` | the checks |
 //! | `coverage.rs` | how often each operation met each fault |
-//! | `postponed.rs` | known violations |
 
 mod coverage;
 mod damage;
@@ -30,7 +29,6 @@ mod model;
 mod moves;
 mod operations;
 mod policy;
-mod postponed;
 mod run;
 mod space;
 mod view;
@@ -40,7 +38,6 @@ pub use coverage::Coverage;
 pub use faults::{Fault, random_call_failure};
 pub use guarantees::Guarantee;
 pub use operations::Operation;
-pub use postponed::Postponed;
 pub use run::{Run, simulate};
 pub use world::describe;
 

@@ -98,6 +98,8 @@ pub struct Sent {
     pub ack: Ack,
     /// The number of times that it may have been delivered as a job.
     pub attempts: u32,
+    /// The lease of its last delivery as a job, unless there may have been a later one.
+    pub lease: Option<spanlog::Lease>,
 }
 
 impl Sent {
@@ -195,6 +197,7 @@ impl Model {
             is_abandoned: false,
             ack: Ack::No,
             attempts: 0,
+            lease: None,
         });
         number
     }

@@ -20,7 +20,7 @@ use super::maintenance::Backup;
 use super::model::{Ack, JOBS, Model, State, TOPICS};
 use super::policy::giving;
 use super::view::View;
-use super::{Coverage, Fault, Postponed};
+use super::{Coverage, Fault};
 use crate::fault_disk::{Conditions, FaultDisk, SilentFault};
 
 /// Capacity of a disk that never becomes full.
@@ -144,12 +144,6 @@ impl World {
     /// Adds a line to the trace.
     pub fn note(&mut self, what: impl Into<String>) {
         self.trace.push(what.into());
-    }
-
-    /// Counts a known violation.
-    pub fn tolerate(&mut self, postponed: Postponed) {
-        self.note(format!("  known violation: {postponed:?}"));
-        self.coverage.count_postponed(postponed);
     }
 
     /// Returns the mount points.

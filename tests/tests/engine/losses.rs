@@ -115,7 +115,7 @@ fn work(cursor: &Cursor) -> (Vec<u32>, Vec<u32>) {
         let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
         for job in delivery.iter() {
             delivered.push(job.queue_offset().get() as u32 * QUEUES + job.queue());
-            cursor.ack(job.queue(), job.queue_offset()).unwrap();
+            cursor.ack(job.lease()).unwrap();
         }
         missed.extend(delivery.missed().iter().flat_map(|row| numbers_in(row.queue, &row.offsets)));
         if delivery.is_empty() && delivery.missed().is_empty() {

@@ -51,11 +51,11 @@ fn fill(append: impl Fn() -> Result<(), Error>) -> (u64, Error) {
 }
 
 /// Takes all jobs, and returns their offsets.
-fn take(cursor: &Cursor) -> Vec<QueueOffset> {
+fn take(cursor: &Cursor) -> Vec<spanlog::Lease> {
     let all = ReadLimits { max_messages: 1000, max_bytes: 1 << 30 };
     let delivery = cursor.poll(all, Duration::ZERO).unwrap();
     assert!(delivery.missed().is_empty() && delivery.failures().is_empty());
-    delivery.iter().map(|stored| stored.queue_offset()).collect()
+    delivery.iter().map(|job| job.lease()).collect()
 }
 
 #[test]
@@ -148,13 +148,13 @@ fn unfinished_jobs_are_kept_until_the_last_one_is_a_dead_letter() {
         drop(reader);
 
         let cursor = store.cursor("workers", "jobs", once).unwrap();
-        let offsets = take(&cursor);
-        assert_eq!(offsets.len() as u64, count);
+        let leases = take(&cursor);
+        assert_eq!(leases.len() as u64, count);
         // Enough to need new segments. The oldest job is the last one to fail.
-        for &offset in offsets[..8].iter().rev() {
-            cursor.dead_letter(0, offset).unwrap();
+        for &lease in leases[..8].iter().rev() {
+            cursor.dead_letter(lease, None).unwrap();
         }
-        offsets[8..].iter().try_for_each(|&offset| cursor.ack(0, offset)).unwrap();
+        leases[8..].iter().try_for_each(|&lease| cursor.ack(lease)).unwrap();
         put(&store).unwrap();
     }
 }
@@ -190,8 +190,8 @@ fn a_store_that_is_full_of_delayed_jobs_delivers_them_in_any_order() {
         for _ in 0..count {
             // It fails while the delivered jobs keep the store full.
             drop(store.run(Task::Deliver));
-            for offset in take(&cursor) {
-                cursor.ack(0, offset).unwrap();
+            for lease in take(&cursor) {
+                cursor.ack(lease).unwrap();
                 done += 1;
             }
         }

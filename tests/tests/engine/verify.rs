@@ -41,7 +41,7 @@ fn consume(store: &Store) {
         let limits = ReadLimits { max_messages: 9, ..ReadLimits::default() };
         let delivery = cursor.poll(limits, Duration::ZERO).unwrap();
         for message in delivery.iter().skip(round).step_by(2) {
-            cursor.ack(message.queue(), message.queue_offset()).unwrap();
+            cursor.ack(message.lease()).unwrap();
         }
         cursor.commit().unwrap();
     }

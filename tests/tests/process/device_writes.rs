@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use spanlog::disk::OsDisk;
 use spanlog::{
-    Clock, CursorOptions, KeyQuery, Message, Next, Options, Queue, QueueOffset, QueueOptions,
-    ReadLimits, Store, Task,
+    Clock, CursorOptions, KeyQuery, Message, Next, Options, Queue, QueueOptions, ReadLimits, Store,
+    Task,
 };
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::small_store::NOW_MS;
@@ -115,10 +115,10 @@ fn commits_and_changes_of_the_state_write_one_block() {
     assert_commits(device.bytes_of(&store, || store.set_state("key", Some(&BODY)).unwrap()), 1);
     store.append_batch(&vec![Message::new(TOPIC, 0, &BODY); 100]).unwrap();
     let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
-    cursor.poll(ReadLimits { max_messages: 100, ..ReadLimits::default() }, Duration::ZERO).unwrap();
-    let mut offsets = (0..).map(QueueOffset::new);
+    let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+    let mut jobs = jobs.iter();
     let commit = || {
-        cursor.ack(0, offsets.next().unwrap()).unwrap();
+        cursor.ack(jobs.next().unwrap().lease()).unwrap();
         cursor.commit().unwrap();
     };
     assert_commits(device.bytes_of(&store, commit), 1);

@@ -135,7 +135,7 @@ fn first_messages_and_first_record_take_at_most_16_mib() {
             if round == 0 {
                 append_with_keys(&store, 0..1);
                 assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);
-                cursor.ack(0, QueueOffset::ZERO).unwrap();
+                cursor.ack_up_to(0, QueueOffset::new(1)).unwrap();
             }
             append_with_keys(&store, 1 + round * 30..31 + round * 30);
             run_tasks(&store);

@@ -81,7 +81,7 @@ fn undocumented(document: &str, header: &str) -> Vec<String> {
     functions.into_iter().filter(|name| !documented.contains(name)).map(str::to_owned).collect()
 }
 
-const KINDS: [ErrorKind; 15] = [
+const KINDS: [ErrorKind; 16] = [
     ErrorKind::Invalid,
     ErrorKind::TooLarge,
     ErrorKind::Full,
@@ -97,6 +97,7 @@ const KINDS: [ErrorKind; 15] = [
     ErrorKind::NotLeader,
     ErrorKind::Unreplicated,
     ErrorKind::Unresponsive,
+    ErrorKind::LeaseLost,
 ];
 
 fn check_errors(document: &str, languages: &Languages) -> Vec<String> {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use super::os::{coarse_ms, local_hour, precise_ms};
+use super::os::{coarse_ms, coarse_steady_ms, local_hour, precise_ms, precise_steady_ms};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -23,6 +23,8 @@ const HOUR_MS: i64 = 3_600_000;
 pub struct Clock {
     /// The time of a manual clock, in ms.
     manual_ms: Option<AtomicI64>,
+    /// The time by which the caller has advanced the clock, in ms.
+    advanced_ms: AtomicI64,
 }
 
 impl Clock {
@@ -30,13 +32,13 @@ impl Clock {
     /// late, but cheap.
     #[must_use]
     pub fn system() -> Self {
-        Self { manual_ms: None }
+        Self { manual_ms: None, advanced_ms: AtomicI64::new(0) }
     }
 
     /// Creates a clock that stands still at `now_ms` until it is set. Its local time is UTC.
     #[must_use]
     pub fn manual(now_ms: i64) -> Self {
-        Self { manual_ms: Some(AtomicI64::new(now_ms)) }
+        Self { manual_ms: Some(AtomicI64::new(now_ms)), ..Self::system() }
     }
 
     /// Returns the milliseconds since 1970-01-01 UTC. The value may stand still or jump, even
@@ -61,6 +63,21 @@ impl Clock {
         if self.is_manual() { self.now_ms() } else { precise_ms() }
     }
 
+    /// Returns the milliseconds since an arbitrary moment. The value never decreases, and does not
+    /// jump if the time of day is set.
+    #[doc(hidden)]
+    pub fn steady_ms(&self) -> i64 {
+        let system_ms = if self.is_manual() { 0 } else { coarse_steady_ms() };
+        system_ms.saturating_add(self.advanced_ms.load(Ordering::Relaxed))
+    }
+
+    /// Like [`Clock::steady_ms`], but never late: a time span that starts now cannot end early.
+    #[doc(hidden)]
+    pub fn precise_steady_ms(&self) -> i64 {
+        let system_ms = if self.is_manual() { 0 } else { precise_steady_ms() };
+        system_ms.saturating_add(self.advanced_ms.load(Ordering::Relaxed))
+    }
+
     /// Returns the hour of the day in local time, 0 to 23, at `now_ms`.
     #[must_use]
     pub fn local_hour(&self, now_ms: i64) -> u32 {
@@ -70,7 +87,8 @@ impl Clock {
         }
     }
 
-    /// Sets the time of a manual clock. It may go backwards.
+    /// Sets the time of a manual clock, as an administrator would: no time passes, so leases and
+    /// the delays of retries keep their length. It may go backwards.
     ///
     /// # Panics
     /// If this is the operating system's clock.
@@ -78,12 +96,13 @@ impl Clock {
         self.manual_time().store(now_ms, Ordering::Relaxed);
     }
 
-    /// Advances a manual clock by `by_ms`, which may be negative.
+    /// Lets `by_ms` pass on a manual clock. A negative number sets it back, like [`Clock::set`].
     ///
     /// # Panics
     /// If this is the operating system's clock.
     pub fn advance(&self, by_ms: i64) {
         self.manual_time().fetch_add(by_ms, Ordering::Relaxed);
+        self.advanced_ms.fetch_add(by_ms.max(0), Ordering::Relaxed);
     }
 
     fn manual_time(&self) -> &AtomicI64 {

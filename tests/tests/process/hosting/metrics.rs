@@ -16,7 +16,7 @@ fn deliveries_dead_letters_and_flushes_are_counted() {
     for _ in 0..3 {
         assert_eq!(store.metrics().unwrap().read_messages, 0, "measuring the lag is not a read");
         for job in cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().iter() {
-            cursor.nack(job.queue(), job.queue_offset(), Duration::ZERO).unwrap();
+            cursor.nack(job.lease(), Duration::ZERO, None).unwrap();
         }
     }
     let found = store.metrics().unwrap();

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use spanlog::{
-    Cursor, CursorOptions, Delivery, Error, MissedRange, PropertyFilter, QueueOffset, Result, Seek,
-    Store, Stored, TagFilter,
+    Cursor, CursorOptions, Delivered, Delivery, Error, Lease, MissedRange, PropertyFilter,
+    QueueOffset, Result, Seek, Store, TagFilter,
 };
 
 use super::results::body;
 use super::values::{number, text};
 use super::world::{limits, queue};
 
-/// The open cursors of a scenario, by handle.
+/// The open cursors of a scenario, by handle, and the lease and attempt of each delivery so far.
 #[derive(Default)]
-pub struct Cursors(HashMap<String, Cursor>);
+pub struct Cursors(HashMap<String, Cursor>, Vec<(Lease, u32)>);
 
 fn handle(step: &Value) -> String {
     step["cursor"].as_str().unwrap_or("main").to_owned()
@@ -27,20 +27,22 @@ impl Cursors {
         let name = handle(step);
         let cursor =
             || self.0.get(&name).unwrap_or_else(|| panic!("the cursor {name} is not open"));
+        let reason = step["reason"].as_str();
         let null = |()| Value::Null;
         Some(match operation {
-            "poll" => poll(cursor(), step),
-            "ack" => cursor().ack(queue(step), offset(step, "offset")).map(null),
+            "poll" => poll(cursor(), step, &mut self.1),
+            "ack" => cursor().ack(lease(&self.1, step)).map(null),
             "ack_up_to" => cursor().ack_up_to(queue(step), offset(step, "end")).map(null),
             "nack" => {
                 let delay = Duration::from_millis(number(step, "delay_ms", 0));
-                cursor().nack(queue(step), offset(step, "offset"), delay).map(null)
+                cursor().nack(lease(&self.1, step), delay, reason).map(null)
             }
+            "release" => cursor().release(lease(&self.1, step)).map(null),
             "extend" => {
                 let time = Duration::from_millis(number(step, "time_ms", 0));
-                cursor().extend(queue(step), offset(step, "offset"), time).map(null)
+                cursor().extend(lease(&self.1, step), time).map(null)
             }
-            "dead_letter" => cursor().dead_letter(queue(step), offset(step, "offset")).map(null),
+            "dead_letter" => cursor().dead_letter(lease(&self.1, step), reason).map(null),
             "commit" => cursor().commit().map(null),
             "seek" => cursor().seek(seek(step)).map(null),
             "lag" => cursor().lag().map(|lag| json!(lag)),
@@ -107,13 +109,24 @@ fn seek(step: &Value) -> Seek {
     }
 }
 
-fn poll(cursor: &Cursor, step: &Value) -> Result<Value> {
+/// Returns the lease of the last delivery with the step's queue, offset and attempt.
+fn lease(delivered: &[(Lease, u32)], step: &Value) -> Lease {
+    let is_named = |&&(lease, attempt): &&(Lease, u32)| {
+        let is_message = (lease.queue, lease.offset) == (queue(step), offset(step, "offset"));
+        is_message && number(step, "attempt", attempt.into()) == u64::from(attempt)
+    };
+    delivered.iter().rfind(is_named).expect("no poll has delivered the message").0
+}
+
+fn poll(cursor: &Cursor, step: &Value, delivered: &mut Vec<(Lease, u32)>) -> Result<Value> {
     let timeout = Duration::from_millis(number(step, "timeout_ms", 0));
-    delivery(&cursor.poll(limits(step), timeout)?)
+    let found = cursor.poll(limits(step), timeout)?;
+    delivered.extend(found.iter().map(|message| (message.lease(), message.attempt())));
+    delivery(&found)
 }
 
 fn delivery(delivery: &Delivery) -> Result<Value> {
-    let message = |message: Stored<'_>| {
+    let message = |message: Delivered<'_>| {
         let view = message.decode_verified()?;
         Ok(json!({
             "queue": message.queue(),

@@ -94,6 +94,7 @@ scenarios! {
     jobs_purge,
     jobs_redrive,
     largest_and_empty,
+    leases,
     locked,
     lookups,
     losses,

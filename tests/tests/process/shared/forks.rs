@@ -26,7 +26,7 @@ fn children_use_an_inherited_store_as_clients() {
             assert_eq!(take(&cursor, NOW), Some((offset, 1)), "the parent keeps its job");
             assert!(succeeds_in_child(|| put(&store, "grandchild") == offset + 1));
             assert_eq!(take(&cursor, NOW), Some((offset + 1, 1)));
-            (offset..offset + 2).for_each(|at| cursor.ack(0, QueueOffset::new(at)).unwrap());
+            cursor.ack_up_to(0, QueueOffset::new(offset + 2)).unwrap();
             store.close().is_ok()
         }));
     }

@@ -47,8 +47,13 @@ fn put(store: &Store, body: &str) -> u64 {
 
 /// Takes a job, and returns its offset and attempt.
 fn take(cursor: &Cursor, timeout: Duration) -> Option<(u64, u32)> {
+    lease(cursor, timeout).map(|(lease, attempt)| (lease.offset.get(), attempt))
+}
+
+/// Takes a job, and returns its lease and attempt.
+fn lease(cursor: &Cursor, timeout: Duration) -> Option<(spanlog::Lease, u32)> {
     let delivery = cursor.poll(ReadLimits { max_messages: 1, max_bytes: 1 }, timeout).unwrap();
-    delivery.iter().next().map(|job| (job.queue_offset().get(), job.attempt()))
+    delivery.iter().next().map(|job| (job.lease(), job.attempt()))
 }
 
 fn text(bytes: &[u8]) -> String {

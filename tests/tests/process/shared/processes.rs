@@ -65,10 +65,11 @@ fn kills_neither_lose_jobs_nor_repeat_appends() {
         }
     }
     for _ in 0..cursor.lag().unwrap().messages {
-        let (offset, _) = take(&cursor, LONG).expect("the job is delivered again");
+        let (job, _) = lease(&cursor, LONG).expect("the job is delivered again");
+        let offset = job.offset.get();
         assert!(!done.contains(&stored[offset as usize]), "job {offset} was acknowledged");
         unseen.remove(&stored[offset as usize]);
-        cursor.ack(0, QueueOffset::new(offset)).unwrap();
+        cursor.ack(job).unwrap();
     }
     assert_eq!(unseen, HashSet::new());
 }

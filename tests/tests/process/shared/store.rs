@@ -40,21 +40,23 @@ fn clients_keep_their_jobs_when_the_owner_changes() {
     let open = || Store::open_on(Arc::new(OsDisk), clock.clone(), &dir, options()).unwrap();
     let stores = [open(), open(), open()];
     let cursors = [0, 1, 2].map(|at| workers(&stores[at]));
-    for (store, cursor) in stores.iter().zip(&cursors) {
-        let offset = put(store, "job");
-        assert_eq!(take(cursor, NOW), Some((offset, 1)));
-    }
+    let leases = [0, 1, 2].map(|at| {
+        put(&stores[at], "job");
+        lease(&cursors[at], NOW).unwrap().0
+    });
     stores[0].close().unwrap();
     assert_eq!(take(&cursors[1], NOW), None, "nothing is delivered in the grace period");
-    cursors[1].extend(0, QueueOffset::ZERO, LONG).unwrap();
+    cursors[1].extend(leases[0], LONG).unwrap();
     wait_until(|| cursors[1].next_due_ms().unwrap() > Some(clock.now_ms() + 60_000));
     clock.advance(60_000);
     assert_eq!(take(&cursors[1], NOW), None, "the jobs were reclaimed");
-    cursors[1].ack_up_to(0, QueueOffset::new(2)).unwrap();
+    cursors[1].ack_up_to(0, QueueOffset::new(3)).unwrap();
     stores[2].close().unwrap();
     cursors[1].lag().unwrap();
     clock.advance(60_000);
-    assert_eq!(take(&cursors[1], NOW), Some((2, 2)));
+    assert_eq!(take(&cursors[1], NOW), Some((2, 2)), "the job of another handle stayed pending");
+    assert_eq!(cursors[1].ack(leases[2]).unwrap_err().kind(), ErrorKind::LeaseLost);
+    cursors[1].ack(leases[1]).unwrap();
 }
 
 /// Forwards requests to `owner`, but loses the response to the first one that contains "lost". If
@@ -166,10 +168,10 @@ fn no_job_runs_twice_while_owners_come_and_go() {
         put(&store, "job");
         if round % 2 == 0 {
             let cursor = workers(&store);
-            let (offset, attempt) = take(&cursor, LONG).unwrap();
+            let (job, attempt) = lease(&cursor, LONG).unwrap();
             assert_eq!(attempt, 1);
             thread::sleep(Duration::from_millis(fastrand::u64(..10)));
-            cursor.ack(0, QueueOffset::new(offset)).unwrap();
+            cursor.ack(job).unwrap();
         }
         store.close().unwrap();
     };
@@ -259,17 +261,18 @@ fn delays_do_not_end_early() {
     let delay = Duration::from_millis(5);
     let cursor = workers(&store);
     let now_ms = || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
-    for offset in 0..20 {
+    for _ in 0..20 {
         let before_ms = now_ms();
         store.append(&Message::new("later", 0, b"job").delay(LONG * 100)).unwrap();
         let due_ms = store.delayed(None, 99).unwrap().pop().unwrap().time_ms;
         assert!(due_ms > before_ms + (LONG * 100).as_millis() as i64);
         put(&store, "job");
-        take(&cursor, NOW);
-        let before_ms = now_ms();
-        cursor.nack(0, QueueOffset::new(offset), delay).unwrap();
-        assert!(cursor.next_due_ms().unwrap() > Some(before_ms + 5));
-        cursor.ack(0, QueueOffset::new(offset)).unwrap();
+        let (job, _) = lease(&cursor, NOW).unwrap();
+        let start = std::time::Instant::now();
+        cursor.nack(job, delay, None).unwrap();
+        let (job, _) = lease(&cursor, LONG).unwrap();
+        assert!(start.elapsed() >= delay);
+        cursor.ack(job).unwrap();
     }
 }
 
@@ -284,14 +287,14 @@ fn order_and_kept_leases_survive_a_takeover() {
         CursorOptions { ordered: Some(true), keep_leases: true, ..CursorOptions::default() };
     let [first, second] = [0, 1].map(|_| client.cursor("broker", "jobs", options.clone()).unwrap());
     ["one", "two"].into_iter().for_each(|body| _ = put(&owner, body));
-    assert_eq!(take(&first, LONG), Some((0, 1)));
-    second.extend(0, QueueOffset::ZERO, LONG * 100).unwrap();
+    let (job, _) = lease(&first, LONG).unwrap();
+    second.extend(job, LONG * 100).unwrap();
     let due_ms = second.next_due_ms().unwrap();
     owner.close().unwrap();
     assert_eq!(take(&first, NOW), None);
     first.close().unwrap();
     assert_eq!((take(&second, NOW), second.next_due_ms().unwrap()), (None, due_ms));
-    second.dead_letter(0, QueueOffset::ZERO).unwrap();
+    second.dead_letter(job, None).unwrap();
     assert_eq!(take(&second, LONG), Some((1, 1)));
 }
 

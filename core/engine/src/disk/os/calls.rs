@@ -17,7 +17,7 @@ use rustix::process::{Resource, geteuid, getrlimit};
 use rustix::time::{Timespec, clock_gettime};
 
 use super::fork::without_forks;
-use super::system::{COARSE_CLOCK, fill_random};
+use super::system::{COARSE_CLOCK, COARSE_STEADY_CLOCK, fill_random};
 
 /// The extended attribute that contains a directory's label.
 const LABEL: &CStr = c"user.spanlog";
@@ -184,6 +184,18 @@ pub fn coarse_ms() -> i64 {
 /// Returns the milliseconds since 1970, rounded up.
 pub fn precise_ms() -> i64 {
     std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64 + 1)
+}
+
+/// Returns the milliseconds of the monotonic clock as of the last kernel tick.
+pub fn coarse_steady_ms() -> i64 {
+    let now = clock_gettime(COARSE_STEADY_CLOCK);
+    now.tv_sec * 1000 + now.tv_nsec / 1_000_000
+}
+
+/// Returns the milliseconds of the monotonic clock, rounded up.
+pub fn precise_steady_ms() -> i64 {
+    let now = clock_gettime(rustix::time::ClockId::Monotonic);
+    now.tv_sec * 1000 + now.tv_nsec / 1_000_000 + 1
 }
 
 /// Returns the hour of the day in the local time zone, or `None` if the year is out of range.

@@ -24,6 +24,9 @@ use crate::disk::Access;
 /// The cheapest clock for the time of day.
 pub const COARSE_CLOCK: ClockId = ClockId::RealtimeCoarse;
 
+/// The monotonic clock with the same resolution.
+pub const COARSE_STEADY_CLOCK: ClockId = ClockId::MonotonicCoarse;
+
 /// Flag of `open`: reads do not change the file's access time.
 pub const OPEN_NO_ACCESS_TIME: c_int = libc::O_NOATIME;
 

@@ -39,6 +39,6 @@ pub(crate) use fork::{ReleaseOnFork, release_on_fork};
 pub(crate) use paths::UNNAMED_PREFIX;
 pub(crate) use resources::ok_unless_exhausted;
 
-pub(super) use calls::{coarse_ms, local_hour, precise_ms};
+pub(super) use calls::{coarse_ms, coarse_steady_ms, local_hour, precise_ms, precise_steady_ms};
 pub(super) use pages::{detach_file, release_pages, unmap};
 pub(super) use system::{populate, prefer_huge_pages};

@@ -1,0 +1,252 @@
+//! The encoding of a queue's progress in the journal. `FORMAT.md`, section 8, describes the bytes.
+//!
+//! The queue's own value, the *head*, has the next offset and the pending messages of its page.
+//! Each other page with pending messages has a value of its own.
+
+use std::ops::Range;
+
+use crate::cursor::progress::{PAGE_LEN, Pending, Progress, Stage, UNCLAIMED};
+
+/// Maximum number of pending messages in a head without pages, as earlier versions wrote it.
+const MAX_UNPAGED: u64 = 1 << 16;
+
+/// Follows the next offset in a head with pages. Without pages, it would be an empty run.
+const PAGED: [u8; 2] = [0, 0];
+
+/// The stages as they are loaded, by their number in the journal.
+const STAGES: [Stage; 4] =
+    [Stage::Abandoned, Stage::Kept(UNCLAIMED), Stage::Rejected, Stage::Released];
+
+/// A value of a queue in the journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    Head,
+    Page(u64),
+    Lost,
+}
+
+/// Calls `write` with each value that has changed, or with `None` for one that is removed.
+pub fn encode_changes(progress: &Progress, mut write: impl FnMut(Part, Option<Vec<u8>>)) {
+    let pages = &progress.pages;
+    let mut count = pages.saved.len();
+    for &page in &pages.changed {
+        let was_saved = pages.saved.contains(&page);
+        let value = has_value(progress, page).then(|| encode_page(progress, page, Vec::new()));
+        count = count + usize::from(value.is_some()) - usize::from(was_saved);
+        if was_saved || value.is_some() {
+            write(Part::Page(page), value);
+        }
+    }
+    if pages.is_head_changed || count != pages.saved.len() {
+        write(Part::Head, Some(encode_head(progress, count)));
+    }
+    if progress.lost.is_changed {
+        write(Part::Lost, progress.has_lost().then(|| encode_lost(&progress.lost.offsets)));
+    }
+}
+
+/// Records that the values of [`encode_changes`] were saved.
+pub fn set_saved(progress: &mut Progress) {
+    while let Some(page) = progress.pages.changed.pop_first() {
+        if has_value(progress, page) {
+            progress.pages.saved.insert(page);
+        } else {
+            progress.pages.saved.remove(&page);
+        }
+    }
+    progress.pages.is_head_changed = false;
+    progress.lost.is_changed = false;
+}
+
+/// Records that the journal has no value of this progress.
+pub fn set_unsaved(progress: &mut Progress) {
+    progress.pages.changed = progress.pending().keys().map(|offset| offset / PAGE_LEN).collect();
+    progress.pages.saved.clear();
+    progress.pages.is_head_changed = true;
+    progress.lost.is_changed = progress.has_lost();
+}
+
+/// Returns the values that the journal may have.
+pub fn saved_parts(progress: &Progress) -> impl Iterator<Item = Part> {
+    let lost = (progress.lost.is_changed || progress.has_lost()).then_some(Part::Lost);
+    progress.pages.saved.iter().map(|&page| Part::Page(page)).chain([Part::Head]).chain(lost)
+}
+
+fn offsets(page: u64) -> Range<u64> {
+    page * PAGE_LEN..(page * PAGE_LEN).saturating_add(PAGE_LEN)
+}
+
+fn has_value(progress: &Progress, page: u64) -> bool {
+    page != progress.next() / PAGE_LEN && progress.pending().range(offsets(page)).next().is_some()
+}
+
+fn encode_head(progress: &Progress, pages: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(48);
+    put_number(&mut out, progress.next());
+    if progress.pending().is_empty() {
+        return out;
+    }
+    out.extend(PAGED);
+    put_number(&mut out, pages as u64);
+    encode_page(progress, progress.next() / PAGE_LEN, out)
+}
+
+/// Appends the runs of pending messages in a page.
+fn encode_page(progress: &Progress, page: u64, mut out: Vec<u8>) -> Vec<u8> {
+    let saved = |(&offset, pending)| (offset, (as_saved(pending), progress.reason(offset)));
+    let mut end = offsets(page).start;
+    let mut messages = progress.pending().range(offsets(page)).map(saved).peekable();
+    while let Some((first, state)) = messages.next() {
+        let mut count = 1;
+        while messages.next_if_eq(&(first + count, state)).is_some() {
+            count += 1;
+        }
+        let (pending, reason) = state;
+        let stage = STAGES.iter().position(|&stage| stage == pending.stage).expect("it is saved");
+        let reason = reason.unwrap_or_default();
+        let due_ms = pending.due_ms.max(0).unsigned_abs();
+        for number in [first - end, count, pending.attempts.into(), due_ms, stage as u64] {
+            put_number(&mut out, number);
+        }
+        out.extend(pending.delivery.to_be_bytes());
+        put_number(&mut out, reason.len() as u64);
+        out.extend(reason.as_bytes());
+        end = first + count;
+    }
+    out
+}
+
+/// Returns what is saved of a pending message. No member outlives the process, so the messages of
+/// all members are due immediately. The end of a grace period is saved, so that frequent takeovers
+/// cannot extend it forever.
+fn as_saved(&pending: &Pending) -> Pending {
+    match pending.stage {
+        Stage::Running(UNCLAIMED) => Pending { stage: Stage::Abandoned, ..pending },
+        Stage::Running(_) => Pending { stage: Stage::Abandoned, due_ms: 0, ..pending },
+        Stage::Kept(_) => Pending { stage: Stage::Kept(UNCLAIMED), ..pending },
+        _ => pending,
+    }
+}
+
+/// Decodes the head of a queue.
+#[must_use]
+pub fn decode_head(mut from: &[u8]) -> Option<Progress> {
+    let next = take_number(&mut from)?;
+    let mut progress = Progress::new(next);
+    if let Some(mut from) = from.strip_prefix(&PAGED) {
+        progress.pages.expected = take_number(&mut from)?;
+        decode_runs(&mut progress, offsets(next / PAGE_LEN).start..next, from)?;
+    } else {
+        decode_unpaged(&mut progress, from)?;
+    }
+    // The next change divides the messages of an unpaged head into pages.
+    progress.pages.is_head_changed = !progress.pages.changed.is_empty();
+    Some(progress)
+}
+
+/// Decodes a page, after the head.
+#[must_use]
+pub fn decode_page(progress: &mut Progress, page: u64, from: &[u8]) -> Option<()> {
+    page.checked_mul(PAGE_LEN)?;
+    decode_runs(progress, offsets(page), from)?;
+    progress.pages.changed.remove(&page);
+    progress.pages.saved.insert(page);
+    Some(())
+}
+
+/// Starts the queue again at its first message if its pages are not those of its head. The repair
+/// of a corrupt journal can lose either, and no message may be skipped because of that.
+pub fn check_pages(progress: &mut Progress) {
+    let pages = &progress.pages;
+    let is_past_head = pages.saved.last().is_some_and(|&last| last >= progress.next() / PAGE_LEN);
+    if is_past_head || pages.saved.len() as u64 != pages.expected {
+        progress.seek(0);
+        progress.pages.changed.extend(&progress.pages.saved);
+    }
+}
+
+fn decode_runs(progress: &mut Progress, within: Range<u64>, mut from: &[u8]) -> Option<()> {
+    let mut end = within.start;
+    while !from.is_empty() {
+        let (run, attempts, due_ms) = take_run(&mut from, end..within.end)?;
+        let stage = *STAGES.get(usize::try_from(take_number(&mut from)?).ok()?)?;
+        let delivery = u64::from_be_bytes(from.split_off(..8)?.try_into().ok()?);
+        let reason_len = usize::try_from(take_number(&mut from)?).ok()?;
+        let reason = str::from_utf8(from.split_off(..reason_len)?).ok()?;
+        end = run.end;
+        for offset in run {
+            let reason = (!reason.is_empty()).then(|| reason.to_owned());
+            progress.set(offset, Pending { attempts, due_ms, delivery, stage }, reason);
+        }
+    }
+    Some(())
+}
+
+fn decode_unpaged(progress: &mut Progress, mut from: &[u8]) -> Option<()> {
+    let mut end = 0;
+    while !from.is_empty() {
+        let (run, attempts, due_ms) = take_run(&mut from, end..progress.next())?;
+        if run.end - run.start > MAX_UNPAGED - progress.pending().len() as u64 {
+            return None;
+        }
+        let stage = if due_ms == 0 { Stage::Abandoned } else { Stage::Rejected };
+        end = run.end;
+        for offset in run {
+            progress.set(offset, Pending { attempts, due_ms, delivery: 0, stage }, None);
+        }
+    }
+    Some(())
+}
+
+/// Decodes the offsets, the attempts and the time of a run that has to be `within` a range.
+fn take_run(from: &mut &[u8], within: Range<u64>) -> Option<(Range<u64>, u32, i64)> {
+    let first = within.start.checked_add(take_number(from)?)?;
+    let end = first.checked_add(take_number(from)?)?;
+    let attempts = u32::try_from(take_number(from)?).ok()?;
+    let due_ms = i64::try_from(take_number(from)?).ok()?;
+    (end <= within.end).then_some((first..end, attempts, due_ms))
+}
+
+/// Encodes the offsets of the lost messages that were skipped in a queue.
+fn encode_lost(lost: &[Range<u64>]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for offsets in lost {
+        put_number(&mut out, offsets.start);
+        put_number(&mut out, offsets.end - offsets.start);
+    }
+    out
+}
+
+/// Decodes the result of [`encode_lost`].
+#[must_use]
+pub fn decode_lost(mut from: &[u8]) -> Option<Vec<Range<u64>>> {
+    let mut lost = Vec::new();
+    while !from.is_empty() {
+        let start = take_number(&mut from)?;
+        lost.push(start..start.checked_add(take_number(&mut from)?)?);
+    }
+    Some(lost)
+}
+
+/// Appends a number in groups of seven bits, the lowest first. All groups but the last have their
+/// top bit set.
+fn put_number(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+fn take_number(from: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..64).step_by(7) {
+        let (&byte, rest) = from.split_first()?;
+        *from = rest;
+        number |= u64::from(byte & 0x7F) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}

@@ -622,23 +622,36 @@ export class Store {
    */
   waitSpace(options?: WaitOptions): Promise<boolean>;
   /**
-   * Sets a value of the state, or removes it with `null`, atomically and durably. The state is for
-   * small data that retention must never delete. Changes of one key are made in order.
-   *
-   * @throws `SPANLOG_INVALID` unless the key has 1 to 1024 bytes and no NUL.
-   * @throws `SPANLOG_TOO_LARGE` if the state would exceed 8 MiB.
-   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved. The key then has its old
-   * or its new value.
-   */
-  setState(key: string, value: string | Uint8Array | null): Promise<void>;
-  /**
-   * Returns a value of the state, if the key exists.
+   * Returns a value of the state, if the key exists and has not expired. The state is a table for
+   * metadata, such as subscriptions, which retention never deletes.
    *
    * @throws `SPANLOG_CORRUPT` or `SPANLOG_IO` if the file of the state cannot be read.
    */
   state(key: string): Buffer | undefined;
-  /** Returns the keys of the state that start with `prefix`, ordered by their bytes. */
-  stateKeys(prefix?: string): string[];
+  /** Returns the entries whose keys start with `prefix`, ordered by the bytes of their keys. */
+  scanState(prefix?: string, options?: ScanStateOptions): Map<string, Buffer>;
+  /** Sets a value of the state, or removes it with `null`. See {@link Store.updateState}. */
+  setState(key: string, value: StateValue, options?: StateOptions): Promise<void>;
+  /**
+   * Like {@link Store.setState}, but only if the key has the value `expected`, or with `null` or
+   * `undefined` does not exist. Resolves to true if so.
+   */
+  compareAndSetState(
+    key: string,
+    expected: StateValue | undefined,
+    value: StateValue,
+    options?: StateOptions,
+  ): Promise<boolean>;
+  /**
+   * Changes several values of the state atomically and resolves to true, or changes none and
+   * resolves to false if an expectation does not hold. Changes have the durability of appends. They
+   * are made before the call returns its promise, so they are ordered with appends.
+   *
+   * @throws `SPANLOG_INVALID` unless each key has 1 to 1024 bytes and no NUL, or if `ttlMs` is 0.
+   * @throws `SPANLOG_TOO_LARGE` if a value exceeds 8 MiB, the update 32 MiB, or the state 256 MiB.
+   * @throws Any error of {@link Store.append}.
+   */
+  updateState(changes: StateEntries<StateValue>, options?: UpdateStateOptions): Promise<boolean>;
   /**
    * Reads and compares all files of the store, as {@link verify} does. The store can be used
    * meanwhile.
@@ -1257,6 +1270,37 @@ export interface IterationOptions {
 export interface WaitOptions extends IterationOptions {
   /** Maximum time to wait, in milliseconds; 0 checks without waiting. Default: no limit. */
   timeoutMs?: number;
+}
+
+/** A value of the state. `null` stands for a key that does not exist. */
+export type StateValue = string | Uint8Array | null;
+
+/** Keys of the state with their values. */
+export type StateEntries<Value> = ReadonlyMap<string, Value> | Readonly<Record<string, Value>>;
+
+/** Options for changes of the state. */
+export interface StateOptions {
+  /** Time after which the new values expire, in milliseconds. Default: never. */
+  ttlMs?: number;
+  /**
+   * Whether to wait until the change survives a power failure. Default: false (wait only if an
+   * append would).
+   */
+  durable?: boolean;
+}
+
+/** Options for {@link Store.updateState}. */
+export interface UpdateStateOptions extends StateOptions {
+  /** The values that keys must have. A key with `null` or `undefined` must not exist. */
+  expected?: StateEntries<StateValue | undefined>;
+}
+
+/** Options for {@link Store.scanState}. */
+export interface ScanStateOptions {
+  /** Return only later keys than this one, such as the last key of the previous call. */
+  after?: string;
+  /** Maximum number of entries. Default: all. */
+  maxEntries?: number;
 }
 
 /** Options for {@link Store.query}. */

@@ -2222,26 +2222,49 @@ SPANLOG_API spanlog_status spanlog_store_moves(
 
 /* 9. State, deleting, names of topics, log messages =========================================== */
 
+/** A key of the state with its value. */
+typedef struct spanlog_state_entry {
+    /** The key: 1 to 1024 bytes. */
+    const char *key;
+    /** The value: at most 8 MiB. */
+    spanlog_bytes value;
+    /** Not 0 if the key has no value: it is to be removed, or is expected not to exist. */
+    int32_t is_absent;
+    /** Must be 0. */
+    int32_t reserved;
+} spanlog_state_entry;
+
 /**
- * Sets a value of the state, or removes it if `value` is NULL. The change is atomic, and survives
- * a power failure when this returns.
+ * Makes all `changes` of the state atomically if all `expected` entries match, and writes to
+ * `applied` whether they did. `applied` can be NULL if nothing is expected.
  *
- * The state is for small data that retention must never delete, such as subscriptions or votes.
+ * The state is a table for metadata, such as subscriptions, which retention never deletes. Changes
+ * have the durability of appends and are ordered with them. Unless `durable` is 0, they survive a
+ * power failure when this returns. Unless `ttl_ms` is 0, the new values expire after that time.
  *
  * Errors:
- * - SPANLOG_STATUS_INVALID: the key does not have 1 to 1024 bytes, or the store was opened
+ * - SPANLOG_STATUS_INVALID: a key does not have 1 to 1024 bytes, or the store was opened
  *   read-only.
- * - SPANLOG_STATUS_TOO_LARGE: the state would exceed 8 MiB.
- * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved. The key has its old or its
- *   new value.
- * - SPANLOG_STATUS_CORRUPT: the file of the state is corrupt.
+ * - SPANLOG_STATUS_TOO_LARGE: a value exceeds 8 MiB, the update 32 MiB, or the state 256 MiB.
+ * - Any error of spanlog_store_append() or spanlog_store_state().
+ */
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_update_state(
+    spanlog_store *store, const spanlog_state_entry *changes, size_t change_count,
+    const spanlog_state_entry *expected, size_t expected_count, uint64_t ttl_ms, int32_t durable,
+    bool *applied, spanlog_error **error);
+
+/**
+ * Sets a value of the state, or removes it if `value` is NULL.
+ *
+ * Errors:
+ * - Any error of spanlog_store_update_state().
  */
 SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_set_state(
     spanlog_store *store, const char *key, const spanlog_bytes *value, spanlog_error **error);
 
 /**
  * Copies a value of the state to `buffer`, which has `capacity` bytes, and writes its length to
- * `len`. Returns SPANLOG_STATUS_END if the key does not exist.
+ * `len`. Returns SPANLOG_STATUS_END if the key does not exist or has expired.
  *
  * Errors:
  * - SPANLOG_STATUS_TOO_LARGE: the buffer is too short. `len` is written nevertheless.
@@ -2250,6 +2273,22 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_set_state(
 SPANLOG_API spanlog_status spanlog_store_state(
     spanlog_store *store, const char *key, void *buffer, size_t capacity, size_t *len,
     spanlog_error **error);
+
+/**
+ * Lists entries of the state whose keys start with `prefix`, ordered by the bytes of their keys.
+ *
+ * Writes up to `max_entries` to `entries`, and their number to `count`. They point into `buffer`,
+ * which has `capacity` bytes: entries that do not fit are left for the next call. Pass NULL as
+ * `after` at first, and then the last key, until the call returns SPANLOG_STATUS_END. That key can
+ * still be in `buffer`.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_TOO_LARGE: the buffer is too short for the first entry.
+ * - Any error of spanlog_store_state().
+ */
+SPANLOG_API spanlog_status spanlog_store_scan_state(
+    spanlog_store *store, const char *prefix, const char *after, spanlog_state_entry *entries,
+    size_t max_entries, void *buffer, size_t capacity, size_t *count, spanlog_error **error);
 
 /** A topic, or the name that it stands for. */
 typedef struct spanlog_name {
@@ -2297,19 +2336,6 @@ SPANLOG_ENUM(spanlog_log_level) {
  * stores and queues that were open then are closed. Each call allocates 24 bytes permanently.
  */
 SPANLOG_API void spanlog_set_logger(int32_t level, spanlog_logger logger, void *context);
-
-/**
- * Returns the keys of the state that start with a prefix.
- *
- * Arguments:
- * - `prefix`: the text with which the keys start.
- * - `keys`: receives the keys, ordered by their bytes. Its JSON text is an array of strings.
- *
- * Errors:
- * - Any error of spanlog_store_state().
- */
-SPANLOG_API spanlog_status spanlog_store_state_keys(
-    spanlog_store *store, const char *prefix, spanlog_report **keys, spanlog_error **error);
 
 /**
  * Deletes the segments that end at or before a position, durably and whatever their age.

@@ -22,6 +22,7 @@
 #include <chrono>
 #include <cstdint>
 #include <iterator>
+#include <map>
 #include <memory>
 #include <optional>
 #include <stdexcept>
@@ -891,13 +892,68 @@ public:
     }
     /// Returns the metrics as JSON text.
     std::string metrics() { return report("metrics"); }
-    /// Sets a value that retention never deletes, or removes it with std::nullopt, durably.
-    void set_state(const std::string &key, std::optional<std::string_view> value) {
-        const spanlog_bytes bytes{value ? value->data() : nullptr, value ? value->size() : 0};
+    /// Keys of the state, each with a value or without one.
+    using StateEntries = std::map<std::string, std::optional<std::string>>;
+    /// Makes all changes and returns true if the expected entries match, and otherwise makes none.
+    /// The new values expire after `ttl`. See spanlog_store_update_state().
+    bool update_state(const StateEntries &changes, const StateEntries &expected = {},
+                      std::optional<std::chrono::milliseconds> ttl = {}, bool durable = false) {
+        std::vector<spanlog_state_entry> all;
+        for (const auto *entries : {&changes, &expected}) {
+            for (const auto &[key, value] : *entries) {
+                const spanlog_bytes bytes{value ? value->data() : "", value ? value->size() : 0};
+                all.push_back({detail::without_nul(key), bytes, !value, 0});
+            }
+        }
+        // In C, 0 means that the values never expire.
+        const std::uint64_t ttl_ms = !ttl ? 0 : ttl->count() > 0 ? detail::milliseconds(*ttl) : 1;
+        bool applied = false;
         call([&](auto error) {
-            return spanlog_store_set_state(store_.get(), detail::without_nul(key),
-                                           value ? &bytes : nullptr, error);
+            return spanlog_store_update_state(store_.get(), all.data(), changes.size(),
+                                              all.data() + changes.size(), expected.size(), ttl_ms,
+                                              durable, &applied, error);
         });
+        return applied;
+    }
+    /// Sets a value that retention never deletes, or removes it with std::nullopt.
+    void set_state(const std::string &key, std::optional<std::string_view> value) {
+        update_state({{key, std::optional<std::string>(value)}});
+    }
+    /// Like set_state(), but only if the key has the value `expected`, or with std::nullopt does
+    /// not exist. Returns true if so.
+    bool compare_and_set_state(const std::string &key, std::optional<std::string_view> expected,
+                               std::optional<std::string_view> value) {
+        return update_state({{key, std::optional<std::string>(value)}},
+                            {{key, std::optional<std::string>(expected)}});
+    }
+    /// Returns the entries of the state whose keys start with `prefix` and come after `after`.
+    std::map<std::string, std::string> scan_state(const std::string &prefix = "",
+                                                  const std::string &after = "",
+                                                  std::size_t max_entries = SIZE_MAX) {
+        std::map<std::string, std::string> found;
+        std::vector<spanlog_state_entry> page(1024);
+        for (std::vector<char> buffer(1 << 16); found.size() < max_entries;) {
+            const auto &last = found.empty() ? after : found.rbegin()->first;
+            const std::size_t missing = max_entries - found.size();
+            std::size_t count = 0;
+            auto status = detail::called([&](auto error) {
+                return spanlog_store_scan_state(store_.get(), detail::without_nul(prefix),
+                                                detail::without_nul(last), page.data(),
+                                                missing < page.size() ? missing : page.size(),
+                                                buffer.data(), buffer.size(), &count, error);
+            });
+            // The longest entry has less than 16 MiB.
+            const bool can_grow = buffer.size() < (16U << 20);
+            if (!status && status.error().status() == SPANLOG_STATUS_TOO_LARGE && can_grow) {
+                buffer.resize(16 * buffer.size());
+                continue;
+            }
+            if (status.value() == SPANLOG_STATUS_END) break;
+            for (std::size_t at = 0; at < count; ++at) {
+                found.emplace_hint(found.end(), page[at].key, detail::view(page[at].value));
+            }
+        }
+        return found;
     }
     /// Returns a value of the state, if the key exists.
     std::optional<std::string> state(const std::string &key) {
@@ -1068,14 +1124,6 @@ public:
     std::string moves() {
         return detail::report([&](auto report, auto error) {
             return spanlog_store_moves(store_.get(), report, error);
-        });
-    }
-    /// Returns the keys of the state that start with a prefix. The result is JSON text. See
-    /// spanlog_store_state_keys().
-    std::string state_keys(const std::string &prefix = "") {
-        return detail::report([&](auto report, auto error) {
-            return spanlog_store_state_keys(store_.get(), detail::without_nul(prefix), report,
-                                            error);
         });
     }
     /// Deletes the segments that end at or before a position, durably and whatever their age.

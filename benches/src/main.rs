@@ -37,7 +37,7 @@ use std::process::ExitCode;
 use harness::{Figure, Outcome, Row, Setup, report, write_json};
 
 /// The benchmarks, in the order of the table.
-const ROWS: [Row; 50] = [
+const ROWS: [Row; 52] = [
     Row { name: "encode_128", unit: "ns" },
     Row { name: "append_128", unit: "msgs/s" },
     Row { name: "append_128_no_keys", unit: "msgs/s" },
@@ -72,6 +72,8 @@ const ROWS: [Row; 50] = [
     Row { name: "shared_job_8_processes", unit: "jobs/s" },
     Row { name: "shared_job_batches_of_16", unit: "jobs/s" },
     Row { name: "set_state", unit: "changes/s" },
+    Row { name: "scan_state", unit: "entries/s" },
+    Row { name: "set_state_durable", unit: "changes/s" },
     Row { name: "job", unit: "jobs/s" },
     Row { name: "job_batches_of_256", unit: "jobs/s" },
     Row { name: "open_2000_cursors", unit: "ms" },
@@ -114,7 +116,7 @@ const GROUPS: [(&[&str], Measure); 33] = [
     (&["verify"], verify::measure),
     (&shared::NAMES, shared::measure),
     (&parked::NAMES, parked::measure),
-    (&["set_state"], state::measure),
+    (&["set_state", "scan_state", "set_state_durable"], state::measure),
     (&["job", "job_batches_of_256"], jobs::measure),
     (&["open_2000_cursors", "commit_2000_cursors"], jobs::many),
     (&["queue_push_8k"], queue::push_8k),

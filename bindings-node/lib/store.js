@@ -1,7 +1,7 @@
 'use strict';
 // Stores: appending, reading, waiting, cursors and administration.
 
-const { isUint8Array } = require('node:util/types');
+const { isMap, isUint8Array } = require('node:util/types');
 const binding = require('../binding');
 const { createBatch, createMessage } = require('./batch');
 const { Batcher } = require('./batcher');
@@ -15,6 +15,20 @@ const { checkName } = require('./topics');
 const verification = require('./verification');
 const { CloseOnce, Waiters, yieldToEventLoop } = require('./waiting');
 
+/** Converts a Map or an object to pairs of a key and bytes. `missing` replaces undefined. */
+function toEntries(name, entries, missing) {
+  if (typeof entries !== 'object' || entries === null || Array.isArray(entries)) {
+    throw wrongType(`${name} must be a Map or an object`);
+  }
+  return Array.from(isMap(entries) ? entries : Object.entries(entries), ([key, given]) => {
+    const value = given === undefined ? missing : given;
+    if (value !== null && typeof value !== 'string' && !isUint8Array(value)) {
+      throw wrongType('value must be a string, a Uint8Array or null');
+    }
+    return [checkName('key', key), value === null ? null : Buffer.from(value)];
+  });
+}
+
 class Store {
   #native;
   #packer = new Packer();
@@ -24,8 +38,8 @@ class Store {
   #batcher;
   #waiters = new Waiters();
   #cursors = new Set();
-  /** The last unfinished change of each key of the state. The promises never reject. */
-  #changes = new Map();
+  /** Resolves when the durable updates of the state have ended. */
+  #stateFlushes;
   #closing = new CloseOnce();
 
   constructor(handle) {
@@ -163,20 +177,31 @@ class Store {
     return this.#call('bounds', { topic, queue: toInteger('queue', queue, 0, MAX_U32) });
   }
 
-  async setState(key, value) {
-    checkName('key', key);
-    if (value !== null && typeof value !== 'string' && !isUint8Array(value)) {
-      throw wrongType('value must be a string, a Uint8Array or null');
+  async setState(key, value, options) {
+    checkOptions('setState', options, FIELDS.StateOptions);
+    await this.updateState(new Map([[key, value]]), options);
+  }
+
+  async compareAndSetState(key, expected, value, options) {
+    checkOptions('compareAndSetState', options, FIELDS.StateOptions);
+    const condition = new Map([[key, expected]]);
+    return this.updateState(new Map([[key, value]]), { ...options, expected: condition });
+  }
+
+  async updateState(changes, options) {
+    const { expected = {}, ttlMs, durable = false } =
+      checkOptions('updateState', options, FIELDS.UpdateStateOptions);
+    checkBoolean('durable', durable);
+    const ttl = ttlMs === undefined || ttlMs === Infinity ? undefined : toInteger('ttlMs', ttlMs);
+    const update = [toEntries('changes', changes), toEntries('expected', expected, null), ttl];
+    // Not in the thread pool, which could reorder changes and appends.
+    const isApplied = native(() => this.#native.updateState(...update));
+    if (isApplied && durable) {
+      const flushed = this.flush();
+      this.#stateFlushes = Promise.allSettled([this.#stateFlushes, flushed]).then(() => {});
+      await flushed;
     }
-    const bytes = value === null ? null : Buffer.from(value);
-    const set = () => nativeAsync(() => this.#native.setState(key, bytes));
-    // The thread pool could reorder the changes of one key.
-    const done = this.#changes.get(key)?.then(set) ?? set();
-    const settled = done.catch(() => {}).then(() => {
-      if (this.#changes.get(key) === settled) this.#changes.delete(key);
-    });
-    this.#changes.set(key, settled);
-    await done;
+    return isApplied;
   }
 
   state(key) {
@@ -184,8 +209,12 @@ class Store {
     return native(() => this.#native.state(key)) ?? undefined;
   }
 
-  stateKeys(prefix = '') {
-    return this.#call('stateKeys', { prefix: checkName('prefix', prefix) });
+  scanState(prefix = '', options = {}) {
+    const { after, maxEntries } = checkOptions('scanState', options, FIELDS.ScanStateOptions);
+    checkName('prefix', prefix);
+    if (after !== undefined) checkName('after', after);
+    const limit = toInteger('maxEntries', maxEntries, MAX_U32, MAX_U32);
+    return new Map(native(() => this.#native.scanState(prefix, after, limit)));
   }
 
   metricsText() {
@@ -447,7 +476,7 @@ class Store {
       this.#waiters.close('store');
       const cursors = await Promise.allSettled([...this.#cursors].map((cursor) => cursor.close()));
       await this.#batcher.settled();
-      await Promise.all(this.#changes.values());
+      await this.#stateFlushes;
       await nativeAsync(() => this.#native.close());
       const failed = cursors.find(({ status }) => status === 'rejected');
       if (failed !== undefined) throw failed.reason;

@@ -59,7 +59,6 @@ pub fn call(store: &Store, method: &str, args: &Arguments) -> Result<Value> {
         }
         "metricsText" => json!(store.metrics()?.metrics_text()),
         "hasSpace" => json!(store.wait_space(Duration::ZERO)?),
-        "stateKeys" => json!(store.state_keys(args.text("prefix")?)?),
         "recovery" => json!(store.recovery()),
         "root" => json!(store.root().to_string_lossy()),
         "refresh" => json!(store.refresh()?),

@@ -2,11 +2,12 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use napi::bindgen_prelude::*;
 use napi_derive::napi;
 use serde_json::{Value, json};
-use spanlog::{Cursor, MessageView, Receipt, Store, Verification};
+use spanlog::{Cursor, MessageView, Receipt, StateUpdate, Store, Verification};
 
 use crate::arguments::{self, Arguments};
 use crate::calls::{Calls, FillArgs, FindArgs, ReadArgs};
@@ -194,11 +195,37 @@ impl NativeStore {
         guarded(|| self.handle.with(|store| Ok(store.state(&key)?.map(Buffer::from))))
     }
 
-    /// Sets or removes a value of the state.
+    /// Returns keys of the state with their values.
     #[napi(catch_unwind)]
-    pub fn set_state(&self, key: String, value: Option<Uint8Array>) -> AsyncTask<Work> {
-        let value = value.map(|bytes| bytes.to_vec());
-        self.work(move |store| store.set_state(&key, value.as_deref()).map(|()| Value::Null))
+    pub fn scan_state(
+        &self,
+        prefix: String,
+        after: Option<String>,
+        max_entries: u32,
+    ) -> Result<Vec<(String, Buffer)>> {
+        let scan =
+            |store: &Store| store.scan_state(&prefix, after.as_deref(), max_entries as usize);
+        let entries = guarded(|| self.handle.with(scan))?;
+        Ok(entries.into_iter().map(|entry| (entry.key, entry.value.into())).collect())
+    }
+
+    /// Changes the state if the expectations hold, and returns true if so.
+    #[napi(catch_unwind)]
+    pub fn update_state(
+        &self,
+        changes: Vec<(String, Option<Uint8Array>)>,
+        expected: Vec<(String, Option<Uint8Array>)>,
+        ttl_ms: Option<i64>,
+    ) -> Result<bool> {
+        let ttl = ttl_ms.map(|ttl_ms| Duration::from_millis(ttl_ms.unsigned_abs()));
+        let mut update = StateUpdate::new().ttl(ttl);
+        for (key, value) in &changes {
+            update = update.set(key, value.as_deref());
+        }
+        for (key, value) in &expected {
+            update = update.expect(key, value.as_deref());
+        }
+        guarded(|| self.handle.with(|store| store.update_state(&update)))
     }
 
     /// Returns the token for `attach`.

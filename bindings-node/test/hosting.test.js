@@ -64,7 +64,9 @@ test('a blocked or terminated worker does not block other threads', async () => 
 test('changes of one key are made in order, and before the store closes', async () => {
   const root = folder();
   let store = open(root, SMALL);
-  const changes = Array.from({ length: 20 }, (_, number) => store.setState('vote', `${number}`));
+  const changes = Array.from({ length: 20 }, (_, number) =>
+    store.setState('vote', `${number}`, { durable: number % 2 === 0 }));
+  assert.equal(store.state('vote').toString(), '19');
   await Promise.all([...changes, store.close()]);
   store = open(root);
   await assert.rejects(store.setState('vote'), TypeError);

@@ -319,9 +319,21 @@ const QUEUES = {
     ({ ready: await queueOf(world, step).waitSpace({ timeoutMs: 0 }) }),
 };
 
+const toValue = (body) => (body === undefined ? null : toBytes(body));
+const toEntries = (list = []) => new Map(list.map(({ key, body }) => [key, toValue(body)]));
+
 const HOSTING = {
-  set_state: (world, { key, body }, store) =>
-    store.setState(key, body === undefined ? null : toBytes(body)),
+  set_state: (world, { key, body }, store) => store.setState(key, toValue(body)),
+  compare_and_set_state: async (world, { key, expected, body }, store) =>
+    ({ applied: await store.compareAndSetState(key, toValue(expected), toValue(body)) }),
+  update_state: async (world, { changes, expected, ttl_ms: ttlMs, durable }, store) => {
+    const options = { expected: toEntries(expected), ttlMs, durable };
+    return { applied: await store.updateState(toEntries(changes), options) };
+  },
+  scan_state: (world, { prefix, after: last, max_entries: maxEntries }, store) => {
+    const found = store.scanState(prefix, { after: last, maxEntries });
+    return { entries: Array.from(found, ([key, body]) => ({ key, body })) };
+  },
   state: (world, { key }, store) => ({ body: store.state(key) }),
   escape_topic: (world, { name }) => ({ topic: spanlog.escapeTopic(name) }),
   unescape_topic: (world, { topic }) => ({ name: spanlog.unescapeTopic(topic) }),

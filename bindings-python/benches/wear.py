@@ -83,7 +83,7 @@ def after_burst(folder: Path, stack: ExitStack, reopen: bool = False) -> Step:
 
 def state(folder: Path, stack: ExitStack) -> Step:
     store = stack.enter_context(spanlog.open(folder / "store"))
-    return lambda _: store.set_state("key", os.urandom(len(BODY)))
+    return lambda _: store.set_state("key", os.urandom(len(BODY)), durable=True)
 
 
 def jobs(folder: Path, stack: ExitStack) -> Step:

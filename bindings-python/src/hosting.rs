@@ -1,4 +1,4 @@
-//! Metrics, state, names of topics, and waiting for space.
+//! Metrics, names of topics, and waiting for space.
 
 use std::os::fd::AsRawFd;
 
@@ -6,7 +6,6 @@ use pyo3::prelude::*;
 
 use crate::arguments;
 use crate::errors::into_exception;
-use crate::new_message::Body;
 use crate::queue::Queue;
 use crate::store::Store;
 use crate::watch::wait_interruptibly;
@@ -22,48 +21,6 @@ impl Store {
     ///     SpanlogError: Any error of cursors.
     fn metrics_text(&self, py: Python<'_>) -> PyResult<String> {
         self.detached(py, |store| Ok(store.metrics()?.metrics_text()))
-    }
-
-    /// Sets or removes a value of the state, atomically and durably.
-    ///
-    /// The state is for small data that retention must never delete, such as subscriptions.
-    ///
-    /// Args:
-    ///     key: 1 to 1024 bytes in UTF-8, without NUL.
-    ///     value: bytes or another buffer of bytes. None removes the key.
-    ///
-    /// Raises:
-    ///     InvalidError: The key is invalid, or the store was opened read-only.
-    ///     TooLargeError: The state would exceed 8 MiB.
-    ///     StorageError, FullError: The change cannot be saved. The key has its old or new value.
-    ///     SpanlogError: Any error of state.
-    fn set_state(
-        &self,
-        py: Python<'_>,
-        #[pyo3(from_py_with = arguments::key)] key: &str,
-        value: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<()> {
-        let value = value.map(|value| Body::new("value", value)).transpose()?;
-        self.detached(py, |store| store.set_state(key, value.as_deref()))
-    }
-
-    /// Returns a value of the state.
-    ///
-    /// Args:
-    ///     key: The key.
-    ///
-    /// Returns:
-    ///     bytes, or None if the key does not exist.
-    ///
-    /// Raises:
-    ///     CorruptError, VersionError, StorageError: The file of the state cannot be read.
-    ///     ClosedError: The store was closed.
-    fn state(
-        &self,
-        py: Python<'_>,
-        #[pyo3(from_py_with = arguments::key)] key: &str,
-    ) -> PyResult<Option<Vec<u8>>> {
-        self.detached(py, |store| store.state(key))
     }
 
     /// Waits until there is space again after an append raised FullError.

@@ -33,6 +33,7 @@ mod queue_reader;
 mod reading;
 mod receipt;
 mod reports;
+mod state;
 mod store;
 mod verification;
 mod watch;

@@ -15,7 +15,7 @@ use crate::watch::seconds;
 
 mod arguments {
     crate::arguments::arguments! {
-        backup before force key manual max_messages min_age name path prefix role state topic
+        backup before force key manual max_messages min_age name path role state topic
     }
 }
 
@@ -549,26 +549,6 @@ impl Store {
     ///     ClosedError: The store was closed.
     fn moves<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         reports::report(py, &self.handle.call_briefly(|store| store.moves())?)
-    }
-
-    /// Returns the keys of the state that start with a prefix.
-    ///
-    /// Args:
-    ///     prefix: The text with which the keys start. Default: "".
-    ///
-    /// Returns:
-    ///     A list of str. The keys, ordered by their bytes.
-    ///
-    /// Raises:
-    ///     SpanlogError: Any error of state.
-    ///     ClosedError: The store was closed.
-    #[pyo3(signature = (prefix=""))]
-    fn state_keys<'py>(
-        &self,
-        py: Python<'py>,
-        #[pyo3(from_py_with = arguments::prefix)] prefix: &str,
-    ) -> PyResult<Bound<'py, PyAny>> {
-        reports::report(py, &self.detached(py, |store| store.state_keys(prefix))?)
     }
 
     /// Deletes the segments that end at or before a position, durably and whatever their age.

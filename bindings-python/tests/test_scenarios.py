@@ -36,6 +36,10 @@ def body(value: Any) -> bytes:
     )
 
 
+def optional_body(step: Step, name: str = "body") -> bytes | None:
+    return body(step[name]) if name in step else None
+
+
 def new_message(given: Step) -> spanlog.NewMessage:
     names = ("tags", "keys", "properties", "flag", "sys_flag", "born_ms", "deliver_at_ms", "id")
     others = {name: given[name] for name in names if name in given}
@@ -422,7 +426,25 @@ class World:
     # Operations on state, topics, metrics and space.
 
     def op_set_state(self, step: Step) -> None:
-        self.store(step).set_state(step["key"], body(step["body"]) if "body" in step else None)
+        self.store(step).set_state(step["key"], optional_body(step))
+
+    def op_compare_and_set_state(self, step: Step) -> Step:
+        values = optional_body(step, "expected"), optional_body(step)
+        return {"applied": self.store(step).compare_and_set_state(step["key"], *values)}
+
+    def op_update_state(self, step: Step) -> Step:
+        changes, expected = (
+            {entry["key"]: optional_body(entry) for entry in step.get(name, [])}
+            for name in ("changes", "expected")
+        )
+        ttl = step["ttl_ms"] / 1000 if "ttl_ms" in step else None
+        durable = step.get("durable", False)
+        return {"applied": self.store(step).update_state(changes, expected, ttl, durable)}
+
+    def op_scan_state(self, step: Step) -> Step:
+        arguments = {name: step[name] for name in ("after", "max_entries") if name in step}
+        found = self.store(step).scan_state(step["prefix"], **arguments)
+        return {"entries": [{"key": key, "body": value} for key, value in found.items()]}
 
     def op_state(self, step: Step) -> Step:
         return {"body": self.store(step).state(step["key"])}

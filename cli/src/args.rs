@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::{
     append, bench, clean, config, copy, cursors, delete, destroy, disks, dump, export, generate,
     groups, hand_over, import, inspect, jobs, map, metrics, moves, parked, query, queue, read,
-    recover, repair, replication, restore, serve, tail, truncate, verify,
+    recover, repair, replication, restore, serve, state, tail, truncate, verify,
 };
 
 const AFTER_HELP: &str = "\
@@ -97,6 +97,8 @@ pub enum Command {
     Cursors(cursors::CursorsArgs),
     /// Count, list and purge the jobs of cursors, and send dead letters back
     Jobs(jobs::JobsArgs),
+    /// List, get, set and delete entries of the state, in which programs keep metadata
+    State(state::StateArgs),
     /// Show watermarks, directories, segments and consume queues
     Inspect(inspect::InspectArgs),
     /// Show the disks and their health; add, remove and replace disks

@@ -51,6 +51,7 @@ mod repair;
 mod replication;
 mod restore;
 mod serve;
+mod state;
 mod status;
 mod table;
 mod tail;
@@ -99,6 +100,7 @@ fn run(cli: &Cli, output: &mut Output) -> Outcome<()> {
         Command::Cursors(args) => cursors::run(args, output),
         Command::Jobs(args) => jobs::run(args, output),
         Command::Append(args) => append::run(args, output),
+        Command::State(args) => state::run(args, output),
         Command::Parked(args) => parked::run(args, output),
         Command::Read(args) => read::run(args, output),
         Command::Query(args) => query::query(args, output),

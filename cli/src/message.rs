@@ -90,7 +90,8 @@ pub fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<String>) {
     (text, text.is_none().then(|| STANDARD.encode(bytes)))
 }
 
-fn body_text(body: &[u8]) -> String {
+/// Returns bytes as one line of text.
+pub fn body_text(body: &[u8]) -> String {
     match std::str::from_utf8(body) {
         Ok(text) => visible(text),
         Err(_) => format!("({} bytes, base64) {}", body.len(), STANDARD.encode(body)),

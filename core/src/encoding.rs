@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 /// Bytes that are encoded with one copy. serde would encode a plain slice byte by byte.
-#[derive(Deserialize)]
+#[derive(Clone, Copy, Debug, Deserialize)]
 pub struct Bytes<'a>(pub &'a [u8]);
 
 impl Serialize for Bytes<'_> {

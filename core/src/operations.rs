@@ -600,43 +600,14 @@ table::operations! {
 
     // State and deletion
 
-    /// Sets a value of the state, or removes it with `None`. The change is atomic, and survives a
-    /// power failure when this returns. It does not make appended messages durable.
-    ///
-    /// The state is for small data that retention must never delete, such as subscriptions or
-    /// votes. It is kept in memory too, and has at most 8 MiB, counting 6 extra bytes per key.
-    ///
-    /// # Errors
-    /// - `Invalid`: the key does not have 1 to 1024 bytes or contains NUL, or the store was opened
-    ///   read-only.
-    /// - `TooLarge`: the state would exceed its limit.
-    /// - `Io`, `Full`: the change cannot be saved. The key has its old or its new value; the call
-    ///   may be repeated.
-    /// - Any error of [`Store::state`].
-    #[bindings(by_hand(c, python, node))]
-    fn set_state(key: &str, value: Option<&[u8]>) -> ();
-
-    /// Returns a value of the state, if the key exists. A store opened read-only reads the whole
-    /// file for each call.
+    /// Returns a value of the state, if the key exists and has not expired. See
+    /// [`Store::update_state`].
     ///
     /// # Errors
     /// `Corrupt`, `Version` or `Io` if the file of the state cannot be read; `Closed` if the store
     /// was closed.
     #[bindings(by_hand(c, python, node))]
     fn state(key: &str) -> Option<Vec<u8>>;
-
-    /// Returns the keys of the state that start with a prefix.
-    ///
-    /// # Arguments
-    /// - `prefix`: the text with which the keys start.
-    ///
-    /// # Returns
-    /// The keys, ordered by their bytes.
-    ///
-    /// # Errors
-    /// - Any error of [`Store::state`].
-    #[bindings(by_hand(node), result = keys)]
-    fn state_keys(prefix: &str = "") -> Vec<String>;
 
     /// Deletes the segments that end at or before a position, durably and whatever their age.
     ///

@@ -15,6 +15,7 @@ use crate::output::spanlog_bytes;
 use crate::read::{spanlog_bounds, spanlog_read_options};
 use crate::reader::spanlog_record;
 use crate::report::spanlog_watermarks;
+use crate::state::spanlog_state_entry;
 use crate::verify::spanlog_progress;
 use crate::view::spanlog_message_view;
 
@@ -47,6 +48,7 @@ fn layouts() -> Vec<Layout> {
     layouts! {
         spanlog_bytes { data, len }
         spanlog_property { name, value }
+        spanlog_state_entry { key, value, is_absent, reserved }
         spanlog_message {
             struct_size, topic, body, body_len, tags, keys, key_count, properties, property_count,
             born_host, born_ms, prepared_position, queue, flag, sys_flag, reconsume_times,

@@ -495,29 +495,6 @@ pub extern "C" fn spanlog_store_moves(
     })
 }
 
-/// Returns the keys of the state that start with a prefix.
-///
-/// Arguments:
-/// - `prefix`: the text with which the keys start.
-/// - `keys`: receives the keys, ordered by their bytes. Its JSON text is an array of strings.
-///
-/// Errors:
-/// - Any error of spanlog_store_state().
-#[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_state_keys(
-    store: *mut spanlog_store,
-    prefix: In<'_, c_char>,
-    keys: Out<'_, *mut spanlog_report>,
-    error: Out<'_, *mut spanlog_error>,
-) -> spanlog_status {
-    call(error, || {
-        let open = self::store(store)?;
-        let keys = keys.required("keys")?;
-        let prefix = prefix.text("prefix")?;
-        write(keys, &open.store().state_keys(prefix)?)
-    })
-}
-
 /// Deletes the segments that end at or before a position, durably and whatever their age.
 ///
 /// Like retention, this keeps the last segment, segments in read-only directories and those that a

@@ -72,6 +72,19 @@ impl<'a, T> Out<'a, T> {
         }
     }
 
+    pub fn as_ptr(self) -> *const T {
+        self.0
+    }
+
+    /// Returns a later element of an array, or a later byte of a buffer.
+    ///
+    /// # Safety
+    /// The pointer is not NULL, and the array has more than `count` elements.
+    pub unsafe fn add(self, count: usize) -> Self {
+        // SAFETY: the caller guarantees the length.
+        Self(unsafe { self.0.add(count) }, PhantomData)
+    }
+
     /// Writes a result, unless the pointer is NULL.
     #[inline]
     pub fn write(self, value: T) {

@@ -1,28 +1,88 @@
 //! The state of the host, which retention never deletes.
 
 use std::ffi::{c_char, c_void};
+use std::time::Duration;
 
-use spanlog_core::{Error, ErrorKind};
+use spanlog_core::{Error, ErrorKind, Result, StateUpdate};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
-use crate::input::In;
+use crate::input::{In, check_reserved};
 use crate::output::{Out, spanlog_bytes};
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
 
-/// Sets a value of the state, or removes it if `value` is NULL. The change is atomic, and survives
-/// a power failure when this returns.
+/// A key of the state with its value.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub struct spanlog_state_entry<'a> {
+    /// The key: 1 to 1024 bytes.
+    pub key: In<'a, c_char>,
+    /// The value: at most 8 MiB.
+    pub value: spanlog_bytes,
+    /// Not 0 if the key has no value: it is to be removed, or is expected not to exist.
+    pub is_absent: i32,
+    /// Must be 0.
+    pub reserved: i32,
+}
+
+impl<'a> spanlog_state_entry<'a> {
+    fn get(self) -> Result<(&'a str, Option<&'a [u8]>)> {
+        check_reserved("spanlog_state_entry", self.reserved)?;
+        // SAFETY: C code passes valid bytes.
+        let value = (self.is_absent == 0).then(|| unsafe { self.value.get("value") });
+        Ok((self.key.text("key")?, value.transpose()?))
+    }
+}
+
+/// Makes all `changes` of the state atomically if all `expected` entries match, and writes to
+/// `applied` whether they did. `applied` can be NULL if nothing is expected.
 ///
-/// The state is for small data that retention must never delete, such as subscriptions or votes.
+/// The state is a table for metadata, such as subscriptions, which retention never deletes. Changes
+/// have the durability of appends and are ordered with them. Unless `durable` is 0, they survive a
+/// power failure when this returns. Unless `ttl_ms` is 0, the new values expire after that time.
 ///
 /// Errors:
-/// - SPANLOG_STATUS_INVALID: the key does not have 1 to 1024 bytes, or the store was opened
+/// - SPANLOG_STATUS_INVALID: a key does not have 1 to 1024 bytes, or the store was opened
 ///   read-only.
-/// - SPANLOG_STATUS_TOO_LARGE: the state would exceed 8 MiB.
-/// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved. The key has its old or its
-///   new value.
-/// - SPANLOG_STATUS_CORRUPT: the file of the state is corrupt.
+/// - SPANLOG_STATUS_TOO_LARGE: a value exceeds 8 MiB, the update 32 MiB, or the state 256 MiB.
+/// - Any error of spanlog_store_append() or spanlog_store_state().
+#[must_use]
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_update_state(
+    store: *mut spanlog_store,
+    changes: In<'_, spanlog_state_entry<'_>>,
+    change_count: usize,
+    expected: In<'_, spanlog_state_entry<'_>>,
+    expected_count: usize,
+    ttl_ms: u64,
+    durable: i32,
+    applied: Out<'_, bool>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let applied = if expected_count > 0 { applied.required("applied")? } else { applied };
+        let ttl = (ttl_ms > 0).then(|| Duration::from_millis(ttl_ms));
+        let mut update = StateUpdate::new().ttl(ttl).durable(durable != 0);
+        // SAFETY: `change_count` is the length of the array.
+        for change in unsafe { changes.array(change_count, "changes") }? {
+            let (key, value) = change.get()?;
+            update = update.set(key, value);
+        }
+        // SAFETY: `expected_count` is the length of the array.
+        for entry in unsafe { expected.array(expected_count, "expected") }? {
+            let (key, value) = entry.get()?;
+            update = update.expect(key, value);
+        }
+        open.change(|store| store.update_state(&update)).map(|result| applied.write(result))
+    })
+}
+
+/// Sets a value of the state, or removes it if `value` is NULL.
+///
+/// Errors:
+/// - Any error of spanlog_store_update_state().
 #[must_use]
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_set_state(
@@ -43,7 +103,7 @@ pub extern "C" fn spanlog_store_set_state(
 }
 
 /// Copies a value of the state to `buffer`, which has `capacity` bytes, and writes its length to
-/// `len`. Returns SPANLOG_STATUS_END if the key does not exist.
+/// `len`. Returns SPANLOG_STATUS_END if the key does not exist or has expired.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_TOO_LARGE: the buffer is too short. `len` is written nevertheless.
@@ -64,11 +124,69 @@ pub extern "C" fn spanlog_store_state(
             return Ok(spanlog_status::End);
         };
         len.write(value.len());
-        if value.len() > capacity {
-            let error = Error::new(ErrorKind::TooLarge, "the value is longer than the buffer");
-            return Err(error.with_offset(value.len() as u64).with_limit(capacity as u64));
-        }
+        check_fits(value.len(), capacity)?;
         // SAFETY: `buffer` has `capacity` bytes.
         unsafe { buffer.write_bytes(&value, "buffer") }.map(|()| spanlog_status::Ok)
     })
+}
+
+/// Lists entries of the state whose keys start with `prefix`, ordered by the bytes of their keys.
+///
+/// Writes up to `max_entries` to `entries`, and their number to `count`. They point into `buffer`,
+/// which has `capacity` bytes: entries that do not fit are left for the next call. Pass NULL as
+/// `after` at first, and then the last key, until the call returns SPANLOG_STATUS_END. That key can
+/// still be in `buffer`.
+///
+/// Errors:
+/// - SPANLOG_STATUS_TOO_LARGE: the buffer is too short for the first entry.
+/// - Any error of spanlog_store_state().
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_scan_state(
+    store: *mut spanlog_store,
+    prefix: In<'_, c_char>,
+    after: In<'_, c_char>,
+    entries: Out<'_, spanlog_state_entry<'_>>,
+    max_entries: usize,
+    buffer: Out<'_, c_void>,
+    capacity: usize,
+    count: Out<'_, usize>,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let count = count.required("count")?;
+        count.write(0);
+        let after = after.text_or_none("after")?;
+        let found = open.store().scan_state(prefix.text("prefix")?, after, max_entries)?;
+        let mut used = 0;
+        for (index, entry) in found.iter().enumerate() {
+            let bytes = [entry.key.as_bytes(), &[0], &entry.value].concat();
+            if bytes.len() > capacity - used && index > 0 {
+                break;
+            }
+            check_fits(bytes.len(), capacity)?;
+            // SAFETY: `buffer` has `capacity` bytes, and `entries` has `max_entries` elements.
+            unsafe {
+                let place = buffer.required("buffer")?.add(used);
+                place.write_bytes(&bytes, "buffer")?;
+                let key = place.as_ptr().cast::<c_char>();
+                let data = key.add(entry.key.len() + 1);
+                let value = spanlog_bytes { data, len: entry.value.len() };
+                let entry =
+                    spanlog_state_entry { key: In::new(key), value, is_absent: 0, reserved: 0 };
+                entries.required("entries")?.add(index).write(entry);
+            }
+            used += bytes.len();
+            count.write(index + 1);
+        }
+        Ok(if found.is_empty() { spanlog_status::End } else { spanlog_status::Ok })
+    })
+}
+
+fn check_fits(len: usize, capacity: usize) -> Result<()> {
+    if len > capacity {
+        let error = Error::new(ErrorKind::TooLarge, "the value is longer than the buffer");
+        return Err(error.with_offset(len as u64).with_limit(capacity as u64));
+    }
+    Ok(())
 }

@@ -351,10 +351,16 @@ static void logger_receives_messages_up_to_its_level(const std::string &folder) 
 
 static void host_keeps_state_and_deletes_topics(const std::string &folder) {
     spanlog::Store store(folder + "/host", SMALL);
-    for (const auto &value : {std::string(), std::string(5000, '\0')}) {
+    for (const auto &value : {std::string(), std::string(100000, '\0')}) {
         store.set_state("vote", value);
-        CHECK(store.state("vote") == value && store.state_keys() == "[\"vote\"]");
+        CHECK(store.state("vote") == value && store.scan_state().at("vote") == value);
     }
+    CHECK(!store.compare_and_set_state("vote", std::nullopt, "2"));
+    spanlog::Store::StateEntries many;
+    for (int at = 0; at < 1500; ++at) many["k/" + std::to_string(at)] = std::string(100, 'v');
+    CHECK(store.update_state(many, {{"k/0", std::nullopt}}, std::chrono::hours(24), true));
+    CHECK(store.scan_state("k/").size() == 1500);
+    CHECK(store.scan_state("k/", "k/0", 1).rbegin()->first == "k/1");
     store.set_state("vote", std::nullopt);
     CHECK(!store.state("vote"));
     const auto topic = spanlog::escape_topic("a/b");

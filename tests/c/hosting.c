@@ -13,6 +13,55 @@ static spanlog_status set_state(spanlog_store *store, const cJSON *step, spanlog
     return status;
 }
 
+/* Converts the `key` of an object, and its body with the given name. The caller frees the body. */
+static spanlog_state_entry entry_of(const cJSON *given, const char *name) {
+    spanlog_state_entry entry = {text(given, "key"), {NULL, 0}, field(given, name) == NULL, 0};
+    if (!entry.is_absent) entry.value.data = bytes_of_body(field(given, name), &entry.value.len);
+    return entry;
+}
+
+static spanlog_status update_state(spanlog_store *store, const cJSON *step, cJSON *result,
+                                   spanlog_error **error) {
+    spanlog_state_entry all[8];
+    size_t changes = 0;
+    size_t expected = 0;
+    const cJSON *given;
+    bool applied = false;
+    if (field(step, "key") != NULL) {
+        all[changes++] = entry_of(step, "body");
+        all[changes + expected++] = entry_of(step, "expected");
+    } else {
+        cJSON_ArrayForEach(given, field(step, "changes")) all[changes++] = entry_of(given, "body");
+        cJSON_ArrayForEach(given, field(step, "expected")) {
+            all[changes + expected++] = entry_of(given, "body");
+        }
+    }
+    spanlog_status status = spanlog_store_update_state(
+        store, all, changes, all + changes, expected, number(step, "ttl_ms", 0),
+        cJSON_IsTrue(field(step, "durable")), &applied, error);
+    for (size_t at = 0; at < changes + expected; at++) free((void *)(uintptr_t)all[at].value.data);
+    cJSON_AddBoolToObject(result, "applied", applied);
+    return status;
+}
+
+static spanlog_status scan_state(spanlog_store *store, const cJSON *step, cJSON *result,
+                                 spanlog_error **error) {
+    spanlog_state_entry entries[8];
+    char buffer[256];
+    size_t found = 0;
+    spanlog_status status = spanlog_store_scan_state(
+        store, text(step, "prefix"), text(step, "after"), entries, number(step, "max_entries", 8),
+        buffer, sizeof(buffer), &found, error);
+    cJSON *list = cJSON_AddArrayToObject(result, "entries");
+    for (size_t at = 0; at < found; at++) {
+        cJSON *entry = cJSON_CreateObject();
+        cJSON_AddStringToObject(entry, "key", entries[at].key);
+        cJSON_AddItemToObject(entry, "body", hex_of(entries[at].value));
+        cJSON_AddItemToArray(list, entry);
+    }
+    return status;
+}
+
 static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON *step,
                                cJSON *result, spanlog_error **error) {
     spanlog_status status;
@@ -146,16 +195,6 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
         if (status >= 0) put_named_report(result, "result", out);
         return status;
     }
-    if (IS("state_keys")) {
-        spanlog_report *out = NULL;
-        status = spanlog_store_state_keys(
-            store,
-            field(step, "prefix") ? text(step, "prefix") : "",
-            &out,
-            error);
-        if (status >= 0) put_json(result, "keys", out);
-        return status;
-    }
     if (IS("trim")) {
         uint64_t out = 0;
         status = spanlog_store_trim(store, number(step, "before", 0), &out, error);
@@ -184,6 +223,10 @@ spanlog_status on_hosting(spanlog_store *store, const char *op, const cJSON *ste
     spanlog_status status = SPANLOG_STATUS_OK;
     spanlog_name name = {""};
     if (IS("set_state")) return set_state(store, step, error);
+    if (IS("scan_state")) return scan_state(store, step, result, error);
+    if (IS("update_state") || IS("compare_and_set_state")) {
+        return update_state(store, step, result, error);
+    }
     if (IS("state")) {
         char body[64] = "";
         size_t len = 0;

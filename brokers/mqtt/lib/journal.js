@@ -146,7 +146,7 @@ class Journal {
   async trim({ position, offset }) {
     const required = JSON.stringify([offset, this.end.offset]);
     await this.flush();
-    await this.store.setState(REQUIRED, required);
+    await this.store.setState(REQUIRED, required, { durable: true });
     await this.store.trim(position);
   }
 

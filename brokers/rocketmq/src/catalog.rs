@@ -8,7 +8,7 @@ use rocketmq_proxy::v2::Code;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spanlog::record::{check_topic, is_system_topic};
-use spanlog::{Error, ErrorKind, Result, Store};
+use spanlog::{Error, ErrorKind, Result, StateUpdate, Store};
 
 use crate::status::{Refusal, Reply};
 
@@ -116,12 +116,12 @@ pub fn save<T: Settings>(store: &Store, name: &str, settings: &T) -> Result<()> 
         _ => {}
     }
     let value = serde_json::to_vec(settings).expect("settings contain no maps");
-    store.set_state(&key::<T>(name), Some(&value))
+    store.update_state(&StateUpdate::new().set(&key::<T>(name), Some(&value)).durable(true)).map(drop)
 }
 
 /// Creates `name` with the default settings, on behalf of a client.
 pub fn create<T: Settings>(store: &Store, name: &str) -> Reply<T> {
-    if store.state_keys(&key::<T>(""))?.len() >= MAX_NAMES {
+    if store.scan_state(&key::<T>(""), None, MAX_NAMES)?.len() >= MAX_NAMES {
         let text = format!("cannot create {} {name}: the limit is {MAX_NAMES}", T::KIND);
         return Err(Refusal::new(T::NOT_FOUND, text));
     }

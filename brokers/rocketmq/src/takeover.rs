@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use serde::Deserialize;
-use spanlog::{CursorOffsets, CursorOptions, Error, ErrorKind, ReadLimits, Result, Seek, Store};
+use spanlog::{CursorOffsets, CursorOptions, Error, ErrorKind, ReadLimits, Result, Seek, StateUpdate, Store};
 use spanlog_cli::{Failure, Outcome, parse_consumer_offsets};
 
 use crate::catalog::{self, Group, Settings, Topic};
@@ -108,7 +108,8 @@ fn import_offsets(store: &Store) -> Outcome<()> {
         }
     }
     log::info!("imported the consumer offsets of {} subscriptions", served.len());
-    Ok(store.set_state(IMPORTED, Some(&checksum))?)
+    store.update_state(&StateUpdate::new().set(IMPORTED, Some(&checksum)).durable(true))?;
+    Ok(())
 }
 
 /// Makes messages before the imported offset of a queue due again: rewinds the cursor to the first

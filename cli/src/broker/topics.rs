@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use serde_json::{Value, json};
 use spanlog::record::is_system_topic;
-use spanlog::{Error, ErrorKind, Result, Store};
+use spanlog::{Error, ErrorKind, Result, StateEntry, Store};
 
 use crate::broker::{self, Object, member};
 
@@ -60,8 +60,8 @@ fn parse(bytes: &[u8]) -> Result<Object> {
 /// Returns the number of queues of each topic. A broker creates the system topics itself.
 pub fn queue_counts(store: &Store) -> Result<BTreeMap<String, u64>> {
     let mut counts = BTreeMap::new();
-    for key in store.state_keys(CATALOG)? {
-        let settings = parse(&store.state(&key)?.unwrap_or_default()).ok();
+    for StateEntry { key, value, .. } in store.scan_state(CATALOG, None, usize::MAX)? {
+        let settings = parse(&value).ok();
         let queues = settings.and_then(|settings| settings.get("queues")?.as_u64());
         counts.extend(queues.map(|queues| (key[CATALOG.len()..].to_owned(), queues)));
     }

@@ -1,4 +1,4 @@
-//! Tests of `metrics`, `trim` and `delete-topic`.
+//! Tests of `metrics`, `trim`, `delete-topic` and `state`.
 
 use crate::run::{Cli, run_with};
 
@@ -30,6 +30,19 @@ fn a_deleted_topic_is_not_read() {
     assert_eq!(cli.run("delete-topic --topic old").text(), "deleted topic old\n");
     assert_eq!(cli.run("read --json").object()["topic"], "kept");
     cli.run("verify").text();
+}
+
+#[test]
+fn entries_of_the_state_are_set_listed_and_deleted() {
+    let cli = Cli::filled(1);
+    cli.run("state set lock/a one").text();
+    cli.run("state set --ttl 1d lock/ab two").text();
+    assert_eq!(cli.run("state get lock/a").text(), "one");
+    assert!(cli.run("state list").text().starts_with("lock/a  one\nlock/ab (expires 2"));
+    cli.run("state delete lock/a").text();
+    assert_eq!(cli.run("state get --json lock/a").error(3)["kind"], "invalid");
+    let entry = cli.run("state list --json lock/").object();
+    assert!(entry["value"] == "two" && entry["expires_ms"].is_i64(), "{entry}");
 }
 
 #[test]

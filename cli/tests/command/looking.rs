@@ -21,6 +21,8 @@ const LOOKING: &[&str] = &[
     "cursors list",
     "cursors lag",
     "cursors export",
+    "state list",
+    "state get key",
     "inspect",
     "disks",
     "rebalance",
@@ -47,7 +49,7 @@ const OTHERS: &str = "init, append, trim, delete-topic, recover, serve, promote,
     hand-over, bench, dump, completions, man, parked cancel, parked deliver, parked commit, \
     parked rollback, parked hand-over, cursors config, cursors reset, cursors copy, cursors delete, \
     cursors import, queue init, queue push, queue bench, queue import, disks add, disks remove, \
-    disks role, drain, restore";
+    disks role, drain, restore, state set, state delete";
 
 /// Returns the commands that the help of `parent` lists, down to the last level.
 fn commands(parent: &str) -> Vec<String> {
@@ -114,6 +116,7 @@ fn looking_changes_nothing() {
     }
     store.append(&Message::new("web", 0, b"due").delay(Duration::from_millis(1))).unwrap();
     drop(store.cursor("billing", "web", CursorOptions::default()).unwrap());
+    store.set_state("key", Some(b"value")).unwrap();
     let options = QueueOptions::new().segment_size(4096).background(false);
     let queue = Queue::open(cli.path("queue"), options).unwrap();
     queue.reader("sender").and_then(|_| queue.push(b"tea")).unwrap();

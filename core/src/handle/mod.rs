@@ -12,6 +12,7 @@ mod per_process;
 mod queue;
 mod read;
 mod reader;
+mod state;
 mod store;
 mod watch;
 

@@ -1,10 +1,14 @@
-//! What a store offers to its *host*, the program that embeds it: a small durable map for the
-//! host's own state, reports, and metrics for Prometheus.
+//! What a store offers to its *host*, the program that embeds it: a table for the host's
+//! own state, reports, and metrics for Prometheus.
 //!
 //! The reports are plain data, which `store` fills in.
 
 mod open_metrics;
 mod report;
+pub(crate) mod table;
+mod update;
 
 // With a wildcard, a new report is public without another edit.
 pub use report::*;
+pub use table::StateEntry;
+pub use update::StateUpdate;

@@ -13,7 +13,7 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::directory::{OptionChange, current_directories, log_opening};
-use spanlog_engine::disk::{Clock, Deadline, Disk, OsDisk};
+use spanlog_engine::disk::{Clock, Deadline, Disk, OsDisk, random_number};
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::socket_path;
 use spanlog_engine::options::{OptionScope, Table};
@@ -23,6 +23,8 @@ use spanlog_engine::recovery::{Recovery, find_root, unique_ids};
 
 use crate::delay::record::{destination, is_parking_topic};
 use crate::encoding::{Bytes, encode};
+use crate::host::StateUpdate;
+use crate::host::table::Call;
 use crate::options::{Options, with_saved};
 use crate::sharing::changes::SentOptions;
 use crate::sharing::client::{Client, Handle};
@@ -74,6 +76,8 @@ pub enum Request<'a> {
     Wait(&'a str, u32, QueueOffset, WaitTime),
     WaitAppended(Position, WaitTime),
     WaitSpace(WaitTime),
+    UpdateState(StateUpdate<'a>, Call),
+    ScanState(&'a str, Option<&'a str>, usize),
     /// A row of the table of operations: its name and its encoded arguments.
     Operation(&'a str, Bytes<'a>),
 }
@@ -180,6 +184,8 @@ pub struct RemoteStore {
     ids: UniqueIds,
     /// A recent end of the log, and when it is too old to be used.
     end: Mutex<(Position, Deadline)>,
+    /// The last [`Call`] of each caller that is not in use.
+    last_calls: Mutex<Vec<Call>>,
 }
 
 impl RemoteStore {
@@ -217,6 +223,7 @@ impl RemoteStore {
             clock,
             ids,
             end: Mutex::new((Position::ZERO, Deadline::after(Duration::ZERO))),
+            last_calls: Mutex::default(),
         };
         let owner: Description = store.call(Request::Describe)?;
         store.recovery = owner.recovery;
@@ -310,6 +317,25 @@ impl RemoteStore {
         self.write(&|is_repeated| {
             encode(&Request::Decide { id, commits, repeated: is_repeated.then_some(before) })
         })
+    }
+
+    /// Makes an update once, even if the owner ends before it answers.
+    pub fn update_state(&self, update: &StateUpdate<'_>) -> Result<bool> {
+        self.client.check_open()?;
+        update.validate()?;
+        let last = self.last_calls.lock().pop();
+        let call = Call {
+            caller: last.map_or_else(random_number, |last| last.caller),
+            number: last.map_or(0, |last| last.number + 1),
+            sent_ms: self.clock.now_ms(),
+            is_repeated: false,
+        };
+        let is_applied = self.write(&|is_repeated| {
+            encode(&Request::UpdateState(update.clone(), Call { is_repeated, ..call }))
+        })?;
+        // Not after an error: the owner may still execute the call, after a later one.
+        self.last_calls.lock().push(call);
+        Ok(is_applied)
     }
 
     fn write<T: DeserializeOwned>(&self, request: &dyn Fn(bool) -> Result<Vec<u8>>) -> Result<T> {

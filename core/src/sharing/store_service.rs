@@ -17,8 +17,8 @@ use crate::sharing::store::{Description, Request, SentMessage};
 use crate::sharing::wire::client_limits;
 use crate::store::LocalStore;
 
-/// Room in a request for anything but messages, such as a value of the state, in bytes.
-const MAX_ARGUMENT_BYTES: u64 = 16 << 20;
+/// Room in a request for anything but messages, such as an update of the state, in bytes.
+const MAX_ARGUMENT_BYTES: u64 = 33 << 20;
 
 impl Service for LocalStore {
     fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
@@ -67,6 +67,10 @@ impl Service for LocalStore {
                 encode(&self.wait_appended(after, time.granted())?)
             }
             Request::WaitSpace(timeout) => encode(&self.wait_space(timeout.granted())?),
+            Request::UpdateState(update, call) => encode(&self.update_state(&update, Some(call))?),
+            Request::ScanState(prefix, after, max_entries) => {
+                encode(&self.scan_state(prefix, after, max_entries)?)
+            }
             Request::Operation(name, arguments) => self.dispatch(name, arguments.0),
         }
     }

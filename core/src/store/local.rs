@@ -197,7 +197,7 @@ impl LocalStore {
             Task::Index => index_step(engine),
             Task::Checkpoint => checkpoint_step(engine),
             Task::Probe => probe_step(engine),
-            Task::Clean => clean_step(Arc::clone(&self.cleaner)),
+            Task::Clean => self.with_expiry(clean_step(Arc::clone(&self.cleaner))),
             Task::Prepare => prepare_step(engine),
             Task::Deliver => {
                 let cleaner = Arc::clone(&self.cleaner);

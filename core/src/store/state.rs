@@ -1,32 +1,73 @@
 //! The state of the host, which retention never deletes.
 
-use spanlog_engine::error::{Error, ErrorKind, Result};
+use std::sync::Arc;
 
-use crate::journal::TABLE;
+use spanlog_engine::background::{Next, Step};
+use spanlog_engine::error::{ErrorKind, Result};
+
+use crate::host::StateUpdate;
+use crate::host::table::{self, Call, Page};
 use crate::store::LocalStore;
 
-/// Maximum length of a key, in bytes.
-const MAX_KEY_BYTES: usize = 1024;
-
 impl LocalStore {
-    pub(crate) fn set_state(&self, key: &str, value: Option<&[u8]>) -> Result<()> {
-        if !(1..=MAX_KEY_BYTES).contains(&key.len()) || key.contains('\0') {
-            return Err(Error::new(ErrorKind::Invalid, "invalid key"));
+    pub(crate) fn update_state(
+        &self,
+        update: &StateUpdate<'_>,
+        call: Option<Call>,
+    ) -> Result<bool> {
+        self.engine.check_writable()?;
+        update.validate()?;
+        let is_applied = self.apply_to_state(update, call).or_else(|error| {
+            let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
+            // A client has to be able to make room, even if there is none to record its call.
+            let is_exempt = lacks_room && call.is_some() && update.only_removes();
+            if is_exempt { self.apply_to_state(update, None) } else { Err(error) }
+        })?;
+        if is_applied {
+            self.journal.complete(update.is_durable)?;
         }
-        self.journal.update(|_| Ok(vec![(format!("{TABLE}{key}"), value.map(Vec::from))]))?;
-        self.journal.complete(true)
+        Ok(is_applied)
+    }
+
+    fn apply_to_state(&self, update: &StateUpdate<'_>, call: Option<Call>) -> Result<bool> {
+        let mut is_applied = false;
+        self.journal.update(|values| {
+            let changes = table::apply(values, update, call, self.engine.clock.now_ms())?;
+            is_applied = changes.is_some();
+            Ok(changes.unwrap_or_default())
+        })?;
+        Ok(is_applied)
     }
 
     pub(crate) fn state(&self, key: &str) -> Result<Option<Vec<u8>>> {
-        self.journal.read(|values| values.get(&format!("{TABLE}{key}")).cloned())
+        let clock = &self.engine.clock;
+        self.journal.read(|values| table::get(values, key, clock.now_ms()).map(Vec::from))
     }
 
-    pub(crate) fn state_keys(&self, prefix: &str) -> Result<Vec<String>> {
-        let prefix = format!("{TABLE}{prefix}");
-        self.journal.read(|values| {
-            let rest = values.range(prefix.clone()..).map(|(key, _)| key);
-            let keys = rest.take_while(|key| key.starts_with(&prefix));
-            keys.map(|key| key[TABLE.len()..].to_owned()).collect()
+    pub(crate) fn scan_state(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        max_entries: usize,
+    ) -> Result<Page> {
+        let clock = &self.engine.clock;
+        self.journal.read(|values| table::scan(values, prefix, after, max_entries, clock.now_ms()))
+    }
+
+    /// Extends the step that cleans, so that it also removes expired entries. They are invisible
+    /// already, so nothing wakes it for them.
+    pub(super) fn with_expiry(&self, mut clean: Step) -> Step {
+        let journal = Arc::clone(&self.journal);
+        Box::new(move |now_ms| {
+            let mut has_more = false;
+            let outcome = journal.update(|values| {
+                let changes = table::remove_expired(values, now_ms);
+                has_more = !changes.is_empty();
+                Ok(changes)
+            });
+            // A follower gets the removals from its leader, and other errors reach the next update.
+            let next = clean(now_ms)?;
+            Ok(if has_more && outcome.is_ok() { Next::Again } else { next })
         })
     }
 }

@@ -16,7 +16,8 @@ pub enum Task {
     /// Measures disk usage and compares it with the thresholds.
     Probe,
     /// Deletes segments that retention no longer keeps, one per run, and moves parked messages out
-    /// of them. An append that finds no space does this itself.
+    /// of them. An append that finds no space does this itself. Also frees the room of expired
+    /// entries of the state.
     Clean,
     /// Preallocates the next segment and prefaults the pages ahead of the writer.
     Prepare,

@@ -85,7 +85,7 @@ pub fn kill_owner(world: &mut World) -> Checked {
 /// Waits until the only process that is left has become the owner. If it cannot, checks its answers
 /// and starts another one.
 fn take_over(world: &mut World) -> Checked {
-    let outcome = world.owner().state_keys("");
+    let outcome = world.owner().scan_state("", None, 1);
     world.note(format!("  a client takes over: {}", describe(&outcome)));
     world.past_faults.clone_from(&world.faults);
     if outcome.is_ok() {

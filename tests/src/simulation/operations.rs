@@ -1,7 +1,9 @@
 //! What programs do with a store. Each operation first tells the model what a failed call may
 //! change, and after the call what must have changed.
 
-use spanlog::{Durability, Error, ErrorKind, Message, Next, Position, Receipt, Store, Task};
+use spanlog::{
+    Durability, Error, ErrorKind, Message, Next, Position, Receipt, StateUpdate, Store, Task,
+};
 
 use super::Guarantee::{Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
@@ -357,7 +359,7 @@ fn set_state(world: &mut World) -> Checked {
     let key = STATE_KEYS[world.rng.usize(..STATE_KEYS.len())];
     let value = (world.rng.u32(..4) > 0).then(|| vec![world.rng.u8(1..); world.rng.usize(..900)]);
     world.model.state.entry(key).or_insert_with(|| vec![None]).push(value.clone());
-    world.any_store().set_state(key, value.as_deref())?;
+    world.any_store().update_state(&StateUpdate::new().set(key, value.as_deref()).durable(true))?;
     world.model.state.insert(key, vec![value]);
     Ok(())
 }

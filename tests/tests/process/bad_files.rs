@@ -211,7 +211,7 @@ fn ask(store: &Store) -> Answers {
         ("deleted", read("deleted")),
         ("keys", store.query("other", "key", &Default::default()).map(|found| found.len())),
         ("cursors", store.cursors().map(|cursors| cursors.len())),
-        ("state", store.state_keys("").map(|keys| keys.len())),
+        ("state", store.scan_state("", None, 9).map(|entries| entries.len())),
         ("delayed", store.delayed(None, 10).map(|parked| parked.len())),
     ])
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use spanlog::disk::OsDisk;
 use spanlog::{
-    Clock, CursorOptions, KeyQuery, Message, Next, Options, Queue, QueueOptions, ReadLimits, Store,
-    Task,
+    Clock, CursorOptions, KeyQuery, Message, Next, Options, Queue, QueueOptions, ReadLimits,
+    StateUpdate, Store, Task,
 };
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::small_store::NOW_MS;
@@ -112,7 +112,12 @@ fn appends_become_cheap_again_after_a_burst() {
 fn commits_and_changes_of_the_state_write_one_block() {
     let Some(device) = Device::new() else { return };
     let store = device.store();
-    assert_commits(device.bytes_of(&store, || store.set_state("key", Some(&BODY)).unwrap()), 1);
+    let mut value = BODY;
+    let change = || {
+        value[0] = value[0].wrapping_add(1);
+        store.update_state(&StateUpdate::new().set("key", Some(&value)).durable(true)).unwrap();
+    };
+    assert_commits(device.bytes_of(&store, change), 1);
     store.append_batch(&vec![Message::new(TOPIC, 0, &BODY); 100]).unwrap();
     let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
     let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();

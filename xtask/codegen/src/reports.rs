@@ -19,17 +19,21 @@ const WRITTEN: [(&str, &[&str]); 3] = [
 ];
 
 /// Public structures that implement `Serialize` only for the calls of a shared store.
-const NOT_REPORTS: [&str; 12] = [
+const NOT_REPORTS: &[&str] = &[
+    "Call",
     "CursorOffsets",
     "Delivery",
     "Description",
     "DirectoryOptions",
     "Given",
     "KeyQuery",
+    "Page",
     "QueueRecord",
     "ReadLimits",
     "SentMessage",
     "Span",
+    "StateEntry",
+    "StateUpdate",
     "TagFilter",
     "Usage",
 ];

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use spanlog::{CursorOptions, MemDisk, Position, Result, Store};
+use spanlog::{CursorOptions, MemDisk, Position, Result, StateUpdate, Store};
 use spanlog_tests::fault_disk::{Failure, Fault, FaultDisk};
 use spanlog_tests::small_store::{TOPIC, append, open, options, survivors, try_append};
 
@@ -32,11 +32,15 @@ fn interrupt(prepare: fn(&Store), change: fn(&Store) -> Result<()>, check: fn(&S
     }
 }
 
+fn set(store: &Store, key: &str, value: Option<&[u8]>) -> Result<()> {
+    store.update_state(&StateUpdate::new().set(key, value).durable(true)).map(drop)
+}
+
 #[test]
 fn the_first_value_is_complete_or_absent() {
     interrupt(
         |_| {},
-        |store| store.set_state("vote", Some(&[2; 3000])),
+        |store| set(store, "vote", Some(&[2; 3000])),
         |store, is_done| {
             let vote = store.state("vote").unwrap();
             assert!(vote.map_or(!is_done, |vote| vote == [2; 3000]));
@@ -48,8 +52,8 @@ fn the_first_value_is_complete_or_absent() {
 #[test]
 fn a_changed_value_is_old_or_new() {
     fn prepare(store: &Store) {
-        store.set_state("other", Some(b"kept")).unwrap();
-        (0..3).for_each(|_| store.set_state("vote", Some(&vec![1; 300_000])).unwrap());
+        set(store, "other", Some(b"kept")).unwrap();
+        (0..3).for_each(|_| set(store, "vote", Some(&vec![1; 300_000])).unwrap());
     }
     fn change<const LEN: usize>() {
         let check = |store: &Store, is_done: bool| {
@@ -57,7 +61,7 @@ fn a_changed_value_is_old_or_new() {
             assert!(vote == vec![2; LEN] || !is_done && vote == vec![1; 300_000]);
             assert_eq!(store.state("other").unwrap().unwrap(), b"kept");
         };
-        interrupt(prepare, |store| store.set_state("vote", Some(&vec![2; LEN])), check);
+        interrupt(prepare, |store| set(store, "vote", Some(&vec![2; LEN])), check);
     }
     change::<3000>();
     change::<300_000>();
@@ -67,7 +71,7 @@ fn a_changed_value_is_old_or_new() {
 #[test]
 fn closing_loses_no_state() {
     interrupt(
-        |store| [Some(&b"1"[..]), None].into_iter().for_each(|v| store.set_state("a", v).unwrap()),
+        |store| [Some(&b"1"[..]), None].into_iter().for_each(|v| set(store, "a", v).unwrap()),
         Store::close,
         |store, _| assert_eq!(store.state("a").unwrap(), None),
     );

@@ -153,7 +153,10 @@ fn repeated_copies_have_the_state_and_the_deletions() {
     let copy = |target: &Store| {
         let mut copy = StoreCopy::new(&source, target).unwrap();
         while copy.step().unwrap().is_some() {}
-        assert_eq!(target.state_keys("").unwrap(), source.state_keys("").unwrap());
+        assert_eq!(
+            target.scan_state("", None, 9).unwrap(),
+            source.scan_state("", None, 9).unwrap()
+        );
         copy.records()
     };
     source.set_state("old", Some(b"1")).unwrap();

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::{ErrorKind, FindingKind, RepairPlan, Store, Task};
+use spanlog::{ErrorKind, FindingKind, RepairPlan, StateUpdate, Store, Task};
 use spanlog_tests::small_store::{append, bare_options, open, options};
 
 use super::{close_and_verify, filled, verified};
@@ -28,18 +28,26 @@ fn retention_keeps_the_state_and_destroy_removes_it() {
 }
 
 #[test]
-fn the_limit_holds_after_reopening() {
-    let dir = tempfile::tempdir().unwrap();
-    let open = || Store::open(dir.path(), bare_options()).unwrap();
-    open().set_state("a", Some(&vec![1; (8 << 20) - 7])).unwrap();
-    let store = open();
-    let error = store.set_state("b", Some(b"")).unwrap_err();
-    assert_eq!((error.kind(), error.limit()), (ErrorKind::TooLarge, Some(8 << 20)));
-    store.set_state("a", None).unwrap();
-    store.set_state(&"k".repeat(1024), Some(b"")).unwrap();
-    for key in ["", "a\0b", &"k".repeat(1025), &"k".repeat(70_000)] {
-        assert_eq!(store.set_state(key, None).unwrap_err().kind(), ErrorKind::Invalid);
+fn update_that_exceeds_a_limit_changes_nothing() {
+    let (_, store) = filled(1);
+    let long_key = "k".repeat(1025);
+    let value = vec![1; (8 << 20) + 1];
+    let first = || StateUpdate::new().set("first", Some(b""));
+    let many = (0..4).fold(first(), |update, _| update.expect("k", Some(&value[1..])));
+    for (update, kind, limit) in [
+        (first().set("", None), ErrorKind::Invalid, Some(1024)),
+        (first().expect("a\0b", None), ErrorKind::Invalid, Some(1024)),
+        (first().set(&long_key, None), ErrorKind::Invalid, Some(1024)),
+        (first().ttl(Duration::ZERO), ErrorKind::Invalid, None),
+        (first().set("k", Some(&value)), ErrorKind::TooLarge, Some(8 << 20)),
+        (many, ErrorKind::TooLarge, Some(32 << 20)),
+    ] {
+        let error = store.update_state(&update).unwrap_err();
+        assert_eq!((error.kind(), error.limit()), (kind, limit));
     }
+    assert_eq!(store.scan_state("", None, 1).unwrap(), []);
+    store.update_state(&first().set(&long_key[1..], Some(b"")).ttl(Duration::MAX)).unwrap();
+    assert_eq!(store.scan_state("", None, 9).unwrap().len(), 2);
 }
 
 #[test]

@@ -111,6 +111,7 @@ scenarios! {
     shared,
     space,
     state,
+    state_updates,
     times,
     transactions,
     trim,

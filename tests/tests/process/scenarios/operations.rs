@@ -44,7 +44,6 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("plan_rebalance", plan_rebalance),
     ("rebalance", rebalance),
     ("moves", moves),
-    ("state_keys", state_keys),
     ("trim", trim),
     ("delete_topic", delete_topic),
     ("promote", promote),
@@ -194,11 +193,6 @@ fn rebalance(store: &Store, _: &Value, _: &Path) -> Result<Value> {
 
 fn moves(store: &Store, _: &Value, _: &Path) -> Result<Value> {
     store.moves().map(|response| json!(response))
-}
-
-fn state_keys(store: &Store, step: &Value, _: &Path) -> Result<Value> {
-    let prefix = if step["prefix"].is_null() { "" } else { text(step, "prefix") };
-    store.state_keys(prefix).map(|response| json!({ "keys": response }))
 }
 
 fn trim(store: &Store, step: &Value, _: &Path) -> Result<Value> {

@@ -1,0 +1,110 @@
+//! `spanlog state`: the table in which a program keeps its metadata.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use spanlog::{Error, ErrorKind, StateEntry, StateUpdate, quantity};
+
+use crate::failure::Outcome;
+use crate::message::{body_text, text_or_base64, time_text};
+use crate::opening::StoreArgs;
+use crate::output::Output;
+
+const AFTER_HELP: &str = "\
+Examples:
+  spanlog state set --root /data/log --ttl 1h lock/backup host-7
+  spanlog state list --root /data/log lock/
+  spanlog state get --root /data/log lock/backup
+  spanlog state delete --root /data/log lock/backup
+
+In JSON, list and get print one object for each entry: key, value (null unless it is UTF-8),
+value_base64 (otherwise), expires_ms (or null). Changes print nothing.";
+
+/// The arguments of `spanlog state`.
+#[derive(Args, Debug)]
+#[command(after_help = AFTER_HELP)]
+pub struct StateArgs {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List entries, ordered by key
+    List {
+        /// List only keys that start with this text
+        prefix: Option<String>,
+        #[command(flatten)]
+        store: StoreArgs,
+    },
+    /// Print a value, byte for byte
+    Get(KeyArgs),
+    /// Set a value
+    Set {
+        #[command(flatten)]
+        entry: KeyArgs,
+        /// The value
+        value: OsString,
+        /// Let the entry expire after this time
+        #[arg(long, value_name = "DURATION", value_parser = quantity::parse_duration_ms)]
+        ttl: Option<u64>,
+    },
+    /// Delete an entry, if it exists
+    Delete(KeyArgs),
+}
+
+#[derive(Args, Debug)]
+struct KeyArgs {
+    /// The key
+    key: String,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+/// Runs `spanlog state`.
+pub fn run(args: &StateArgs, output: &mut Output) -> Outcome<()> {
+    match &args.action {
+        Action::List { prefix, store } => {
+            let store = store.target()?.open_read_only(output)?;
+            let entries = store.scan_state(prefix.as_deref().unwrap_or(""), None, usize::MAX)?;
+            entries.iter().try_for_each(|entry| print(entry, output))
+        }
+        Action::Get(KeyArgs { key, store }) => {
+            let first = store.target()?.open_read_only(output)?.scan_state(key, None, 1)?.pop();
+            let Some(entry) = first.filter(|entry| entry.key == *key) else {
+                let text = format!("the state has no key {key:?}");
+                return Err(Error::new(ErrorKind::Invalid, text).into());
+            };
+            if output.is_json() { print(&entry, output) } else { output.bytes(&entry.value) }
+        }
+        Action::Set { entry, value, ttl } => {
+            let update = StateUpdate::new().set(&entry.key, Some(value.as_bytes()));
+            change(&entry.store, &update.ttl(ttl.map(Duration::from_millis)), output)
+        }
+        Action::Delete(KeyArgs { key, store }) => {
+            change(store, &StateUpdate::new().set(key, None), output)
+        }
+    }
+}
+
+/// Closing the store makes the change durable.
+fn change(args: &StoreArgs, update: &StateUpdate<'_>, output: &Output) -> Outcome<()> {
+    let store = args.target()?.open_for_change(output)?;
+    store.update_state(update)?;
+    Ok(store.close()?)
+}
+
+fn print(entry: &StateEntry, output: &mut Output) -> Outcome<()> {
+    let StateEntry { key, value, expires_ms, .. } = entry;
+    if output.is_json() {
+        let (text, base64) = text_or_base64(value);
+        return output.object(
+            &json!({ "key": key, "value": text, "value_base64": base64, "expires_ms": expires_ms }),
+        );
+    }
+    let expiry = expires_ms.map(|time_ms| format!(" (expires {})", time_text(time_ms)));
+    output.line(format_args!("{key}{}  {}", expiry.unwrap_or_default(), body_text(value)))
+}

@@ -79,6 +79,8 @@ tests:
       - {series: 'spanlog_problems{kind="move_blocked"}', values: 1x20}
       - {series: 'spanlog_problems{kind="replication"}', values: 1x20}
       - {series: 'spanlog_lag_seconds{cursor="c"}', values: 3500+60x20}
+      - {series: 'spanlog_jobs{state="dead"}', values: 1x20}
+      - {series: 'spanlog_jobs{state="ready"}', values: 1x20}
       - {series: spanlog_replication_lag_bytes, values: 1e9x20}
     promql_expr_test:
       - expr: *firing
@@ -90,4 +92,5 @@ tests:
           - {labels: '{alertname="SpanlogMoveBlocked"}', value: 1}
           - {labels: '{alertname="SpanlogReplicationStopped"}', value: 1}
           - {labels: '{alertname="SpanlogCursorLag"}', value: 1}
+          - {labels: '{alertname="SpanlogDeadJobs"}', value: 1}
           - {labels: '{alertname="SpanlogReplicationLag"}', value: 1}

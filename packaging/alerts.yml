@@ -91,6 +91,13 @@ groups:
           summary: Cursor {{ $labels.cursor }} of {{ $labels.topic }} lags by more than an hour
           description: Its consumer has stopped or is too slow.
 
+      - alert: SpanlogDeadJobs
+        expr: spanlog_jobs{state="dead"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Cursor {{ $labels.cursor }} of {{ $labels.topic }} has dead letters
+          description: They expire like other messages. `spanlog jobs` lists and sends them back.
+
       - alert: SpanlogReplicationLag
         expr: spanlog_replication_lag_bytes > 256 * 1024 * 1024
         for: 10m

@@ -33,6 +33,22 @@ test('put appends to the topic of the cursor', async () => {
   await store.close();
 });
 
+test('jobs are counted, listed, purged and sent back', async () => {
+  const { store, jobs } = await opened();
+  for (const body of ['dies', 'runs', 'waits']) jobs.put(body);
+  await jobs.deadLetter(await jobs.get());
+  const running = await jobs.get();
+  assert.deepEqual({ ...jobs.counts() }, { ready: 1, running: 1, delayed: 0, dead: 1 });
+  const listed = [...jobs.jobs(), ...jobs.jobs('dead', { maxMessages: 1 })];
+  assert.deepEqual(listed.map((job) => job.text), ['waits', 'dies']);
+  await assert.rejects(jobs.purge('running'), { code: 'SPANLOG_INVALID' });
+  assert.equal(await jobs.purge(), 1);
+  assert.deepEqual([await jobs.redrive({ maxMessages: 0 }), await jobs.redrive()], [0, 1]);
+  jobs.ack(running);
+  assert.deepEqual(summary(await jobs.get()), ['dies', 1]);
+  await store.close();
+});
+
 test('get waits for a message until aborted, timed out or closed', async () => {
   const { store, jobs } = await opened();
   assert.equal(await jobs.get({ timeoutMs: 0 }), undefined);

@@ -38,6 +38,21 @@ def test_cursor_is_a_job_queue(store: spanlog.Store) -> None:
             jobs.get(timeout=timeout)
 
 
+def test_jobs_are_counted_listed_purged_and_sent_back(store: spanlog.Store) -> None:
+    jobs = store.cursor("workers", "jobs", visibility_ms=1000 * HANG_TIMEOUT_S)
+    for body in (b"dies", b"runs", b"waits"):
+        jobs.put(body)
+    jobs.dead_letter(next(jobs))
+    running = next(jobs)
+    assert jobs.counts() == spanlog.JobCounts(ready=1, running=1, delayed=0, dead=1)
+    assert [job.text for job in jobs.jobs() + jobs.jobs("dead")] == ["waits", "dies"]
+    with pytest.raises(spanlog.InvalidError):
+        jobs.purge("running")
+    assert (jobs.purge(), jobs.redrive(max_messages=0), jobs.redrive()) == (1, 0, 1)
+    jobs.ack(running)
+    assert next(jobs).body == b"dies"
+
+
 def test_returned_jobs_are_delivered_again(store: spanlog.Store) -> None:
     jobs = store.cursor("workers", "jobs", visibility_ms=1000 * HANG_TIMEOUT_S)
     jobs.put(b"a")

@@ -11,6 +11,7 @@ mod guide;
 mod hints;
 mod hosting;
 mod http;
+mod jobs;
 mod looking;
 mod lookups;
 mod messages;

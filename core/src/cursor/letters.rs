@@ -80,9 +80,11 @@ pub fn send_back(
     Ok(true)
 }
 
-/// Returns false for the properties that describe the failure, and those that the store writes.
+/// Returns false for the properties that describe the failure, those that the store writes, and the
+/// times of the first append: a job that is sent back has to run.
 fn is_sent_back(name: &str) -> bool {
-    let written = [property::KEYS, property::TAGS, property::RECORD_CHECKSUM, RECIPIENT];
+    use property::{EXPIRES_MS, ID_MS, KEYS, RECORD_CHECKSUM, TAGS};
+    let written = [KEYS, TAGS, RECORD_CHECKSUM, RECIPIENT, EXPIRES_MS, ID_MS];
     let is_origin = name.starts_with("DLQ_") || matches!(name, "RETRY_TOPIC" | "ORIGIN_MESSAGE_ID");
     !is_origin && !written.contains(&name)
 }

@@ -27,6 +27,8 @@ mod ids;
 #[cfg(test)]
 mod ids_tests;
 mod jobs;
+#[cfg(test)]
+mod jobs_tests;
 mod local;
 mod maintenance;
 mod moves;

@@ -116,7 +116,7 @@ impl World {
         self.model.check(&view)?;
         self.model.learn(&view, self.skew_ms);
         self.check_dead_letters(&view)?;
-        Jobs.require("read the cursor", self.check_lag(&reader))?;
+        Jobs.require("read the cursor", self.check_lag(&reader, &view))?;
         self.check_reopening(&reader)?;
         drop(reader);
         ensure!(Looking, disk.changes() == 0, "a read-only store changed a file");
@@ -159,7 +159,7 @@ impl World {
     }
 
     fn check_dead_letters(&self, view: &View) -> Checked {
-        for &number in &view.dead_letters {
+        for &number in view.dead_letters.iter().chain(view.redriven.iter().map(|copy| &copy.0)) {
             let attempts = self.model.messages[number].attempts;
             let is_spent = self.cursor_options.max_attempts.is_some_and(|most| attempts >= most);
             ensure!(Jobs, is_spent, "job {number} is a dead letter after {attempts} attempts");
@@ -168,7 +168,7 @@ impl World {
     }
 
     /// Checks that the saved cursor has all unfinished jobs before it, and no finished one.
-    fn check_lag(&self, reader: &Store) -> Checked {
+    fn check_lag(&self, reader: &Store, view: &View) -> Checked {
         let model = &self.model;
         let cursors = reader.cursors()?;
         let is_job =
@@ -179,11 +179,16 @@ impl World {
             return Ok(());
         };
         let least = jobs().filter(|job| job.ack == Ack::No && !job.is_abandoned).count() as u64;
-        let most = jobs().filter(|job| job.ack < Ack::Saved).count() as u64;
+        let most = jobs().filter(|job| job.ack < Ack::Saved).count();
+        let most = (most + view.redriven.len()) as u64;
         let lag = cursor.lag.messages;
         // The lag counts index entries, and those of destroyed records remain.
         let is_right = least <= lag && (lag <= most || self.model.has_lost_records);
         ensure!(Jobs, is_right, "{lag} jobs are unfinished, expected {least} to {most}");
+        let parked = reader.delayed(Some(JOBS), usize::MAX)?.len() as u64;
+        let counts = cursor.counts;
+        let is_complete = counts.ready + counts.running + counts.delayed == lag + parked;
+        ensure!(Jobs, is_complete, "{counts:?}, but {lag} are unfinished and {parked} parked");
         Ok(())
     }
 
@@ -260,8 +265,9 @@ impl Model {
             &State::Stored(place) => Some((message, place.position)),
             _ => None,
         };
+        let redriven = view.redriven.iter().map(|&(number, at)| (&self.messages[number], at));
         let all: Vec<(&Sent, u64)> =
-            self.messages.iter().zip(&view.messages).filter_map(stored).collect();
+            self.messages.iter().zip(&view.messages).filter_map(stored).chain(redriven).collect();
         for &(message, position) in &all {
             let record = store.get(Position::new(position))?;
             let body = spanlog::MessageView::parse(&record).map(|record| record.stored_body());

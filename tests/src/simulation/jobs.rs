@@ -6,7 +6,7 @@ use spanlog::{Cursor, ErrorKind, Lease};
 
 use super::Guarantee::Jobs;
 use super::guarantees::{Checked, ensure};
-use super::model::{Ack, CURSOR, JOBS};
+use super::model::{Ack, CURSOR, JOBS, REDRIVEN};
 use super::view::LIMITS;
 use super::world::World;
 
@@ -104,6 +104,11 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
     for stored in delivery.iter() {
         let number = world.model.identify(&stored.decode_verified()?)?;
         world.note(format!("  process {process} takes {number}, attempt {}", stored.attempt()));
+        if stored.decode()?.property(REDRIVEN).is_some() {
+            // The model only follows the original.
+            worker(world, process).cursor.ack(stored.queue(), stored.queue_offset())?;
+            continue;
+        }
         let message = &mut world.model.messages[number];
         let is_open = message.ack < Ack::Saved || message.is_abandoned;
         ensure!(Jobs, is_open, "job {number} is delivered after its acknowledgement");

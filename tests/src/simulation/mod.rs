@@ -9,13 +9,14 @@
 //! |---|---|
 //! | `run.rs` | the choices of a seed, and its steps |
 //! | `world.rs` | the machine: disks, clock and processes |
-//! | `operations.rs`, `jobs.rs`, `maintenance.rs` | what programs and operators do |
+//! | `operations.rs`, `jobs.rs`, `administration.rs`, `maintenance.rs` | what users do |
 //! | `faults.rs`, `damage.rs` | what happens to a running store, and to the files of a closed one |
 //! | `loss.rs` | abandoning a disk while the store runs, and restoring its messages |
 //! | `view.rs`, `model.rs` | what a store contains, and what it may contain |
 //! | `guarantees.rs`, `liveness.rs` | the checks |
 //! | `coverage.rs` | how often each operation met each fault |
 
+mod administration;
 mod coverage;
 mod damage;
 mod faults;

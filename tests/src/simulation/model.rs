@@ -25,6 +25,9 @@ pub const CURSOR: &str = "workers";
 /// The topic of that cursor's dead letters.
 pub const DEAD_LETTERS: &str = "%DLQ%workers";
 
+/// The property of a job that was sent back from the dead letters.
+pub const REDRIVEN: &str = "REDRIVEN_TO";
+
 /// The keys of messages. `Aa` and `BB` have the same hash.
 pub const KEYS: [&str; 3] = ["k", "Aa", "BB"];
 

@@ -10,7 +10,7 @@ use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, STATE_KEYS, State, TOPICS};
 use super::view::LIMITS;
 use super::world::{HOUR_MS, World};
-use super::{Fault, ids, jobs, listed, loss, maintenance, moves, policy, space};
+use super::{Fault, administration, ids, jobs, listed, loss, maintenance, moves, policy, space};
 
 listed! {
     /// An operation.
@@ -29,6 +29,8 @@ listed! {
         Background,
         /// Takes jobs, and acknowledges them, rejects them or moves them to the dead letters.
         Jobs,
+        /// Counts, lists and purges jobs, or sends dead letters back.
+        Administer,
         /// Appends a delayed message.
         Delay,
         /// Cancels a delayed message.
@@ -82,6 +84,7 @@ impl Operation {
             Self::Flush => flush(world),
             Self::Background => run_tasks(world),
             Self::Jobs => jobs::work(world),
+            Self::Administer => administration::administer(world),
             Self::Delay => delay(world),
             Self::Cancel => cancel(world),
             Self::Deliver => wait_and_deliver(world),

@@ -7,7 +7,7 @@ use spanlog::{Bounds, ReadLimits, ReadStatus, Store, Stored};
 
 use super::Guarantee::{Answers, Offsets, Parked, Survival};
 use super::guarantees::{Checked, ensure};
-use super::model::{DEAD_LETTERS, Model, Place, STATE_KEYS, State};
+use super::model::{DEAD_LETTERS, Model, Place, REDRIVEN, STATE_KEYS, State};
 
 /// Small, because some seeds allow only a few mappings.
 pub const LIMITS: ReadLimits = ReadLimits { max_messages: 7, max_bytes: 1 << 20 };
@@ -25,6 +25,8 @@ pub struct View {
     pub bounds: Vec<Bounds>,
     /// The messages that have a copy among the dead letters.
     pub dead_letters: BTreeSet<usize>,
+    /// The numbers and positions of the copies that sent dead letters back.
+    pub redriven: Vec<(usize, u64)>,
     /// The state of the host.
     pub state: BTreeMap<&'static str, Vec<u8>>,
 }
@@ -66,6 +68,10 @@ impl View {
         let offset = stored.queue_offset().get();
         ensure!(Offsets, record.queue_offset() == offset, "message {number} is read at {offset}");
         let position = stored.position().get();
+        if record.property(REDRIVEN).is_some() {
+            self.redriven.push((number, position));
+            return Ok(());
+        }
         let end = position + u64::from(record.size());
         let place = Place { offset, position, end, store_ms: record.store_ms() };
         self.set(model, number, State::Stored(place))

@@ -1,0 +1,47 @@
+//! Tests for `spanlog jobs`.
+
+use std::time::Duration;
+
+use serde_json::json;
+use spanlog::{CursorOptions, Message, Options, ReadLimits, Store};
+
+use crate::run::Cli;
+
+const CURSOR: &str = "--topic mail --name workers";
+
+#[test]
+fn jobs_are_managed_while_a_shared_store_is_in_use() {
+    let cli = Cli::new();
+    let options = Options::new().shared(true).segment_size(1 << 16);
+    let store = Store::open(cli.path("store"), options).unwrap();
+    let patient = CursorOptions { visibility_ms: Some(3_600_000), ..CursorOptions::default() };
+    let cursor = store.cursor("workers", "mail", patient).unwrap();
+    for body in ["dies", "runs", "waits"] {
+        store.append(&Message::new("mail", 0, body.as_bytes())).unwrap();
+    }
+    let two = ReadLimits { max_messages: 2, ..ReadLimits::default() };
+    let delivery = cursor.poll(two, Duration::ZERO).unwrap();
+    let job = delivery.iter().next().unwrap();
+    cursor.dead_letter(job.queue(), job.queue_offset()).unwrap();
+
+    let counts = json!({
+        "topic": "mail", "name": "workers", "ready": 1, "running": 1, "delayed": 0, "dead": 1,
+    });
+    assert_eq!(cli.run("jobs count --json").object(), counts);
+    let line = r#"spanlog_jobs{topic="mail",cursor="workers",state="running"} 1"#;
+    assert!(cli.run("metrics").text().contains(line));
+    let running = cli.run(&format!("jobs list {CURSOR} --state running --json")).object();
+    assert_eq!(running["text"], "runs");
+    assert!(cli.run(&format!("jobs list {CURSOR} --state dead")).text().contains("dies"));
+    assert_eq!(cli.run(&format!("jobs purge {CURSOR}")).text().trim(), "purged 1 ready job");
+    cli.run(&format!("jobs purge {CURSOR} --state running --json")).error(3);
+    assert_eq!(cli.run(&format!("jobs redrive {CURSOR} --json")).object()["redriven"], 1);
+    assert_eq!(cli.run(&format!("jobs list {CURSOR} --json")).object()["text"], "dies");
+
+    cli.run("delete-topic --topic mail --json").error(9);
+    cli.run("delete-topic --topic mail --force").text();
+    cursor.close().unwrap();
+    store.close().unwrap();
+    assert!(cli.run("jobs count --json").objects().is_empty());
+    cli.run(&format!("jobs redrive {CURSOR} --json")).error(3);
+}

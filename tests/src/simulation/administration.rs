@@ -1,0 +1,111 @@
+//! An operator who counts, lists and purges jobs, and sends dead letters back.
+
+use spanlog::{JobReport, JobState};
+
+use super::Guarantee::Jobs;
+use super::guarantees::{Checked, ensure};
+use super::model::{Ack, CURSOR, JOBS, State};
+use super::world::World;
+
+/// The jobs in each state.
+struct Listing([Vec<JobReport>; 4]);
+
+impl Listing {
+    /// Lists the jobs in a random process, and compares them with the counts.
+    fn of(world: &mut World) -> Checked<Self> {
+        let is_exact = is_exact(world);
+        let store = world.any_store();
+        let counts = store.job_counts(JOBS, CURSOR)?;
+        let mut listing = Self(Default::default());
+        for state in JobState::ALL {
+            let jobs = store.jobs(JOBS, CURSOR, state, usize::MAX)?;
+            let agrees = counts.of(state) == jobs.len() as u64;
+            ensure!(Jobs, agrees || !is_exact, "{counts:?}, but {} are {state}", jobs.len());
+            listing.0[state as usize] = jobs;
+        }
+        Ok(listing)
+    }
+
+    /// Returns the numbers of the messages in a state.
+    fn numbers(&self, state: JobState) -> Vec<usize> {
+        self.0[state as usize].iter().map(number).collect()
+    }
+}
+
+fn number(job: &JobReport) -> usize {
+    job.text[..6].parse().expect("a body starts with its number")
+}
+
+/// Returns true if all jobs can be read, and none is deleted to make room for a record.
+fn is_exact(world: &World) -> bool {
+    !world.may_fail() && !world.may_be_full() && !world.model.has_lost_records
+}
+
+/// Purges the jobs in a random state, or sends dead letters back.
+pub fn administer(world: &mut World) -> Checked {
+    if world.owner().cursors()?.is_empty() {
+        return Ok(());
+    }
+    let before = Listing::of(world)?;
+    match world.rng.u32(..6) {
+        0 => purge(world, &before, JobState::Ready),
+        1 => purge(world, &before, JobState::Delayed),
+        2 => purge(world, &before, JobState::Dead),
+        _ => redrive(world, &before),
+    }
+}
+
+fn purge(world: &mut World, before: &Listing, purged: JobState) -> Checked {
+    let jobs = &before.0[purged as usize];
+    world.note(format!("  purge {purged}: {:?}", before.numbers(purged)));
+    if !is_exact(world) && purged != JobState::Dead {
+        // The listing may lack some.
+        for job in world.model.of_topic(JOBS) {
+            job.ack = job.ack.max(Ack::Maybe);
+            if job.allowed.contains(&State::Parked) {
+                job.allow(State::Absent);
+            }
+        }
+    }
+    let count = world.any_store().purge(JOBS, CURSOR, purged)?;
+    if !is_exact(world) {
+        return Ok(());
+    }
+    ensure!(Jobs, count == jobs.len() as u64, "purged {count} of {} jobs", jobs.len());
+    for job in jobs {
+        let message = &mut world.model.messages[number(job)];
+        if purged == JobState::Delayed && job.queue_offset.is_none() {
+            message.allowed = vec![State::Absent];
+        } else if message.place(0).is_some_and(|place| place.position == job.position.get()) {
+            message.ack = Ack::Committed;
+        }
+    }
+    let after = Listing::of(world)?;
+    for state in JobState::ALL {
+        let expected = if state == purged { Vec::new() } else { before.numbers(state) };
+        let found = after.numbers(state);
+        ensure!(Jobs, found == expected, "{found:?} are {state}, expected {expected:?}");
+    }
+    Ok(())
+}
+
+fn redrive(world: &mut World, before: &Listing) -> Checked {
+    let max = world.rng.bool().then(|| world.rng.u32(..3));
+    let dead = before.numbers(JobState::Dead);
+    world.note(format!("  send back {max:?} of {dead:?}"));
+    let count = world.any_store().redrive(JOBS, CURSOR, max)?;
+    if !is_exact(world) {
+        return Ok(());
+    }
+    let (sent, left) = dead.split_at(dead.len().min(max.unwrap_or(u32::MAX) as usize));
+    ensure!(Jobs, count == sent.len() as u64, "sent back {count} jobs, expected {sent:?}");
+    let after = Listing::of(world)?;
+    let found = after.numbers(JobState::Dead);
+    ensure!(Jobs, found == left, "{found:?} are dead, expected {left:?}");
+    let mut expected = [&before.numbers(JobState::Ready), sent].concat();
+    let mut found = after.numbers(JobState::Ready);
+    expected.sort_unstable();
+    found.sort_unstable();
+    ensure!(Jobs, found == expected, "{found:?} are ready, expected {expected:?}");
+    Ok(())
+}

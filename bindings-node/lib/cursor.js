@@ -179,7 +179,7 @@ class Cursor {
   }
 
   counts() {
-    return this.report().counts;
+    return this.#call('counts');
   }
 
   jobs(state = 'ready', options = {}) {

@@ -94,6 +94,7 @@ impl NativeCursor {
                 "extend" => json!(cursor.extend(args.lease()?, args.duration("ms")?)?),
                 "seek" => json!(cursor.seek(args.seek()?)?),
                 "lag" => json!(cursor.lag()?),
+                "counts" => json!(cursor.counts()?),
                 "jobs" => {
                     let state = args.required("state")?.parsed()?;
                     json!(

@@ -22,7 +22,7 @@ fn jobs_are_managed_while_a_shared_store_is_in_use() {
     let two = ReadLimits { max_messages: 2, ..ReadLimits::default() };
     let delivery = cursor.poll(two, Duration::ZERO).unwrap();
     let job = delivery.iter().next().unwrap();
-    cursor.dead_letter(job.queue(), job.queue_offset()).unwrap();
+    cursor.dead_letter(job.lease(), Some("no such user")).unwrap();
 
     let counts = json!({
         "topic": "mail", "name": "workers", "ready": 1, "running": 1, "delayed": 0, "dead": 1,
@@ -32,7 +32,7 @@ fn jobs_are_managed_while_a_shared_store_is_in_use() {
     assert!(cli.run("metrics").text().contains(line));
     let running = cli.run(&format!("jobs list {CURSOR} --state running --json")).object();
     assert_eq!(running["text"], "runs");
-    assert!(cli.run(&format!("jobs list {CURSOR} --state dead")).text().contains("dies"));
+    assert!(cli.run(&format!("jobs list {CURSOR} --state dead")).text().contains("no such user"));
     assert_eq!(cli.run(&format!("jobs purge {CURSOR}")).text().trim(), "purged 1 ready job");
     cli.run(&format!("jobs purge {CURSOR} --state running --json")).error(3);
     assert_eq!(cli.run(&format!("jobs redrive {CURSOR} --json")).object()["redriven"], 1);

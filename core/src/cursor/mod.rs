@@ -42,6 +42,7 @@ mod view;
 
 pub(crate) use cursors::{AppendDeadLetter, Cursors, no_cursor};
 pub use delivery::{Delivered, Delivery, MissedRange};
+pub use entry::Entry;
 pub use jobs::{JobCounts, JobReport, JobState};
 pub use lease::Lease;
 pub use member::{Member, clean_reason};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
-use spanlog_engine::base::offsets::Position;
+use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::error::Result;
 use spanlog_engine::read::Batch;
 use spanlog_engine::record::Message;
@@ -11,8 +11,11 @@ use spanlog_engine::record::Message;
 use crate::cursor::cursors::Cursors;
 use crate::cursor::entry::Entry;
 use crate::cursor::jobs::JobState;
+use crate::cursor::lease::Lease;
 use crate::cursor::letters::{end_of_letters, read_letters, send_back};
-use crate::cursor::progress::Skipped;
+use crate::cursor::member::Member;
+use crate::cursor::options::CursorOptions;
+use crate::cursor::progress::{Pending, Skipped, Stage};
 use crate::cursor::state::CursorState;
 use crate::cursor::tally::Sum;
 use crate::cursor::view::sum_of_restored;
@@ -27,6 +30,31 @@ pub trait Appender {
 }
 
 impl Cursors {
+    /// Moves the jobs whose last attempt was rejected to the dead letters. The next poll would do
+    /// that, but the workers may have stopped.
+    pub fn finish_failed(self: &Arc<Self>, entry: &Entry) -> Result<()> {
+        let state = entry.state();
+        let Some(most) = state.settings.max_attempts() else { return Ok(()) };
+        let has_failed = |one: &Pending| one.stage == Stage::Rejected && one.attempts >= most;
+        let mut failed = Vec::new();
+        for (&queue, progress) in &state.queues {
+            // Such a job is due at the time 0.
+            let pending = progress.due(0).filter(|(_, one)| has_failed(one));
+            failed.extend(pending.map(|(at, one)| (queue, QueueOffset::new(at), one.delivery)));
+        }
+        if failed.is_empty() {
+            return Ok(());
+        }
+        let queues = state.fixed_queues.then(|| state.queues.keys().copied().collect());
+        drop(state);
+        let options = CursorOptions { queues, ..CursorOptions::default() };
+        let member = Member::open(self, &entry.name, &entry.topic, options)?;
+        let cursor = member.cursor_id;
+        let lease = |(queue, offset, delivery)| Lease { cursor, delivery, queue, offset };
+        member.move_dead_letters(&failed.into_iter().map(lease).collect::<Vec<_>>());
+        Ok(())
+    }
+
     /// Removes the jobs in a state, durably, apart from the parked ones. Returns their number.
     pub fn purge(&self, entry: &Entry, state: JobState) -> Result<u64> {
         debug_assert_ne!(state, JobState::Running, "no job is taken from its worker");

@@ -12,7 +12,7 @@ impl Cursor {
     /// # Errors
     /// As [`Store::job_counts`].
     pub fn counts(&self) -> Result<JobCounts> {
-        Ok(self.report()?.counts)
+        self.store()?.job_counts(self.topic(), self.name())
     }
 
     /// Returns the first jobs in a state, without delivering them.

@@ -1,13 +1,15 @@
 //! The jobs of a cursor: count, list and purge them, and send dead letters back. This joins what
 //! the cursor knows with the messages that are parked for its topic.
 
+use std::sync::Arc;
+
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::{Message, MessageView};
 
 use crate::cursor::{
-    Appender, CursorView, JobCounts, JobReport, JobState, no_cursor, read_cursors,
+    Appender, CursorView, Entry, JobCounts, JobReport, JobState, no_cursor, read_cursors,
 };
 use crate::delay::{ParkedMessage, TIMER};
 use crate::store::LocalStore;
@@ -63,12 +65,19 @@ impl LocalStore {
         let engine = &self.engine;
         engine.check_open()?;
         if !self.journal.is_followed() {
-            return read(&self.cursors.get(topic, name)?.view(engine));
+            return read(&self.settled_cursor(topic, name)?.view(engine));
         }
         let mut all = read_cursors(engine, &self.journal)?;
         let state = all.remove(&(topic.to_owned(), name.to_owned()));
         let state = &Mutex::new(state.ok_or_else(|| no_cursor(topic, name))?);
         read(&CursorView { engine, topic, name, is_open: false, state, tally: &Mutex::default() })
+    }
+
+    /// Returns a cursor, after moving the jobs that have failed for good to its dead letters.
+    fn settled_cursor(&self, topic: &str, name: &str) -> Result<Arc<Entry>> {
+        let entry = self.cursors.get(topic, name)?;
+        self.cursors.finish_failed(&entry)?;
+        Ok(entry)
     }
 
     pub(crate) fn purge(&self, topic: &str, name: &str, state: JobState) -> Result<u64> {
@@ -77,7 +86,7 @@ impl LocalStore {
             let text = "state is \"running\": it must be ready, delayed or dead";
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        let entry = self.cursors.get(topic, name)?;
+        let entry = self.settled_cursor(topic, name)?;
         let mut canceled = 0;
         if state == JobState::Delayed {
             let mut all = self.cursors.all()?;
@@ -105,7 +114,7 @@ impl LocalStore {
     pub(crate) fn redrive(&self, topic: &str, name: &str, max: Option<u32>) -> Result<u64> {
         self.engine.check_writable()?;
         self.engine.log.check_unfenced()?;
-        let entry = self.cursors.get(topic, name)?;
+        let entry = self.settled_cursor(topic, name)?;
         self.cursors.redrive(&entry, max.map_or(u64::MAX, u64::from), self)
     }
 }

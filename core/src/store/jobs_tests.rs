@@ -57,7 +57,7 @@ impl World {
     /// Moves the next jobs to the dead letters.
     fn fail(&self, count: usize) {
         for job in self.poll(count).iter() {
-            self.cursor.dead_letter(job.queue(), job.queue_offset()).unwrap();
+            self.cursor.dead_letter(job.lease(), None).unwrap();
         }
     }
 
@@ -74,7 +74,7 @@ fn jobs_are_ready_once_their_time_has_come() {
     world.store.append(&Message::new("jobs", 1, b"later").delay(HOUR)).unwrap();
     let job = world.poll(2);
     let job = job.iter().next().unwrap();
-    world.cursor.nack(job.queue(), job.queue_offset(), HOUR).unwrap();
+    world.cursor.nack(job.lease(), HOUR, None).unwrap();
     assert_eq!(world.counts(), [0, 1, 2, 0]);
     world.clock.advance(60_000);
     assert_eq!(world.counts(), [1, 0, 2, 0], "the lease has expired");
@@ -137,6 +137,19 @@ fn a_job_that_is_sent_back_neither_expires_nor_counts_as_a_duplicate() {
     world.clock.advance(7_200_000);
     assert_eq!(world.cursor.redrive(None).unwrap(), 1);
     assert_eq!(world.poll(9).len(), 1);
+}
+
+#[test]
+fn a_job_is_dead_after_its_last_attempt_although_no_worker_polls() {
+    let world = World::new(Options::new());
+    world.append(1, 10);
+    for _ in 0..2 {
+        let lease = world.poll(1).iter().next().unwrap().lease();
+        world.cursor.nack(lease, Duration::ZERO, Some("timeout")).unwrap();
+    }
+    assert_eq!(world.counts(), [0, 0, 0, 1]);
+    let letter = world.cursor.jobs(JobState::Dead, 9).unwrap().remove(0);
+    assert_eq!((letter.attempts, letter.reason.as_deref()), (2, Some("timeout")));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use spanlog::{JobReport, JobState};
 
 use super::Guarantee::Jobs;
 use super::guarantees::{Checked, ensure};
+use super::jobs;
 use super::model::{Ack, CURSOR, JOBS, State};
 use super::world::World;
 
@@ -43,8 +44,10 @@ fn is_exact(world: &World) -> bool {
 
 /// Purges the jobs in a random state, or sends dead letters back.
 pub fn administer(world: &mut World) -> Checked {
-    if world.owner().cursors()?.is_empty() {
-        return Ok(());
+    if world.rng.bool() {
+        jobs::work(world)?;
+    } else {
+        jobs::fail(world)?;
     }
     let before = Listing::of(world)?;
     match world.rng.u32(..6) {

@@ -41,12 +41,7 @@ pub fn work(world: &mut World) -> Checked {
             6 => release(world, process, job)?,
             7 => pass_foreign_lease(world, process, job)?,
             0 | 1 => reject(world, process, job)?,
-            2 if world.cursor_options.max_attempts.is_some() => {
-                world.model.messages[job.number].attempts = u32::MAX;
-                finish(world, process, job, |cursor, lease| {
-                    cursor.dead_letter(lease, Some("bad"))
-                })?;
-            }
+            2 if world.cursor_options.max_attempts.is_some() => give_up(world, process, job)?,
             _ => finish(world, process, job, Cursor::ack)?,
         }
     }
@@ -66,6 +61,22 @@ pub fn drain(world: &mut World) -> Checked {
         }
     }
     Ok(())
+}
+
+/// Takes jobs in the owner, and moves them to the dead letters if the cursor has such.
+pub fn fail(world: &mut World) -> Checked {
+    poll(world, 0)?;
+    while world.cursor_options.max_attempts.is_some()
+        && let Some(job) = worker(world, 0).taken.pop()
+    {
+        give_up(world, 0, job)?;
+    }
+    Ok(())
+}
+
+fn give_up(world: &mut World, process: usize, job: Job) -> Checked {
+    world.model.messages[job.number].attempts = u32::MAX;
+    finish(world, process, job, |cursor, lease| cursor.dead_letter(lease, Some("bad")))
 }
 
 /// Returns the time until the owner's next job is due. Requires: it has polled.
@@ -106,7 +117,7 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         world.note(format!("  process {process} takes {number}, attempt {}", stored.attempt()));
         if stored.decode()?.property(REDRIVEN).is_some() {
             // The model only follows the original.
-            worker(world, process).cursor.ack(stored.queue(), stored.queue_offset())?;
+            worker(world, process).cursor.ack(stored.lease())?;
             continue;
         }
         let message = &mut world.model.messages[number];

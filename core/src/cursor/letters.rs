@@ -10,7 +10,7 @@ use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::{Batch, ReadLimits, read_where};
-use spanlog_engine::record::{Message, MessageView, property};
+use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
 use crate::cursor::name::dead_letter_topic;
 
@@ -90,14 +90,19 @@ fn is_sent_back(name: &str) -> bool {
 }
 
 /// Returns true if the message was sent back to another cursor of its topic than `name`.
-#[inline]
 pub fn is_for_another(message: &MessageView<'_>, name: &str) -> bool {
-    // The first test spares other messages the search of their properties.
+    // A program that forwards the properties of such a message does not address its own.
     message.reconsume_times() > 0
         && message
             .property(RECIPIENT)
             .and_then(|recipient| recipient.split_once('/'))
             .is_some_and(|(topic, recipient)| topic == message.topic() && recipient != name)
+}
+
+/// Like [`is_for_another`], for any message of a batch. Usually reads only their headers.
+pub fn has_message_for_another(batch: &Batch, name: &str) -> bool {
+    let repeated = batch.iter().filter(|stored| reconsume_times_of(stored.bytes()) > Some(0));
+    repeated.filter_map(|stored| stored.decode().ok()).any(|view| is_for_another(&view, name))
 }
 
 /// The offsets of the dead letters of a cursor, so that counting reads each only once.

@@ -19,7 +19,7 @@ use crate::cursor::dead_letter::MOVE_MS;
 use crate::cursor::delivery::Delivery;
 use crate::cursor::hold::note_finished;
 use crate::cursor::lease::Lease;
-use crate::cursor::letters::is_for_another;
+use crate::cursor::letters::{has_message_for_another, is_for_another};
 use crate::cursor::member::Member;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::{Pending, Progress};
@@ -319,9 +319,7 @@ impl Member {
         let CursorOptions { tags, condition, .. } = &self.options;
         if condition.is_none() {
             let batch = read_filtered(&self.engine, queue, from, tags, limits)?;
-            let mut views = batch.iter().filter_map(|stored| stored.decode().ok());
-            if !views.any(|view| is_for_another(&view, self.name())) {
-                drop(views);
+            if !has_message_for_another(&batch, self.name()) {
                 return Ok(batch);
             }
         }

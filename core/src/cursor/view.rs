@@ -188,7 +188,7 @@ impl CursorView<'_> {
         }
         let mut jobs = Vec::new();
         for id in ids {
-            // Those that are not listed by time must not hide the earlier ones of other queues.
+            // Jobs that are listed by time may be earlier than those of the previous queues.
             let room = if state == JobState::Ready { max - jobs.len() } else { max };
             jobs.extend(self.list_queue(id, state, room)?);
         }

@@ -34,7 +34,7 @@ pub use properties::{find_properties, property, split_properties};
 pub use scan::{Content, classify, classify_structure, is_padding, resync, resync_within};
 pub use topic::{DELAY_TOPIC, check_topic, escape_topic, is_system_topic, unescape_topic};
 pub use unique_id::{UniqueId, UniqueIds};
-pub use view::{Damage, MessageView};
+pub use view::{Damage, MessageView, reconsume_times_of};
 
 pub use crate::base::crc::checksum;
 pub use crate::base::hash::java_hash;

@@ -449,6 +449,13 @@ pub fn store_ms_of(bytes: &[u8]) -> Option<i64> {
     read_i64(bytes, store_ms_offset(read_i32(bytes, SYS_FLAG)?))
 }
 
+/// Returns the reconsume times of a record, like [`store_ms_of`].
+#[inline]
+#[must_use]
+pub fn reconsume_times_of(bytes: &[u8]) -> Option<i32> {
+    read_i32(bytes, reconsume_offset(read_i32(bytes, SYS_FLAG)?))
+}
+
 /// RocketMQ's default delay levels, in seconds, starting with level 1.
 const DELAY_LEVELS_S: [u64; 18] =
     [1, 5, 10, 30, 60, 120, 180, 240, 300, 360, 420, 480, 540, 600, 1200, 1800, 3600, 7200];

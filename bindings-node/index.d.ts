@@ -783,13 +783,15 @@ export class Store {
    * need not be open.
    *
    * The first call reads what the cursor has not finished, and later ones only what has changed.
-   * Delayed messages and dead letters are omitted while they cannot be read. With the option
-   * `shared`, a read-only store asks the owner.
+   * Delayed messages and dead letters are omitted while they cannot be read. Like the other calls
+   * about jobs, this moves those whose last attempt was rejected to the dead letters. With the
+   * option `shared`, a read-only store asks the owner.
    *
    * @param topic Topic of the cursor.
    * @param name Name of the cursor.
    * @throws `SPANLOG_INVALID` if the cursor does not exist.
-   * @throws Any error of {@link Store.cursors}.
+   * @throws `SPANLOG_CORRUPT`, `SPANLOG_IO` or `SPANLOG_FULL` if the journal or a consume queue
+   * cannot be read.
    */
   jobCounts(topic: string, name: string): JobCounts;
   /**
@@ -804,7 +806,7 @@ export class Store {
    * @param state State of the jobs.
    * @param options.maxMessages Maximum number of jobs. Default: 256.
    * @throws `SPANLOG_INVALID` if the cursor does not exist.
-   * @throws Any error of {@link Store.read} or {@link Store.cursors}.
+   * @throws Any error of {@link Store.read} or {@link Store.jobCounts}.
    */
   jobs(
     topic: string,
@@ -825,7 +827,7 @@ export class Store {
    * @returns The number of discarded jobs.
    * @throws `SPANLOG_INVALID` if the cursor does not exist, the state is running, or the store was
    * opened read-only.
-   * @throws Any error of {@link Store.cancel} or {@link Store.cursors}. Some of the jobs may have
+   * @throws Any error of {@link Store.cancel} or {@link Store.jobCounts}. Some of the jobs may have
    * been discarded.
    */
   purge(topic: string, name: string, state: JobState): Promise<number>;

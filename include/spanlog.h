@@ -2010,8 +2010,9 @@ SPANLOG_API spanlog_status spanlog_store_run(
  * not be open.
  *
  * The first call reads what the cursor has not finished, and later ones only what has changed.
- * Delayed messages and dead letters are omitted while they cannot be read. With the option
- * `shared`, a read-only store asks the owner.
+ * Delayed messages and dead letters are omitted while they cannot be read. Like the other calls
+ * about jobs, this moves those whose last attempt was rejected to the dead letters. With the
+ * option `shared`, a read-only store asks the owner.
  *
  * Arguments:
  * - `topic`: topic of the cursor.
@@ -2020,7 +2021,8 @@ SPANLOG_API spanlog_status spanlog_store_run(
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: the cursor does not exist.
- * - Any error of spanlog_store_cursors().
+ * - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the journal or a consume queue
+ *   cannot be read.
  */
 SPANLOG_API spanlog_status spanlog_store_job_counts(
     spanlog_store *store, const char *topic, const char *name, spanlog_report **report,
@@ -2042,7 +2044,7 @@ SPANLOG_API spanlog_status spanlog_store_job_counts(
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: the cursor does not exist.
- * - Any error of spanlog_store_read() or spanlog_store_cursors().
+ * - Any error of spanlog_store_read() or spanlog_store_job_counts().
  */
 SPANLOG_API spanlog_status spanlog_store_jobs(
     spanlog_store *store, const char *topic, const char *name, int32_t state, size_t max_messages,
@@ -2064,8 +2066,8 @@ SPANLOG_API spanlog_status spanlog_store_jobs(
  * Errors:
  * - SPANLOG_STATUS_INVALID: the cursor does not exist, the state is running, or the store was
  *   opened read-only.
- * - Any error of spanlog_store_cancel() or spanlog_store_cursors(). Some of the jobs may have been
- *   discarded.
+ * - Any error of spanlog_store_cancel() or spanlog_store_job_counts(). Some of the jobs may have
+ *   been discarded.
  */
 SPANLOG_API spanlog_status spanlog_store_purge(
     spanlog_store *store, const char *topic, const char *name, int32_t state, uint64_t *count,

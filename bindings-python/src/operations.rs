@@ -154,8 +154,9 @@ impl Store {
     /// need not be open.
     ///
     /// The first call reads what the cursor has not finished, and later ones only what has changed.
-    /// Delayed messages and dead letters are omitted while they cannot be read. With the option
-    /// `shared`, a read-only store asks the owner.
+    /// Delayed messages and dead letters are omitted while they cannot be read. Like the other
+    /// calls about jobs, this moves those whose last attempt was rejected to the dead letters. With
+    /// the option `shared`, a read-only store asks the owner.
     ///
     /// Args:
     ///     topic: Topic of the cursor.
@@ -166,7 +167,7 @@ impl Store {
     ///
     /// Raises:
     ///     InvalidError: The cursor does not exist.
-    ///     SpanlogError: Any error of cursors.
+    ///     CorruptError, StorageError, FullError: The journal or a consume queue cannot be read.
     ///     ClosedError: The store was closed.
     fn job_counts<'py>(
         &self,
@@ -194,7 +195,7 @@ impl Store {
     ///
     /// Raises:
     ///     InvalidError: The cursor does not exist.
-    ///     SpanlogError: Any error of read or cursors.
+    ///     SpanlogError: Any error of read or job_counts.
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (topic, name, state, *, max_messages=256))]
     fn jobs<'py>(
@@ -230,7 +231,8 @@ impl Store {
     /// Raises:
     ///     InvalidError: The cursor does not exist, the state is running, or the store was opened
     ///         read-only.
-    ///     SpanlogError: Any error of cancel or cursors. Some of the jobs may have been discarded.
+    ///     SpanlogError: Any error of cancel or job_counts. Some of the jobs may have been
+    ///         discarded.
     ///     ClosedError: The store was closed.
     fn purge<'py>(
         &self,

@@ -226,8 +226,9 @@ table::operations! {
     /// need not be open.
     ///
     /// The first call reads what the cursor has not finished, and later ones only what has changed.
-    /// Delayed messages and dead letters are omitted while they cannot be read. With the option
-    /// `shared`, a read-only store asks the owner.
+    /// Delayed messages and dead letters are omitted while they cannot be read. Like the other
+    /// calls about jobs, this moves those whose last attempt was rejected to the dead letters. With
+    /// the option `shared`, a read-only store asks the owner.
     ///
     /// # Arguments
     /// - `topic`: topic of the cursor.
@@ -235,7 +236,8 @@ table::operations! {
     ///
     /// # Errors
     /// - `Invalid`: the cursor does not exist.
-    /// - Any error of [`Store::cursors`].
+    /// - `Corrupt`, `Io`, `Full`: the journal or a consume queue cannot be read.
+    /// - `Closed`: the store was closed.
     #[sharing(asks_owner)]
     fn job_counts(topic: &str, name: &str) -> JobCounts;
 
@@ -253,7 +255,7 @@ table::operations! {
     ///
     /// # Errors
     /// - `Invalid`: the cursor does not exist.
-    /// - Any error of [`Store::read`] or [`Store::cursors`].
+    /// - Any error of [`Store::read`] or [`Store::job_counts`].
     #[sharing(asks_owner)]
     #[bindings(result = jobs)]
     fn jobs(
@@ -280,7 +282,7 @@ table::operations! {
     /// # Errors
     /// - `Invalid`: the cursor does not exist, the state is running, or the store was opened
     ///   read-only.
-    /// - Any error of [`Store::cancel`] or [`Store::cursors`]. Some of the jobs may have been
+    /// - Any error of [`Store::cancel`] or [`Store::job_counts`]. Some of the jobs may have been
     ///   discarded.
     #[sharing(long)]
     #[bindings(blocking, result = count)]

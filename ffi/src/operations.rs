@@ -165,8 +165,9 @@ pub extern "C" fn spanlog_store_delete_cursor(
 /// not be open.
 ///
 /// The first call reads what the cursor has not finished, and later ones only what has changed.
-/// Delayed messages and dead letters are omitted while they cannot be read. With the option
-/// `shared`, a read-only store asks the owner.
+/// Delayed messages and dead letters are omitted while they cannot be read. Like the other calls
+/// about jobs, this moves those whose last attempt was rejected to the dead letters. With the
+/// option `shared`, a read-only store asks the owner.
 ///
 /// Arguments:
 /// - `topic`: topic of the cursor.
@@ -175,7 +176,8 @@ pub extern "C" fn spanlog_store_delete_cursor(
 ///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the cursor does not exist.
-/// - Any error of spanlog_store_cursors().
+/// - SPANLOG_STATUS_CORRUPT, SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the journal or a consume queue
+///   cannot be read.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_job_counts(
     store: *mut spanlog_store,
@@ -208,7 +210,7 @@ pub extern "C" fn spanlog_store_job_counts(
 ///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the cursor does not exist.
-/// - Any error of spanlog_store_read() or spanlog_store_cursors().
+/// - Any error of spanlog_store_read() or spanlog_store_job_counts().
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_jobs(
     store: *mut spanlog_store,
@@ -244,8 +246,8 @@ pub extern "C" fn spanlog_store_jobs(
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the cursor does not exist, the state is running, or the store was
 ///   opened read-only.
-/// - Any error of spanlog_store_cancel() or spanlog_store_cursors(). Some of the jobs may have been
-///   discarded.
+/// - Any error of spanlog_store_cancel() or spanlog_store_job_counts(). Some of the jobs may have
+///   been discarded.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_purge(
     store: *mut spanlog_store,

@@ -2427,18 +2427,6 @@ export interface Lag {
   ageMs?: number;
 }
 
-/** Identifies one delivery of one message, like a receipt handle of Amazon SQS. */
-export interface Lease {
-  /** Identifies the store, the topic and the cursor. */
-  cursor: number;
-  /** Identifies the poll that delivered the message. */
-  delivery: number;
-  /** Number of the message's queue. */
-  queue: number;
-  /** Offset of the message in its queue. */
-  offset: bigint;
-}
-
 /** A part of the log that was lost with its disk, or whose disk is offline. */
 export interface Loss {
   /**

@@ -44,6 +44,34 @@ pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
     Ok(vec![figure("job", 1)?, figure("job_batches_of_256", 256)?])
 }
 
+/// Jobs per second beside more than a million that wait for a retry. The baseline has none.
+pub fn beside_pending(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let open = |name| -> Outcome<(Store, Cursor)> {
+        let store = Store::open(setup.dir.join(name), Options::new())?;
+        let cursor = store.cursor("workers", TOPIC, CursorOptions::default())?;
+        Ok((store, cursor))
+    };
+    let (calm_store, calm) = open("calm")?;
+    let (store, cursor) = open("outage")?;
+    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    for number in 0..setup.sizes.small {
+        store.append(&Message::new(TOPIC, 0, &[7; 128]))?;
+        // With jitter, no two neighbors are saved as one run.
+        let delay = Duration::from_secs(3600 + number * 37 % 600);
+        for job in cursor.poll(one, Duration::MAX)?.iter() {
+            cursor.nack(job.lease(), delay, None)?;
+        }
+    }
+    let mut rates = Vec::new();
+    let mut calm_rates = Vec::new();
+    for _ in 0..ROUNDS {
+        rates.push(process(&store, &cursor, setup.sizes.small, 1)?);
+        calm_rates.push(process(&calm_store, &calm, setup.sizes.small, 1)?);
+    }
+    let baseline = Some(median(&mut calm_rates));
+    Ok(vec![Figure { name: "job_beside_a_million_pending", value: median(&mut rates), baseline }])
+}
+
 /// The time to open 2,000 cursors, and to commit an acknowledgement of each.
 pub fn many(setup: &Setup) -> Outcome<Vec<Figure>> {
     let store = Store::open(setup.dir.join("groups"), Options::new())?;

@@ -37,7 +37,7 @@ use std::process::ExitCode;
 use harness::{Figure, Outcome, Row, Setup, report, write_json};
 
 /// The benchmarks, in the order of the table.
-const ROWS: [Row; 52] = [
+const ROWS: [Row; 53] = [
     Row { name: "encode_128", unit: "ns" },
     Row { name: "append_128", unit: "msgs/s" },
     Row { name: "append_128_no_keys", unit: "msgs/s" },
@@ -76,6 +76,7 @@ const ROWS: [Row; 52] = [
     Row { name: "set_state_durable", unit: "changes/s" },
     Row { name: "job", unit: "jobs/s" },
     Row { name: "job_batches_of_256", unit: "jobs/s" },
+    Row { name: "job_beside_a_million_pending", unit: "jobs/s" },
     Row { name: "open_2000_cursors", unit: "ms" },
     Row { name: "commit_2000_cursors", unit: "ms" },
     Row { name: "queue_push_8k", unit: "us" },
@@ -95,7 +96,7 @@ const ROWS: [Row; 52] = [
 /// Measures one or more rows.
 type Measure = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const GROUPS: [(&[&str], Measure); 33] = [
+const GROUPS: [(&[&str], Measure); 34] = [
     (&["encode_128"], append::encodings),
     (&["append_128", "append_128_no_keys"], append::small),
     (&["append_1k", "append_1k_no_keys"], append::large),
@@ -118,6 +119,7 @@ const GROUPS: [(&[&str], Measure); 33] = [
     (&parked::NAMES, parked::measure),
     (&["set_state", "scan_state", "set_state_durable"], state::measure),
     (&["job", "job_batches_of_256"], jobs::measure),
+    (&["job_beside_a_million_pending"], jobs::beside_pending),
     (&["open_2000_cursors", "commit_2000_cursors"], jobs::many),
     (&["queue_push_8k"], queue::push_8k),
     (&["queue_pair_8k"], queue::pair_8k),

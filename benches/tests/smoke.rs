@@ -38,7 +38,7 @@ const DISKS: [&str; 2] = ["disks_4_async", "disks_4_group"];
 const LOOKING_UP: [&str; 6] =
     ["tag_filter", "key_lookup", "time_lookup", "append_1k_two_keys", "rebuild_4g", "verify"];
 
-const JOBS: [&str; 10] = [
+const JOBS: [&str; 11] = [
     "shared_job_alone",
     "shared_job_8_processes",
     "shared_job_batches_of_16",
@@ -47,6 +47,7 @@ const JOBS: [&str; 10] = [
     "set_state_durable",
     "job",
     "job_batches_of_256",
+    "job_beside_a_million_pending",
     "open_2000_cursors",
     "commit_2000_cursors",
 ];

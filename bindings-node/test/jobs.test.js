@@ -104,9 +104,23 @@ test('returned messages are delivered again after their delay', async () => {
   assert.deepEqual(summary(third), ['wash', 3]);
   assert.ok(Date.now() - returnedMs >= 45, 'delivered too early');
   jobs.ack(third);
-  assert.throws(() => jobs.nack(third), { code: 'SPANLOG_INVALID' });
-  assert.throws(() => jobs.nack('wash'), /nack expects a delivered message/);
+  assert.throws(() => jobs.nack(third), { code: 'SPANLOG_LEASE_LOST' });
+  assert.throws(() => jobs.nack('wash'), { code: 'SPANLOG_INVALID' });
+  assert.throws(() => jobs.nack(7), /nack expects a message or its lease/);
   assert.throws(() => jobs.nack(third, { delayMs: -1 }), RangeError);
+  await store.close();
+});
+
+test('a lease stands for its job, and can be endless', async () => {
+  const { store, jobs } = await opened({ visibilityMs: Infinity });
+  jobs.put('wash');
+  const { lease } = JSON.parse(JSON.stringify(await jobs.get()));
+  assert.equal(jobs.nextDueMs, undefined);
+  jobs.extend(lease, Infinity);
+  assert.equal(jobs.nextDueMs, undefined);
+  await jobs.deadLetter(lease, { reason: 'half of a pair: \ud83d' });
+  const { properties, lease: none } = store.read('%DLQ%workers', 0, 0).at(0);
+  assert.deepEqual([properties.DLQ_REASON, none], ['half of a pair: \ufffd', undefined]);
   await store.close();
 });
 

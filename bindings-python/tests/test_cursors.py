@@ -61,16 +61,29 @@ def test_returned_jobs_are_delivered_again(store: spanlog.Store) -> None:
         assert job is not None and job.attempt == attempt
         jobs.nack(job, delay=0.05 * attempt)
     job = next(jobs)
-    jobs.nack(job, 3600)
-    assert jobs.get(timeout=0) is None and jobs.qsize() == 1
     jobs.extend(job, 0.05)
-    assert next(jobs).attempt == 5
+    job = next(jobs)
+    assert job.attempt == 5
     for call in (jobs.nack, jobs.extend):
         with pytest.raises(ValueError, match=r"(delay|time) must be a number of seconds"):
             call(job, -1)
-    jobs.ack(job)
-    with pytest.raises(spanlog.InvalidError, match="already acknowledged"):
-        jobs.nack(job)
+    jobs.nack(job, 3600)
+    assert jobs.get(timeout=0) is None and jobs.qsize() == 1
+    with pytest.raises(spanlog.LeaseLostError):
+        jobs.extend(job, 0)
+
+
+def test_lease_stands_for_its_job_and_can_be_endless(store: spanlog.Store) -> None:
+    jobs = store.cursor("workers", "jobs", visibility_ms=float("inf"))
+    jobs.put(b"")
+    job = jobs.get(timeout=HANG_TIMEOUT_S)
+    assert job and job.lease, "a job without a body is true too"
+    jobs.extend(job.lease, float("inf"))
+    assert jobs.next_due_ms is None and store.read("jobs")[0].lease is None
+    with pytest.raises(spanlog.InvalidError):
+        jobs.ack("not a lease")
+    store.cursor("workers", "jobs").ack(job.lease)
+    assert jobs.qsize() == 0
 
 
 def test_cursor_skips_messages_that_its_filter_excludes(store: spanlog.Store) -> None:

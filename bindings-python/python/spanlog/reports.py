@@ -445,23 +445,6 @@ class Lag:
 
 
 @dataclass(frozen=True, slots=True)
-class Lease:
-    """Identifies one delivery of one message, like a receipt handle of Amazon SQS.
-
-    Attributes:
-        cursor: Identifies the store, the topic and the cursor.
-        delivery: Identifies the poll that delivered the message.
-        queue: Number of the message's queue.
-        offset: Offset of the message in its queue.
-    """
-
-    cursor: int
-    delivery: int
-    queue: int
-    offset: int
-
-
-@dataclass(frozen=True, slots=True)
 class Loss:
     """A part of the log that was lost with its disk, or whose disk is offline.
 

@@ -114,7 +114,9 @@ def test_no_message_of_a_request_overtakes_a_refused_one(stub):
 def test_handle_of_a_message_lost_in_a_power_failure_acknowledges_no_other(stub):
     stub.send(b"new")
     [got] = stub.receive()
-    for other in ["0:0:1:1", "0:1:1:1", "7:0:1:1", "0:0", f"0:{2**64 - 1}:1:1"]:
+    cursor, delivery, _, _ = handle(got).split(":")
+    others = ["1:0:0", f"{delivery}:0:1", f"{delivery}:7:0", "0", f"{delivery}:0:{2**64 - 1}"]
+    for other in [f"1:{delivery}:0:0", *(f"{cursor}:{rest}" for rest in others)]:
         assert stub.ack(other) == pb.INVALID_RECEIPT_HANDLE
     assert stub.call("GetOffset", **GROUP).offset == 0
     assert [stub.ack(handle(got)), stub.ack(handle(got))] == [pb.OK] * 2
@@ -155,6 +157,7 @@ def test_expired_handle_cannot_change_the_lease_of_the_next_consumer(stub):
     stub.send(b"job")
     [expired], [current] = stub.receive(invisible=0.001), stub.receive()
     assert stub.set_invisible(handle(expired), 0) == pb.INVALID_RECEIPT_HANDLE
+    assert stub.ack(handle(expired)) == pb.INVALID_RECEIPT_HANDLE
     assert stub.try_receive() == (pb.MESSAGE_NOT_FOUND, [])
     assert stub.set_invisible(handle(current), 0) == pb.OK
     assert bodies(stub.receive()) == [b"job"]

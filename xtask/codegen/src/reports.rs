@@ -27,6 +27,7 @@ const NOT_REPORTS: &[&str] = &[
     "DirectoryOptions",
     "Given",
     "KeyQuery",
+    "Lease",
     "Page",
     "QueueRecord",
     "ReadLimits",

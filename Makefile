@@ -15,7 +15,7 @@ help:
 	@echo "make fmt                format the source"
 	@echo "make bench              run the benchmarks"
 	@echo "make bench-peers        compare spanlog with other stores"
-	@echo "make bench-brokers      compare the brokers with RocketMQ and mosquitto"
+	@echo "make bench-brokers      compare the brokers with RocketMQ, mosquitto and Redis"
 	@echo "make release            build, check and list the packages of all platforms"
 	@echo "make install PREFIX=/usr/local [SLIM=1]   install the command and the C and C++ library"
 	@echo "make clean              remove all build output"
@@ -42,7 +42,7 @@ bench-peers:
 	@$(XTASK) bench peers
 
 bench-brokers:
-	@$(XTASK) bench rocketmq mqtt
+	@$(XTASK) bench rocketmq mqtt celery
 
 PREFIX ?= /usr/local
 install:

@@ -25,7 +25,7 @@ const PYTHON: &[&str] = &["--package=spanlog-python"];
 const NODE: &[&str] = &["--package=spanlog-node"];
 
 /// The first group has all names that no other group has.
-const GROUPS: [Group; 8] = [
+const GROUPS: [Group; 9] = [
     Group { prefix: "", is_default: true, build: ENGINE, run: engine },
     Group { prefix: "replication", is_default: true, build: ENGINE, run: replication },
     Group { prefix: "python_", is_default: true, build: PYTHON, run: python },
@@ -34,6 +34,7 @@ const GROUPS: [Group; 8] = [
     Group { prefix: "peers", is_default: false, build: &[], run: peers },
     Group { prefix: "rocketmq", is_default: false, build: &[], run: rocketmq },
     Group { prefix: "mqtt", is_default: false, build: NODE, run: mqtt },
+    Group { prefix: "celery", is_default: false, build: PYTHON, run: celery },
 ];
 
 /// Returns the groups to run, each with its part of the names.
@@ -99,6 +100,14 @@ fn python(step: &Step, names: &[&str]) -> Result<()> {
 fn wear(step: &Step, names: &[&str]) -> Result<()> {
     let python = packages::python(step)?;
     step.run_in_terminal(cmd!(step.sh, "{python} bindings-python/benches/wear.py {names...}"))
+}
+
+fn celery(step: &Step, _: &[&str]) -> Result<()> {
+    tools::system(step, &[tools::REDIS])?;
+    tools::pip(step, "bench")?;
+    tools::pip(step, "celery")?;
+    let python = packages::python(step)?;
+    step.run_in_terminal(cmd!(step.sh, "{python} bindings-python/benches/brokers.py"))
 }
 
 fn node(step: &Step, names: &[&str]) -> Result<()> {

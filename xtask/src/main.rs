@@ -32,7 +32,7 @@ usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
   stress [SUITE...]     repeats randomized and concurrent tests while the machine is busy
   gen [--check]         updates the generated files: header, types, options and reports
   demo [replication]    shows spanlog at work
-  bench [NAME...]       the benchmarks of docs/performance.md; also peers, rocketmq and mqtt
+  bench [NAME...]       the benchmarks of docs/performance.md, or peers, rocketmq, mqtt, celery
   pack node|mqtt DIR    creates the npm packages for this machine in DIR
 
 --profile applies to the command and the packages; Rust tests always use dev.

@@ -176,7 +176,7 @@ fn install_from_crates(step: &Step, names: &[String]) -> Result<()> {
 /// Builds a wheel from the source distribution, and tests it with each version of Python.
 pub fn sdist(step: &Step) -> Result<()> {
     let sh = &step.sh;
-    for list in ["wheel", "test", "release"] {
+    for list in ["wheel", "test", "celery", "release"] {
         tools::pip(step, list)?;
     }
     let output = output();

@@ -49,6 +49,7 @@ const SUITES: &[Suite] = &{
         row(System, "interop", interop, "RocketMQ's store and spanlog on the same files"),
         row(System, "cluster", cluster, "replication in namespaces, and with RocketMQ's brokers"),
         row(System, "mqtt", mqtt, "brokers/mqtt, and the tests of aedes"),
+        row(System, "celery", celery, "kombu's integration suite, and Celery around kills"),
         row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
         row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),
         row(System, "lints", lints, "clippy, rustdoc, cargo-deny and ruff"),
@@ -163,6 +164,7 @@ fn source(step: &Step) -> Result<()> {
 
 fn python(step: &Step) -> Result<()> {
     tools::system(step, &[tools::UWSGI])?;
+    tools::pip(step, "celery")?;
     let python = packages::python(step)?;
     step.sh.set_var("SPANLOG_COMMAND", packages::command(step)?);
     step.sh.change_dir("bindings-python");
@@ -209,7 +211,8 @@ fn languages(step: &Step) -> Result<()> {
 fn lints(step: &Step) -> Result<()> {
     let sh = &step.sh;
     tools::pip(step, "test")?;
-    let python = ["tests/c", "tests/cluster", "tests/cross_language", "tests/monitoring"];
+    let python =
+        ["tests/c", "tests/celery", "tests/cluster", "tests/cross_language", "tests/monitoring"];
     let ruff = ["--no-cache", "--config", "bindings-python/pyproject.toml"];
     step.check("format of Python tests", cmd!(sh, "ruff format --check {ruff...} {python...}"));
     step.check("lints of Python tests", cmd!(sh, "ruff check {ruff...} {python...}"));
@@ -288,6 +291,15 @@ fn monitoring(step: &Step) -> Result<()> {
     step.sh.set_var("SPANLOG_SCREENSHOTS", environment::results().join("screenshots"));
     step.sh.change_dir("tests/monitoring");
     parallel_pytest(step, "2", &[])
+}
+
+fn celery(step: &Step) -> Result<()> {
+    tools::pip(step, "celery")?;
+    step.sh.set_var("PYTHONPATH", tools::kombu_tests(step)?);
+    let python = packages::python(step)?;
+    step.sh.change_dir("tests/celery");
+    // More processes than cores, because the tests mostly wait.
+    pytest(step, &python, &["--quiet", "--numprocesses=4", "--dist=worksteal"])
 }
 
 fn mqtt(step: &Step) -> Result<()> {

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use xshell::cmd;
 
 use crate::environment;
@@ -74,6 +74,7 @@ pub const PYTHON: Tool = tool(
 );
 pub const RDKAFKA: Tool =
     tool("librdkafka", "test -e /usr/include/librdkafka/rdkafka_mock.h", "librdkafka-dev");
+pub const REDIS: Tool = tool("Redis", "command -v redis-check-rdb", "redis-tools");
 pub const SYSTEMD: Tool = tool("systemd-analyze", "command -v systemd-analyze", "systemd");
 pub const UWSGI: Tool =
     tool("uWSGI for Python", "command -v uwsgi_python3", "uwsgi-core uwsgi-plugin-python3");
@@ -168,6 +169,23 @@ pub fn pip_from(step: &Step, name: &str, file: &str) -> Result<()> {
         step.run(cmd!(sh, "{home}/bin/pip install --requirement {file}"))?;
         Ok(sh.write_file(installed, wanted)?)
     })
+}
+
+/// Returns a directory with the package `t`, the tests of the pinned kombu. Its wheel lacks them.
+pub fn kombu_tests(step: &Step) -> Result<PathBuf> {
+    let sh = &step.sh;
+    let list = sh.read_file("xtask/requirements/celery.txt")?;
+    let pinned = list.lines().find(|line| line.starts_with("kombu==")).context("no kombu")?;
+    let name = pinned.replace("==", "-");
+    let home = environment::target().join(format!("{name}-tests"));
+    if !home.join("t/integration/common.py").exists() {
+        step.run(cmd!(sh, "pip download --no-deps --no-binary=kombu --dest {home} {pinned}"))?;
+        step.run(cmd!(
+            sh,
+            "tar -xzf {home}/{name}.tar.gz --strip-components=1 -C {home} {name}/t"
+        ))?;
+    }
+    Ok(home)
 }
 
 /// Installs the locked npm packages of a directory, and returns their `node_modules`.

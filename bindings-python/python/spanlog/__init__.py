@@ -36,6 +36,7 @@ See also:
 
 - Cursor: a job queue, and how it differs from a Queue.
 - aio: iterators for asyncio.
+- celery: a broker and a result backend for Celery; import spanlog.celery.
 - errors: the exceptions, which are all derived from SpanlogError.
 - verify: checks the files of a store.
 - logging.getLogger("spanlog"): receives warnings and other log messages.

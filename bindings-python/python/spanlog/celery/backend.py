@@ -1,0 +1,206 @@
+"""The result backend: results, groups and chords are entries in the table of the store."""
+
+# mypy: disable-error-code="import-untyped,misc,no-untyped-call"
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import json
+import time
+import uuid
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from celery import states
+from celery.backends.base import KeyValueStoreBackend
+from celery.canvas import maybe_signature
+from celery.exceptions import BackendStoreError, ChordError
+from celery.exceptions import TimeoutError as ResultTimeoutError
+from celery.result import GroupResult
+from kombu.utils.encoding import ensure_bytes
+
+from .. import errors
+from .._spanlog import Store
+from .stores import SharedStore, logger, open_store
+
+
+class Backend(KeyValueStoreBackend):
+    """Keeps results until they expire. Threads and forked children can share an instance."""
+
+    key_t = str
+    supports_autoexpire = True
+    supports_result_compression = True
+
+    def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
+        super().__init__(app, url=url, **options)
+        self._shared: SharedStore | None = None
+
+    def __reduce__(self, args: Any = (), kwargs: Any = None) -> Any:
+        return super().__reduce__(
+            args, {**(kwargs or {}), "url": self.url, "expires": self.expires}
+        )
+
+    def _use(self) -> contextlib.AbstractContextManager[Store]:
+        if self._shared is None or self._shared.store.closed:
+            options = self.app.conf.result_backend_transport_options or {}
+            self._shared = open_store(self.url or "", options)
+        return self._shared.use()
+
+    def _write(
+        self, changes: dict[str, bytes | None], ttl: float | None, **expected: bytes | None
+    ) -> bool:
+        try:
+            with self._use() as store:
+                return store.update_state(changes, expected=expected, ttl=ttl or None)
+        except (errors.TooLargeError, errors.FullError) as error:
+            raise BackendStoreError(f"cannot store the result: {error}") from error
+
+    def exception_safe_to_retry(self, exc: Exception) -> bool:
+        """For the setting result_backend_always_retry."""
+        return isinstance(exc, errors.UnresponsiveError | errors.PoisonedError)
+
+    # Results
+
+    def get(self, key: str) -> bytes | None:
+        with self._use() as store:
+            return store.state(key)
+
+    def mget(self, keys: Iterable[str]) -> list[bytes | None]:
+        return [self.get(key) for key in keys]
+
+    def set(self, key: str, value: bytes | str) -> None:
+        self._write({key: ensure_bytes(value)}, self.expires)
+
+    def delete(self, key: str) -> None:
+        self._write({key: None}, None)
+
+    def wait_for(
+        self,
+        task_id: str,
+        timeout: float | None = None,
+        interval: float = 0.5,
+        no_ack: bool = True,
+        on_interval: Callable[[], None] | None = None,
+    ) -> Any:
+        """Polls often at first, so that the result of a short task is not `interval` late."""
+        self._ensure_not_eager()
+        start = time.monotonic()
+        while (meta := self.get_task_meta(task_id))["status"] not in states.READY_STATES:
+            if on_interval:
+                on_interval()
+            elapsed = time.monotonic() - start
+            if timeout is not None and elapsed >= timeout:
+                raise ResultTimeoutError("The operation timed out.")
+            time.sleep(min(max(elapsed / 10, 0.001), interval))
+        return meta
+
+    # Chords. A chord has an entry with its size and the number of its finished parts, and one for
+    # the result of each of them. A part that runs again finds its entry, and is not counted twice.
+
+    @property
+    def _chord_ttl(self) -> Any:
+        return self.prepare_expires(self.app.conf.get("result_chord_expires") or self.expires)
+
+    def apply_chord(self, header_result_args: Any, body: Any, **_: Any) -> None:
+        group_id, results = header_result_args
+        # The results of nested groups are nested too. A generator must not be exhausted here.
+        if type(results) in (list, tuple) and any(isinstance(r, GroupResult) for r in results):
+            value = self.encode({"result": self.app.GroupResult(group_id, results).as_tuple()})
+            self._write({self.get_key_for_group(group_id): ensure_bytes(value)}, self._chord_ttl)
+
+    def set_chord_size(self, group_id: str, chord_size: int) -> None:
+        self._update_chord(group_id, size=chord_size)
+
+    def add_to_chord(self, chord_id: str, result: Any) -> None:
+        self._update_chord(chord_id, added=1)
+
+    def _update_chord(
+        self,
+        group_id: str,
+        *,
+        size: int | None = None,
+        added: int = 0,
+        part: tuple[str, bytes] | None = None,
+    ) -> Any:
+        """Changes the entry of a chord atomically, and returns it."""
+        key = self.get_key_for_chord(group_id)
+        while True:
+            expected = {key: self.get(key)}
+            new = {"id": uuid.uuid4().hex, "size": None, "added": 0, "finished": 0}
+            chord = json.loads(expected[key] or json.dumps(new))
+            chord["size"] = chord["size"] if size is None else size
+            chord["added"] += added
+            changes: dict[str, bytes | None] = {}
+            if part is not None:
+                # With the id, a chord that is applied again does not find the parts of its past.
+                part_key = f"{key}/{chord['id']}/{part[0]}"
+                chord["finished"] += self.get(part_key) is None
+                changes[part_key] = part[1]
+            changes[key] = json.dumps(chord).encode()
+            if self._write(changes, self._chord_ttl, **expected):
+                return chord
+
+    def mark_as_done(
+        self,
+        task_id: str,
+        result: Any,
+        request: Any = None,
+        store_result: bool = True,
+        state: str = states.SUCCESS,
+    ) -> None:
+        """Counts a part first: Celery does not repeat a killed task whose success is stored."""
+        if request and request.chord:
+            self.on_chord_part_return(request, state, result)
+            request = copy.copy(request)
+            request.chord = None
+        super().mark_as_done(task_id, result, request, store_result, state)
+
+    def on_chord_part_return(self, request: Any, state: str, result: Any, **_: Any) -> None:
+        group_id = request.group
+        if not group_id or not request.id:
+            return
+        part = [request.group_index, request.id, state, self.encode_result(result, state)]
+        chord = self._update_chord(group_id, part=(request.id, ensure_bytes(self.encode(part))))
+        # Celery sets the size before it sends the last part.
+        if chord["size"] is None or chord["finished"] < chord["size"] + chord["added"]:
+            return
+        key = self.get_key_for_chord(group_id)
+        with self._use() as store:
+            parts = store.scan_state(f"{key}/{chord['id']}/")
+        if self.get(key) is None:
+            # Another run of a part has completed the chord meanwhile.
+            return
+        callback = maybe_signature(request.chord, app=self.app)
+        try:
+            results = self._join(group_id, list(parts.values()), chord["finished"])
+            # If this process is killed before the deletion, the part runs again and repeats this.
+            callback.apply_async((results,), deduplication_id=chord["id"], add_to_parent=False)
+        except Exception as error:
+            logger.exception("chord %s failed", group_id)
+            failure = error if isinstance(error, ChordError) else ChordError(repr(error))
+            failure.__cause__ = error.__cause__ if failure is error else error
+            self.chord_error_from_stack(callback, failure)
+        for finished in [key, self.get_key_for_group(group_id), *parts]:
+            self.delete(finished)
+
+    def _join(self, group_id: str, values: list[bytes], count: int) -> Any:
+        """Returns the argument of the callback of a chord whose parts have all finished."""
+        if len(values) < count:
+            raise ChordError(f"{count - len(values)} results have expired; see result_expires")
+        parts = sorted(map(self.decode, values), key=lambda part: (part[0] is None, part[0]))
+        for _, task_id, state, result in parts:
+            if state in states.PROPAGATE_STATES:
+                error = self.exception_to_python(result)
+                raise ChordError(f"Dependency {task_id} raised {error!r}") from error
+        nested = self.restore_group(group_id, cache=False)
+        if nested is None:
+            return [result for *_, result in parts]
+        return _nest(nested, {task_id: result for _, task_id, _, result in parts})
+
+
+def _nest(header: Any, results: dict[str, Any]) -> Any:
+    """Arranges the results of tasks like the groups of a chord's header."""
+    if isinstance(header, GroupResult):
+        return [_nest(member, results) for member in header.results]
+    return results[header.id]

@@ -291,8 +291,11 @@ export class QueueReader implements AsyncIterable<QueueRecord> {
   skipDamaged(): Range | undefined;
 }
 
-/** The body of a record to push. Strings are stored as UTF-8. */
-export type QueueBody = string | NodeJS.ArrayBufferView | ArrayBuffer;
+/**
+ * The body of a record or message. Strings are stored as UTF-8, and plain objects and arrays as
+ * JSON. Instances of other classes are refused.
+ */
+export type QueueBody = string | NodeJS.ArrayBufferView | ArrayBuffer | object;
 
 /** A record that was popped. */
 export class QueueRecord {
@@ -307,6 +310,8 @@ export class QueueRecord {
   readonly end: bigint;
   /** Returns the body decoded as UTF-8. */
   text(): string;
+  /** Parses the body as JSON. Throws a `SyntaxError` if it is not JSON. */
+  json<T = any>(): T;
   /** Returns all fields for `JSON.stringify`, with each `bigint` as a string. */
   toJSON(): object;
 }
@@ -759,6 +764,20 @@ export class Store {
    */
   transactions(options?: { minAgeMs?: number; maxMessages?: number }): ParkedMessage[];
   /**
+   * Advances the store's clock, so that a test does not have to wait. When this returns, the
+   * delayed messages, retries, leases and times to live that end within `timeMs` are due.
+   *
+   * The clock keeps running, and is ahead until the store is closed. Retention ignores the skipped
+   * time, so this never deletes a segment.
+   *
+   * @param timeMs The time to skip. All calls together may skip 100 years.
+   * @throws `SPANLOG_INVALID` if the store was opened read-only or without the option `testClock`,
+   * or `timeMs` is too long. In a shared store, the owner needs the option.
+   * @throws Any error of {@link Store.append}, if delayed messages cannot be delivered. The clock
+   * has advanced nevertheless.
+   */
+  advanceClock(timeMs: number): void;
+  /**
    * Returns the state of all cursors, ordered by topic and name. In a store opened read-only, this
    * is the state last saved.
    *
@@ -1093,8 +1112,8 @@ export interface NewMessage {
   topic: string;
   /** Number of the queue within the topic, up to 2^31 - 1. Default: 0. */
   queue?: number;
-  /** The payload. Strings are stored as UTF-8. */
-  body: string | NodeJS.ArrayBufferView | ArrayBuffer;
+  /** The payload. Strings are stored as UTF-8, and plain objects and arrays as JSON. */
+  body: QueueBody;
   /** The tags, by which consumers filter messages. */
   tags?: string;
   /** The keys, by which the message can be looked up. They contain no spaces. */
@@ -1191,6 +1210,8 @@ export class Message {
   readonly record: Buffer;
   /** Returns the body decoded as UTF-8. */
   text(): string;
+  /** Parses the body as JSON. Throws a `SyntaxError` if it is not JSON. */
+  json<T = any>(): T;
   /** Returns the fields except `record` and `storedBody`, with each `bigint` as a string. */
   toJSON(): object;
 }
@@ -1325,23 +1346,16 @@ export interface QueryOptions {
 /**
  * An open cursor: a named consumer of a topic, whose progress the store saves.
  *
- * It serves as a job queue:
+ * It serves as a job queue, usually with a {@link Worker}:
  *
  * ```js
- * import { open } from 'spanlog';
+ * import { Worker, open } from 'spanlog';
  *
  * const store = open('store');
  * const jobs = await store.cursor('mailer', 'mails', { maxAttempts: 5 });
  * jobs.put('{"to": "ann@example.org"}');
  *
- * for await (const job of jobs) { // waits for the next job; several loops can share them
- *   try {
- *     await deliver(job.body);
- *     jobs.ack(job);
- *   } catch {
- *     jobs.nack(job, { delayMs: 60_000 }); // try again in a minute
- *   }
- * }
+ * await new Worker(jobs, (job) => deliver(job.body), { concurrency: 4 }).run();
  * ```
  *
  * Each message is delivered once, to one of the loops and handles that share the cursor. If it is
@@ -1517,6 +1531,75 @@ export interface NackOptions extends DeadLetterOptions {
   /** Time until the message is delivered again, in milliseconds. Default: 0. */
   delayMs?: number;
 }
+
+/**
+ * Calls a handler for each job of a cursor.
+ *
+ * A job is acknowledged when the handler returns or its promise is fulfilled. If it throws, the job
+ * is retried later. After the cursor's `maxAttempts` (20 if it has none), or after a
+ * {@link PermanentError}, the job becomes a dead letter whose reason is the error.
+ *
+ * The worker takes only jobs that it can start. A thread renews their leases, even while the event
+ * loop is blocked. The worker outlasts errors of the store, and ends if the cursor or the store is
+ * closed. Until then, it keeps the process running.
+ */
+export class Worker {
+  /**
+   * Creates a worker that is not running yet. The handler's `signal` is aborted after a timeout, or
+   * if the lease is lost: another worker may then be running the job.
+   */
+  constructor(
+    cursor: Cursor,
+    handler: (job: Message, signal: AbortSignal) => unknown,
+    options?: WorkerOptions,
+  );
+  /**
+   * Runs jobs until the worker is stopped. `SIGINT` or `SIGTERM` stops it like {@link Worker.stop},
+   * and a second signal ends the process at once.
+   *
+   * With `untilIdle`, it also ends once no job is ready and no handler is running. Delayed jobs and
+   * retries stay in the store.
+   *
+   * @throws `SPANLOG_INVALID` if the worker is already running.
+   */
+  run(options?: { untilIdle?: boolean }): Promise<void>;
+  /**
+   * Runs jobs in the background until {@link Worker.stop} is called. Listens to no signals.
+   *
+   * @throws `SPANLOG_INVALID` if the worker is already running.
+   */
+  start(): this;
+  /**
+   * Takes no more jobs, and waits for those that are running. So a handler must not await it.
+   * After `timeoutMs`, the running attempts fail. Default: no limit.
+   */
+  stop(options?: { timeoutMs?: number }): Promise<void>;
+  /** Calls {@link Worker.stop}. For `await using`. */
+  [Symbol.asyncDispose](): Promise<void>;
+}
+
+/** Options of a {@link Worker}. */
+export interface WorkerOptions {
+  /** Maximum number of jobs that run at the same time. Default: 1. */
+  concurrency?: number;
+  /**
+   * Longest delay of the first retry. It doubles with each attempt. The actual delay is random, and
+   * at least half as long. Default: 1000.
+   */
+  backoffMs?: number;
+  /** Longest delay of any retry. Default: one hour. */
+  maxBackoffMs?: number;
+  /** Time after which an attempt fails, and its handler is no longer awaited. Default: no limit. */
+  timeoutMs?: number;
+  /**
+   * Receives what a handler has thrown, with its job, and errors of the store, without a job.
+   * Default: prints them with `console.error`.
+   */
+  onError?: (error: unknown, job?: Message) => unknown;
+}
+
+/** Thrown by the handler of a {@link Worker}: the job becomes a dead letter at once. */
+export class PermanentError extends Error {}
 
 /**
  * Options for {@link Store.cursor}. The holds, `visibilityMs`, `maxPending`, `maxAttempts`,
@@ -1782,6 +1865,10 @@ export interface Options {
    * retention keeps the log from the first parked message on. Default: `true`.
    */
   deliver?: boolean;
+  /**
+   * Whether `advanceClock` is allowed, with which tests skip delays. Default: `false`.
+   */
+  testClock?: boolean;
   /**
    * The `peerListen` addresses of all nodes of a replication group, separated by commas. The store
    * follows the leader among them, until it is promoted itself. Default: `none`.

@@ -10,9 +10,11 @@ const {
 } = require('./lib/queue');
 const { Store, attach, destroy, open, openAsync, verify } = require('./lib/store');
 const { escapeTopic, unescapeTopic } = require('./lib/topics');
+const { PermanentError, Worker } = require('./lib/worker');
 
 module.exports = {
   Batch, Cursor, Delivery, Message, Queue, QueueReader, QueueRecord, SpanlogError, Store,
+  PermanentError, Worker,
   attach, attachQueue, destroy, open, openAsync, openQueue, openQueueAsync, verify,
   escapeTopic, setLogger, unescapeTopic,
 };

@@ -87,6 +87,7 @@
  *   shared=false
  *   owner_timeout=20s (100ms to 1d)
  *   deliver=true
+ *   test_clock=false
  *   peers=none
  *   master=none
  *   min_followers=0 (0 to 64)
@@ -1623,6 +1624,25 @@ SPANLOG_API spanlog_status spanlog_store_cancel(
 SPANLOG_API spanlog_status spanlog_store_transactions(
     spanlog_store *store, uint64_t min_age_ms, size_t max_messages, spanlog_report **report,
     spanlog_error **error);
+
+/**
+ * Advances the store's clock, so that a test does not have to wait. When this returns, the delayed
+ * messages, retries, leases and times to live that end within `time_ms` are due.
+ *
+ * The clock keeps running, and is ahead until the store is closed. Retention ignores the skipped
+ * time, so this never deletes a segment.
+ *
+ * Arguments:
+ * - `time_ms`: the time to skip. All calls together may skip 100 years.
+ *
+ * Errors:
+ * - SPANLOG_STATUS_INVALID: the store was opened read-only or without the option `test_clock`, or
+ *   `time_ms` is too long. In a shared store, the owner needs the option.
+ * - Any error of spanlog_store_append(), if delayed messages cannot be delivered. The clock has
+ *   advanced nevertheless.
+ */
+SPANLOG_API spanlog_status spanlog_store_advance_clock(
+    spanlog_store *store, uint64_t time_ms, spanlog_error **error);
 
 /* 6. Waiting for messages and for space ======================================================= */
 

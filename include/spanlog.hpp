@@ -1019,6 +1019,14 @@ public:
                                               max_messages, report, error);
         });
     }
+    /// Advances the store's clock, so that a test does not have to wait. When this returns, the
+    /// delayed messages, retries, leases and times to live that end within `time` are due. See
+    /// spanlog_store_advance_clock().
+    void advance_clock(std::chrono::milliseconds time) {
+        call([&](auto error) {
+            return spanlog_store_advance_clock(store_.get(), detail::milliseconds(time), error);
+        });
+    }
     /// Deletes a cursor that is not open, durably. See spanlog_store_delete_cursor().
     void delete_cursor(const std::string &topic, const std::string &name) {
         call([&](auto error) {

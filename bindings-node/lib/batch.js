@@ -165,6 +165,10 @@ class Message {
     return (this.sysFlag & COMPRESSED) === 0 ? this.#text(6) : this.body.toString();
   }
 
+  json() {
+    return JSON.parse(this.text());
+  }
+
   [inspect.custom]() {
     const { topic, queue, queueOffset, position, tags, keys } = this;
     let body;

@@ -1,6 +1,7 @@
 'use strict';
 // Named consumers of a topic.
 
+const binding = require('../binding');
 const { Message, createDelivery } = require('./batch');
 const { SpanlogError, closed, native, nativeAsync, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions } = require('./fields');
@@ -43,7 +44,16 @@ function toReason(reason) {
   return Buffer.from(reason).toString();
 }
 
+/** `createRenewer(cursor, times)` starts a thread that renews leases: see `src/renewer.rs`. */
+let createRenewer;
+
 class Cursor {
+  static {
+    createRenewer = (cursor, times) => {
+      return native(() => new binding.NativeRenewer(cursor.#native, toJson(times)));
+    };
+  }
+
   #native;
   #name;
   #topic;
@@ -234,4 +244,4 @@ class Cursor {
   }
 }
 
-module.exports = { Cursor };
+module.exports = { Cursor, createRenewer, missedError };

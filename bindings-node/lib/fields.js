@@ -28,10 +28,10 @@ const STORE = [
   'forceOn', 'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'idWindow',
   'coldAfter', 'moveRate', 'recordChecksum', 'maxBody', 'storeHost', 'onDamage', 'allowOffline',
   'adopt', 'readOnly', 'create', 'background', 'delayLevels', 'shared', 'ownerTimeout', 'deliver',
-  'peers', 'master', 'minFollowers', 'replicationTimeout', 'peerListen', 'peerTimeout', 'peerAllow',
-  'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots', 'indexEntries',
-  'maxMaps', 'prefault', 'checkpointInterval', 'checkpointBytes', 'probeInterval', 'cleanInterval',
-  'maxForcedPerRound',
+  'testClock', 'peers', 'master', 'minFollowers', 'replicationTimeout', 'peerListen', 'peerTimeout',
+  'peerAllow', 'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots',
+  'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval', 'checkpointBytes', 'probeInterval',
+  'cleanInterval', 'maxForcedPerRound',
   // End of the generated lines.
 ].join(' ');
 const QUEUE = [
@@ -64,6 +64,7 @@ const FIELDS = {
   Options: fields(STORE, NESTED),
   QueueOptions: fields(QUEUE, NESTED),
   PopLimits: fields(POP),
+  WorkerOptions: fields('concurrency backoffMs maxBackoffMs timeoutMs onError'),
   // The types of these options have no name in index.d.ts.
   FindByIdOptions: fields('verify'),
   Usage: fields('usedBytes availableBytes'),
@@ -73,6 +74,8 @@ const FIELDS = {
   DeadLetterOptions: fields('reason'),
   CursorMessagesOptions: fields(`verify ${ITERATION}`),
   PopManyOptions: fields(`${POP} timeoutMs ${ITERATION}`),
+  RunOptions: fields('untilIdle'),
+  StopOptions: fields('timeoutMs'),
   VerifyStoreOptions: fields(`${STORE} ${VERIFY}`, NESTED),
 };
 

@@ -43,6 +43,22 @@ function checkString(name, value) {
   return value;
 }
 
+/** JSON would turn most other objects, such as a Map or a promise, into `{}`. */
+function isPlainObject(value) {
+  if (typeof value !== 'object' || value === null) return false;
+  const prototype = Object.getPrototypeOf(value);
+  // Each context has its own Object.prototype.
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+
+function toJsonBody(body) {
+  try {
+    return checkString('its JSON', JSON.stringify(body));
+  } catch (error) {
+    throw wrongType(`body cannot be converted to JSON: ${error?.message}`);
+  }
+}
+
 /** Returns a body as a string or Uint8Array. */
 function toBody(body) {
   if (typeof body === 'string' || isUint8Array(body)) return body;
@@ -50,7 +66,8 @@ function toBody(body) {
     return new Uint8Array(body.buffer, body.byteOffset, body.byteLength);
   }
   if (isArrayBuffer(body)) return new Uint8Array(body);
-  throw wrongType(`body must be bytes or a string, not ${typeName(body)}`);
+  if (Array.isArray(body) || isPlainObject(body)) return toJsonBody(body);
+  throw wrongType(`body must be bytes, a string, a plain object or an array, not ${typeName(body)}`);
 }
 
 function keysOf(message) {

@@ -55,6 +55,10 @@ class QueueRecord {
     return this.body.toString();
   }
 
+  json() {
+    return JSON.parse(this.text());
+  }
+
   [inspect.custom]() {
     const { number, position, end, body } = this;
     return { number, position, end, body };

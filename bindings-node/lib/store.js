@@ -356,6 +356,10 @@ class Store {
     return this.#call('transactions', { minAgeMs, maxMessages });
   }
 
+  advanceClock(timeMs) {
+    this.#call('advanceClock', { timeMs });
+  }
+
   cursors() {
     return this.#call('cursors');
   }

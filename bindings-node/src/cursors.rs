@@ -33,7 +33,8 @@ impl Outcome for Cursor {
 }
 
 impl NativeCursor {
-    fn opened(&self) -> spanlog::Result<Arc<Cursor>> {
+    /// Returns the cursor. Fails if it was closed.
+    pub fn opened(&self) -> spanlog::Result<Arc<Cursor>> {
         self.cursor.borrow().clone().ok_or_else(|| closed("cursor"))
     }
 

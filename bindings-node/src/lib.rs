@@ -23,6 +23,7 @@ mod logging;
 mod notifier;
 mod operations;
 mod queue;
+mod renewer;
 mod requests;
 mod scratch;
 mod store;

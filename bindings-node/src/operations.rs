@@ -19,6 +19,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("delayed", delayed),
     ("cancel", cancel),
     ("transactions", transactions),
+    ("advanceClock", advance_clock),
     ("cursors", cursors),
     ("deleteCursor", delete_cursor),
     ("jobCounts", job_counts),
@@ -72,6 +73,11 @@ fn transactions(store: &Store, args: &Arguments) -> Result<Value> {
     let min_age = args.get("minAgeMs").map_or(Ok(Duration::ZERO), Field::duration)?;
     let max_messages = args.get("maxMessages").map_or(Ok(256), Field::count)?;
     Ok(json!(store.transactions(min_age, max_messages)?))
+}
+
+fn advance_clock(store: &Store, args: &Arguments) -> Result<Value> {
+    let time = args.required("timeMs")?.duration()?;
+    Ok(json!(store.advance_clock(time)?))
 }
 
 fn cursors(store: &Store, _: &Arguments) -> Result<Value> {

@@ -208,8 +208,8 @@ test('constructor errors name the function to use', () => {
   assert.throws(() => new Queue(folder()), /use openQueue\(path\)/);
 });
 
-test('classes have no public constructors', () => {
-  const { SpanlogError, ...all } = require('spanlog');
+test('classes of handles and results have no public constructors', () => {
+  const { PermanentError, SpanlogError, Worker, ...all } = require('spanlog');
   const classes = Object.values(all).filter((it) => Reflect.has(it, 'prototype') && /^[A-Z]/.test(it.name));
   assert.equal(classes.length, 8);
   for (const Class of classes) assert.throws(() => new Class(), TypeError, Class.name);

@@ -19,7 +19,6 @@ const DOCUMENTS = {
   'README.md': [
     '{"to": "https://example.org/hook"}\n',
     '0n two teapots\n1n survives a power failure\n',
-    '{"to": "ann@example.org"}\n',
   ],
   'index.d.ts': [
     '{"to": "https://example.org/hook"}\n',
@@ -30,7 +29,9 @@ const DOCUMENTS = {
 
 function programsIn(name) {
   const text = fs.readFileSync(path.join(PACKAGE, name), 'utf8').replaceAll(/^ \* ?/gm, '');
-  return [...text.matchAll(/^```js\n([^]*?)^```$/gm)].map(([, code]) => code);
+  const programs = [...text.matchAll(/^```js\n([^]*?)^```$/gm)].map(([, code]) => code);
+  // examples.test.js runs the web application.
+  return programs.filter((code) => !code.includes('createServer'));
 }
 
 /** Runs a program until it has printed as much as expected: it then waits for more messages. */

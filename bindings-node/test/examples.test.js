@@ -89,6 +89,26 @@ test('jobs', async () => {
   ]);
 });
 
+test('web_app, which is also in the README', async (t) => {
+  const code = fs.readFileSync(path.join(HOME, 'web_app.mjs'), 'utf8');
+  assert.ok(code.trimEnd().split('\n').length <= 15);
+  const installed = path.dirname(require.resolve('spanlog'));
+  const readme = fs.readFileSync(path.join(installed, 'README.md'), 'utf8');
+  assert.ok(readme.includes(code.slice(code.indexOf('import'))));
+  const home = folder();
+  fs.mkdirSync(path.join(home, 'node_modules'));
+  fs.symlinkSync(installed, path.join(home, 'node_modules/spanlog'));
+  const program = path.join(home, 'web_app.mjs');
+  fs.writeFileSync(program, code.replace('(8000', '(0').replace("open('", `open('${home}/`));
+  const child = start(program);
+  t.after(() => child.kill('SIGKILL'));
+  const [, port] = await printed(child, /listening on (\d+)\n/);
+  assert.equal((await fetch(`http://127.0.0.1:${port}/ann`)).status, 202);
+  await printed(child, /mail to ann\n/);
+  child.kill('SIGTERM');
+  assert.deepEqual(await once(child, 'close'), [0, null]);
+});
+
 test('queue', async () => {
   const root = folder();
   const text = await run(path.join(HOME, 'queue.mjs'), root, '5000');

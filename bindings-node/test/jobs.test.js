@@ -28,7 +28,10 @@ test('put appends to the topic of the cursor', async () => {
   const { queue, tags, properties } = second;
   assert.deepEqual([queue, tags, properties.room, second.text()], [3, 'loud', '7', 'dry']);
   assert.throws(() => jobs.put('fold', { topic: 'other' }), /put: unknown field topic/);
-  assert.throws(() => jobs.put({ job: 'fold' }), TypeError);
+  for (const body of [{ job: 'fold' }, [1, 'two']]) {
+    jobs.put(body);
+    assert.deepEqual((await jobs.get()).json(), body);
+  }
   assert.throws(() => jobs.put('fold', { queue: -1 }), RangeError);
   await store.close();
 });

@@ -95,7 +95,7 @@ test('bodies can be strings, views and buffers', async () => {
     const { position } = store.append({ topic: 'orders', body });
     assert.deepEqual([...store.get(position).body], [...expected]);
   }
-  for (const body of [undefined, null, 5, {}, [1, 2]]) {
+  for (const body of [undefined, null, 5, new Map(), Promise.resolve(), { count: 1n }]) {
     assert.throws(() => store.append({ topic: 'orders', body }), invalid(TypeError));
   }
   await store.close();

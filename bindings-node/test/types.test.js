@@ -43,7 +43,7 @@ test('declarations match the exports', () => {
     const members = Reflect.ownKeys(spanlog[name].prototype).filter((it) => typeof it === 'string');
     const body = declared.slice(declared.indexOf(`export class ${name} `)).split('\n}\n')[0];
     for (const member of members.filter((it) => it !== 'constructor')) {
-      assert.match(body, new RegExp(`^  (?:readonly )?${member}[(?:]`, 'm'), `${name}.${member}`);
+      assert.match(body, new RegExp(`^  (?:readonly )?${member}[(?:<]`, 'm'), `${name}.${member}`);
     }
   }
 });

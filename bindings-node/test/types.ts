@@ -3,7 +3,7 @@
 import {
   Batch, Cursor, Delivery, Message, NewMessage, Queue, QueueReader, QueueRecord, Receipt,
   SpanlogError, Store, attach, attachQueue, destroy, open, openAsync, openQueue, openQueueAsync,
-  verify,
+  PermanentError, Worker, verify,
 } from 'spanlog';
 import type {
   Bounds, CleanPlan, ErrorCode, Inspection, Lag, Options, QueueOptions, ReadStatus, Seek,
@@ -111,6 +111,15 @@ export async function verifying(): Promise<void> {
   if (!isSound) console.log(findings[0]?.kind);
 }
 
+export async function work(cursor: Cursor): Promise<void> {
+  cursor.put({ to: 'ann' });
+  await using worker = new Worker(cursor, async (job, signal) => {
+    if (job.json<{ to: string }>().to === '') throw new PermanentError('no recipient');
+    signal.throwIfAborted();
+  }, { concurrency: 4, onError: (error, job) => console.log(error, job?.attempt) });
+  await worker.run({ untilIdle: true });
+}
+
 export function invalid(store: Store, cursor: Cursor, queue: Queue): void {
   // @ts-expect-error: invalid target
   cursor.seek('middle');
@@ -120,7 +129,7 @@ export function invalid(store: Store, cursor: Cursor, queue: Queue): void {
   cursor.put('tea', { topic: 'orders' });
   // @ts-expect-error: poll returns a promise
   cursor.poll().length;
-  // @ts-expect-error: a record must be bytes or a string
+  // @ts-expect-error: a record cannot be a number
   queue.push(5);
   // @ts-expect-error: unknown option
   openQueue('/root', { retention: '1h' });

@@ -46,7 +46,7 @@ impl Store {
     ///
     /// Args:
     ///     topic: The topic: 1 to 255 ASCII letters, digits, %, |, _ and -.
-    ///     body: The payload (bytes or another buffer of bytes), or a NewMessage.
+    ///     body: The payload (bytes, a str, or a dict or list for JSON), or a NewMessage.
     ///     queue: Number of the queue within the topic, 0 to 2^31 - 1. Default: 0.
     ///     tags: The tags, by which consumers filter messages. Default: None.
     ///     keys: A list of keys, by which the message can be looked up. Default: None.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use pyo3::exceptions::{PyAttributeError, PyOverflowError, PyTypeError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
-use pyo3::types::PyDict;
+use pyo3::types::{PyDict, PyString};
 use spanlog::{Error, ErrorKind, Lease};
 
 use crate::errors::into_exception;
@@ -160,6 +160,10 @@ pub fn items<'py, T>(
     list: &Bound<'py, PyAny>,
     make: impl Fn(Arguments<'_>, &Bound<'py, PyAny>) -> PyResult<T>,
 ) -> PyResult<Vec<T>> {
+    // Their characters and keys would pass for items.
+    if list.is_instance_of::<PyString>() || list.is_instance_of::<PyDict>() {
+        return Err(argument_error(name, expected, list, PyTypeError::new_err(())));
+    }
     let items = list.try_iter().map_err(|error| argument_error(name, expected, list, error))?;
     items.enumerate().map(|(at, item)| make(format_args!("{name}[{at}]"), &item?)).collect()
 }

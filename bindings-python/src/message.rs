@@ -7,13 +7,14 @@ use std::borrow::Cow;
 use std::ffi::c_int;
 use std::sync::OnceLock;
 
-use pyo3::exceptions::PyBufferError;
+use pyo3::exceptions::{PyBufferError, PyValueError};
 use pyo3::ffi;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict};
+use pyo3::types::{PyBytes, PyDict, PyString, PyTuple, PyType};
 use spanlog::{Lease, MessageView, Slice};
 
 use crate::calls::call;
+use crate::errors::into_exception;
 
 /// A message that was read.
 ///
@@ -22,6 +23,8 @@ use crate::calls::call;
 ///
 /// A body that the producer compressed is decompressed on first use. If that fails, CorruptError is
 /// raised, and `stored_body` still returns the compressed bytes.
+///
+/// It can be pickled, for example for a process pool. The copy has the same lease.
 #[pyclass(frozen, module = "spanlog")]
 pub struct Message {
     record: Record,
@@ -208,8 +211,50 @@ impl Message {
         self.view().prepared_position()
     }
 
+    /// Decodes the body as UTF-8.
+    ///
+    /// Returns:
+    ///     A str.
+    ///
+    /// Raises:
+    ///     UnicodeDecodeError: The body is not valid UTF-8.
+    fn text<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyString>> {
+        PyString::from_encoded_object(slf.as_any(), None, None)
+    }
+
+    /// Parses the body as JSON.
+    ///
+    /// Returns:
+    ///     The value, such as a dict.
+    ///
+    /// Raises:
+    ///     ValueError: The body is not valid JSON.
+    fn json<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        slf.py().import("json")?.call_method1("loads", (Self::text(slf)?,))
+    }
+
     fn __bytes__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
         self.body(py)
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
+        let arguments = (self.record(py), self.queue_offset, self.attempt, self.lease());
+        (py.get_type::<Self>().getattr("_restore")?, arguments).into_pyobject(py)
+    }
+
+    /// Creates a message from the arguments that `__reduce__` has returned.
+    #[classmethod]
+    fn _restore(
+        _class: &Bound<'_, PyType>,
+        record: &[u8],
+        queue_offset: u64,
+        attempt: u32,
+        lease: Option<&str>,
+    ) -> PyResult<Self> {
+        MessageView::parse(record).map_err(|_| PyValueError::new_err("invalid record"))?;
+        let lease = lease.map(str::parse).transpose().map_err(into_exception)?;
+        let record = Record::Copied(record.into());
+        Ok(Self { record, decompressed: OnceLock::new(), queue_offset, attempt, lease })
     }
 
     /// True even if the body is empty.
@@ -279,6 +324,28 @@ impl QueueRecord {
     #[getter]
     fn number(&self) -> u64 {
         self.0.number
+    }
+
+    /// Decodes the body as UTF-8.
+    ///
+    /// Returns:
+    ///     A str.
+    ///
+    /// Raises:
+    ///     UnicodeDecodeError: The body is not valid UTF-8.
+    fn text<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyString>> {
+        PyString::from_encoded_object(slf.as_any(), None, None)
+    }
+
+    /// Parses the body as JSON.
+    ///
+    /// Returns:
+    ///     The value, such as a dict.
+    ///
+    /// Raises:
+    ///     ValueError: The body is not valid JSON.
+    fn json<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        slf.py().import("json")?.call_method1("loads", (Self::text(slf)?,))
     }
 
     fn __bytes__<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {

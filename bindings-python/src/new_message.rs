@@ -8,16 +8,18 @@ use pyo3::buffer::PyBuffer;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::pybacked::{PyBackedBytes, PyBackedStr};
-use pyo3::types::PyBytes;
+use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyList, PyString};
 use spanlog::Message;
 
 use crate::arguments::{self, Properties, argument_error};
 
-/// A payload that cannot change while other Python code runs: `bytes` are borrowed, other buffers
-/// are copied.
+/// A payload that cannot change while other Python code runs: `bytes` and `str` are borrowed, other
+/// buffers are copied.
 pub enum Body {
     /// A `bytes` object of the caller.
     Borrowed(PyBackedBytes),
+    /// A `str` of the caller, or the JSON of a `dict` or `list`.
+    Text(PyBackedStr),
     /// A copy of another buffer.
     Copied(Vec<u8>),
 }
@@ -28,6 +30,7 @@ impl Deref for Body {
     fn deref(&self) -> &[u8] {
         match self {
             Self::Borrowed(bytes) => bytes,
+            Self::Text(text) => text.as_bytes(),
             Self::Copied(bytes) => bytes,
         }
     }
@@ -41,12 +44,18 @@ impl Body {
 
     /// Converts the argument `name`.
     pub fn new(name: impl Display, object: &Bound<'_, PyAny>) -> PyResult<Self> {
-        Self::convert(name, "bytes or another buffer of bytes", object)
+        Self::convert(name, "bytes, a str, or a dict or list for JSON", object)
     }
 
     fn convert(name: impl Display, expected: &str, object: &Bound<'_, PyAny>) -> PyResult<Self> {
         if let Ok(bytes) = object.cast::<PyBytes>() {
             return Ok(Self::Borrowed(bytes.clone().into()));
+        }
+        if object.is_instance_of::<PyString>() {
+            return object.extract().map(Self::Text);
+        }
+        if object.is_instance_of::<PyDict>() || object.is_instance_of::<PyList>() {
+            return to_json(object).map(Self::Text);
         }
         let buffer = PyBuffer::<u8>::get(object)
             .map_err(|error| argument_error(name, expected, object, error))?;
@@ -54,10 +63,18 @@ impl Body {
     }
 }
 
+/// Returns compact JSON that all languages can parse, which excludes NaN.
+fn to_json(object: &Bound<'_, PyAny>) -> PyResult<PyBackedStr> {
+    let py = object.py();
+    let options = [("allow_nan", false)].into_py_dict(py)?;
+    options.set_item("separators", (",", ":"))?;
+    py.import("json")?.call_method("dumps", (object,), Some(&options))?.extract()
+}
+
 /// A message to append, for use where a payload is not enough.
 ///
 /// Args:
-///     body: The payload, bytes or another buffer of bytes.
+///     body: The payload: bytes or another buffer, a str, or a dict or list for JSON.
 ///     tags: The tags, by which consumers filter messages. Default: None.
 ///     keys: A list of keys, by which the message can be looked up. Default: None.
 ///     properties: Additional properties, a dict of str to str. Default: None.
@@ -195,7 +212,7 @@ impl MessageArgument {
         match object.cast::<NewMessage>() {
             Ok(new_message) => Ok(Self::NewMessage(new_message.clone().unbind())),
             Err(_) => {
-                let expected = "bytes, another buffer of bytes or a spanlog.NewMessage";
+                let expected = "bytes, a str, a dict or list for JSON, or a spanlog.NewMessage";
                 Body::convert(name, expected, object).map(Self::Body)
             }
         }

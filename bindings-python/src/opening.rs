@@ -94,6 +94,8 @@ use crate::store::Store;
 ///         shared store has not answered. Default: "20s"; range: "100ms" to "1d".
 ///     deliver: Whether delayed messages are delivered when they are due; otherwise they stay
 ///         parked, and retention keeps the log from the first parked message on. Default: True.
+///     test_clock: Whether `advance_clock` is allowed, with which tests skip delays. Default:
+///         False.
 ///     peers: The `peer_listen` addresses of all nodes of a replication group, separated by commas.
 ///         The store follows the leader among them, until it is promoted itself. Default: "none".
 ///     master: Address of the HA port of a RocketMQ master, which the store follows until a node of
@@ -166,10 +168,10 @@ use crate::store::Store;
         forced_clean=None, id_window=None, cold_after=None, move_rate=None, record_checksum=None, \
         max_body=None, store_host=None, on_damage=None, allow_offline=None, adopt=None, \
         read_only=None, create=None, background=None, delay_levels=None, shared=None, \
-        owner_timeout=None, deliver=None, peers=None, master=None, min_followers=None, \
-        replication_timeout=None, peer_listen=None, peer_timeout=None, peer_allow=None, \
-        peer_cert=None, peer_key=None, peer_ca=None, peer_allow_plain=None, queue_file_size=None, \
-        index_slots=None, index_entries=None, max_maps=None, prefault=None, \
+        owner_timeout=None, deliver=None, test_clock=None, peers=None, master=None, \
+        min_followers=None, replication_timeout=None, peer_listen=None, peer_timeout=None, \
+        peer_allow=None, peer_cert=None, peer_key=None, peer_ca=None, peer_allow_plain=None, \
+        queue_file_size=None, index_slots=None, index_entries=None, max_maps=None, prefault=None, \
         checkpoint_interval=None, checkpoint_bytes=None, probe_interval=None, clean_interval=None, \
         max_forced_per_round=None)"
     // End of the generated lines.

@@ -15,7 +15,7 @@ use crate::watch::seconds;
 
 mod arguments {
     crate::arguments::arguments! {
-        backup before force key manual max_messages min_age name path role state topic
+        backup before force key manual max_messages min_age name path role state time topic
     }
 }
 
@@ -112,6 +112,30 @@ impl Store {
     ) -> PyResult<Bound<'py, PyAny>> {
         let min_age = seconds("min_age", min_age)?;
         reports::report(py, &self.detached(py, |store| store.transactions(min_age, max_messages))?)
+    }
+
+    /// Advances the store's clock, so that a test does not have to wait. When this returns, the
+    /// delayed messages, retries, leases and times to live that end within `time` are due.
+    ///
+    /// The clock keeps running, and is ahead until the store is closed. Retention ignores the
+    /// skipped time, so this never deletes a segment.
+    ///
+    /// Args:
+    ///     time: The time to skip. All calls together may skip 100 years. In seconds.
+    ///
+    /// Raises:
+    ///     InvalidError: The store was opened read-only or without the option `test_clock`, or
+    ///         `time` is too long. In a shared store, the owner needs the option.
+    ///     SpanlogError: Any error of append, if delayed messages cannot be delivered. The clock
+    ///         has advanced nevertheless.
+    ///     ClosedError: The store was closed.
+    fn advance_clock(
+        &self,
+        py: Python<'_>,
+        #[pyo3(from_py_with = arguments::time)] time: f64,
+    ) -> PyResult<()> {
+        let time = seconds("time", time)?;
+        self.detached(py, |store| store.advance_clock(time))
     }
 
     /// Returns the state of all cursors, ordered by topic and name. In a store opened read-only,

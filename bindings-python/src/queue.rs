@@ -113,7 +113,7 @@ impl Queue {
     /// durability it also survives a power failure.
     ///
     /// Args:
-    ///     payload: bytes or another buffer of bytes.
+    ///     payload: bytes or another buffer, a str, or a dict or list for JSON.
     ///
     /// Returns:
     ///     The position of the end of the record, in bytes.
@@ -132,7 +132,7 @@ impl Queue {
     /// Pushes several records atomically. After a crash the queue contains all of them or none.
     ///
     /// Args:
-    ///     payloads: A list of bytes or other buffers of bytes.
+    ///     payloads: A list of payloads, as for push.
     ///
     /// Returns:
     ///     The position of the end of the last record, in bytes.

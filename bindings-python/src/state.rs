@@ -66,7 +66,7 @@ impl Store {
     ///
     /// Args:
     ///     key: 1 to 1024 bytes in UTF-8, without NUL.
-    ///     value: bytes or another buffer of bytes, at most 8 MiB. None removes the key.
+    ///     value: bytes, a str, or a dict or list for JSON; at most 8 MiB. None removes the key.
     ///     ttl: Time after which the entry expires, in seconds. Default: None (never).
     ///     durable: Whether to wait until the change survives a power failure. Default: False
     ///         (wait only if an append would).

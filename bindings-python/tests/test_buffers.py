@@ -103,3 +103,23 @@ def test_compressed_body_is_decompressed(store: spanlog.Store) -> None:
         assert raised.value.offset == damaged.position
     with pytest.raises(spanlog.CorruptError):
         batch.bodies()
+
+
+def test_text_and_json_are_bodies(store: spanlog.Store, root: Path) -> None:
+    order = {"item": "th\u00e9", "sizes": [1, 2.5, None]}
+    store.append_many("orders", ["th\u00e9", order, spanlog.NewMessage([1, 2])])
+    text, mapping, sequence = store.read("orders")
+    assert (text.body, text.text()) == (b"th\xc3\xa9", "th\u00e9")
+    assert (mapping.json(), sequence.body) == (order, b"[1,2]")
+    with pytest.raises(ValueError, match="Expecting value"):
+        text.json()
+    with pytest.raises(UnicodeDecodeError):
+        append_and_read(store, b"\xff").text()
+    with pytest.raises(ValueError, match="not JSON compliant"):
+        store.append("orders", [float("nan")])
+    with spanlog.Queue(root.with_name("queue")) as queue:
+        for one_body in ("tea", order):
+            with pytest.raises(TypeError):
+                queue.push_many(one_body)
+        queue.push(order)
+        assert [record.json() for record in queue.reader().pop_many()] == [order]

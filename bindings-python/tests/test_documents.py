@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
+import socket
 import subprocess
 import sys
 import textwrap
@@ -40,9 +41,10 @@ def deliver(body):
 """
 
 
-def programs(document: str) -> list[str]:
+def programs(document: str, *, is_web: bool = False) -> list[str]:
     text = (PROJECT / document).read_text(encoding="utf-8")
-    return re.findall(r"```python\n(.*?)```", text, re.DOTALL)
+    found = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
+    return [program for program in found if ("make_server" in program) == is_web]
 
 
 @pytest.mark.parametrize("name", DOCUMENTS)
@@ -121,9 +123,30 @@ def test_example_prints_the_expected_output(name: str, tmp_path: Path) -> None:
     assert run_python(path, *arguments, folder=tmp_path) == EXAMPLES[name]
 
 
+def test_web_application_has_15_lines_and_runs_its_jobs(
+    tmp_path: Path, python: Callable[..., subprocess.Popen[str]]
+) -> None:
+    example = (PROJECT / "examples/python/web_app.py").read_text(encoding="utf-8")
+    for name in DOCUMENTS:
+        (program,) = programs(name, is_web=True)
+        assert len(program.splitlines()) <= 15
+        assert program.split() == example.partition("\n")[2].split()
+    prelude = "import os, sys; os.chdir(sys.argv[1]); sys.stdout.reconfigure(line_buffering=True)\n"
+    program = program.replace("8000, app)", "0, app); print(server.server_port)")
+    child = python(prelude + program, tmp_path)
+    assert child.stdout is not None
+    port = int(child.stdout.readline())
+    with socket.create_connection(("localhost", port)) as client, client.makefile("rb") as response:
+        client.sendall(b"GET /?ann HTTP/1.0\r\n\r\n")
+        assert response.read().startswith(b"HTTP/1.0 202 Accepted")
+    assert child.stdout.readline() == "mail to ann\n"
+    child.terminate()
+    assert child.wait() == 0
+
+
 def test_every_example_is_tested_short_and_formatted() -> None:
     paths = list((PROJECT / "examples" / "python").glob("*.py"))
-    assert {path.stem for path in paths} == {*EXAMPLES, "scraper"}  # see test_scraper.py
+    assert {path.stem for path in paths} == {*EXAMPLES, "web_app", "scraper"}  # see test_scraper.py
     for path in paths:
         assert len(path.read_text(encoding="utf-8").splitlines()) <= 60, path
         run_python("-m", "ruff", "format", "--check", "--no-cache", "--line-length", "100", path)

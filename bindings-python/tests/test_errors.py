@@ -200,13 +200,13 @@ def test_every_method_names_an_argument_of_the_wrong_type(store: spanlog.Store, 
 
 
 def test_type_error_names_the_list_item(store: spanlog.Store, root: Path) -> None:
-    wanted = "bytes, another buffer of bytes or a spanlog.NewMessage"
+    wanted = "bytes, a str, a dict or list for JSON, or a spanlog.NewMessage"
     with pytest.raises(TypeError) as caught:
-        store.append_many("orders", [b"tea", "milk"])  # type: ignore[list-item]
-    assert str(caught.value) == f"messages[1] is 'milk': it must be {wanted}"
+        store.append_many("orders", [b"tea", 5])  # type: ignore[list-item]
+    assert str(caught.value) == f"messages[1] is 5: it must be {wanted}"
     with spanlog.Queue(root.with_name("queue")) as queue, pytest.raises(TypeError) as caught:
         queue.push_many([b"tea", b"milk", None])  # type: ignore[list-item]
-    assert str(caught.value) == "payloads[2] is None: it must be bytes or another buffer of bytes"
+    assert str(caught.value).startswith("payloads[2] is None: it must be bytes, a str, or ")
     with pytest.raises(TypeError) as caught:
         spanlog.open(root, directories=["disk", 5])  # type: ignore[list-item]
     assert str(caught.value) == "directories[1] is 5: it must be a path or a spanlog.Directory"
@@ -251,8 +251,8 @@ def test_help_describes_every_option_with_its_default() -> None:
         assert "Default: " in " ".join(text.split())
 
 
-@pytest.mark.parametrize("body", ["text", 1, None, [1], object()])
-def test_body_must_be_a_buffer(store: spanlog.Store, body: Any) -> None:
+@pytest.mark.parametrize("body", [1, None, {1}, [b"tea"], {"a": object()}, object()])
+def test_body_must_be_a_buffer_text_or_json(store: spanlog.Store, body: Any) -> None:
     for call in (store.append, lambda topic, body: store.append_many(topic, [body])):
         with pytest.raises(TypeError):
             call("orders", body)

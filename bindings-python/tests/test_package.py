@@ -109,7 +109,8 @@ def test_help_describes_arguments_results_and_exceptions() -> None:
                 if inspect.ismethoddescriptor(value) and not member.startswith("_"):
                     calls[f"{name}.{member}"] = value
     assert len(calls) > 70
-    without_result = functions_without_result() | {"NewMessage", "Queue", "wait_readable"}
+    constructors = {"NewMessage", "Queue", "Worker"}
+    without_result = functions_without_result() | constructors | {"wait_readable"}
     missing = []
     for name, call in calls.items():
         titles = ["Raises"] if name in without_result else ["Returns", "Raises"]

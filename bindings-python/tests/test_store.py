@@ -78,7 +78,7 @@ def test_append_many_appends_all_or_none(store: spanlog.Store) -> None:
     with pytest.raises(spanlog.TooLargeError):
         store.append_many("orders", [b"fits", b"x" * (1 << 17)], queue=1)
     with pytest.raises(TypeError):
-        store.append_many("orders", [b"fits", "text"], queue=1)  # type: ignore[list-item]
+        store.append_many("orders", [b"fits", 5], queue=1)  # type: ignore[list-item]
     assert len(bodies(store, "orders", 1)) == 101
 
 

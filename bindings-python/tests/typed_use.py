@@ -20,9 +20,12 @@ def use() -> None:
             job: spanlog.Message | None = jobs.get(timeout=1)
             if job is not None and position < jobs.qsize():
                 jobs.nack(job, 60)
+            jobs.put({"to": "ann"})
+            spanlog.Worker(jobs, lambda job: job.json()["to"], concurrency=2).run(until_idle=True)
+            spanlog.aio.Worker(jobs, print)  # type: ignore[arg-type]
         bounds = store.bounds("orders")
         if bounds is not None:
             print(bounds.max - bounds.min)
         spanlog.open("store", placement="random")  # type: ignore[arg-type]
-        store.append("orders", "text")  # type: ignore[arg-type]
+        store.append("orders", 5)  # type: ignore[arg-type]
         store.run("sweep")  # type: ignore[arg-type]

@@ -146,6 +146,22 @@ table::operations! {
         #[named] max_messages: usize = 256,
     ) -> Vec<ParkedMessage>;
 
+    /// Advances the store's clock, so that a test does not have to wait. When this returns, the
+    /// delayed messages, retries, leases and times to live that end within `time` are due.
+    ///
+    /// The clock keeps running, and is ahead until the store is closed. Retention ignores the
+    /// skipped time, so this never deletes a segment.
+    ///
+    /// # Arguments
+    /// - `time`: the time to skip. All calls together may skip 100 years.
+    ///
+    /// # Errors
+    /// - `Invalid`: the store was opened read-only or without the option `test_clock`, or `time` is
+    ///   too long. In a shared store, the owner needs the option.
+    /// - Any error of [`Store::append`], if delayed messages cannot be delivered. The clock has
+    ///   advanced nevertheless.
+    fn advance_clock(time: Duration) -> ();
+
     // Cursors
 
     /// Returns the state of all cursors, ordered by topic and name. In a store opened read-only,

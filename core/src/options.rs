@@ -50,6 +50,8 @@ store_options! {
     /// Whether delayed messages are delivered when they are due; otherwise they stay parked, and
     /// retention keeps the log from the first parked message on.
     deliver: bool = "true" in Opening;
+    /// Whether `advance_clock` is allowed, with which tests skip delays.
+    test_clock: bool = "false" in Opening;
     /// The `peer_listen` addresses of all nodes of a replication group, separated by commas. The
     /// store follows the leader among them, until it is promoted itself.
     peers: Vec<String> = "none" in Opening;

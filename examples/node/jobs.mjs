@@ -3,7 +3,7 @@
 // Jobs and their attempts survive a crash. A job that has failed three times is moved to the topic
 // `%DLQ%workers`.
 
-import { open } from 'spanlog';
+import { Worker, open } from 'spanlog';
 
 const store = open(process.argv[2] ?? 'jobs-store');
 const jobs = await store.cursor('workers', 'jobs', { maxAttempts: 3 });
@@ -14,20 +14,9 @@ async function run(job) {
   console.log(`${text}: done in attempt ${job.attempt}`);
 }
 
-async function worker() {
-  let job;
-  while ((job = await jobs.get({ timeoutMs: 500 }))) {
-    try {
-      await run(job);
-      jobs.ack(job);
-    } catch {
-      jobs.nack(job, { delayMs: 20 * job.attempt }); // try again later
-    }
-  }
-}
-
 for (const body of ['wash', 'flaky', 'dry', 'broken', 'fold']) jobs.put(body);
-await Promise.all([worker(), worker(), worker()]);
+// Without `untilIdle`, it waits for more jobs until SIGINT or SIGTERM.
+await new Worker(jobs, run, { concurrency: 3, backoffMs: 0 }).run({ untilIdle: true });
 
 for (const job of store.read('%DLQ%workers', 0, 0)) console.log(`${job.text()}: failed`);
 await store.close();

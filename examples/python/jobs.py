@@ -6,36 +6,22 @@ Jobs and acknowledgements survive a crash. A job that was being processed is del
 """
 
 import sys
-import threading
-import time
 
 import spanlog
 
-
-def work(jobs: spanlog.Cursor, squares: list[int]) -> None:
-    for job in jobs:  # waits for the next job, until `jobs` is closed
-        try:
-            squares.append(int(job.body) ** 2)
-        except ValueError:
-            jobs.nack(job, delay=0.1)  # try again later
-        else:
-            jobs.ack(job)
+squares: list[int] = []
 
 
-def main(root: str) -> None:
-    squares: list[int] = []
-    with spanlog.open(root) as store:
-        with store.cursor("workers", "jobs", max_attempts=3) as jobs:
-            for _ in range(4):
-                threading.Thread(target=work, args=(jobs, squares)).start()
-            for job in (b"1", b"2", b"three", b"4"):
-                jobs.put(job)
-            while jobs.qsize():
-                time.sleep(0.01)
-        print("squares:", sorted(squares))
-        for failed in store.messages("%DLQ%workers"):
-            print("failed three times:", failed.body.decode())
+def square(job: spanlog.Message) -> None:
+    squares.append(int(job.text()) ** 2)
 
 
-if __name__ == "__main__":
-    main(sys.argv[1])
+with spanlog.open(sys.argv[1]) as store:
+    jobs = store.cursor("workers", "jobs", max_attempts=3)
+    for number in ("1", "2", "three", "4"):
+        jobs.put(number)
+    # Without `until_idle`, it waits for more jobs until SIGINT or SIGTERM.
+    spanlog.Worker(jobs, square, concurrency=4, backoff=0).run(until_idle=True)
+    print("squares:", sorted(squares))
+    for failed in store.messages("%DLQ%workers"):
+        print("failed three times:", failed.text())

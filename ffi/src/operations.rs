@@ -135,6 +135,33 @@ pub extern "C" fn spanlog_store_transactions(
     })
 }
 
+/// Advances the store's clock, so that a test does not have to wait. When this returns, the delayed
+/// messages, retries, leases and times to live that end within `time_ms` are due.
+///
+/// The clock keeps running, and is ahead until the store is closed. Retention ignores the skipped
+/// time, so this never deletes a segment.
+///
+/// Arguments:
+/// - `time_ms`: the time to skip. All calls together may skip 100 years.
+///
+/// Errors:
+/// - SPANLOG_STATUS_INVALID: the store was opened read-only or without the option `test_clock`, or
+///   `time_ms` is too long. In a shared store, the owner needs the option.
+/// - Any error of spanlog_store_append(), if delayed messages cannot be delivered. The clock has
+///   advanced nevertheless.
+#[unsafe(no_mangle)]
+pub extern "C" fn spanlog_store_advance_clock(
+    store: *mut spanlog_store,
+    time_ms: u64,
+    error: Out<'_, *mut spanlog_error>,
+) -> spanlog_status {
+    call(error, || {
+        let open = self::store(store)?;
+        let time = Duration::from_millis(time_ms);
+        open.change(|store| store.advance_clock(time))
+    })
+}
+
 /// Deletes a cursor that is not open, durably.
 ///
 /// Arguments:

@@ -134,6 +134,7 @@ static void call_with_null(void) {
     check("spanlog_store_delayed", spanlog_store_delayed(NULL, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_cancel", spanlog_store_cancel(NULL, NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_transactions", spanlog_store_transactions(NULL, 0, 0, NULL, &error), ANY_ERROR);
+    check("spanlog_store_advance_clock", spanlog_store_advance_clock(NULL, 0, &error), ANY_ERROR);
     check("spanlog_store_wait", spanlog_store_wait(NULL, NULL, 0, 0, 0, &error), ANY_ERROR);
     check("spanlog_store_wait_appended", spanlog_store_wait_appended(NULL, 0, 0, &error), ANY_ERROR);
     check("spanlog_store_watch", spanlog_store_watch(NULL, NULL, 0, NULL, &error), ANY_ERROR);
@@ -256,6 +257,7 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_delayed", spanlog_store_delayed(freed.store, "t", 1, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_cancel", spanlog_store_cancel(freed.store, "t", "t", &size_t_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_transactions", spanlog_store_transactions(freed.store, 1, 1, &spanlog_report_2, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_advance_clock", spanlog_store_advance_clock(freed.store, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_wait", spanlog_store_wait(freed.store, "t", 1, 1, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_wait_appended", spanlog_store_wait_appended(freed.store, 1, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_watch", spanlog_store_watch(freed.store, "t", 1, &spanlog_watch_2, &error), SPANLOG_STATUS_CLOSED);
@@ -374,6 +376,7 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_delayed", spanlog_store_delayed((void *)handles.batch, "t", 1, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_cancel", spanlog_store_cancel((void *)handles.batch, "t", "t", &size_t_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_transactions", spanlog_store_transactions((void *)handles.batch, 1, 1, &spanlog_report_2, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_advance_clock", spanlog_store_advance_clock((void *)handles.batch, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_wait", spanlog_store_wait((void *)handles.batch, "t", 1, 1, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_wait_appended", spanlog_store_wait_appended((void *)handles.batch, 1, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_watch", spanlog_store_watch((void *)handles.batch, "t", 1, &spanlog_watch_2, &error), SPANLOG_STATUS_INVALID);
@@ -484,6 +487,7 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_store_delayed", spanlog_store_delayed(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_cancel", spanlog_store_cancel(handles.store, NULL, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_transactions", spanlog_store_transactions(handles.store, 0, 0, NULL, &error), ANY_STATUS);
+    check("spanlog_store_advance_clock", spanlog_store_advance_clock(handles.store, 0, &error), ANY_STATUS);
     check("spanlog_store_wait", spanlog_store_wait(handles.store, NULL, 0, 0, 0, &error), ANY_STATUS);
     check("spanlog_store_wait_appended", spanlog_store_wait_appended(handles.store, 0, 0, &error), ANY_STATUS);
     check("spanlog_store_watch", spanlog_store_watch(handles.store, NULL, 0, NULL, &error), ANY_STATUS);

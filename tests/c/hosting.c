@@ -100,6 +100,9 @@ static spanlog_status on_table(spanlog_store *store, const char *op, const cJSON
         if (status >= 0) put_json(result, "messages", out);
         return status;
     }
+    if (IS("advance_clock")) {
+        return spanlog_store_advance_clock(store, number(step, "time_ms", 0), error);
+    }
     if (IS("delete_cursor")) {
         return spanlog_store_delete_cursor(store, text(step, "topic"), text(step, "name"), error);
     }

@@ -17,10 +17,9 @@ For jobs that several threads share, with retries, use a cursor of a store::
 
     with spanlog.open("store") as store:
         jobs = store.cursor("workers", "jobs")
-        jobs.put(b"resize 17.png")
-        for job in jobs:  # waits for the next job; several threads can do this
-            deliver(job.body)
-            jobs.ack(job)  # crash before this line, and the job is delivered again
+        jobs.put("resize 17.png")  # or bytes, or a dict for JSON
+        # Retries a job if the handler raises an exception or the process crashes.
+        spanlog.Worker(jobs, lambda job: deliver(job.body), concurrency=4).run()
 
 A store also keeps messages after they were processed. Read them again by offset, time or key::
 
@@ -35,9 +34,10 @@ A store also keeps messages after they were processed. Read them again by offset
 See also:
 
 - Cursor: a job queue, and how it differs from a Queue.
-- aio: iterators for asyncio.
+- Worker: runs jobs, with retries and a graceful shutdown.
+- aio: a worker and iterators for asyncio.
 - celery: a broker and a result backend for Celery; import spanlog.celery.
-- errors: the exceptions, which are all derived from SpanlogError.
+- errors: the exceptions, which are derived from SpanlogError.
 - verify: checks the files of a store.
 - logging.getLogger("spanlog"): receives warnings and other log messages.
 
@@ -81,6 +81,7 @@ from .errors import (
     LockedError,
     NotLeaderError,
     OfflineError,
+    PermanentError,
     PoisonedError,
     SpanlogError,
     StorageError,
@@ -127,6 +128,7 @@ from .reports import (
     VerificationReport,
     Watermarks,
 )
+from .worker import Worker
 
 # `cargo xtask gen` updates this list, and the imports of the reports.
 __all__ = [
@@ -169,6 +171,7 @@ __all__ = [
     "OfflineError",
     "OptionChange",
     "ParkedMessage",
+    "PermanentError",
     "PoisonedError",
     "Queue",
     "QueueFailure",
@@ -195,6 +198,7 @@ __all__ = [
     "VersionError",
     "Watch",
     "Watermarks",
+    "Worker",
     "__version__",
     "aio",
     "destroy",

@@ -1,4 +1,4 @@
-"""Async iterators over stores, cursors and queues, for asyncio::
+"""A Worker for asyncio, and async iterators over stores, cursors and queues::
 
     async for message in spanlog.aio.messages(store, "orders"):
         ...
@@ -9,8 +9,8 @@
     async for record in spanlog.aio.records(queue.reader()):
         ...
 
-They need no thread: the event loop polls a file descriptor. Reads run in the thread of the event
-loop, one batch at a time. While there is a backlog, other tasks get a turn every millisecond.
+The iterators need no thread: the event loop polls a file descriptor. Reads run in the thread of the
+event loop, one batch at a time. While there is a backlog, other tasks get a turn every millisecond.
 """
 
 from __future__ import annotations
@@ -20,10 +20,11 @@ import os
 import time
 from collections.abc import AsyncIterator
 
+from ._async_worker import Worker
 from ._spanlog import Cursor, Message, Queue, QueueReader, QueueRecord, Store, Watch
 from .reports import Delivery
 
-__all__ = ["deliveries", "jobs", "messages", "records", "wait_readable", "wait_space"]
+__all__ = ["Worker", "deliveries", "jobs", "messages", "records", "wait_readable", "wait_space"]
 
 _TURN_SECONDS = 0.001
 

@@ -178,6 +178,10 @@ class LeaseLostError(SpanlogError):
     kind = "lease_lost"
 
 
+class PermanentError(Exception):
+    """Raised by the handler of a worker: the job becomes a dead letter without further attempts."""
+
+
 CLASSES: dict[str, type[SpanlogError]] = {
     cls.kind: cls
     for cls in (

@@ -272,6 +272,8 @@ impl Cleaner {
         holders: &dyn Fn() -> Vec<Holder>,
     ) -> CleanPlan {
         let engine = &self.engine;
+        // Time that was skipped must never cost data.
+        let now_ms = now_ms - engine.clock.skipped_ms();
         let snapshot = engine.log.snapshot();
         let mut directories = engine.directories.all();
         let infos = self.segment_infos(options, &snapshot, &directories, now_ms);

@@ -235,7 +235,16 @@ impl Member {
 
     pub fn report(&self) -> Result<CursorReport> {
         self.engine.check_open()?;
-        self.entry.view(&self.engine).report(&self.cursors.count_delayed())
+        let saved = self.entry.view(&self.engine).report(&self.cursors.count_delayed())?;
+        let settings = self.settings();
+        Ok(CursorReport {
+            visibility_ms: settings.visibility_ms(),
+            max_pending: settings.max_pending(),
+            max_attempts: settings.max_attempts(),
+            by_priority: settings.by_priority(),
+            ordered: settings.ordered(),
+            ..saved
+        })
     }
 
     pub fn watch(&self) -> Result<Watcher> {
@@ -245,7 +254,9 @@ impl Member {
     pub fn next_due_ms(&self) -> Option<i64> {
         let mut state = self.entry.state();
         state.time.update(&self.engine.clock);
-        self.next_due_in(&state).map(|due_ms| state.time.to_wall_ms(due_ms))
+        // The caller's timer follows the system's clock, which skips nothing.
+        let skipped_ms = self.engine.clock.skipped_ms();
+        self.next_due_in(&state).map(|due_ms| (state.time.to_wall_ms(due_ms) - skipped_ms).max(0))
     }
 
     /// Returns when the next message is due again, in the cursor's time.

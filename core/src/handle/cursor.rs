@@ -217,7 +217,7 @@ impl Cursor {
         Ok(self.report()?.lag)
     }
 
-    /// Returns the cursor's state, with its progress in each queue.
+    /// Returns the cursor's state, with its progress in each queue and the options of this handle.
     ///
     /// # Errors
     /// As [`Cursor::lag`].

@@ -181,7 +181,7 @@ impl LocalStore {
     }
 
     /// Creates the step that does the work of `task`.
-    fn step(&self, task: Task) -> Step {
+    pub(super) fn step(&self, task: Task) -> Step {
         let engine = Arc::clone(&self.engine);
         match task {
             Task::Flush => {

@@ -2,11 +2,16 @@
 
 use std::time::Duration;
 
-use spanlog_engine::error::Result;
+use spanlog_engine::background::Next;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::millis;
 
 use crate::delay::{HALF, ParkedMessage, ParkingState, TIMER};
 use crate::store::LocalStore;
+use crate::store::task::Task;
+
+/// The time that `advance_clock` may skip in total: 100 years.
+const MAX_SKIPPED_MS: u64 = 36_525 * 24 * 3_600_000;
 
 impl LocalStore {
     pub(crate) fn delayed(
@@ -40,6 +45,26 @@ impl LocalStore {
         let latest_ms = self.engine.clock.now_ms().saturating_sub_unsigned(millis(min_age));
         let is_wanted = |message: &ParkedMessage| min_age.is_zero() || message.time_ms <= latest_ms;
         self.with_refresh(|| self.parking.lock().list(HALF, max_messages, is_wanted))
+    }
+
+    pub(crate) fn advance_clock(&self, time: Duration) -> Result<()> {
+        self.engine.check_writable()?;
+        if !self.options.test_clock {
+            let text = "cannot advance the clock: the store was opened without test_clock";
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        let clock = &self.engine.clock;
+        let left_ms = MAX_SKIPPED_MS.saturating_sub(clock.skipped_ms().cast_unsigned());
+        if millis(time) > left_ms {
+            let text = "cannot advance the clock by more than 100 years in total";
+            return Err(Error::new(ErrorKind::Invalid, text).with_limit(left_ms));
+        }
+        clock.skip(millis(time).cast_signed());
+        // Their waits were computed from the old time.
+        self.cursors.wake_all();
+        let mut deliver = self.step(Task::Deliver);
+        while deliver(clock.now_ms())? == Next::Again {}
+        Ok(())
     }
 
     /// Calls `end`, which appends records, and publishes them.

@@ -23,8 +23,10 @@ const HOUR_MS: i64 = 3_600_000;
 pub struct Clock {
     /// The time of a manual clock, in ms.
     manual_ms: Option<AtomicI64>,
-    /// The time by which the caller has advanced the clock, in ms.
+    /// The time by which the caller has advanced a manual clock, in ms.
     advanced_ms: AtomicI64,
+    /// The time that a test has skipped with `advance_clock`, in ms.
+    skipped_ms: AtomicI64,
 }
 
 impl Clock {
@@ -32,7 +34,7 @@ impl Clock {
     /// late, but cheap.
     #[must_use]
     pub fn system() -> Self {
-        Self { manual_ms: None, advanced_ms: AtomicI64::new(0) }
+        Self { manual_ms: None, advanced_ms: AtomicI64::new(0), skipped_ms: AtomicI64::new(0) }
     }
 
     /// Creates a clock that stands still at `now_ms` until it is set. Its local time is UTC.
@@ -45,10 +47,27 @@ impl Clock {
     /// backwards.
     #[must_use]
     pub fn now_ms(&self) -> i64 {
-        match &self.manual_ms {
-            None => coarse_ms(),
+        let skipped_ms = self.skipped_ms();
+        let now_ms = match &self.manual_ms {
+            None if skipped_ms == 0 => coarse_ms(),
+            // Otherwise, skipping exactly a delay would not be enough to end it.
+            None => precise_ms(),
             Some(time) => time.load(Ordering::Relaxed),
-        }
+        };
+        now_ms.saturating_add(skipped_ms)
+    }
+
+    /// Puts the clock ahead of its source, which keeps running.
+    #[doc(hidden)]
+    pub fn skip(&self, by_ms: i64) {
+        assert!(by_ms >= 0, "only the future can be skipped");
+        self.skipped_ms.fetch_add(by_ms, Ordering::Relaxed);
+    }
+
+    /// Returns how far the clock is ahead of its source.
+    #[doc(hidden)]
+    pub fn skipped_ms(&self) -> i64 {
+        self.skipped_ms.load(Ordering::Relaxed)
     }
 
     /// Returns true if only the caller changes the time.
@@ -60,22 +79,23 @@ impl Clock {
     /// Like [`Clock::now_ms`], but never late: a time span that starts now cannot end early.
     #[doc(hidden)]
     pub fn precise_now_ms(&self) -> i64 {
-        if self.is_manual() { self.now_ms() } else { precise_ms() }
+        if self.is_manual() { self.now_ms() } else { precise_ms() + self.skipped_ms() }
     }
 
     /// Returns the milliseconds since an arbitrary moment. The value never decreases, and does not
     /// jump if the time of day is set.
     #[doc(hidden)]
     pub fn steady_ms(&self) -> i64 {
-        let system_ms = if self.is_manual() { 0 } else { coarse_steady_ms() };
-        system_ms.saturating_add(self.advanced_ms.load(Ordering::Relaxed))
+        let is_coarse = !self.is_manual() && self.skipped_ms() == 0;
+        if is_coarse { coarse_steady_ms() } else { self.precise_steady_ms() }
     }
 
     /// Like [`Clock::steady_ms`], but never late: a time span that starts now cannot end early.
     #[doc(hidden)]
     pub fn precise_steady_ms(&self) -> i64 {
-        let system_ms = if self.is_manual() { 0 } else { precise_steady_ms() };
-        system_ms.saturating_add(self.advanced_ms.load(Ordering::Relaxed))
+        let advanced_ms = self.advanced_ms.load(Ordering::Relaxed);
+        let source_ms = if self.is_manual() { advanced_ms } else { precise_steady_ms() };
+        source_ms.saturating_add(self.skipped_ms())
     }
 
     /// Returns the hour of the day in local time, 0 to 23, at `now_ms`.

@@ -106,7 +106,7 @@ impl Throttle {
 
     #[cold]
     fn pace_bytes(&self, bytes: u64, backlog: u64) -> Pace {
-        let now_ms = self.clock.precise_now_ms();
+        let now_ms = self.now_ms();
         let mut state = self.state.lock();
         let rate = state.current_rate(now_ms);
         let limit = self.limit(rate);
@@ -126,6 +126,11 @@ impl Throttle {
         Pace::Pause(state.add_pause(now_ms, pause.min(longest)))
     }
 
+    /// Returns the time without what a test has skipped, which would pass for a slow flush.
+    fn now_ms(&self) -> i64 {
+        self.clock.precise_now_ms() - self.clock.skipped_ms()
+    }
+
     /// Returns the backlog above which writers are slowed down. They settle at about twice as much,
     /// and a byte may wait for two flushes.
     fn limit(&self, rate: u64) -> u64 {
@@ -134,12 +139,12 @@ impl Throttle {
 
     /// Records that a flush of `bytes` begins, or 0 if unknown. Requires: no other one is running.
     pub fn begin_flush(&self, bytes: u64) {
-        self.state.lock().flush = Some((self.clock.precise_now_ms(), bytes));
+        self.state.lock().flush = Some((self.now_ms(), bytes));
     }
 
     /// Records that the flush has ended, and the `backlog` that is left.
     pub fn end_flush(&self, backlog: u64) {
-        let now_ms = self.clock.precise_now_ms();
+        let now_ms = self.now_ms();
         let mut state = self.state.lock();
         let (began_ms, bytes) = state.flush.take().expect("a flush has begun");
         let elapsed_ms = elapsed(began_ms, now_ms);

@@ -112,6 +112,7 @@ scenarios! {
     space,
     state,
     state_updates,
+    test_clock,
     times,
     transactions,
     trim,

@@ -21,6 +21,7 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("delayed", delayed),
     ("cancel", cancel),
     ("transactions", transactions),
+    ("advance_clock", advance_clock),
     ("cursors", cursors),
     ("delete_cursor", delete_cursor),
     ("job_counts", job_counts),
@@ -80,6 +81,11 @@ fn transactions(store: &Store, step: &Value, _: &Path) -> Result<Value> {
     let max_messages =
         if step["max_messages"].is_null() { 256 } else { number(step, "max_messages", 0) as usize };
     store.transactions(min_age, max_messages).map(|response| json!({ "messages": response }))
+}
+
+fn advance_clock(store: &Store, step: &Value, _: &Path) -> Result<Value> {
+    let time = Duration::from_millis(number(step, "time_ms", 0));
+    store.advance_clock(time).map(|response| json!(response))
 }
 
 fn cursors(store: &Store, _: &Value, _: &Path) -> Result<Value> {

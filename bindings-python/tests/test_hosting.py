@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
+import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -154,3 +156,37 @@ while True:
             assert int(store.state("last")) >= offset and store.watermarks().start >= start
             assert store.bounds("orders").min > offset
         assert spanlog.verify(root).is_sound
+
+
+def test_compare_and_set_counts_once_while_owners_are_killed(
+    root: Path, python: Callable[..., subprocess.Popen[str]]
+) -> None:
+    # With group durability, the owner spends most of a call between the change and the answer.
+    program = """
+import sys, time, spanlog
+store = spanlog.open(sys.argv[1], segment_size=65536, shared=True, durability="group")
+print("ready", flush=True)
+time.sleep(600)
+"""
+
+    def count(store: spanlog.Store) -> None:
+        while not stop.is_set():
+            old = b"%d" % len(answers) if answers else None
+            answers.append(store.compare_and_set_state("count", old, b"%d" % (len(answers) + 1)))
+
+    answers: list[bool] = []
+    for _ in range(4):
+        owner = python(program, root)
+        assert owner.stdout is not None and owner.stdout.readline() == "ready\n"
+        stop = threading.Event()
+        with spanlog.open(root, shared=True) as store, ThreadPoolExecutor() as pool:
+            goal = len(answers) + 3
+            counting = pool.submit(count, store)
+            try:
+                wait_until(lambda: len(answers) >= goal or counting.done())  # noqa: B023
+                owner.kill()
+                owner.wait()
+            finally:
+                stop.set()
+            counting.result()
+            assert all(answers) and store.state("count") == b"%d" % len(answers)

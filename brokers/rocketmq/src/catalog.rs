@@ -116,7 +116,9 @@ pub fn save<T: Settings>(store: &Store, name: &str, settings: &T) -> Result<()> 
         _ => {}
     }
     let value = serde_json::to_vec(settings).expect("settings contain no maps");
-    store.update_state(&StateUpdate::new().set(&key::<T>(name), Some(&value)).durable(true)).map(drop)
+    store
+        .update_state(&StateUpdate::new().set(&key::<T>(name), Some(&value)).durable(true))
+        .map(drop)
 }
 
 /// Creates `name` with the default settings, on behalf of a client.

@@ -7,7 +7,9 @@ use std::time::Duration;
 use std::{fs, io};
 
 use serde::Deserialize;
-use spanlog::{CursorOffsets, CursorOptions, Error, ErrorKind, ReadLimits, Result, Seek, StateUpdate, Store};
+use spanlog::{
+    CursorOffsets, CursorOptions, Error, ErrorKind, ReadLimits, Result, Seek, StateUpdate, Store,
+};
 use spanlog_cli::{Failure, Outcome, parse_consumer_offsets};
 
 use crate::catalog::{self, Group, Settings, Topic};

@@ -13,6 +13,7 @@ use super::liveness;
 use super::maintenance::{repair, verify};
 use super::model::{Kind, State};
 use super::policy::giving;
+use super::view::read_state;
 use super::world::{World, describe};
 use crate::fault_disk::Conditions;
 use crate::small_store::files;
@@ -156,9 +157,7 @@ fn use_older_root(world: &mut World, snapshot: &Snapshot) -> Checked {
     world.model.doubt_acks();
     let reader = world.open_on(&world.healthy_disk(), world.options.clone().read_only(true));
     let reader = Liveness.require("open a root that is older than its segments", reader)?;
-    for (key, values) in &mut world.model.state {
-        *values = vec![reader.state(key)?];
-    }
+    world.model.states.push(read_state(&reader)?);
     Ok(())
 }
 

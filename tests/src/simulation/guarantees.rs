@@ -24,7 +24,7 @@ listed! {
         Jobs = 3,
         /// Delayed and prepared messages are published once.
         Parked = 4,
-        /// The state is atomic and durable.
+        /// Updates of the state are atomic, and as durable as appends.
         State = 5,
         /// Nothing is deleted without a reason.
         Deletion = 6,
@@ -225,10 +225,8 @@ impl Model {
     }
 
     fn check_state(&self, view: &View) -> Checked {
-        for (key, values) in &self.state {
-            let value = view.state.get(key).cloned();
-            ensure!(HostState, values.contains(&value), "{key} is {value:?}, expected {values:?}");
-        }
+        let state = &view.state;
+        ensure!(HostState, self.states.contains(state), "{state:?} is none of {:?}", self.states);
         Ok(())
     }
 

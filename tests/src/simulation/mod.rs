@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `run.rs` | the choices of a seed, and its steps |
 //! | `world.rs` | the machine: disks, clock and processes |
-//! | `operations.rs`, `jobs.rs`, `administration.rs`, `maintenance.rs` | what users do |
+//! | `operations.rs`, `jobs.rs`, `administration.rs`, `state.rs`, `maintenance.rs` | what users do |
 //! | `faults.rs`, `damage.rs` | what happens to a running store, and to the files of a closed one |
 //! | `loss.rs` | abandoning a disk while the store runs, and restoring its messages |
 //! | `view.rs`, `model.rs` | what a store contains, and what it may contain |
@@ -32,6 +32,7 @@ mod operations;
 mod policy;
 mod run;
 mod space;
+mod state;
 mod view;
 mod world;
 

@@ -34,6 +34,9 @@ pub const KEYS: [&str; 3] = ["k", "Aa", "BB"];
 /// The keys of the host's state.
 pub const STATE_KEYS: [&str; 2] = ["vote", "term"];
 
+/// The values of those keys.
+pub type HostState = BTreeMap<&'static str, Vec<u8>>;
+
 /// Where and when a message was stored in its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
@@ -158,8 +161,8 @@ pub struct Model {
     pub messages: Vec<Sent>,
     /// For each queue, the offsets that were assigned, with the end of each record.
     pub offsets: Vec<BTreeMap<u64, u64>>,
-    /// The values that each key of the state may have.
-    pub state: BTreeMap<&'static str, Vec<Option<Vec<u8>>>>,
+    /// What the host's state may be: its versions since the last durable update.
+    pub states: Vec<HostState>,
     /// The start of the log when it was last read.
     pub start: u64,
     /// Its end at that time.
@@ -172,7 +175,12 @@ pub struct Model {
 
 impl Model {
     pub fn new(queues: Vec<(&'static str, u32)>) -> Self {
-        Self { offsets: vec![BTreeMap::new(); queues.len()], queues, ..Self::default() }
+        Self {
+            offsets: vec![BTreeMap::new(); queues.len()],
+            queues,
+            states: vec![HostState::new()],
+            ..Self::default()
+        }
     }
 
     /// Adds a message that is not stored yet, and returns its number.
@@ -323,9 +331,7 @@ impl Model {
         }
         let assigned = |end: u64| end.checked_sub(1).map(|last| (last, 0)).into_iter().collect();
         self.offsets = next.iter().copied().map(assigned).collect();
-        for (key, values) in &mut self.state {
-            *values = vec![view.state.get(key).cloned()];
-        }
+        self.states = vec![view.state.clone()];
         self.start = view.start;
         self.end = view.end;
         self.durable = 0;

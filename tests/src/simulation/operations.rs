@@ -1,16 +1,16 @@
 //! What programs do with a store. Each operation first tells the model what a failed call may
 //! change, and after the call what must have changed.
 
-use spanlog::{
-    Durability, Error, ErrorKind, Message, Next, Position, Receipt, StateUpdate, Store, Task,
-};
+use spanlog::{Durability, Error, ErrorKind, Message, Next, Position, Receipt, Store, Task};
 
 use super::Guarantee::{Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
-use super::model::{Ack, JOBS, KEYS, Kind, STATE_KEYS, State, TOPICS};
+use super::model::{Ack, JOBS, KEYS, Kind, State, TOPICS};
 use super::view::LIMITS;
 use super::world::{HOUR_MS, World};
-use super::{Fault, administration, ids, jobs, listed, loss, maintenance, moves, policy, space};
+use super::{
+    Fault, administration, ids, jobs, listed, loss, maintenance, moves, policy, space, state,
+};
 
 listed! {
     /// An operation.
@@ -41,7 +41,7 @@ listed! {
         Prepare,
         /// Commits a transaction or rolls it back.
         Decide,
-        /// Sets or removes a value of the state.
+        /// Updates the state, with conditions or a time to live.
         SetState,
         /// Trims the log.
         Trim,
@@ -90,7 +90,7 @@ impl Operation {
             Self::Deliver => wait_and_deliver(world),
             Self::Prepare => prepare(world),
             Self::Decide => decide(world),
-            Self::SetState => set_state(world),
+            Self::SetState => state::update(world),
             Self::Trim => space::keeping_jobs(world, trim),
             Self::Clean => space::keeping_jobs(world, wait_and_clean),
             Self::Overflow => space::keeping_jobs(world, space::overflow),
@@ -356,15 +356,6 @@ pub fn deliver(world: &mut World) -> Checked {
         }
     }
     Err(Stop::Violated(Parked, "the delivery does not end".into()))
-}
-
-fn set_state(world: &mut World) -> Checked {
-    let key = STATE_KEYS[world.rng.usize(..STATE_KEYS.len())];
-    let value = (world.rng.u32(..4) > 0).then(|| vec![world.rng.u8(1..); world.rng.usize(..900)]);
-    world.model.state.entry(key).or_insert_with(|| vec![None]).push(value.clone());
-    world.any_store().update_state(&StateUpdate::new().set(key, value.as_deref()).durable(true))?;
-    world.model.state.insert(key, vec![value]);
-    Ok(())
 }
 
 fn trim(world: &mut World) -> Checked {

@@ -1,13 +1,13 @@
 //! The contents of a store, as one handle reads them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use spanlog::{Bounds, ReadLimits, ReadStatus, Store, Stored};
 
 use super::Guarantee::{Answers, Offsets, Parked, Survival};
 use super::guarantees::{Checked, ensure};
-use super::model::{DEAD_LETTERS, Model, Place, REDRIVEN, STATE_KEYS, State};
+use super::model::{DEAD_LETTERS, HostState, Model, Place, REDRIVEN, STATE_KEYS, State};
 
 /// Small, because some seeds allow only a few mappings.
 pub const LIMITS: ReadLimits = ReadLimits { max_messages: 7, max_bytes: 1 << 20 };
@@ -28,7 +28,7 @@ pub struct View {
     /// The numbers and positions of the copies that sent dead letters back.
     pub redriven: Vec<(usize, u64)>,
     /// The state of the host.
-    pub state: BTreeMap<&'static str, Vec<u8>>,
+    pub state: HostState,
 }
 
 impl View {
@@ -53,10 +53,7 @@ impl View {
             Ok(())
         })?;
         view.add_parked(store, model)?;
-        // Each call of a read-only store reads the whole file.
-        for key in STATE_KEYS.into_iter().filter(|key| model.state.contains_key(key)) {
-            view.state.extend(store.state(key)?.map(|value| (key, value)));
-        }
+        view.state = read_state(store)?;
         Ok(view)
     }
 
@@ -115,4 +112,14 @@ fn visit(
         from = batch.next();
     }
     Ok(bounds)
+}
+
+/// Returns the values of [`STATE_KEYS`].
+pub fn read_state(store: &Store) -> Checked<HostState> {
+    let mut state = HostState::new();
+    for entry in store.scan_state("", None, usize::MAX)? {
+        let key = STATE_KEYS.into_iter().find(|key| *key == entry.key);
+        state.extend(key.map(|key| (key, entry.value)));
+    }
+    Ok(state)
 }

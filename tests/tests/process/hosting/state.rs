@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use spanlog::{ErrorKind, FindingKind, RepairPlan, StateUpdate, Store, Task};
-use spanlog_tests::small_store::{append, bare_options, open, options};
+use spanlog::{ErrorKind, FindingKind, Next, RepairPlan, StateUpdate, Store, Task};
+use spanlog_tests::small_store::{NOW_MS, append, bare_options, open, open_at, options};
 
 use super::{close_and_verify, filled, verified};
 
@@ -51,6 +51,25 @@ fn update_that_exceeds_a_limit_changes_nothing() {
 }
 
 #[test]
+fn expired_entries_are_invisible_and_cleaning_frees_their_room() {
+    let (disk, store) = filled(1);
+    let keys: Vec<_> = (0..12_000).map(|number| format!("result/{number:05}")).collect();
+    let update = keys.iter().fold(StateUpdate::new(), |update, key| update.set(key, Some(b"")));
+    store.update_state(&update.ttl(Duration::from_secs(1))).unwrap();
+    store.set_state("vote", Some(b"kept")).unwrap();
+    let listed = store.scan_state("result/", None, 11_000).unwrap();
+    assert!(listed.iter().map(|entry| &entry.key).eq(&keys[..11_000]));
+    drop(store);
+
+    let store = open_at(&disk, options(), NOW_MS + 1000).unwrap();
+    assert_eq!(store.scan_state("", None, 1).unwrap()[0].key, "vote");
+    while store.run(Task::Clean).unwrap() == Next::Again {}
+    drop(store);
+    // With the earlier time, entries would be visible again if they still existed.
+    assert_eq!(open(&disk, options()).unwrap().scan_state("", None, 9).unwrap().len(), 1);
+}
+
+#[test]
 fn values_can_be_changed_on_a_full_disk() {
     let (disk, store) = filled(1);
     store.set_state("vote", Some(b"1")).unwrap();
@@ -81,11 +100,13 @@ fn one_corrupt_half_loses_nothing_and_is_repaired() {
 #[test]
 fn a_corrupt_state_is_an_error_and_does_not_affect_messages() {
     let (disk, store) = filled(1);
+    drop(store);
     disk.write(Path::new(FILE), b"SPLJ and then nonsense");
+    let store = open(&disk, options()).unwrap();
     for error in [store.state("vote").unwrap_err(), store.set_state("vote", None).unwrap_err()] {
         assert_eq!((error.kind(), error.path()), (ErrorKind::Corrupt, Some(Path::new(FILE))));
     }
     append(&store, 1..2);
     store.close().unwrap();
-    assert!(!verified(&disk).findings()[0].is_repairable);
+    assert_eq!(verified(&disk).findings()[0].kind, FindingKind::Journal);
 }

@@ -180,7 +180,8 @@ static void rejected_jobs_become_dead_letters(const std::string &folder) {
     CHECK(again.size() == 1 && (*again.begin()).attempt() == 2);
     const spanlog_lease lease = (*again.begin()).lease();
     cursor.release(lease);
-    cursor.nack(*cursor.poll(HANG_TIMEOUT).begin(), {}, "no water");
+    const auto last = cursor.poll(HANG_TIMEOUT);
+    cursor.nack(*last.begin(), {}, "no water");
     CHECK(cursor.poll(std::chrono::milliseconds(0)).empty());
     const auto dead = store.read("%DLQ%workers", 0, 0);
     CHECK(dead.size() == 1 && dead[0].body() == "tea");

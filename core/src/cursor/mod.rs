@@ -6,10 +6,15 @@
 //! one activity each to it. The journal saves all cursors; `saved` loads them, and `state`, `pages`
 //! and `time` have the encoding of their values.
 //!
+//! `view` counts and lists the jobs of a cursor, with the help of a `tally` of earlier reports.
+//! `purge` discards them or sends dead letters back, whose properties are in `letters`.
+//!
 //! # Lock order
 //!
 //! `Cursors::entries`, then `Entry::state` of one cursor, then the locks of the journal and of the
-//! engine. `Entry::moving` is taken before `Entry::state`, and held while a dead letter is read and appended.
+//! engine. `Entry::moving` is taken before `Entry::state`, and held while a dead letter is read and
+//! appended. So are `Entry::redriving`, while letters are sent back, and after it `Entry::tally`.
+//! Deleting a topic locks the states of all its cursors, in the order of their names.
 
 mod counters;
 mod cursors;

@@ -33,7 +33,7 @@ impl LocalStore {
                 let mut jobs = cursor.list(state, max_messages)?;
                 if state == JobState::Delayed {
                     jobs.extend(self.parked_jobs(cursor, max_messages)?);
-                    jobs.sort_by_key(|job| job.due_ms);
+                    jobs.sort_by_key(|job| job.due_ms.unwrap_or(i64::MAX));
                     jobs.truncate(max_messages);
                 }
                 Ok(jobs)

@@ -163,3 +163,14 @@ test('closing a handle returns its messages to the other handles', async () => {
   assert.deepEqual(summary(await next), ['wash', 2]);
   await store.close();
 });
+
+test('put accepts an id and a time to live', async () => {
+  const { store, jobs } = await opened();
+  const first = jobs.put('one', { id: 'a', ttlMs: 2 ** 40, bornHost: '10.0.0.1:1', keys: ['k'] });
+  assert.deepEqual(jobs.put('other', { id: 'a' }), { ...first, isDuplicate: true });
+  assert.throws(() => jobs.put('', { ttlMs: 0 }), RangeError);
+  assert.throws(() => jobs.put('', { id: 17 }), TypeError);
+  const job = await jobs.get();
+  assert.deepEqual([job.text(), job.uniqueId, job.keys], ['one', 'a', ['k']]);
+  await store.close();
+});

@@ -23,3 +23,17 @@ def test_job_is_delivered_after_its_delay(tmp_path: Path) -> None:
             jobs.put(b"", delay=float("nan"))
         with pytest.raises(spanlog.InvalidError):
             jobs.put(b"", deliver_at_ms=2**62)
+
+
+def test_put_and_prepare_accept_an_id_and_a_time_to_live(tmp_path: Path) -> None:
+    with spanlog.open(tmp_path, segment_size="1MiB") as store:
+        jobs = store.cursor("workers", "jobs")
+        first = jobs.put(b"one", id="a", ttl=86400)
+        second = jobs.put(b"other", id="a")
+        assert (first.is_duplicate, second.is_duplicate, second) == (False, True, first)
+        assert "__EXPIRES_MS" in store.get(first.position).properties
+        assert [store.prepare("jobs", b"", id="t") for _ in range(2)] == ["t", "t"]
+        assert len(store.transactions()) == 1
+        for ttl in (0, -1, float("nan")):
+            with pytest.raises(ValueError, match="positive"):
+                jobs.put(b"", ttl=ttl)

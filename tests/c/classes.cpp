@@ -161,7 +161,8 @@ static void cursor_destructor_commits(const std::string &folder) {
 static void rejected_jobs_become_dead_letters(const std::string &folder) {
     spanlog::Store store(folder + "/jobs", SMALL);
     store.append(spanlog::Message("jobs", 2, "tea").tags("drink"));
-    store.append(spanlog::Message("jobs", 3, "bread").tags("food"));
+    const auto bread = spanlog::Message("jobs", 3, "bread").tags("food").id("b").ttl(HANG_TIMEOUT);
+    CHECK(!store.append(bread).is_duplicate && store.append(bread).is_duplicate);
     spanlog::CursorOptions options;
     options.queues = {2, 3};
     options.visibility = HANG_TIMEOUT;

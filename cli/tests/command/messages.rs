@@ -169,3 +169,17 @@ fn read_verify_reports_counts() {
     assert!(text.contains("all checksums are valid"), "{text}");
     assert_eq!(cli.run("read --verify --json").objects().len(), 500);
 }
+
+#[test]
+fn a_command_with_ids_can_be_repeated() {
+    let cli = Cli::new();
+    let first = cli.run("append --topic t --queue 1 --id a --ttl 1h --json one").object();
+    let second = cli.run("append --topic t --id a --json other").object();
+    assert_eq!((&second["queue"], &second["position"]), (&json!(1), &first["position"]));
+    assert_eq!((first.get("is_duplicate"), &second["is_duplicate"]), (None, &json!(true)));
+    let words = cli.words("append --topic t --lines --id-column 2 --json --no-acks");
+    let summary = run_with(&words, b"x a\ny b\nz b\n").object();
+    assert_eq!((&summary["appended"], &summary["duplicates"]), (&json!(1), &json!(2)));
+    let stored = cli.run("read --topic t --queue 1 --json").object();
+    assert!(stored["properties"]["__EXPIRES_MS"].is_string());
+}

@@ -241,6 +241,31 @@ fn only_the_leader_delivers_delayed_messages() {
 }
 
 #[test]
+fn a_new_leader_knows_the_ids_of_the_old_one() {
+    let [first, second] = group::<2>().map(|machine| machine.open());
+    let message = |id| Message::new(TOPIC, 0, b"").id(id);
+    first.promote(false).unwrap();
+    first.append(&message("a")).unwrap();
+    second.promote(false).unwrap();
+    assert_eq!(first.append(&message("a")).unwrap_err().kind(), ErrorKind::NotLeader);
+    assert!(second.append(&message("a")).unwrap().is_duplicate);
+    second.append(&message("b")).unwrap();
+    // It had ids in memory before it followed.
+    first.promote(false).unwrap();
+    assert!(first.append(&message("b")).unwrap().is_duplicate);
+}
+
+#[test]
+fn a_duplicate_waits_for_followers() {
+    let machine = pair()[0].with(&[("min_followers", "1"), ("replication_timeout", "10ms")]);
+    let leader = machine.open();
+    let append = || leader.append(&Message::new(TOPIC, 0, b"").id("a")).unwrap_err();
+    let first = append();
+    let second = append();
+    assert_eq!((second.kind(), second.range()), (ErrorKind::Unreplicated, first.range()));
+}
+
+#[test]
 fn a_store_without_replication_is_a_leader() {
     let store = Machine::new(&[]).open();
     store.promote(false).unwrap();

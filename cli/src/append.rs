@@ -250,7 +250,7 @@ struct Draft {
 }
 
 impl Draft {
-    /// Creates a message with the tags, keys and id of the arguments and of the columns of its body.
+    /// Creates a message whose tags, keys and id come from the arguments and its own columns.
     ///
     /// # Errors
     /// `Invalid` for a column that is not UTF-8.

@@ -121,6 +121,21 @@ fn a_longer_window_applies_to_earlier_messages() {
 }
 
 #[test]
+fn a_time_with_a_wrong_clock_does_not_hide_earlier_ids() {
+    for machine in machines() {
+        let first = machine.put("a");
+        let fill = || machine.store.append(&Message::new("other", 0, &[7; 3000])).unwrap();
+        fill();
+        for time_ms in [0, first.store_ms] {
+            machine.clock.set(time_ms);
+            fill();
+        }
+        machine.store.close().unwrap();
+        assert_eq!(machine.restart().put("a"), duplicate(first));
+    }
+}
+
+#[test]
 fn concurrent_callers_store_an_id_once() {
     let [machine, _] = machines();
     let put_all = || (0..50).filter(|id| !machine.put(&id.to_string()).is_duplicate).count();

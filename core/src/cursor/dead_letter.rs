@@ -15,12 +15,13 @@ use crate::cursor::name::dead_letter_topic;
 const ORIGIN: [&str; 4] =
     ["RETRY_TOPIC", "ORIGIN_MESSAGE_ID", "DLQ_ORIGIN_TOPIC", "DLQ_ORIGIN_MESSAGE_ID"];
 
-/// Properties that are not copied: those that the store writes itself, the delay, and those of an
-/// earlier failure.
-const REPLACED: [&str; 7] = [
+/// Properties that are not copied: those that the store writes itself, the delay, the time to
+/// live, and those of an earlier failure.
+const REPLACED: [&str; 8] = [
     property::KEYS,
     property::TAGS,
     property::DELAY,
+    property::EXPIRES_MS,
     property::RECORD_CHECKSUM,
     SOURCE,
     ATTEMPTS,
@@ -107,7 +108,7 @@ impl Member {
             reconsume_times: view.reconsume_times().saturating_add(1),
             ..view.to_message(&topic, 0)
         };
-        // The acknowledgement must not become durable before the copy.
+        // The journal keeps the acknowledgement from becoming durable before the copy.
         let append = |message| (self.cursors.append_dead_letter)(&message, stored.position());
         let mut outcome = append(message.clone());
         // The message may have no room for all that is added.

@@ -29,7 +29,9 @@ pub struct Delivery {
     pub(super) id: u64,
     /// When the leases end, in the cursor's time.
     pub(super) due_ms: i64,
-    /// Messages that were delivered too often.
+    /// When the time for moving the exhausted messages ends, in the cursor's time.
+    pub(super) moved_ms: i64,
+    /// Messages that were delivered too often, or that have expired.
     pub(super) exhausted: Vec<Lease>,
     /// No more messages may be added, because one has to be delivered without others.
     pub(super) is_closed: bool,
@@ -82,6 +84,7 @@ impl Delivery {
             cursor,
             id,
             due_ms: 0,
+            moved_ms: 0,
             exhausted: Vec::new(),
             is_closed: false,
             is_incomplete: false,

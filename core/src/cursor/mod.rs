@@ -21,6 +21,7 @@ mod cursors;
 mod dead_letter;
 mod delivery;
 mod entry;
+mod expiry;
 mod hold;
 mod jobs;
 mod lease;

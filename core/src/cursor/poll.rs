@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use spanlog_engine::base::counters;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::condition::{WaitCondition, WaitTarget};
 use spanlog_engine::consume_queue::ConsumeQueue;
@@ -78,6 +77,7 @@ impl Member {
         let id = self.cursors.next_delivery.fetch_add(1, Ordering::Relaxed);
         let mut delivery = Delivery::new(limits, self.cursor_id, id);
         delivery.due_ms = state.time.after(&self.engine.clock, self.settings().visibility_ms());
+        delivery.moved_ms = now_ms.saturating_add(MOVE_MS);
         queues.retain(|queue| {
             let progress = state.queues.entry(queue.id()).or_default();
             self.engine.index_queue(queue, progress.next().saturating_add(1));
@@ -197,7 +197,7 @@ impl Member {
         let (dead, mut due): (Vec<_>, Vec<_>) =
             due.partition(|(at, pending)| self.is_exhausted(pending) && !self.is_lost(queue, *at));
         for (offset, _) in dead {
-            progress.exhaust(offset, delivery.id, now_ms.saturating_add(MOVE_MS));
+            progress.exhaust(offset, delivery.id, delivery.moved_ms);
             delivery.exhausted.push(delivery.lease(queue.id(), QueueOffset::new(offset)));
         }
         // A message that may have stopped its consumer could do so again, and use up the attempts
@@ -280,11 +280,9 @@ impl Member {
         let has_met_loss = batch.has_met_loss();
         let end = match batch.status() {
             ReadStatus::Found if delivery.has_room_for(&batch) => {
-                let expired = batch.remove_expired(self.engine.clock.precise_now_ms());
-                let expired = expired.iter().filter(|at| offsets.contains(&at.get())).count();
-                counters::count(&self.cursors.counters.expired_messages, expired as u64);
-                delivery.is_incomplete |= expired > 0;
+                let expired = self.take_expired(progress, &mut batch, &offsets);
                 let end = self.record_deliveries(progress, delivery, &mut batch, offsets);
+                self.expire(id, progress, delivery, expired);
                 let attempts = batch.iter().map(|stored| stored.attempt());
                 self.cursors.counters.add_delivery(attempts, batch.len_bytes());
                 delivery.add(batch);

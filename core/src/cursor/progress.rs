@@ -452,6 +452,13 @@ impl Progress {
         self.set(offset, Pending { due_ms, delivery, stage: Stage::Rejected, ..old }, reason);
     }
 
+    /// Like [`Progress::exhaust`], for a message that was skipped because it has expired.
+    pub fn expire(&mut self, offset: u64, attempts: u32, delivery: u64, due_ms: i64) {
+        debug_assert!(offset < self.next, "the message was skipped");
+        let pending = Pending { attempts, due_ms, delivery, stage: Stage::Rejected };
+        self.set(offset, pending, Some("expired".to_owned()));
+    }
+
     /// Makes the messages of `members` due immediately, unless their leases are kept.
     pub fn abandon(&mut self, members: RangeInclusive<u32>) {
         let leased = self.leased.range((*members.start(), 0)..=(*members.end(), u64::MAX));

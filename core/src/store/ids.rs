@@ -132,6 +132,8 @@ struct Entry {
 #[derive(Debug)]
 struct Window {
     len_ms: u64,
+    /// The time of day minus the steady time, when the window was loaded.
+    epoch_ms: i64,
     /// The version of the store's losses. A lost message may be stored again.
     losses: u64,
     hasher: RandomState,
@@ -148,14 +150,16 @@ impl Window {
     fn load(engine: &Engine) -> Result<Self> {
         let end = engine.log.appended();
         engine.flush_and_index_to(end)?;
+        let now_ms = engine.clock.now_ms();
         let mut window = Self {
+            epoch_ms: now_ms.saturating_sub(engine.clock.steady_ms()),
             len_ms: millis(engine.policy().id_window),
             losses: engine.losses.version(),
             hasher: RandomState::new(),
             recent: BTreeMap::new(),
             order: VecDeque::new(),
             earlier: end..end,
-            earlier_ms: engine.clock.now_ms(),
+            earlier_ms: now_ms,
         };
         let start = position_before(engine, window.start_ms(engine)).min(end);
         if engine.options.key_index {
@@ -187,9 +191,10 @@ impl Window {
         self.len_ms == millis(engine.policy().id_window) && self.losses == engine.losses.version()
     }
 
-    /// Returns the current time.
+    /// Returns the time of day as it would be if the clock had not been set since the window was
+    /// loaded. So a step of the clock does not end the window of any id.
     fn now_ms(&self, engine: &Engine) -> i64 {
-        engine.clock.now_ms()
+        self.epoch_ms.saturating_add(engine.clock.steady_ms())
     }
 
     /// Returns the latest time that is not in the window.
@@ -240,6 +245,8 @@ impl Window {
             return Ok(None);
         }
         engine.flush_and_index_to(self.earlier.end)?;
+        // Records that were appended after the clock was set back have earlier times.
+        let start_ms = start_ms.min(engine.clock.now_ms().saturating_sub_unsigned(self.len_ms));
         let query = KeyQuery {
             from_ms: start_ms,
             max_messages: usize::MAX,

@@ -136,6 +136,19 @@ fn a_time_with_a_wrong_clock_does_not_hide_earlier_ids() {
 }
 
 #[test]
+fn a_step_of_the_clock_neither_ends_nor_extends_the_window() {
+    for machine in machines() {
+        let first = machine.put("a");
+        for step_ms in [3_600_000, -3_600_000] {
+            machine.clock.set(first.store_ms + step_ms);
+            assert_eq!(machine.put("a"), duplicate(first));
+        }
+        machine.wait(10);
+        assert!(!machine.put("a").is_duplicate);
+    }
+}
+
+#[test]
 fn concurrent_callers_store_an_id_once() {
     let [machine, _] = machines();
     let put_all = || (0..50).filter(|id| !machine.put(&id.to_string()).is_duplicate).count();
@@ -238,4 +251,24 @@ fn the_time_to_live_begins_when_a_job_is_due_and_ends_its_retries() {
     assert_eq!(cursor.lag().unwrap().messages, 0);
     assert_eq!(store.metrics().unwrap().expired_messages, 3);
     assert_eq!(store.read("jobs", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap().len(), 3);
+}
+
+#[test]
+fn an_expired_job_becomes_a_dead_letter_without_a_time_to_live() {
+    let [machine, _] = machines();
+    let store = &machine.store;
+    let options = CursorOptions { max_attempts: Some(5), ..CursorOptions::default() };
+    let cursor = store.cursor("workers", "jobs", options).unwrap();
+    let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len();
+    store.append(&job("retried").ttl(MINUTE)).unwrap();
+    assert_eq!(poll(), 1);
+    store.append(&job("new").ttl(MINUTE)).unwrap();
+    machine.wait(1);
+    assert_eq!(poll(), 0);
+    let dead = store.read("%DLQ%workers", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let names = ["DLQ_REASON", "DLQ_ATTEMPTS", "__EXPIRES_MS"];
+    let failures: Vec<_> =
+        dead.iter().map(|letter| letter.decode().unwrap().property_values(names)).collect();
+    assert_eq!(failures, ["1", "0"].map(|attempts| [Some("expired"), Some(attempts), None]));
+    assert_eq!((cursor.lag().unwrap().messages, store.metrics().unwrap().expired_messages), (0, 2));
 }

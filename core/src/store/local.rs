@@ -316,8 +316,8 @@ fn append_dead_letter(
         let cleaner = cleaner.upgrade();
         engine.check_open()?;
         let cleaner = cleaner.expect("a store is closed before it is dropped");
-        let receipt = cleaner.with_room(|| engine.write_ending(message, original, true))?;
-        engine.complete(receipt.position..receipt.end, true)?;
+        let receipt = cleaner.with_room(|| engine.write_ending(message, original, false))?;
+        engine.complete(receipt.position..receipt.end, false)?;
         acks.confirm(receipt).map(drop)
     })
 }

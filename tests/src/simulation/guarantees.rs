@@ -140,6 +140,12 @@ impl World {
         let is_forced = lacks_space && self.options.forced_clean && retention_ms < i64::MAX;
         for message in &mut self.model.messages {
             message.was_due |= matches!(message.kind, Kind::Delayed(due_ms) if due_ms <= now_ms);
+            message.was_late |= message.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms);
+            if message.was_late {
+                // Any poll may drop it now, or make it a dead letter.
+                message.ack = message.ack.max(Ack::Maybe);
+                message.attempts = u32::MAX;
+            }
             let age_ms = true_ms - message.stored_ms + self.drift_ms;
             message.may_expire |=
                 message.place(0).is_some() && (is_forced || age_ms >= retention_ms);

@@ -1,4 +1,4 @@
-//! Producers that send a message again, because they do not know whether it was stored.
+//! Ids and times to live, and producers that send a message again with its id.
 
 use spanlog::Message;
 
@@ -6,6 +6,16 @@ use super::Guarantee::Survival;
 use super::guarantees::{Checked, ensure};
 use super::model::{Kind, Model, Sent, State};
 use super::world::World;
+
+/// The time to live of the messages that have one.
+const TTL_MS: i64 = 60_000;
+
+/// Gives most new messages an id, and some a time to live.
+pub fn choose_options(sent: &mut Sent, now_ms: i64) {
+    let due_ms = if let Kind::Delayed(due_ms) = sent.kind { due_ms } else { now_ms };
+    sent.id_ms = (!sent.body.len().is_multiple_of(3)).then_some(now_ms);
+    sent.expires_ms = sent.body.len().is_multiple_of(5).then_some(due_ms + TTL_MS);
+}
 
 /// Returns the message for a call. Its only property is its number, as a unique id.
 pub fn message<'a>(
@@ -16,7 +26,8 @@ pub fn message<'a>(
     let (topic, queue) = model.queues[sent.queue];
     let due_ms = if let Kind::Delayed(due_ms) = sent.kind { due_ms } else { 0 };
     let message = Message::new(topic, queue, &sent.body).keys(sent.key.as_slice());
-    let message = message.deliver_at_ms(due_ms);
+    let ttl_ms = sent.expires_ms.map_or(0, |_| TTL_MS.unsigned_abs());
+    let message = Message { ttl_ms, ..message.deliver_at_ms(due_ms) };
     if sent.id_ms.is_some() { message.id(properties[0].1) } else { message.properties(properties) }
 }
 

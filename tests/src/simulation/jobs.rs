@@ -103,7 +103,9 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         let cursor = participant.store.cursor(CURSOR, JOBS, world.cursor_options.clone())?;
         participant.worker = Some(Worker { cursor, taken: Vec::new() });
     }
+    let now_ms = world.clock.now_ms();
     let outcome = worker(world, process).cursor.poll(LIMITS, Duration::ZERO);
+    world.update_deadlines();
     if outcome.as_ref().map_or(true, |delivery| !delivery.failures().is_empty()) {
         // A poll that fails can use up an attempt.
         for sent in world.model.of_topic(JOBS) {
@@ -113,7 +115,8 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
     }
     let delivery = outcome?;
     for stored in delivery.iter() {
-        let number = world.model.identify(&stored.decode_verified()?)?;
+        let record = stored.decode_verified()?;
+        let number = world.model.identify(&record)?;
         world.note(format!("  process {process} takes {number}, attempt {}", stored.attempt()));
         if stored.decode()?.property(REDRIVEN).is_some() {
             // The model only follows the original.
@@ -123,6 +126,8 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         let message = &mut world.model.messages[number];
         let is_open = message.ack < Ack::Saved || message.is_abandoned;
         ensure!(Jobs, is_open, "job {number} is delivered after its acknowledgement");
+        let has_time = |_| record.expires_ms().is_some_and(|expires_ms| now_ms < expires_ms);
+        ensure!(Jobs, message.expires_ms.is_none_or(has_time), "job {number} has expired");
         message.attempts = message.attempts.saturating_add(1);
         message.lease = Some(stored.lease());
         let most = world.cursor_options.max_attempts.unwrap_or(u32::MAX);

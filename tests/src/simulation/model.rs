@@ -89,6 +89,10 @@ pub struct Sent {
     pub kind: Kind,
     /// When it was sent, by the clock, if it has an id and may be sent again.
     pub id_ms: Option<i64>,
+    /// The earliest time at which its time to live can end, by the clock, if it has one.
+    pub expires_ms: Option<i64>,
+    /// True once the clock has reached that time.
+    pub was_late: bool,
     /// The states that it may have now.
     pub allowed: Vec<State>,
     /// The states that it had, each with the end that a log needs in order to contain it.
@@ -200,6 +204,8 @@ impl Model {
             key,
             kind,
             id_ms: None,
+            expires_ms: None,
+            was_late: false,
             allowed: vec![State::Absent],
             history: Vec::new(),
             stored_ms: 0,

@@ -127,7 +127,7 @@ fn send<T>(
         let len = world.rng.usize(..3200 / count - 250);
         let key = KEYS.get(world.rng.usize(..=KEYS.len())).copied();
         let number = world.model.add(queue, len, key, kind);
-        world.model.messages[number].id_ms = (len % 3 > 0).then(|| world.clock.now_ms());
+        ids::choose_options(&mut world.model.messages[number], world.clock.now_ms());
     }
     let process = world.any_process();
     let (topic, number) = world.model.queues[queue];

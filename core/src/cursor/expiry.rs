@@ -1,0 +1,47 @@
+//! Jobs whose time to live has ended before a delivery.
+
+use std::ops::Range;
+
+use spanlog_engine::base::counters::count;
+use spanlog_engine::base::offsets::QueueOffset;
+use spanlog_engine::read::Batch;
+
+use crate::cursor::delivery::Delivery;
+use crate::cursor::member::Member;
+use crate::cursor::progress::Progress;
+
+impl Member {
+    /// Removes the expired messages from a batch, so that the poll passes over them. Returns those
+    /// within `offsets`, each with the attempts that it has used.
+    pub(super) fn take_expired(
+        &self,
+        progress: &Progress,
+        batch: &mut Batch,
+        offsets: &Range<u64>,
+    ) -> Vec<(QueueOffset, u32)> {
+        let mut expired = batch.remove_expired(self.engine.clock.precise_now_ms());
+        expired.retain(|offset| offsets.contains(&offset.get()));
+        let attempts = |offset| progress.pending().get(&offset).map_or(0, |old| old.attempts);
+        expired.into_iter().map(|offset| (offset, attempts(offset.get()))).collect()
+    }
+
+    /// Counts the expired messages that the poll has passed over. If the cursor has dead letters,
+    /// they are pending until the poll has moved them there.
+    pub(super) fn expire(
+        &self,
+        queue: u32,
+        progress: &mut Progress,
+        delivery: &mut Delivery,
+        expired: Vec<(QueueOffset, u32)>,
+    ) {
+        for (offset, attempts) in expired {
+            count(&self.cursors.counters.expired_messages, 1);
+            if self.settings().max_attempts().is_some() {
+                progress.expire(offset.get(), attempts, delivery.id, delivery.moved_ms);
+                delivery.exhausted.push(delivery.lease(queue, offset));
+            } else {
+                delivery.is_incomplete = true;
+            }
+        }
+    }
+}

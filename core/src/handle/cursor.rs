@@ -163,7 +163,7 @@ impl Cursor {
     /// name of the cursor. Has no effect if this lease has already acknowledged or moved it.
     ///
     /// The copy has the properties `DLQ_ATTEMPTS`, and `DLQ_REASON` with the first 1024 bytes of
-    /// `reason`. It is flushed first. After a crash, the message may be both copied and pending.
+    /// `reason`. After a crash, the message may be both copied and pending, but never neither.
     ///
     /// # Errors
     /// As [`Cursor::ack`], [`Store::read`](crate::Store::read) and

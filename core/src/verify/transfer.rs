@@ -16,8 +16,15 @@ use crate::options::Options;
 use crate::verify::verification::Progress;
 
 /// The saved options that a copy gets from its source.
-const COPIED_OPTIONS: [&str; 6] =
-    ["durability", "delete_hours", "forced_clean", "key_index", "max_body", "delay_levels"];
+const COPIED_OPTIONS: [&str; 7] = [
+    "id_window",
+    "durability",
+    "delete_hours",
+    "forced_clean",
+    "key_index",
+    "max_body",
+    "delay_levels",
+];
 
 /// Bytes of the log that one step copies.
 const STEP_BYTES: u64 = 4 << 20;

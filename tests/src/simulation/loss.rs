@@ -56,7 +56,11 @@ fn run(world: &mut World) -> Checked {
     restore(world)?;
     let after = readable(world, world.owner())?;
     ensure!(Backup, before.is_subset(&after), "{before:?} became {after:?} after a restore");
-    let (delivered, _) = audit(world)?;
+    let (mut delivered, _) = audit(world)?;
+    world.update_deadlines();
+    // The cursor has no dead letters, so it drops the jobs whose time to live has ended.
+    let late = world.model.messages.iter().filter(|sent| sent.was_late);
+    delivered.extend(late.filter_map(|sent| Some((sent.queue, sent.place(0)?.offset))));
     ensure!(Jobs, lost.is_subset(&delivered), "{lost:?} were restored, {delivered:?} delivered");
     world.owner().delete_cursor(JOBS, AUDITOR)?;
     world.close()?;

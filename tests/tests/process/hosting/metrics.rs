@@ -19,6 +19,7 @@ fn deliveries_dead_letters_and_flushes_are_counted() {
             cursor.nack(job.lease(), Duration::ZERO, None).unwrap();
         }
     }
+    store.flush().unwrap();
     let found = store.metrics().unwrap();
     assert_eq!((found.delivered_messages, found.delivered_bytes), (2, 2 * len));
     assert_eq!((found.redelivered_messages, found.dead_letters, found.flushes), (1, 1, 2));

@@ -117,6 +117,8 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
     for stored in delivery.iter() {
         let record = stored.decode_verified()?;
         let number = world.model.identify(&record)?;
+        let has_time = record.expires_ms().is_none_or(|expires_ms| now_ms < expires_ms);
+        ensure!(Jobs, has_time, "job {number} is delivered after its time to live");
         world.note(format!("  process {process} takes {number}, attempt {}", stored.attempt()));
         if stored.decode()?.property(REDRIVEN).is_some() {
             // The model only follows the original.
@@ -126,8 +128,6 @@ fn poll(world: &mut World, process: usize) -> Checked<bool> {
         let message = &mut world.model.messages[number];
         let is_open = message.ack < Ack::Saved || message.is_abandoned;
         ensure!(Jobs, is_open, "job {number} is delivered after its acknowledgement");
-        let has_time = |_| record.expires_ms().is_some_and(|expires_ms| now_ms < expires_ms);
-        ensure!(Jobs, message.expires_ms.is_none_or(has_time), "job {number} has expired");
         message.attempts = message.attempts.saturating_add(1);
         message.lease = Some(stored.lease());
         let most = world.cursor_options.max_attempts.unwrap_or(u32::MAX);

@@ -67,7 +67,8 @@ function toBody(body) {
   }
   if (isArrayBuffer(body)) return new Uint8Array(body);
   if (Array.isArray(body) || isPlainObject(body)) return toJsonBody(body);
-  throw wrongType(`body must be bytes, a string, a plain object or an array, not ${typeName(body)}`);
+  const expected = 'bytes, a string, a plain object or an array';
+  throw wrongType(`body must be ${expected}, not ${typeName(body)}`);
 }
 
 function keysOf(message) {

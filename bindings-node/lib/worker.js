@@ -182,7 +182,9 @@ class Dispatcher {
   async #call({ job, controller }) {
     const { handler } = this.#settings;
     this.#renewer.add(job.lease);
-    if (job.attempt > this.#maxAttempts) throw new PermanentError('the last attempt did not finish');
+    if (job.attempt > this.#maxAttempts) {
+      throw new PermanentError('the last attempt did not finish');
+    }
     if (types.isGeneratorObject(await handler(job, controller.signal))) {
       throw new TypeError('the handler is a generator: it must do its work when it is called');
     }
@@ -262,7 +264,8 @@ class Worker {
 
   #start(untilIdle) {
     if (this.#dispatcher !== undefined) {
-      throw new SpanlogError({ kind: 'invalid', message: 'invalid: the worker is already running' });
+      const message = 'invalid: the worker is already running';
+      throw new SpanlogError({ kind: 'invalid', message });
     }
     this.#dispatcher = new Dispatcher(this.#settings, untilIdle);
     this.#ended = this.#dispatcher.run().finally(() => { this.#dispatcher = undefined; });

@@ -170,7 +170,8 @@ test('a worker outlasts a corrupt job, and ends when the store is closed', async
   for (const body of ['first', 'second', 'third']) store.append({ topic: 'jobs', body });
   await store.close();
   const segment = path.join(root, 'commitlog/00000000000000000000');
-  fs.writeFileSync(segment, fs.readFileSync(segment, 'latin1').replace('second', 'sec0nd'), 'latin1');
+  const content = fs.readFileSync(segment, 'latin1');
+  fs.writeFileSync(segment, content.replace('second', 'sec0nd'), 'latin1');
   store = open(root);
   const seen = [];
   await new Worker(await store.cursor('workers', 'jobs'), async (job) => {

@@ -29,6 +29,8 @@ use crate::watch::{Watch, wait_interruptibly};
 ///         except OSError:
 ///             jobs.nack(job, delay=60)
 ///
+/// A Worker does this with backoff, renewal of leases and a graceful shutdown.
+///
 /// Any number of threads can take jobs, and each job goes to one of them. A job that is not
 /// acknowledged within the visibility time is delivered again. After a crash, this happens at once,
 /// or after 2 seconds if the process was the owner of a shared store.

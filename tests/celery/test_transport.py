@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 import threading
@@ -166,11 +167,29 @@ def test_idle_consumer_does_not_poll(connection, monkeypatch):
     connection.Consumer([Queue("q")], on_message=print).consume()
     dispatcher = connection.connection.dispatcher
     waits = []
-    dispatch = dispatcher.dispatch
-    monkeypatch.setattr(dispatcher, "dispatch", lambda time: waits.append(time) or dispatch(time))
+    take = dispatcher.take
+    monkeypatch.setattr(dispatcher, "take", lambda time: waits.append(time) or take(time))
     with pytest.raises(TimeoutError):
         connection.drain_events(timeout=1)
     assert len(waits) <= 5
+
+
+def test_consumer_outlasts_a_suspended_owner(url):
+    program = "q = connection.SimpleQueue('q'); q.put(1); q.put(2)"
+    with process(url, program) as owner, kombu.Connection(f"{url}&owner_timeout=10s") as connection:
+        taken = []
+        connection.Consumer([Queue("q")], on_message=taken.append).consume()
+        connection.drain_events(timeout=PATIENCE)
+        owner.send_signal(signal.SIGSTOP)
+        os.waitpid(owner.pid, os.WUNTRACED)
+        taken[0].ack()
+        with pytest.raises(TimeoutError):
+            connection.drain_events(timeout=0)
+        owner.send_signal(signal.SIGCONT)
+        connection.drain_events(timeout=PATIENCE)
+        assert [message.payload for message in taken] == [1, 2]
+        store = connection.connection.shared.store
+        assert store.job_counts("q", "kombu").running == 1
 
 
 def test_purge_leaves_running_messages(connection):

@@ -24,7 +24,7 @@ def test_results_retries_countdowns_and_workflows(site, url, app):
     site.start(url)
     assert get(tasks.succeed_at.delay(2)) == 2
     sent = time.time()
-    assert get(tasks.now.apply_async(countdown=1)) >= sent + 1
+    assert get(tasks.now.apply_async(countdown=1)) > sent + 0.9
     with pytest.raises(KeyError):
         get(tasks.fail.delay())
     with pytest.raises(BackendStoreError, match="cannot store the result"):

@@ -27,7 +27,7 @@ from kombu.transport.base import StdChannel, to_rabbitmq_queue_arguments
 from kombu.utils import json
 
 from .. import _spanlog
-from ..errors import FullError, LeaseLostError
+from ..errors import FullError
 from .catalog import GRACE_SECONDS, Binding, Queue, Route
 from .connection import Connection
 from .dispatcher import Consumer, Source
@@ -327,7 +327,7 @@ class Channel(StdChannel):
         envelope = json.loads(head)
         delivery_tag = next(_numbers)
         if no_ack:
-            source.cursor.ack(job)
+            self._open.settle(source.cursor, job)
         else:
             self._unacknowledged[delivery_tag] = (source, job)
         return Message(
@@ -356,17 +356,10 @@ class Channel(StdChannel):
     def basic_reject(self, delivery_tag: int, requeue: bool = False) -> None:
         connection = self._open
         # It is missing if its queue was deleted.
-        if (delivery := self._unacknowledged.get(delivery_tag)) is None:
+        if (delivery := self._unacknowledged.pop(delivery_tag, None)) is None:
             return
         source, job = delivery
-        try:
-            if requeue:
-                source.cursor.nack(job)
-            else:
-                source.cursor.ack(job)
-        except LeaseLostError as error:
-            logger.warning("a message of %r is delivered again: %s", source.queue.name, error)
-        self._unacknowledged.pop(delivery_tag, None)
+        connection.settle(source.cursor, job, requeue=requeue)
         if self._prefetch_count:
             connection.dispatcher.wake()
 
@@ -390,7 +383,9 @@ class Channel(StdChannel):
             return
         try:
             if not connection.is_inherited:
-                self.basic_recover()
+                # Closing the connection closes the cursors, which returns them all at once.
+                if not connection.is_closed:
+                    self.basic_recover()
                 for tag in list(self._consumers):
                     self._cancel(tag)
         finally:

@@ -11,14 +11,26 @@ import os
 import time
 import uuid
 import weakref
+from collections import deque
 from typing import Any
 
 from amqp.exceptions import ConsumerCancelled
 
-from ..errors import SpanlogError
+from .._spanlog import Cursor, Message
+from ..errors import ClosedError, LeaseLostError, SpanlogError, UnresponsiveError
 from .catalog import GRACE_SECONDS, Catalog, Queue
 from .dispatcher import Dispatcher, Source
 from .stores import SharedStore, logger
+
+
+def _settle(cursor: Cursor, job: Message, requeue: bool) -> None:
+    try:
+        if requeue:
+            cursor.nack(job)
+        else:
+            cursor.ack(job)
+    except (LeaseLostError, ClosedError) as error:
+        logger.warning("a message may be delivered again: %s", error)
 
 
 class Connection:
@@ -32,6 +44,8 @@ class Connection:
         self.channels: list[Any] = []
         # By the topic and the name of their cursors.
         self._sources: dict[tuple[str, str], Source] = {}
+        self._unsettled: deque[tuple[Cursor, Message, bool]] = deque()
+        self.is_closed = False
         self._pid = os.getpid()
         self._next_sweep = 0.0
         self._hub: Any = None
@@ -89,11 +103,38 @@ class Connection:
             logger.warning("cannot delete expired queues: %s", error)
         return True
 
+    def settle(self, cursor: Cursor, job: Message, *, requeue: bool = False) -> None:
+        """Acknowledges or requeues a message. If that fails, the event loop repeats it.
+
+        Celery only logs a failed acknowledgement, and the lease would never end.
+        """
+        try:
+            _settle(cursor, job, requeue)
+        except SpanlogError as error:
+            logger.warning("cannot acknowledge a message yet: %s", error)
+            self._unsettled.append((cursor, job, requeue))
+            self.dispatcher.wake()
+
     def _dispatch(self, timeout: float) -> bool:
-        with self.shared.use():
-            if self.sweep():
-                self._cancel_consumers_of_deleted_queues()
-            return self.dispatcher.dispatch(timeout)
+        """Delivers at most one message. Returns True if there was one."""
+        try:
+            with self.shared.use():
+                while self._unsettled:
+                    _settle(*self._unsettled[0])
+                    self._unsettled.popleft()
+                if self.sweep():
+                    self._cancel_consumers_of_deleted_queues()
+                taken = self.dispatcher.take(timeout)
+        except UnresponsiveError as error:
+            # Reconnecting would give the running tasks to other workers.
+            logger.warning("waiting for the store: %s", error)
+            self.dispatcher.wake()
+            return False
+        if taken is None:
+            return False
+        consumer, job = taken
+        consumer.deliver(job)
+        return True
 
     def _cancel_consumers_of_deleted_queues(self) -> None:
         """As with RabbitMQ, the error makes a worker reconnect and declare its queues again."""
@@ -143,6 +184,7 @@ class Connection:
 
     def close(self) -> None:
         """Returns the unacknowledged messages, and deletes the exclusive queues."""
+        self.is_closed = True
         # After an error, a sweep does the rest. The callbacks run in reverse order.
         with contextlib.ExitStack() as steps:
             if "dispatcher" in vars(self):

@@ -1,4 +1,4 @@
-"""Waits for the queues of a connection, and passes their messages to its consumers."""
+"""Waits for the queues of a connection, and selects the consumer of each message."""
 
 from __future__ import annotations
 
@@ -51,11 +51,11 @@ class Dispatcher:
         self._selector.register(self._woken, selectors.EVENT_READ)
 
     def fileno(self) -> int:
-        """Returns a descriptor that is readable when `dispatch` has something to do."""
+        """Returns a descriptor that is readable when `take` has something to do."""
         return self._selector.fileno()
 
     def next_due(self) -> float:
-        """Returns the monotonic time at which `dispatch` has something to do in any case."""
+        """Returns the monotonic time at which `take` has something to do in any case."""
         return min(self._idle.values(), default=math.inf)
 
     def wake(self) -> None:
@@ -63,8 +63,8 @@ class Dispatcher:
         with contextlib.suppress(OSError):
             self._waker.send(b"\0")
 
-    def dispatch(self, timeout: float) -> bool:
-        """Waits for an event, then delivers at most one message. Returns True if there was one."""
+    def take(self, timeout: float) -> tuple[Consumer, Message] | None:
+        """Waits for an event. Then returns a message, if there is one, and its consumer."""
         self._wait(timeout)
         for _ in range(len(self.consumers)):
             consumer = self.consumers[0]
@@ -74,13 +74,12 @@ class Dispatcher:
                 continue
             if (job := source.cursor.get(timeout=0)) is not None:
                 consumer.is_started = True
-                consumer.deliver(job)
-                return True
+                return consumer, job
             due_ms = source.cursor.next_due_ms
             delay = math.inf if due_ms is None else max(due_ms / 1000 - time.time(), 0.001)
             self._selector.register(source.watch, selectors.EVENT_READ, source)
             self._idle[source] = time.monotonic() + delay
-        return False
+        return None
 
     def _wait(self, timeout: float) -> None:
         fired = {key.data for key, _ in self._selector.select(timeout)}

@@ -6,10 +6,11 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import itertools
 import json
 import time
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from celery import states
@@ -30,6 +31,7 @@ class Backend(KeyValueStoreBackend):
 
     key_t = str
     supports_autoexpire = True
+    supports_native_join = True
     supports_result_compression = True
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
@@ -75,24 +77,34 @@ class Backend(KeyValueStoreBackend):
     def delete(self, key: str) -> None:
         self._write({key: None}, None)
 
-    def wait_for(
+    def get_many(
         self,
-        task_id: str,
+        task_ids: Iterable[str],
         timeout: float | None = None,
-        interval: float = 0.5,
-        no_ack: bool = True,
-        on_interval: Callable[[], None] | None = None,
-    ) -> Any:
+        interval: float | None = None,
+        max_iterations: int | None = None,
+        **options: Any,
+    ) -> Iterator[tuple[str, Any]]:
         """Polls often at first, so that the result of a short task is not `interval` late."""
-        self._ensure_not_eager()
+        missing = set(task_ids)
         start = time.monotonic()
-        while (meta := self.get_task_meta(task_id))["status"] not in states.READY_STATES:
-            if on_interval:
-                on_interval()
+        for iteration in itertools.count(1):
             elapsed = time.monotonic() - start
+            for found in super().get_many(set(missing), interval=0, max_iterations=1, **options):
+                missing.remove(found[0])
+                yield found
+            if not missing or iteration == max_iterations:
+                return
             if timeout is not None and elapsed >= timeout:
                 raise ResultTimeoutError("The operation timed out.")
-            time.sleep(min(max(elapsed / 10, 0.001), interval))
+            time.sleep(min(max(elapsed / 10, 0.001), interval or 0.5))
+
+    def wait_for(self, task_id: str, **options: Any) -> Any:
+        self._ensure_not_eager()
+        _, meta = next(self.get_many([str(task_id)], **options))
+        # It raises the error of a failed parent. Which error `get` raises must not depend on time.
+        if on_interval := options.get("on_interval"):
+            on_interval()
         return meta
 
     # Chords. A chord has an entry with its size and the number of its finished parts, and one for

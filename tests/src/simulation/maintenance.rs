@@ -178,7 +178,10 @@ fn check_copy(world: &World, original: &View, copied: &View) -> Checked {
         ensure!(guarantee, is_right, "message {number} and its copy are {pair:?}");
     }
     for (bounds, copy) in original.bounds.iter().zip(&copied.bounds) {
-        let is_right = copy.max >= bounds.max || world.model.has_lost_records;
+        // Bounds do not show the offsets that a copy reserves for messages which were deleted
+        // before it got them. The appends after a restore check those.
+        let is_deleted = bounds.min == bounds.max;
+        let is_right = copy.max >= bounds.max || is_deleted || world.model.has_lost_records;
         ensure!(Guarantee::Offsets, is_right, "a copy has {copy:?}, expected {bounds:?}");
     }
     ensure!(Guarantee::Backup, original.state == copied.state, "a copy has another state");

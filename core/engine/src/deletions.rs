@@ -21,19 +21,17 @@ pub fn decode_deletions(bytes: &[u8], path: &Path) -> Result<OffsetTable> {
 }
 
 impl Engine {
-    /// Deletes the messages below these offsets, durably. Requires: they are durable, and no other
-    /// thread deletes a topic.
-    pub fn add_deletions(&self, ends: BTreeMap<(String, u32), u64>) -> Result<()> {
-        let old = self.queues.deletions();
-        let mut new = old.clone();
-        new.extend(ends.into_iter().filter(|(key, end)| end > old.get(key).unwrap_or(&0)));
-        for ((topic, id), end) in &mut new {
+    /// Hides exactly the messages below these offsets, durably. Requires: they are durable, and no
+    /// other thread deletes a topic.
+    pub fn set_deletions(&self, mut ends: BTreeMap<(String, u32), u64>) -> Result<()> {
+        for ((topic, id), end) in &mut ends {
             // Later messages must not count as deleted, even if the log was truncated.
             *end = self.queues.find(topic, *id).map_or(0, |queue| queue.next()).min(*end);
         }
-        if new != old {
-            self.save_deletions(&new)?;
-            self.queues.set_deletions(&new);
+        ends.retain(|_, end| *end > 0);
+        if ends != self.queues.deletions() {
+            self.save_deletions(&ends)?;
+            self.queues.set_deletions(&ends);
         }
         Ok(())
     }
@@ -53,7 +51,7 @@ impl Engine {
         }
         // The process that replaced the file may have been killed before its name was durable.
         self.disk.sync_dir(&private_dir(&self.root))?;
-        self.directories.write_with_reserve(|| self.add_deletions(BTreeMap::new()))
+        self.directories.write_with_reserve(|| self.set_deletions(self.queues.deletions()))
     }
 
     /// Loads the deletions unless the file still has the content `known`, which this updates.

@@ -194,7 +194,7 @@ impl Cursors {
     ///
     /// # Errors
     /// `Corrupt` if the journal is corrupt, or any error of [`Journal::commit`]. The call may be repeated.
-    pub fn flush(&self) -> Result<()> {
+    pub fn commit(&self) -> Result<()> {
         self.journal()?.commit()
     }
 
@@ -264,7 +264,7 @@ impl Cursors {
         log::info!("cursor {name} of topic {topic} changed from {old_options} to {new_options}");
         // Handles may have room for more messages now.
         self.engine.wake_topic(&entry.queues);
-        entry.flush()
+        entry.commit()
     }
 
     /// Creates the cursor `to` durably, with the progress of the cursor `from`.
@@ -285,7 +285,7 @@ impl Cursors {
         state.dead_from = end_of_letters(&self.engine, to);
         state.is_redriving = false;
         self.put(topic, to, state)?;
-        self.flush()
+        self.commit()
     }
 
     /// Deletes a cursor durably.
@@ -305,7 +305,7 @@ impl Cursors {
         entries.remove(&entry.key());
         drop(entries);
         self.engine.note_released();
-        self.flush()
+        self.commit()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::sync::{Mutex, MutexGuard, RwLock};
@@ -42,6 +42,8 @@ pub struct Entry {
     settings: RwLock<Settings>,
     /// Number of open handles. Increased only under the lock of `Cursors::entries`.
     members: AtomicU32,
+    /// The cursor was removed from the journal.
+    is_erased: AtomicBool,
 }
 
 impl Entry {
@@ -57,6 +59,7 @@ impl Entry {
             settings: RwLock::new(state.settings),
             state: Mutex::new(state),
             members: AtomicU32::new(0),
+            is_erased: AtomicBool::new(false),
         }
     }
 
@@ -79,6 +82,16 @@ impl Entry {
             Part::Page(page) => format!("{head}/{page}"),
             Part::Lost => head + "/lost",
         }
+    }
+
+    /// Writes changes of the cursor to the journal. Requires: its state is locked.
+    fn write(&self, changes: Vec<Change>) -> Result<()> {
+        // A call that is no member, such as one that purges, may have the entry for longer.
+        if self.is_erased.load(Ordering::Relaxed) {
+            let text = format!("cursor {} of topic {} was deleted", self.name, self.topic);
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        self.journal.write(changes)
     }
 
     /// Returns the changes that remove `state` from the journal.
@@ -104,7 +117,7 @@ impl Entry {
         }
         // Also after an error, so that this process does not send the letters again.
         state.dead_from = offset;
-        self.journal.write(vec![(self.settings_key(), Some(encode_settings(state)))])
+        self.write(vec![(self.settings_key(), Some(encode_settings(state)))])
     }
 
     /// See [`Cursor::watch`](crate::Cursor::watch).
@@ -160,7 +173,7 @@ impl Entry {
             (new.time != CursorTime::default()).then(|| new.time.encode()),
         );
         changes.extend(self.changes(&new));
-        self.journal.write(changes.into_iter().collect())?;
+        self.write(changes.into_iter().collect())?;
         new.queues.values_mut().for_each(set_saved);
         new.time.set_saved();
         *self.settings.write() = new.settings;
@@ -172,7 +185,7 @@ impl Entry {
     pub fn update(&self, state: &mut CursorState, mut new: CursorState) -> Result<()> {
         let mut changes = self.changes(&new);
         changes.push((self.settings_key(), Some(encode_settings(&new))));
-        self.journal.write(changes)?;
+        self.write(changes)?;
         new.queues.values_mut().for_each(set_saved);
         new.queues.append(&mut state.queues);
         *self.settings.write() = new.settings;
@@ -190,7 +203,8 @@ impl Entry {
     /// Removes the cursor from the journal, without flushing it.
     pub fn erase(&self) -> Result<()> {
         let mut state = self.state();
-        self.journal.write(self.removals(&state))?;
+        self.write(self.removals(&state))?;
+        self.is_erased.store(true, Ordering::Relaxed);
         // A thread that still has this entry finds nothing to save.
         state.queues.clear();
         Ok(())
@@ -209,7 +223,7 @@ impl Entry {
             changes.push((self.time_key(), Some(state.time.encode())));
         }
         if !changes.is_empty() {
-            self.journal.write(changes)?;
+            self.write(changes)?;
             state.queues.values_mut().for_each(set_saved);
         }
         if saves_time {
@@ -236,6 +250,12 @@ impl Entry {
     pub fn flush(&self) -> Result<()> {
         self.save(&mut self.state())?;
         self.journal.flush()
+    }
+
+    /// Like [`Entry::flush`], and waits for followers.
+    pub fn commit(&self) -> Result<()> {
+        self.save(&mut self.state())?;
+        self.journal.commit()
     }
 
     /// Saves the cursor, and returns its [`CursorState::floors`].

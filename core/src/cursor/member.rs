@@ -215,8 +215,7 @@ impl Member {
 
     pub fn commit(&self) -> Result<()> {
         self.engine.check_open()?;
-        self.entry.save(&mut self.entry.state())?;
-        self.cursors.flush()
+        self.entry.commit()
     }
 
     pub fn seek(&self, seek: Seek) -> Result<()> {

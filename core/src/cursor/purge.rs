@@ -66,7 +66,7 @@ impl Cursors {
         };
         // A queue that is processed in order may be able to continue.
         self.engine.wake_topic(&entry.queues);
-        entry.flush()?;
+        entry.commit()?;
         self.engine.note_released();
         purged
     }
@@ -117,7 +117,7 @@ impl Cursors {
         let outcome = redrive.run(&self.engine);
         entry.state().is_redriving = false;
         self.engine.note_released();
-        outcome.and_then(|()| entry.flush()).map(|()| redrive.sent)
+        outcome.and_then(|()| entry.commit()).map(|()| redrive.sent)
     }
 
     /// Calls `delete`, which deletes the messages of the cursors' topic, and empties the cursors.

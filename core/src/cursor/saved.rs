@@ -7,9 +7,10 @@ use spanlog_engine::Engine;
 use spanlog_engine::consume_queue::Queues;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::with_remedy;
+use spanlog_engine::record::check_topic;
 
 use crate::cursor::entry::{Entry, Key};
-use crate::cursor::name::dead_letter_topic;
+use crate::cursor::name::{check_name, dead_letter_topic};
 use crate::cursor::pages::{check_pages, decode_head, decode_lost, decode_page};
 use crate::cursor::state::{CursorState, decode_settings};
 use crate::cursor::time::CursorTime;
@@ -132,6 +133,7 @@ pub fn decode_value(
     value: &[u8],
 ) -> Option<usize> {
     let (topic, rest) = key.split_once('/')?;
+    check_topic(topic).and_then(|()| check_name(rest.split('/').next().unwrap_or(rest))).ok()?;
     let Some((name, queue)) = rest.split_once('/') else {
         cursors.insert((topic.to_owned(), rest.to_owned()), decode_settings(value)?);
         return Some(0);

@@ -113,8 +113,9 @@ impl Parking {
         }
         remove_snapshot(&self.engine)?;
         state.stop_delivering();
-        let ends = later.into_iter().map(|(queue, start)| (queue.clone(), start.get()));
-        self.engine.add_deletions(ends.collect())
+        let mut ends = self.engine.queues.deletions();
+        ends.extend(later.into_iter().map(|(queue, start)| (queue.clone(), start.get())));
+        self.engine.set_deletions(ends)
     }
 
     /// Returns the background step that delivers messages.

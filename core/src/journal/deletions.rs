@@ -1,6 +1,7 @@
-//! Deleted topics as entries of the journal. The engine's own list is derived from them.
+//! Deleted topics as entries of the journal. The engine saves a list of its own, which it
+//! needs without the journal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spanlog_engine::Engine;
 use spanlog_engine::error::Result;
@@ -11,10 +12,8 @@ use crate::journal::format::{Change, Values};
 /// The prefix of the keys of deleted topics.
 pub const DELETED: &str = "!";
 
-/// Returns the change that deletes the messages of a queue before the offset `end`.
-pub fn deletion(topic: &str, queue: u32, end: u64) -> Change {
-    (format!("{DELETED}{topic}/{queue}"), Some(end.to_be_bytes().to_vec()))
-}
+/// The first offset that is not deleted, by topic and queue.
+pub type Deletions = BTreeMap<(String, u32), u64>;
 
 /// Decodes an entry: the topic, the queue, and the first offset that is not deleted.
 pub fn decode_deletion(key: &str, value: &[u8]) -> Option<((String, u32), u64)> {
@@ -23,22 +22,29 @@ pub fn decode_deletion(key: &str, value: &[u8]) -> Option<((String, u32), u64)> 
     Some(((topic.to_owned(), queue.parse().ok()?), u64::from_be_bytes(value.try_into().ok()?)))
 }
 
-/// Makes the engine hide the deleted messages, durably. Returns the changes after which the values
-/// agree with the engine, which limits deletions to the ends of their queues.
-pub(super) fn hide_deleted(engine: &Engine, values: &Values) -> Result<Vec<Change>> {
+/// Returns the deletions among the values of the journal.
+pub(super) fn decode_deletions(values: &Values) -> Deletions {
     let entries = values.range(DELETED.to_owned()..);
     let entries = entries.take_while(|(key, _)| key.starts_with(DELETED));
-    let ends: BTreeMap<_, _> = entries.filter_map(|(key, end)| decode_deletion(key, end)).collect();
-    if ends != engine.queues.deletions() {
-        // Otherwise a power failure could assign the deleted offsets again.
-        engine.flush_and_index_to(engine.log.appended())?;
-        engine.log.flush_to(engine.log.appended())?;
-        engine.directories.write_with_reserve(|| engine.add_deletions(ends.clone()))?;
+    entries.filter_map(|(key, value)| decode_deletion(key, value)).collect()
+}
+
+/// Returns the changes that turn the entries for `old` into those for `new`.
+pub(super) fn changes_between(old: &Deletions, new: &Deletions) -> Vec<Change> {
+    let queues: BTreeSet<_> = old.keys().chain(new.keys()).collect();
+    let change = |queue @ (topic, id): &(String, u32)| {
+        (format!("{DELETED}{topic}/{id}"), new.get(queue).map(|end| end.to_be_bytes().to_vec()))
+    };
+    queues.into_iter().filter(|queue| old.get(queue) != new.get(queue)).map(change).collect()
+}
+
+/// Makes the engine hide exactly these messages, durably, as far as their queues reach.
+pub(super) fn save_deletions(engine: &Engine, ends: Deletions) -> Result<()> {
+    if ends == engine.queues.deletions() {
+        return Ok(());
     }
-    let hidden = engine.queues.deletions();
-    let mut changes = BTreeMap::new();
-    changes.extend(ends.keys().map(|(topic, queue)| deletion(topic, *queue, 0)));
-    changes.extend(hidden.iter().map(|((topic, queue), end)| deletion(topic, *queue, *end)));
-    changes.retain(|key, value| values.get(key) != value.as_ref());
-    Ok(changes.into_iter().collect())
+    // Otherwise a power failure could assign the deleted offsets again.
+    engine.flush_and_index_to(engine.log.appended())?;
+    engine.log.flush_to(engine.log.appended())?;
+    engine.directories.write_with_reserve(|| engine.set_deletions(ends.clone()))
 }

@@ -223,13 +223,15 @@ impl JournalFile {
     }
 
     /// Records the outcome of a flush that began after `written` writes.
-    pub fn end_flush(&mut self, written: u64, is_durable: bool) {
-        if is_durable {
-            self.flushed = self.flushed.max(written);
-        } else {
-            // The system may have discarded the changes.
-            self.file = None;
+    pub fn end_flush(&mut self, written: u64, outcome: Result<()>) -> Result<()> {
+        // The system may have discarded the changes.
+        outcome.inspect_err(|_| self.file = None)?;
+        if self.file.is_none() && self.flushed < written {
+            // It reports an error to only one of the concurrent flushes.
+            return Err(Error::new(ErrorKind::Io, "cannot flush the journal").at(&self.path));
         }
+        self.flushed = self.flushed.max(written);
+        Ok(())
     }
 
     /// Writes the whole map into the other half, so that a corrupt sector loses nothing.

@@ -15,9 +15,11 @@ use spanlog_engine::layout::{JOURNAL, is_unreadable, private_dir, with_remedy};
 use spanlog_engine::retention::{Holder, Reason};
 
 use crate::journal::content::{Content, ENDLESS};
-use crate::journal::deletions::{DELETED, hide_deleted};
+use crate::journal::deletions::{
+    DELETED, Deletions, changes_between, decode_deletions, save_deletions,
+};
 use crate::journal::file::JournalFile;
-use crate::journal::format::{Change, Moment, Values, change_bytes};
+use crate::journal::format::{Change, EVERYTHING, Moment, Values, change_bytes};
 use crate::journal::reading::{Seen, load_file};
 use crate::journal::records::{Incoming, Outgoing, next_offset};
 use crate::options::Options;
@@ -58,7 +60,7 @@ struct State {
     incoming: Incoming,
     /// The next step has to flush.
     needs_flush: bool,
-    /// The engine may not know all deleted topics.
+    /// Another store has changed the deleted topics, and the engine does not know yet.
     has_new_deletions: bool,
     /// In a store opened read-only: how far the file was read.
     seen: Option<Seen>,
@@ -94,7 +96,7 @@ impl Journal {
             flushing: Mutex::default(),
         });
         engine.unlogged.connect(Arc::<Self>::downgrade(&journal));
-        if is_usable && engine.log.no_appends().is_none() {
+        if is_usable {
             journal.recover()?;
         }
         Ok(journal)
@@ -103,6 +105,9 @@ impl Journal {
     fn recover(&self) -> Result<()> {
         let is_ahead = self.with(|state| Ok(state.file().is_stale()))?;
         self.with(|state| state.catch_up(&self.engine))?;
+        if self.engine.log.no_appends().is_some() {
+            return Ok(());
+        }
         self.hide_deleted()?;
         // Before appends make the frames look valid that were ignored.
         if is_ahead || self.with(|state| Ok(state.needs_flush))? { self.flush() } else { Ok(()) }
@@ -246,10 +251,7 @@ impl Journal {
         })?;
         if let Some((file, written)) = unflushed {
             let outcome = file.sync();
-            self.with(|state| {
-                state.file().end_flush(written, outcome.is_ok());
-                outcome
-            })?;
+            self.with(|state| state.file().end_flush(written, outcome))?;
         }
         if engine.options.read_only { Ok(()) } else { flush_log(engine, position) }
     }
@@ -278,28 +280,50 @@ impl Journal {
     /// Applies the changes that have arrived with the records of another store. Returns true if
     /// there were any.
     pub fn follow(&self) -> Result<bool> {
-        let (is_changed, has_new_deletions) = self.with(|state| {
+        self.with(|state| {
             let before = state.content.moment.next;
             state.catch_up(&self.engine)?;
-            Ok((state.content.moment.next != before, state.has_new_deletions))
-        })?;
-        if has_new_deletions {
-            self.hide_deleted()?;
-        }
-        Ok(is_changed)
+            if state.has_new_deletions {
+                // Also fewer ones: an old leader may have deleted a topic that the group still has.
+                save_deletions(&self.engine, decode_deletions(state.content.values()))?;
+                state.has_new_deletions = false;
+            }
+            Ok(state.content.moment.next != before)
+        })
     }
 
-    /// Makes the engine hide the messages that the map says are deleted, durably.
-    pub fn hide_deleted(&self) -> Result<()> {
+    /// Deletes the messages of queues below these offsets, durably. This works on a full disk.
+    ///
+    /// # Errors
+    /// As [`Journal::write`].
+    pub fn delete_messages(&self, ends: Deletions) -> Result<()> {
+        self.check_leading()?;
+        // The engine saves the deletions at once, which must not put them ahead of other changes.
+        self.flush()?;
+        self.with(|state| state.merge_deletions(&self.engine, ends))?;
+        self.flush()
+    }
+
+    /// Makes the map and the engine agree on the deleted topics.
+    fn hide_deleted(&self) -> Result<()> {
+        self.with(|state| state.merge_deletions(&self.engine, Deletions::new()))
+    }
+
+    /// Prepares for following a leader. If the log has no record of changes, the entries of the map
+    /// are changes that the group never got, and no record would remove them.
+    #[cfg(feature = "replication")]
+    pub fn start_following(&self) -> Result<()> {
+        if !self.is_usable() {
+            return Ok(());
+        }
         self.with(|state| {
-            let changes = hide_deleted(&self.engine, state.content.values())?;
-            state.has_new_deletions = false;
-            state.needs_flush |= !changes.is_empty();
-            match state.write(&self.engine, changes, true) {
-                // The file is missing, so the map has no deletion that would have to be limited.
-                Err(error) if error.kind() == ErrorKind::Full => Ok(()),
-                outcome => outcome,
+            if next_offset(&self.engine) == 0 && !state.content.values().is_empty() {
+                state.content = Content::default();
+                state.restart(Moment::default());
+                state.has_new_deletions = true;
+                state.needs_flush = true;
             }
+            Ok(())
         })
     }
 
@@ -328,9 +352,7 @@ impl Journal {
     fn set_all_unlogged(&self) -> Result<()> {
         self.with(|state| {
             if next_offset(&self.engine) > 0 || !state.content.values().is_empty() {
-                state.content.set_all_unlogged();
-                state.outgoing.clear();
-                state.file().set_stale();
+                state.restart(state.content.moment);
             }
             Ok(())
         })
@@ -342,13 +364,13 @@ impl Journal {
             return Ok(());
         }
         self.with(|state| {
-            let content = &mut state.content;
-            content.moment.position = content.moment.position.min(self.engine.log.appended());
-            content.moment.next = next_offset(&self.engine);
-            state.incoming = Incoming::at(content.moment.next);
+            let end =
+                Moment { position: self.engine.log.appended(), next: next_offset(&self.engine) };
+            if end.next > 0 || !state.content.values().is_empty() {
+                state.restart(end);
+            }
             Ok(())
         })?;
-        self.set_all_unlogged()?;
         self.hide_deleted()?;
         self.flush()
     }
@@ -383,11 +405,8 @@ impl Journal {
             if next == 0 && exported.values().is_empty() && state.content.values().is_empty() {
                 return Ok(());
             }
-            let moment = Moment { position: engine.log.visible().end(), next };
-            state.content = Content::of(exported.into_values(), moment);
-            state.incoming = Incoming::at(next);
-            state.outgoing.clear();
-            state.file().set_stale();
+            state.content = exported;
+            state.restart(Moment { position: engine.log.visible().end(), next });
             state.catch_up(engine)?;
             // The other store may have deleted records that no copy has got.
             state.content.set_all_unlogged();
@@ -430,6 +449,15 @@ impl State {
         self.file.as_mut().expect("a store opened read-only changes nothing")
     }
 
+    /// Continues at `moment` with a map that neither the file nor the log has.
+    fn restart(&mut self, moment: Moment) {
+        self.content.moment = moment;
+        self.content.set_all_unlogged();
+        self.incoming = Incoming::at(moment.next);
+        self.outgoing.clear();
+        self.file().set_stale();
+    }
+
     /// Returns the moment of a change that is made now. Records that are not visible yet are
     /// concurrent with it, and do not survive a crash of the process.
     fn now(&self, engine: &Engine) -> Moment {
@@ -441,6 +469,10 @@ impl State {
     fn write(&mut self, engine: &Engine, changes: Vec<Change>, has_room: bool) -> Result<()> {
         if changes.is_empty() {
             return Ok(());
+        }
+        if engine.log.no_appends().is_some() && self.content.moment.next != ENDLESS.next {
+            // The records that are offline must not undo these changes when they are back.
+            self.restart(Moment { position: engine.log.appended(), next: ENDLESS.next });
         }
         let moment = self.now(engine);
         let is_saved = has_room && self.file().append(moment, &changes, 0)?;
@@ -462,13 +494,33 @@ impl State {
         outcome
     }
 
+    /// Deletes the messages that `ends`, the map or the engine name, in both of these.
+    fn merge_deletions(&mut self, engine: &Engine, ends: Deletions) -> Result<()> {
+        let saved = decode_deletions(self.content.values());
+        let mut merged = saved.clone();
+        for (queue, end) in engine.queues.deletions().into_iter().chain(ends) {
+            let known = merged.entry(queue).or_default();
+            *known = end.max(*known);
+        }
+        save_deletions(engine, merged)?;
+        self.has_new_deletions = false;
+        let changes = changes_between(&saved, &engine.queues.deletions());
+        self.needs_flush |= !changes.is_empty();
+        match self.write(engine, changes, true) {
+            // There is no room for a new file. The next open adds what the engine has saved.
+            Err(error) if error.kind() == ErrorKind::Full && saved.is_empty() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
     /// Applies the records that the map does not reflect yet.
     fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, file, incoming, has_new_deletions, .. } = self;
         incoming.read(engine, |changes, next| {
             let position = content.moment.position.max(engine.log.visible().end());
             let moment = Moment { position, next };
-            *has_new_deletions |= changes.iter().any(|(key, _)| key.starts_with(DELETED));
+            *has_new_deletions |=
+                changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(DELETED));
             // The next flush writes the whole map, and reports what is wrong with the disk.
             if let Some(file) = file
                 && !file.append(moment, &changes, changes.len()).unwrap_or(false)

@@ -29,7 +29,7 @@ mod records;
 mod tests;
 
 pub(crate) use content::Content;
-pub(crate) use deletions::{DELETED, decode_deletion, deletion};
+pub(crate) use deletions::{DELETED, decode_deletion};
 pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{Change, Values};

@@ -165,6 +165,7 @@ impl Node {
         }
         let state = &mut *self.state.lock();
         check_promised(state, other.member.promised)?;
+        self.journal.start_following()?;
         self.save(state, |member| {
             member.epochs.clone_from(&other.member.epochs);
             member.min_followers = other.member.min_followers;

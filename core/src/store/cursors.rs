@@ -80,6 +80,6 @@ impl LocalStore {
             let settings = known.unwrap_or_else(|| without_hold.clone());
             self.cursors.put(topic, name, CursorState { queues, ..settings })?;
         }
-        self.cursors.flush()
+        self.cursors.commit()
     }
 }

@@ -1,10 +1,12 @@
 //! Deleting on request: the front of the log, or a topic.
 
+use std::sync::Arc;
+
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::{check_topic, is_system_topic};
 
-use crate::journal::deletion;
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -40,17 +42,16 @@ impl LocalStore {
             }
         }
         // An earlier call may have failed to flush the removal of a cursor.
-        self.cursors.flush()
+        self.cursors.commit()
     }
 
     /// Deletes the messages of a topic that were appended before the call, durably.
     fn delete_messages(&self, topic: &str) -> Result<()> {
         self.engine.flush_and_index_to(self.engine.log.appended())?;
         let queues = self.engine.queues.of_topic(topic);
-        let ends = queues.iter().map(|queue| deletion(topic, queue.id(), queue.bounds().max.get()));
-        self.journal.write(ends.collect())?;
-        self.journal.hide_deleted()?;
-        self.journal.flush()
+        let end =
+            |queue: &Arc<ConsumeQueue>| ((topic.to_owned(), queue.id()), queue.bounds().max.get());
+        self.journal.delete_messages(queues.iter().map(end).collect())
     }
 
     fn check_deletable(&self, topic: &str) -> Result<()> {

@@ -6,7 +6,7 @@ use spanlog::{Durability, Error, ErrorKind, Message, Next, Position, Receipt, St
 use super::Guarantee::{Deletion, FailingDisk, FullDisk, Offsets, Parked, Survival};
 use super::guarantees::{Checked, Stop, ensure};
 use super::model::{Ack, JOBS, KEYS, Kind, State, TOPICS};
-use super::view::LIMITS;
+use super::view::{LIMITS, read_state};
 use super::world::{HOUR_MS, World};
 use super::{
     Fault, administration, ids, jobs, listed, loss, maintenance, moves, policy, space, state,
@@ -192,11 +192,20 @@ fn check_stalls(world: &mut World, stalls: u64, flushed: Position) -> Checked {
     Ok(())
 }
 
+/// Acknowledgements and updates are durable once a later message is, or the whole store.
+fn commit_changes(world: &mut World) {
+    world.model.commit_acks();
+    if let Ok(state) = read_state(world.owner()) {
+        world.model.states = vec![state];
+    }
+}
+
 fn check_receipt(world: &mut World, first: usize, receipt: &Receipt, flushes: bool) -> Checked {
     let next = world.model.next_offset(world.model.messages[first].queue);
     ensure!(Offsets, receipt.queue_offset.get() >= next, "{receipt:?}, expected offset {next}");
     if flushes {
         world.model.durable = world.model.durable.max(receipt.end.get());
+        commit_changes(world);
     }
     world.check_guarantees()?;
     let place = world.model.messages[first].place(0).expect("the message was published");
@@ -260,6 +269,7 @@ pub fn flush(world: &mut World) -> Checked {
     let end = world.owner().watermarks()?.appended.get();
     world.any_store().flush()?;
     world.model.durable = world.model.durable.max(end);
+    commit_changes(world);
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fastrand::Rng;
+use spanlog::disk::Disk;
 use spanlog::{
     CursorOptions, Durability, ErrorKind, MemDisk, Message, Options, Position, QueueOffset, Seek,
     Store, StoreCopy,
@@ -156,6 +157,32 @@ fn retention_loses_no_change_that_only_the_log_had_durably() {
     assert!(store.trim(store.watermarks().unwrap().appended).unwrap() > Position::ZERO);
     let store = open(&Arc::new(disk.crash(&mut || false)), bare_options()).unwrap();
     assert_eq!(store.state("0").unwrap().unwrap(), b"new");
+}
+
+#[test]
+fn records_that_come_back_online_do_not_undo_later_changes() {
+    let options = || bare_options().directory("/d0");
+    let (disk, store) = new_store(options());
+    store.set_state("0", Some(b"old")).unwrap();
+    store.append_durable(&Message::new(TOPIC, 0, b"after the change")).unwrap();
+    let disk = Arc::new(disk.kill());
+    disk.rename(Path::new("/d0"), Path::new("/away")).unwrap();
+    let store = open(&disk, options().allow_offline(true)).unwrap();
+    store.set_state("0", Some(b"new")).unwrap();
+    store.close().unwrap();
+    disk.rename(Path::new("/away"), Path::new("/d0")).unwrap();
+    let store = open(&disk, options()).unwrap();
+    assert_eq!(store.state("0").unwrap().unwrap(), b"new");
+}
+
+#[test]
+fn a_topic_can_be_deleted_without_room_for_a_journal() {
+    let (disk, store) = new_store(bare_options());
+    store.append(&Message::new(TOPIC, 0, b"draft")).unwrap();
+    disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used + (100 << 10));
+    store.delete_topic(TOPIC, false).unwrap();
+    drop(store);
+    assert_eq!(open(&disk, bare_options()).unwrap().queues().unwrap(), []);
 }
 
 #[test]

@@ -62,3 +62,36 @@ fn an_open_cursor_continues_where_the_leader_in_between_has_stopped() {
     let offsets: Vec<_> = poll().unwrap().iter().map(|job| job.queue_offset().get()).collect();
     assert_eq!(offsets, [2]);
 }
+
+/// The first change of a group is the hard case: the new leader has nothing to write to its log.
+#[test]
+fn an_old_leader_forgets_the_changes_that_the_group_never_got() {
+    for has_earlier_change in [false, true] {
+        let [first, second] = group::<2>();
+        let leader = first.open();
+        let follower = second.open();
+        leader.promote(false).unwrap();
+        if has_earlier_change {
+            leader.set_state("1", Some(b"replicated")).unwrap();
+        }
+        leader.append(&Message::new("drafts", 0, b"draft")).unwrap();
+        drop((leader, follower));
+
+        let alone = first.with(&[("replication_timeout", "1ms")]).open();
+        assert_eq!(alone.set_state("0", Some(b"x")).unwrap_err().kind(), ErrorKind::Unreplicated);
+        assert_eq!(
+            alone.delete_topic("drafts", false).unwrap_err().kind(),
+            ErrorKind::Unreplicated
+        );
+        drop(alone);
+
+        let leader = second.open();
+        leader.promote(true).unwrap();
+        let expected = Moment::of(&leader);
+        let follower = first.open();
+        leader.set_state("2", None).unwrap();
+        wait_for_copy(&follower, &leader);
+        follower.promote(false).unwrap();
+        assert_eq!(Moment::of(&follower), expected);
+    }
+}

@@ -81,7 +81,7 @@ fn the_owner_limits_a_wait() {
     let _owner = open(&dir);
     let mut stream = connect_as_client(dir.path());
     // Waits for an append after position 127, for 2^28 seconds.
-    send(&mut stream, CALL, 0, &[0x0b, 127, 0x80, 0x80, 0x80, 0x80, 1, 0]);
+    send(&mut stream, CALL, 0, &[0x0c, 127, 0x80, 0x80, 0x80, 0x80, 1, 0]);
     assert_eq!(receive(&mut stream), Some(VALUE));
 }
 

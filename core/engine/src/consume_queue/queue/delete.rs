@@ -31,8 +31,11 @@ impl Queues {
             .collect()
     }
 
-    /// Sets [`ConsumeQueue::deleted_below`] of the given queues.
+    /// Sets [`ConsumeQueue::deleted_below`] of all queues.
     pub(crate) fn set_deletions(&self, deletions: &BTreeMap<(String, u32), u64>) {
+        for (topic, id) in self.deletions().keys().filter(|queue| !deletions.contains_key(queue)) {
+            self.find_or_create(topic, *id).deleted_below.store(0, Ordering::Release);
+        }
         for ((topic, id), &end) in deletions {
             self.find_or_create(topic, *id).deleted_below.store(end, Ordering::Release);
         }

@@ -22,6 +22,7 @@ const LOOKING: &[&str] = &[
     "cursors lag",
     "cursors export",
     "jobs count",
+    "jobs list --topic web --name unknown",
     "state list",
     "state get key",
     "inspect",
@@ -50,7 +51,7 @@ const OTHERS: &str = "init, append, trim, delete-topic, recover, serve, promote,
     hand-over, bench, dump, completions, man, parked cancel, parked deliver, parked commit, \
     parked rollback, parked hand-over, cursors config, cursors reset, cursors copy, cursors delete, \
     cursors import, queue init, queue push, queue bench, queue import, disks add, disks remove, \
-    disks role, drain, restore, state set, state delete, jobs list, jobs purge, jobs redrive";
+    disks role, drain, restore, state set, state delete, jobs purge, jobs redrive";
 
 /// Returns the commands that the help of `parent` lists, down to the last level.
 fn commands(parent: &str) -> Vec<String> {

@@ -174,8 +174,8 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Describes a delivery as JSON: number and total length of its messages, the lease of the first one,
-/// missed ranges, and queues that could not be read.
+/// Describes a delivery as JSON: number and total length of its messages, the lease of the first
+/// one, missed ranges, and queues that could not be read.
 pub fn describe(delivery: &Delivery) -> Value {
     let count = delivery.len();
     let bytes = delivery.len_bytes();

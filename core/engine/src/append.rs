@@ -176,8 +176,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes a record of the caller's [`Changes`](crate::changes::Changes). The append before which
-    /// they are written has decided whether there is room for them.
+    /// Writes a record of the caller's [`Changes`](crate::changes::Changes). The append before
+    /// which they are written has decided whether there is room for them.
     pub fn write_changes(&self, body: &[u8]) -> Result<Receipt> {
         if let Some(why) = self.log.no_appends() {
             return Err(Error::new(ErrorKind::Offline, why));
@@ -199,7 +199,7 @@ impl Engine {
         durable: bool,
     ) -> Result<Receipt> {
         debug_assert!(check_batch(messages).is_ok(), "the caller has checked the batch");
-        self.check_no_batch_queues(messages[0].topic)?;
+        self.check_accepts_topic(messages[0].topic)?;
         self.unlogged.log()?;
         self.write_now(messages, encoding, durable)
     }
@@ -223,7 +223,7 @@ impl Engine {
 
     /// Fails if the topic is that of the journal, or RocketMQ keeps it in a format that cannot be
     /// appended to.
-    pub fn check_no_batch_queues(&self, topic: &str) -> Result<()> {
+    pub fn check_accepts_topic(&self, topic: &str) -> Result<()> {
         if topic == JOURNAL_TOPIC {
             let text = format!("cannot append to topic {topic:?}: it belongs to the store");
             return Err(Error::new(ErrorKind::Invalid, text));

@@ -39,7 +39,8 @@ use crate::segment::Budget;
 ///    while it waits for appends and flushes. `Cleaner::deleting`.
 ///    In a read-only store, `ReadOnlyView::scan`.
 /// 2. The caller's locks that a [`Hold`](crate::cleaner::Hold) takes, or that are held during an
-///    append or a read. The last of them is the one that [`Changes`](crate::changes::Changes) takes.
+///    append or a read. The last of them is the one that [`Changes`](crate::changes::Changes)
+///    takes.
 /// 3. `Losses::report`, then `Losses::ranges`.
 ///    Checkpoints: `Checkpoints::floors`.
 /// 4. Indexing: turn of `indexed`, `Indexer::state`, `KeyIndex::active`, `IndexFile::storing`.

@@ -193,7 +193,8 @@ impl Cursors {
     /// Makes everything saved so far survive a power failure, and a failover.
     ///
     /// # Errors
-    /// `Corrupt` if the journal is corrupt, or any error of [`Journal::commit`]. The call may be repeated.
+    /// `Corrupt` if the journal is corrupt, or any error of [`Journal::commit`]. The call may be
+    /// repeated.
     pub fn commit(&self) -> Result<()> {
         self.journal()?.commit()
     }

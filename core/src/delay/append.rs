@@ -71,7 +71,7 @@ fn parked_properties<'a>(
     topic: &'a str,
     added: &[(&'a str, &'a str)],
 ) -> Result<Vec<(&'a str, &'a str)>> {
-    engine.check_no_batch_queues(message.topic)?;
+    engine.check_accepts_topic(message.topic)?;
     if is_parking_topic(message.topic) || message.sys_flag & sys_flag::TRANSACTION_MASK != 0 {
         let text = "cannot delay or prepare a message with a system topic or transaction flags";
         return Err(Error::new(ErrorKind::Invalid, text));

@@ -9,7 +9,8 @@
 //! |---|---|
 //! | `run.rs` | the choices of a seed, and its steps |
 //! | `world.rs` | the machine: disks, clock and processes |
-//! | `operations.rs`, `jobs.rs`, `administration.rs`, `state.rs`, `maintenance.rs` | what users do |
+//! | `operations.rs`, `jobs.rs`, `state.rs` | what programs do |
+//! | `administration.rs`, `maintenance.rs` | what operators do |
 //! | `faults.rs`, `damage.rs` | what happens to a running store, and to the files of a closed one |
 //! | `loss.rs` | abandoning a disk while the store runs, and restoring its messages |
 //! | `view.rs`, `model.rs` | what a store contains, and what it may contain |

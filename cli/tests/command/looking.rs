@@ -22,7 +22,7 @@ const LOOKING: &[&str] = &[
     "cursors lag",
     "cursors export",
     "jobs count",
-    "jobs list --topic web --name unknown",
+    "jobs list --topic web --name billing",
     "state list",
     "state get key",
     "inspect",

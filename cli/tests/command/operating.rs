@@ -267,9 +267,10 @@ fn repeated_copy_adds_new_messages() {
     let copy = "copy --to @/backup --json";
     assert_eq!(cli.run(copy).object()["records"], 2000);
     assert_eq!(cli.run(copy).object()["records"], 0);
-    for text in ["one", "two", "three"] {
+    // The first append also writes the new cursor to the log.
+    for (text, records) in [("one", 2), ("two", 1), ("three", 1)] {
         cli.run(&format!("append --topic web --queue 1 {text}")).text();
-        assert_eq!(cli.run(copy).object_with_warnings()["records"], 1);
+        assert_eq!(cli.run(copy).object_with_warnings()["records"], records);
     }
     assert_eq!(bodies(&cli, "backup"), bodies(&cli, "store"));
     // To restore the backup, move it back.

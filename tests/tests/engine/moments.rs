@@ -161,16 +161,17 @@ fn retention_loses_no_change_that_only_the_log_had_durably() {
 
 #[test]
 fn records_that_come_back_online_do_not_undo_later_changes() {
-    let options = || bare_options().directory("/d0");
+    let options = || bare_options().directory("/d0").directory("/d1");
     let (disk, store) = new_store(options());
     store.set_state("0", Some(b"old")).unwrap();
     store.append_durable(&Message::new(TOPIC, 0, b"after the change")).unwrap();
     let disk = Arc::new(disk.kill());
-    disk.rename(Path::new("/d0"), Path::new("/away")).unwrap();
-    let store = open(&disk, options().allow_offline(true)).unwrap();
+    let offline = Arc::new(disk.kill());
+    offline.lose(Path::new("/d0"));
+    let store = open(&offline, options().allow_offline(true)).unwrap();
     store.set_state("0", Some(b"new")).unwrap();
     store.close().unwrap();
-    disk.rename(Path::new("/away"), Path::new("/d0")).unwrap();
+    disk.write(Path::new(JOURNAL), &offline.read(Path::new(JOURNAL)).unwrap().unwrap());
     let store = open(&disk, options()).unwrap();
     assert_eq!(store.state("0").unwrap().unwrap(), b"new");
 }

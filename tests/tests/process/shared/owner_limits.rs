@@ -60,8 +60,8 @@ fn a_request_that_cannot_be_valid_is_refused_without_being_buffered() {
     let dir = tempdir().unwrap();
     let _owner = open(&dir);
     let client = open(&dir);
-    let error = client.append(&Message::new("jobs", 0, &vec![0; 18 << 20])).unwrap_err();
-    assert_eq!((error.kind(), error.limit()), (ErrorKind::TooLarge, Some(17 << 20)));
+    let error = client.append(&Message::new("jobs", 0, &vec![0; 35 << 20])).unwrap_err();
+    assert_eq!((error.kind(), error.limit()), (ErrorKind::TooLarge, Some(34 << 20)));
     assert_eq!(put(&client, "job"), 0);
 }
 

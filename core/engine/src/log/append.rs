@@ -307,6 +307,17 @@ impl Log {
         if end < tail.end { self.open_tail(&mut tail) } else { Ok(()) }
     }
 
+    /// Opens the file of the last segment before the first append does. If its disk is unmounted
+    /// in between, a failover could not read it otherwise.
+    pub(crate) fn open_last_file(&self) {
+        if let Some(last) = self.snapshot().last()
+            && self.directories.can_work_without(last.directory())
+            && let Err(error) = last.file()
+        {
+            log::debug!("cannot open the last segment yet: {error}");
+        }
+    }
+
     /// Opens the last segment where recovery left off, or creates the first one.
     pub(super) fn open_tail(&self, tail: &mut Tail) -> Result<()> {
         let snapshot = self.snapshot();

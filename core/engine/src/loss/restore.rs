@@ -157,7 +157,8 @@ impl<'a> Restore<'a> {
             let engine = self.engine;
             scan(engine, &backup.segments, part.start.max(scanned)..part.end, &mut |view| {
                 // Without a message in common, only the time can tell.
-                if !std::mem::replace(&mut is_proven, true) && !is_timely(view, &range, losses) {
+                let is_first = !std::mem::replace(&mut is_proven, true);
+                if is_first && !is_timely(engine, view, &range, losses) {
                     return Err(backup.foreign());
                 }
                 if unindexed.is_repeated(view) {
@@ -330,7 +331,16 @@ impl<'a> Restore<'a> {
 }
 
 /// Returns true if a record was stored at a time when the log was in `range`.
-fn is_timely(view: &MessageView<'_>, range: &MissingRange, losses: &[Loss]) -> bool {
+fn is_timely(
+    engine: &Engine,
+    view: &MessageView<'_>,
+    range: &MissingRange,
+    losses: &[Loss],
+) -> bool {
+    // If the clock was set back, the times around the range are no limits.
+    if engine.queues.times().saved().high_before(range.positions.clone(), i64::MAX).is_some() {
+        return true;
+    }
     let loss = losses.iter().find(|loss| range.positions.start < loss.positions.end);
     loss.is_none_or(|loss| {
         loss.from_ms.is_none_or(|from_ms| from_ms <= view.store_ms())

@@ -418,6 +418,9 @@ fn prepare(engine: &Engine, stuck: Stuck) -> Result<()> {
     {
         log::warn!("cannot create the next segment yet: {error}");
     }
+    if !engine.options.read_only && engine.log.no_appends().is_none() {
+        engine.log.open_last_file();
+    }
     if engine.log.has_suspect_tail() || engine.log.write_path() == WritePath::Staged {
         engine.log.flush_to(engine.log.appended())?;
     }

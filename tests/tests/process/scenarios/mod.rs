@@ -141,6 +141,8 @@ fn as_client(step: &Value) -> Vec<Value> {
     owner[key] = json!(format!("owner of {}", step[key].as_str().unwrap_or("main")));
     match operation {
         _ if step["error"]["code"] == "locked" => vec![step.clone()],
+        // The owner has threads for that.
+        "run" => Vec::new(),
         _ if opens => vec![owner, client],
         "close" | "queue_close" => vec![client, owner],
         _ => vec![client],

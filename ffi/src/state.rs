@@ -165,17 +165,18 @@ pub extern "C" fn spanlog_store_scan_state(
                 break;
             }
             check_fits(bytes.len(), capacity)?;
-            // SAFETY: `buffer` has `capacity` bytes, and `entries` has `max_entries` elements.
-            unsafe {
-                let place = buffer.required("buffer")?.add(used);
-                place.write_bytes(&bytes, "buffer")?;
-                let key = place.as_ptr().cast::<c_char>();
-                let data = key.add(entry.key.len() + 1);
-                let value = spanlog_bytes { data, len: entry.value.len() };
-                let entry =
-                    spanlog_state_entry { key: In::new(key), value, is_absent: 0, reserved: 0 };
-                entries.required("entries")?.add(index).write(entry);
-            }
+            // SAFETY: `buffer` has `capacity` bytes, and `used` is less.
+            let place = unsafe { buffer.required("buffer")?.add(used) };
+            // SAFETY: the bytes fit into the rest of the buffer.
+            unsafe { place.write_bytes(&bytes, "buffer") }?;
+            let key = place.as_ptr().cast::<c_char>();
+            let data = key.wrapping_add(entry.key.len() + 1);
+            let value = spanlog_bytes { data, len: entry.value.len() };
+            // SAFETY: the key was written there, with its NUL.
+            let key = unsafe { In::new(key) };
+            // SAFETY: `entries` has `max_entries` elements.
+            let element = unsafe { entries.required("entries")?.add(index) };
+            element.write(spanlog_state_entry { key, value, is_absent: 0, reserved: 0 });
             used += bytes.len();
             count.write(index + 1);
         }

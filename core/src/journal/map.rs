@@ -27,6 +27,9 @@ use crate::options::Options;
 /// The prefix of the keys of the host's table.
 pub const TABLE: &str = "#";
 
+/// The key of the id of the store from which this one was last copied.
+const SOURCE: &str = "$source";
+
 /// The keys of cursors begin with their topics, so they are the keys from this one on.
 pub const CURSORS: &str = "%";
 
@@ -69,6 +72,11 @@ struct State {
 /// Returns the path of the journal in the store at `root`.
 pub fn journal_path(root: &Path) -> PathBuf {
     private_dir(root).join(JOURNAL)
+}
+
+/// Returns the id of the store from which the one with these values was last copied.
+pub fn source_of(values: &Values) -> Option<u64> {
+    Some(u64::from_be_bytes(values.get(SOURCE)?.as_slice().try_into().ok()?))
 }
 
 impl Journal {
@@ -349,6 +357,7 @@ impl Journal {
         self.publish().map(drop)
     }
 
+    #[cfg(feature = "replication")]
     fn set_all_unlogged(&self) -> Result<()> {
         self.with(|state| {
             if next_offset(&self.engine) > 0 || !state.content.values().is_empty() {
@@ -396,18 +405,16 @@ impl Journal {
         })
     }
 
-    /// Replaces the map, durably, by one that another store has exported, and applies the later
-    /// changes. Requires: this store has the records of the other one.
-    pub fn import(&self, exported: Content) -> Result<()> {
+    /// Replaces the map, durably, by one that the store with the id `source` has exported, and
+    /// applies the later changes. Requires: this store has the records of the other one.
+    pub fn import(&self, exported: Content, source: u64) -> Result<()> {
         let engine = &self.engine;
         self.with(|state| {
             let next = exported.moment.next.min(next_offset(engine));
-            if next == 0 && exported.values().is_empty() && state.content.values().is_empty() {
-                return Ok(());
-            }
             state.content = exported;
             state.restart(Moment { position: engine.log.visible().end(), next });
             state.catch_up(engine)?;
+            state.content.apply((SOURCE.to_owned(), Some(source.to_be_bytes().to_vec())));
             // The other store may have deleted records that no copy has got.
             state.content.set_all_unlogged();
             Ok(())

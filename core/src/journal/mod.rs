@@ -33,5 +33,5 @@ pub(crate) use deletions::{DELETED, decode_deletion};
 pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{Change, Values};
-pub(crate) use map::{CURSORS, Journal, TABLE, journal_path};
+pub(crate) use map::{CURSORS, Journal, TABLE, journal_path, source_of};
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};

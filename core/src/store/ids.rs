@@ -120,6 +120,13 @@ pub struct Written {
     pub queue: Option<u32>,
 }
 
+impl Written {
+    /// Returns what a record of the log says about a message for `topic`.
+    fn of(view: &MessageView<'_>, topic: &str) -> Self {
+        Self { receipt: Receipt::of(view), queue: (view.topic() == topic).then(|| view.queue()) }
+    }
+}
+
 /// The first message with an id.
 #[derive(Clone, Copy, Debug)]
 struct Entry {
@@ -178,9 +185,8 @@ impl Window {
             let Some((topic, id, time_ms)) = id_of(view) else { return };
             let key = self.key(topic, id);
             let is_first = !self.recent.contains_key(&key);
-            if is_first && time_ms > start_ms && !engine.queues.is_deleted(view) {
-                let queue = (view.topic() == topic).then(|| view.queue());
-                let record = Written { receipt: Receipt::of(view), queue };
+            let record = Written::of(view, topic);
+            if is_first && time_ms > start_ms && !is_deleted(engine, topic, record) {
                 self.insert(key, Entry { record, time_ms: time_ms.min(now_ms) });
             }
         })?;
@@ -238,7 +244,7 @@ impl Window {
     fn find(&self, engine: &Engine, topic: &str, id: &str) -> Result<Option<Receipt>> {
         let start_ms = self.start_ms(engine);
         if let Some(entry) = self.recent.get(&self.key(topic, id)) {
-            let is_known = entry.time_ms > start_ms && !is_deleted(engine, topic, entry);
+            let is_known = entry.time_ms > start_ms && !is_deleted(engine, topic, entry.record);
             return Ok(is_known.then_some(entry.record.receipt));
         }
         if self.earlier.is_empty() || self.earlier_ms <= start_ms {
@@ -259,7 +265,9 @@ impl Window {
         for stored_in in parking.chain([topic]) {
             for stored in query_in(engine, stored_in, id, &query, self.earlier.clone())?.iter() {
                 let view = stored.decode()?;
-                if id_of(&view).is_some_and(|(to, _, time_ms)| to == topic && time_ms > start_ms) {
+                if id_of(&view).is_some_and(|(to, _, time_ms)| to == topic && time_ms > start_ms)
+                    && !is_deleted(engine, topic, Written::of(&view, topic))
+                {
                     found.push(Receipt::of(&view));
                 }
             }
@@ -277,7 +285,16 @@ fn id_of<'a>(view: &MessageView<'a>) -> Option<(&'a str, &'a str, i64)> {
 }
 
 /// Returns true if the message was deleted with its topic.
-fn is_deleted(engine: &Engine, topic: &str, entry: &Entry) -> bool {
-    let queue = entry.record.queue.and_then(|queue| engine.queues.find(topic, queue));
-    queue.is_some_and(|queue| entry.record.receipt.queue_offset.get() < queue.deleted_below())
+fn is_deleted(engine: &Engine, topic: &str, record: Written) -> bool {
+    let Written { receipt, queue } = record;
+    if let Some(queue) = queue {
+        let queue = engine.queues.find(topic, queue);
+        return queue.is_some_and(|queue| receipt.queue_offset.get() < queue.deleted_below());
+    }
+    // A parked message has no offset in the topic. It may be any deleted one that is later.
+    engine.queues.of_topic(topic).iter().any(|queue| {
+        let end = queue.deleted_below();
+        let last = queue.next_entry(end.saturating_sub(1), end).ok().flatten();
+        last.is_some_and(|(_, last)| receipt.position < last.position)
+    })
 }

@@ -272,3 +272,19 @@ fn an_expired_job_becomes_a_dead_letter_without_a_time_to_live() {
     assert_eq!(failures, ["1", "0"].map(|attempts| [Some("expired"), Some(attempts), None]));
     assert_eq!((cursor.lag().unwrap().messages, store.metrics().unwrap().expired_messages), (0, 2));
 }
+
+#[test]
+fn deleting_a_topic_frees_the_id_of_a_delayed_message_that_was_delivered() {
+    for key_index in [true, false] {
+        let options = Options::new().segment_size(1 << 20).background(false).key_index(key_index);
+        let machine = Machine::boot(MemDisk::new(), 1_800_000_000_000, options);
+        let delayed = job("reminder").delay(MINUTE);
+        machine.store.append(&delayed).unwrap();
+        machine.wait(2);
+        machine.store.delete_topic(delayed.topic, false).unwrap();
+        for machine in [machine.restart(), machine] {
+            assert!(!machine.put("reminder").is_duplicate);
+            assert!(machine.restart().put("reminder").is_duplicate);
+        }
+    }
+}

@@ -11,7 +11,7 @@ use spanlog_engine::read::{Batch, ReadLimits, ReadStatus};
 use spanlog_engine::record::MessageView;
 
 use crate::handle::Store;
-use crate::journal::Content;
+use crate::journal::{Content, source_of};
 use crate::options::Options;
 use crate::verify::verification::Progress;
 
@@ -109,7 +109,9 @@ impl<'a> StoreCopy<'a> {
             target.local()?.prepare_for_later_offsets()?;
         }
         check_needs_no_restore(source, target)?;
-        let start = copied_end(source, target, &losses)?;
+        let (start, has_common) = copied_end(source, target, &losses)?;
+        let origin = journal.as_ref().ok().and_then(|journal| source_of(journal.values()));
+        check_is_copy(source, origin, target, has_common)?;
         check_not_offline(source, target, start)?;
         for loss in losses.iter().filter(|loss| !loss.is_offline && start < loss.positions.end) {
             log::warn!("the copy may lack what its source does: {loss}");
@@ -219,7 +221,8 @@ impl<'a> StoreCopy<'a> {
         let target = self.target.local()?;
         match kind {
             FileKind::Journal => {
-                target.journal.import(self.journal.as_ref().map_err(Error::duplicate)?.clone())?;
+                let journal = self.journal.as_ref().map_err(Error::duplicate)?;
+                target.journal.import(journal.clone(), id_of(self.source)?)?;
                 target.cursors.reload()?;
                 target.cursors.truncate()
             }
@@ -277,9 +280,35 @@ fn check_not_offline(source: &Store, target: &Store, start: Position) -> Result<
     Err(Error::new(ErrorKind::Offline, text).at(source.root()).with_range(range))
 }
 
-/// Returns the end of the part that an earlier copy contains. The last message of each queue of the
-/// target must be in the source too, unless the source has deleted or lost it.
-fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<Position> {
+fn id_of(store: &Store) -> Result<u64> {
+    Ok(store.local()?.engine.directories.registry().store)
+}
+
+/// Fails if the target is not a copy of the source, although none of its messages says so.
+/// `origin` is the store from which the source was copied, and `has_common` is true if the target
+/// has a message of the source.
+fn check_is_copy(
+    source: &Store,
+    origin: Option<u64>,
+    target: &Store,
+    has_common: bool,
+) -> Result<()> {
+    let text = match target.local()?.journal.read(source_of).unwrap_or_default() {
+        None if origin == Some(id_of(target)?) => "the source is a backup of the target",
+        // A follower, or a store that was restored from the target, has another id.
+        Some(id) if id != id_of(source)? && !has_common && origin != Some(id_of(target)?) => {
+            "the target is a backup of another store"
+        }
+        _ => return Ok(()),
+    };
+    Err(Error::new(ErrorKind::Invalid, text).at(target.root()))
+}
+
+/// Returns the end of the part that an earlier copy contains, and whether both stores have a
+/// message in common. The last message of each queue of the target must be in the source too,
+/// unless the source has deleted or lost it.
+fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<(Position, bool)> {
+    let mut has_common = false;
     let mut end = source.watermarks()?.start;
     for queue in target.queues()?.into_iter().filter(|queue| queue.bounds.min < queue.bounds.max) {
         let last = QueueOffset::new(queue.bounds.max.get() - 1);
@@ -307,8 +336,9 @@ fn copied_end(source: &Store, target: &Store, losses: &[Loss]) -> Result<Positio
         }
         let stored = original.iter().next().expect("the message was compared above");
         end = end.max(stored.position() + stored.bytes().len() as u64);
+        has_common = true;
     }
-    Ok(end)
+    Ok((end, has_common))
 }
 
 /// Changes the options of a store, except for those that were given when it was opened.

@@ -146,6 +146,22 @@ fn every_backup_is_one_moment() {
 }
 
 #[test]
+fn a_copy_replaces_only_the_state_of_its_own_backup() {
+    let [(_, store), (_, other), (_, backup)] = [(); 3].map(|()| new_store(bare_options()));
+    store.append(&Message::new(TOPIC, 0, b"of the store")).unwrap();
+    copy(&store, &backup, || ());
+    store.set_state("0", Some(b"newer")).unwrap();
+    assert_eq!(StoreCopy::new(&backup, &store).unwrap_err().kind(), ErrorKind::Invalid);
+    for _ in 0..40 {
+        other.append(&Message::new(TOPIC, 0, &[0; 200])).unwrap();
+    }
+    other.trim(other.watermarks().unwrap().appended).unwrap();
+    assert_eq!(StoreCopy::new(&other, &backup).unwrap_err().kind(), ErrorKind::Invalid);
+    copy(&store, &backup, || ());
+    assert_eq!(backup.state("0").unwrap().unwrap(), b"newer");
+}
+
+#[test]
 fn retention_loses_no_change_that_only_the_log_had_durably() {
     let (disk, store) = new_store(bare_options());
     store.set_state("0", Some(b"old")).unwrap();

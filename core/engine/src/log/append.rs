@@ -311,7 +311,6 @@ impl Log {
     /// in between, a failover could not read it otherwise.
     pub(crate) fn open_last_file(&self) {
         if let Some(last) = self.snapshot().last()
-            && self.directories.can_work_without(last.directory())
             && let Err(error) = last.file()
         {
             log::debug!("cannot open the last segment yet: {error}");

@@ -449,7 +449,7 @@ pub fn store_ms_of(bytes: &[u8]) -> Option<i64> {
     read_i64(bytes, store_ms_offset(read_i32(bytes, SYS_FLAG)?))
 }
 
-/// Returns the reconsume times of a record, like [`store_ms_of`].
+/// Returns the reconsume times of a record, like `store_ms_of`.
 #[inline]
 #[must_use]
 pub fn reconsume_times_of(bytes: &[u8]) -> Option<i32> {

@@ -44,6 +44,15 @@ function toReason(reason) {
   return Buffer.from(reason).toString();
 }
 
+/** The running attempts of this thread's workers, by lease. */
+const attemptsByLease = new Map();
+
+/** Counts the calls that end a lease, so that its worker does not take them for a loss. */
+function countSettlement(lease, change = 1) {
+  const attempt = attemptsByLease.size > 0 && attemptsByLease.get(lease);
+  if (attempt) attempt.settlements += change;
+}
+
 /** `createRenewer(cursor, times)` starts a thread that renews leases: see `src/renewer.rs`. */
 let createRenewer;
 
@@ -139,6 +148,7 @@ class Cursor {
   ack(message) {
     const lease = leaseOf('ack', message);
     native(() => this.#native.ack(lease));
+    countSettlement(lease);
   }
 
   ackUpTo(queue, end) {
@@ -148,15 +158,19 @@ class Cursor {
 
   nack(message, options) {
     const { delayMs, reason } = checkOptions('nack', options, FIELDS.NackOptions);
+    const lease = leaseOf('nack', message);
     this.#call('nack', {
-      lease: leaseOf('nack', message),
+      lease,
       delayMs: toInteger('delayMs', delayMs, 0),
       reason: toReason(reason),
     });
+    countSettlement(lease);
   }
 
   release(message) {
-    this.#call('release', { lease: leaseOf('release', message) });
+    const lease = leaseOf('release', message);
+    this.#call('release', { lease });
+    countSettlement(lease);
   }
 
   extend(message, ms) {
@@ -166,8 +180,16 @@ class Cursor {
 
   async deadLetter(message, options) {
     const { reason } = checkOptions('deadLetter', options, FIELDS.DeadLetterOptions);
-    const json = toJson({ lease: leaseOf('deadLetter', message), reason: toReason(reason) });
-    await nativeAsync(() => this.#native.deadLetter(json));
+    const lease = leaseOf('deadLetter', message);
+    const json = toJson({ lease, reason: toReason(reason) });
+    // The lease ends in another thread, before this function continues.
+    countSettlement(lease);
+    try {
+      await nativeAsync(() => this.#native.deadLetter(json));
+    } catch (error) {
+      countSettlement(lease, -1);
+      throw error;
+    }
   }
 
   async commit() {
@@ -244,4 +266,4 @@ class Cursor {
   }
 }
 
-module.exports = { Cursor, createRenewer, missedError };
+module.exports = { Cursor, attemptsByLease, createRenewer, missedError };

@@ -5,7 +5,7 @@ const { signals } = require('node:os').constants;
 const { clearInterval, clearTimeout, setInterval, setTimeout } = require('node:timers');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { inspect, types } = require('node:util');
-const { Cursor, createRenewer, missedError } = require('./cursor');
+const { Cursor, attemptsByLease, createRenewer, missedError } = require('./cursor');
 const { SpanlogError, wrongType } = require('./errors');
 const { FIELDS, checkOptions } = require('./fields');
 const { MAX_I32, MAX_U64, toInteger } = require('./numbers');
@@ -24,6 +24,9 @@ const MAX_PAUSE_MS = 1000;
 /** A terminal and a wrapper such as npm may both pass on the same signal within this time. */
 const ECHO_MS = 100;
 
+/** A reason includes this many causes of an error. They may form a cycle. */
+const MAX_CAUSES = 4;
+
 /** Thrown by a handler: the job becomes a dead letter without further attempts. */
 class PermanentError extends Error {
   name = 'PermanentError';
@@ -33,11 +36,18 @@ const isEnded = (error) => ['SPANLOG_LEASE_LOST', 'SPANLOG_CLOSED'].includes(err
 const nextPause = (pauseMs) => Math.min(Math.max(2 * pauseMs, MIN_PAUSE_MS), MAX_PAUSE_MS);
 const timeoutError = (message) => Object.assign(new Error(message), { name: 'TimeoutError' });
 
+/** Checks a timeout. Returns `undefined` for no limit. */
+function toTimeout(ms, min) {
+  return ms === Infinity ? undefined : toInteger('timeoutMs', ms, undefined, MAX_I32, min);
+}
+
 /** Describes any value that a handler can throw. */
-function reasonOf(thrown) {
+function reasonOf(thrown, depth = 0) {
   try {
     const isError = types.isNativeError(thrown) || thrown instanceof Error;
-    return isError || typeof thrown === 'string' ? `${thrown}` : inspect(thrown);
+    if (!isError) return typeof thrown === 'string' ? thrown : inspect(thrown);
+    if (thrown.cause === undefined || depth === MAX_CAUSES) return `${thrown}`;
+    return `${thrown}; caused by ${reasonOf(thrown.cause, depth + 1)}`;
   } catch {
     return 'an error that cannot be converted to a string';
   }
@@ -128,8 +138,8 @@ class Dispatcher {
   }
 
   #abortLost() {
-    for (const { job, controller } of this.#attempts) {
-      if (this.#renewer.has(job.lease)) continue;
+    for (const { job, controller, settlements } of this.#attempts) {
+      if (settlements > 0 || this.#renewer.has(job.lease)) continue;
       const message = 'lease_lost: the job no longer belongs to this worker';
       controller.abort(new SpanlogError({ kind: 'lease_lost', message }));
     }
@@ -159,7 +169,7 @@ class Dispatcher {
 
   async #attempt(job) {
     const { timeoutMs } = this.#settings;
-    const attempt = { job, controller: new AbortController() };
+    const attempt = { job, controller: new AbortController(), settlements: 0 };
     const abandoned = new Promise((_, reject) => {
       attempt.abandon = (error) => {
         reject(error);
@@ -169,12 +179,20 @@ class Dispatcher {
     const onTimeout = () => attempt.abandon(timeoutError(`not finished in ${timeoutMs} ms`));
     const timer = timeoutMs && setTimeout(onTimeout, timeoutMs);
     this.#attempts.add(attempt);
-    const failure = await Promise.race([abandoned, this.#call(attempt)])
+    attemptsByLease.set(job.lease, attempt);
+    const call = this.#call(attempt);
+    const failure = await Promise.race([abandoned, call])
       .then(() => undefined, (error) => ({ error }));
     clearTimeout(timer);
     if (failure) this.#report(failure.error, job);
+    // An abandoned handler may still fail, and not only because of its signal.
+    call.catch((error) => {
+      const isKnown = Object.is(error, failure.error) || error?.name === 'AbortError';
+      if (!isKnown) this.#report(error, job);
+    });
     await this.#settleWithRetries(job, failure);
     this.#renewer.remove(job.lease);
+    attemptsByLease.delete(job.lease);
     this.#attempts.delete(attempt);
     this.#wake();
   }
@@ -258,7 +276,7 @@ class Worker {
       concurrency: toInteger('concurrency', concurrency, 1, MAX_I32, 1),
       backoffMs: toInteger('backoffMs', backoffMs, 1000),
       maxBackoffMs: toInteger('maxBackoffMs', maxBackoffMs, 3_600_000),
-      timeoutMs: toInteger('timeoutMs', timeoutMs, undefined, MAX_I32, 1),
+      timeoutMs: toTimeout(timeoutMs, 1),
     };
   }
 
@@ -283,7 +301,7 @@ class Worker {
 
   async stop(options) {
     const checked = checkOptions('stop', options, FIELDS.StopOptions);
-    const timeoutMs = toInteger('timeoutMs', checked.timeoutMs, undefined, MAX_I32);
+    const timeoutMs = toTimeout(checked.timeoutMs, 0);
     const dispatcher = this.#dispatcher;
     if (dispatcher === undefined) return;
     dispatcher.stop();

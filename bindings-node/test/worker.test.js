@@ -146,6 +146,30 @@ test('a lost lease aborts the signal', async (t) => {
   assert.equal(code, 'SPANLOG_LEASE_LOST');
 });
 
+test('a handler that settles its job is not aborted, and its error is reported', async (t) => {
+  for (const call of ['ack', 'nack', 'release', 'deadLetter']) {
+    const { jobs } = await opened(t, { visibilityMs: 30 });
+    const reported = [];
+    jobs.put('');
+    const worker = new Worker(jobs, async (job, signal) => {
+      worker.stop();
+      await jobs[call](job);
+      // Time for several renewals. Without them, the test would pass too.
+      await sleep(50, undefined, { signal });
+      throw call;
+    }, { timeoutMs: Infinity, onError: (error) => reported.push(error) });
+    await worker.run();
+    assert.deepEqual(reported, [call]);
+  }
+});
+
+test('the reason includes the cause of an error', async (t) => {
+  const { jobs, reasons, work } = await opened(t, { maxAttempts: 1 });
+  jobs.put('');
+  await work(() => { throw new TypeError('fetch failed', { cause: new Error('refused') }); });
+  assert.deepEqual(reasons(), ['TypeError: fetch failed; caused by Error: refused']);
+});
+
 test('handlers that hang time out, also when the worker stops', async (t) => {
   const { jobs, reasons, work } = await opened(t, { maxAttempts: 1 });
   const signals = [];

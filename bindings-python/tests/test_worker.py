@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import logging
 import multiprocessing
+import os
 import pickle
 import queue
 import signal
@@ -13,7 +15,8 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import BrokenExecutor, ProcessPoolExecutor
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -170,6 +173,11 @@ def test_invalid_options_are_refused(jobs: spanlog.Cursor, options: dict[str, An
         spanlog.Worker(jobs, print, **options)
 
 
+def test_times_must_be_numbers(jobs: spanlog.Cursor) -> None:
+    with pytest.raises(TypeError, match="number of seconds"):
+        spanlog.Worker(jobs, print, backoff=timedelta(1))  # type: ignore[arg-type]
+
+
 def test_worker_takes_only_what_it_can_start_and_stops_gracefully(jobs: spanlog.Cursor) -> None:
     started = threading.Barrier(3, timeout=HANG_TIMEOUT_S)
     may_end = threading.Event()
@@ -258,6 +266,32 @@ def test_handlers_learn_of_a_lost_lease(store: spanlog.Store) -> None:
     assert noticed == ["thread", "task"] and jobs.qsize() == 0
 
 
+@pytest.mark.parametrize("call", ["ack", "nack", "release", "dead_letter"])
+def test_handler_that_settles_its_job_continues_and_its_exception_is_logged(
+    store: spanlog.Store, caplog: pytest.LogCaptureFixture, call: str
+) -> None:
+    jobs = store.cursor("workers", "jobs", visibility_ms=30)
+    error = ValueError("afterwards")
+
+    async def handler(job: spanlog.Message) -> None:
+        getattr(jobs, call)(job)
+        dispatcher: Any = worker._dispatcher
+        # Waits for whole rounds of renewals.
+        for _ in range(3):
+            renew_at = dispatcher._renew_at
+            while dispatcher._renew_at == renew_at:
+                await asyncio.sleep(0.005)
+        await worker.stop()
+        raise error
+
+    jobs.put("")
+    worker = spanlog.aio.Worker(jobs, handler)
+    asyncio.run(worker.run())
+    records = [record for record in caplog.records if record.name == "spanlog.worker"]
+    warnings = [record for record in records if record.levelno >= logging.WARNING]
+    assert [record.exc_info and record.exc_info[1] for record in warnings] == [error]
+
+
 def test_handlers_that_hang_time_out_and_do_not_block_the_worker(store: spanlog.Store) -> None:
     jobs = store.cursor("workers", "jobs", max_attempts=2)
     may_end = threading.Event()
@@ -321,6 +355,24 @@ def test_jobs_can_be_pickled_for_a_process_pool(store: spanlog.Store, jobs: span
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
         run_in_threads(jobs, functools.partial(pool.submit, describe))
     assert reasons(store)[0].endswith("sent in attempt 1") and jobs.qsize() == 0
+
+
+def crash(_job: spanlog.Message) -> None:
+    os._exit(1)
+
+
+@both
+def test_broken_pool_ends_the_worker_and_costs_only_the_attempt_of_its_job(
+    jobs: spanlog.Cursor, work: Any
+) -> None:
+    jobs.put("crashes")
+    jobs.put("refused")
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), os.setsid) as pool:
+        for _ in range(2):
+            with pytest.raises(BrokenExecutor):
+                work(jobs, functools.partial(pool.submit, crash), backoff=DAY, max_backoff=DAY)
+    assert [(job.text(), job.attempt) for job in jobs.poll().messages] == [("refused", 1)]
+    assert jobs.counts().delayed == 1
 
 
 # A worker whose handlers wait until the state "go" is set.

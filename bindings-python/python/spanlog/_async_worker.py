@@ -69,6 +69,7 @@ class Worker:
         Raises:
             RuntimeError: The worker is already running.
             ForkedError: The store is not shared, and was opened before this process was forked.
+            concurrent.futures.BrokenExecutor: The handler's pool is broken.
         """
         dispatcher = self._prepare(until_idle)
         with stopping_on_signals(dispatcher.stop):
@@ -161,9 +162,9 @@ class _Tasks:
         current.set(dispatcher)
         try:
             result: object = self._handler(job)
-            if isinstance(result, Future):
-                result = asyncio.wrap_future(result)
-            while inspect.isawaitable(result):
+            while isinstance(result, Future) or inspect.isawaitable(result):
+                if isinstance(result, Future):
+                    result = asyncio.wrap_future(result)
                 result = await result
             check_finished(result)
         except BaseException as error:

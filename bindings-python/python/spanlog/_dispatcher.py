@@ -17,9 +17,10 @@ import threading
 import time
 import traceback
 import weakref
-from concurrent.futures import Future
+from concurrent.futures import BrokenExecutor, Future
 from contextvars import ContextVar
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Protocol
 
 from ._spanlog import Cursor, Message, Watch
@@ -59,6 +60,9 @@ class Settings:
             raise TypeError(f"cursor is {self.cursor!r}: it must be a spanlog.Cursor")
         if not isinstance(self.concurrency, int) or self.concurrency < 1:
             raise ValueError(f"concurrency is {self.concurrency!r}: it must be an int from 1")
+        for name in ("backoff", "max_backoff", "timeout"):
+            if isinstance(value := getattr(self, name), timedelta):
+                raise TypeError(f"{name} is {value!r}: it must be a number of seconds")
         if not (0 <= self.backoff < math.inf and 0 <= self.max_backoff < math.inf):
             raise ValueError("backoff and max_backoff must be finite numbers of seconds from 0")
         if self.timeout is not None and not self.timeout > 0:
@@ -77,7 +81,11 @@ class Attempt:
 
     job: Message
     deadline: float
+    # The time before which the lease cannot run out.
+    leased_until: float
     has_lease: bool = True
+    # Whether the handler is known to have ended the lease itself.
+    is_settled: bool = False
     is_done: bool = False
     error: BaseException | None = None
 
@@ -103,6 +111,12 @@ def check_finished(result: object) -> None:
         raise TypeError("the handler returned an awaitable: use spanlog.aio.Worker")
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise TypeError("the handler is a generator: it must do its work when it is called")
+
+
+def was_not_submitted(error: BaseException) -> bool:
+    """Tells a job that a broken pool has refused from one that may have broken it."""
+    calls = [frame.f_code.co_name for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return isinstance(error, BrokenExecutor) and calls[-1:] == ["submit"]
 
 
 def name_of(job: Message) -> str:
@@ -132,6 +146,7 @@ class Dispatcher:
         self._max_attempts = DEFAULT_MAX_ATTEMPTS
         self._renew_at = math.inf
         self._is_stopping = False
+        self._broken_pool: BrokenExecutor | None = None
         self._abandon_at = math.inf
         self._pause = 0.0
         self._last_warning = ("", 0.0)
@@ -156,10 +171,16 @@ class Dispatcher:
         return any(attempt.job is job and attempt.has_lease for attempt in self._attempts.copy())
 
     def finish(self, attempt: Attempt, error: BaseException | None) -> None:
-        """Records the outcome of an attempt. That of an abandoned handler is ignored."""
+        """Records the outcome of an attempt. That of an abandoned handler is only logged."""
+        if isinstance(error, BrokenExecutor):
+            # A pool does not recover, so every further job would fail.
+            self._broken_pool = self._broken_pool or error
+            self._is_stopping = True
         if not attempt.is_done:
             attempt.error = error
             attempt.is_done = True
+        elif isinstance(error, Exception):
+            log.warning("%s failed after its timeout", name_of(attempt.job), exc_info=error)
         self._wake()
 
     def stop(self, timeout: float | None = None) -> None:
@@ -178,6 +199,8 @@ class Dispatcher:
             with contextlib.closing(self._runner):
                 while not self._is_stopping or self._attempts:
                     self._step()
+            if self._broken_pool is not None:
+                raise self._broken_pool
         except BaseException as error:
             log.exception("the worker has ended")
             self.ended.set_exception(error)
@@ -249,7 +272,8 @@ class Dispatcher:
         if self._is_stopping:
             self._cursor.release(job)
             return
-        attempt = Attempt(job, time.monotonic() + (self._settings.timeout or math.inf))
+        now = time.monotonic()
+        attempt = Attempt(job, now + (self._settings.timeout or math.inf), now + self._lease)
         self._attempts.append(attempt)
         if job.attempt > self._max_attempts:
             self.finish(attempt, PermanentError("the last attempt did not finish"))
@@ -267,14 +291,36 @@ class Dispatcher:
         self._renew_at = time.monotonic() + min(self._lease / 3, MAX_RENEWAL_INTERVAL)
         for attempt in self._attempts:
             try:
-                if attempt.has_lease:
-                    self._cursor.extend(attempt.job, self._lease)
+                if attempt.has_lease and not attempt.is_settled:
+                    self._extend(attempt)
             except (LeaseLostError, ClosedError) as error:
                 log.warning("%s has lost its lease: %s", name_of(attempt.job), error)
                 attempt.has_lease = False
                 self._runner.cancel(attempt)
             except SpanlogError as error:
                 self._warn(f"cannot renew a lease: {error}")
+
+    def _extend(self, attempt: Attempt) -> None:
+        """Renews a lease. Raises LeaseLostError only if it has run out."""
+        now = time.monotonic()
+        try:
+            self._cursor.extend(attempt.job, self._lease)
+        except LeaseLostError:
+            attempt.is_settled = self._was_settled(attempt.job)
+            # The store forgets a handler's nack when it delivers the job again.
+            if not attempt.is_settled and time.monotonic() >= attempt.leased_until:
+                raise
+        else:
+            attempt.leased_until = now + self._lease
+
+    def _was_settled(self, job: Message) -> bool:
+        """Requires a lease that has ended: only the call that ended it succeeds, without effect."""
+        # After dead_letter, the job counts as acknowledged.
+        for repeat in (self._cursor.ack, self._cursor.nack, self._cursor.release):
+            with contextlib.suppress(LeaseLostError):
+                repeat(job)
+                return True
+        return False
 
     def _settle_all(self) -> bool:
         """Saves the outcomes of the attempts that have ended. Returns false after an error."""
@@ -294,6 +340,11 @@ class Dispatcher:
                 # The job keeps its slot and its lease, so that it does not run again meanwhile.
                 if not self._is_stopping:
                     continue
+            if attempt.error is not None:
+                job = attempt.job
+                level = logging.ERROR if self._is_final(job, attempt.error) else logging.WARNING
+                text = "%s failed in attempt %d"
+                log.log(level, text, name_of(job), job.attempt, exc_info=attempt.error)
             self._attempts.remove(attempt)
         return is_healthy
 
@@ -308,12 +359,18 @@ class Dispatcher:
         attempt.has_lease = False
         self._runner.cancel(attempt)
 
+    def _is_final(self, job: Message, error: BaseException) -> bool:
+        return isinstance(error, PermanentError) or job.attempt >= self._max_attempts
+
     def _settle(self, job: Message, error: BaseException | None) -> None:
         if error is None:
             self._cursor.ack(job)
             return
+        if was_not_submitted(error):
+            self._cursor.release(job)
+            return
         reason = reason_of(error)
-        if isinstance(error, PermanentError) or job.attempt >= self._max_attempts:
+        if self._is_final(job, error):
             try:
                 self._cursor.dead_letter(job, reason=reason)
             except (LeaseLostError, ClosedError):
@@ -322,10 +379,9 @@ class Dispatcher:
                 # The job waits in the store, because the others may be what frees the disk.
                 self._warn(f"cannot store a dead letter: {failure}")
             else:
-                log.error("%s is a dead letter", name_of(job), exc_info=error)
+                log.warning("%s is a dead letter", name_of(job))
                 return
         self._cursor.nack(job, delay=self._settings.delay(job.attempt), reason=reason)
-        log.warning("%s failed in attempt %d", name_of(job), job.attempt, exc_info=error)
 
     def _warn(self, text: str) -> None:
         """Logs an error of the store, but one that persists only once a minute."""

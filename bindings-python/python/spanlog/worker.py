@@ -79,6 +79,7 @@ class Worker:
         Raises:
             RuntimeError: The worker is already running.
             ForkedError: The store is not shared, and was opened before this process was forked.
+            concurrent.futures.BrokenExecutor: The handler's pool is broken.
         """
         dispatcher = self._prepare(until_idle)
         with stopping_on_signals(dispatcher.stop):

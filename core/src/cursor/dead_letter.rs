@@ -1,13 +1,17 @@
 //! Moves messages that were delivered too often to the dead-letter topic, in the way of RocketMQ's
 //! broker (`AbstractSendMessageProcessor.consumerSendMsgBack`).
 
+use std::sync::atomic::Ordering;
+
 use spanlog_engine::base::counters::count;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::disk::is_out_of_resources;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::{ReadLimits, read_queue};
 use spanlog_engine::record::{Message, offset_id, property};
 
 use crate::cursor::lease::Lease;
-use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE};
+use crate::cursor::letters::{ATTEMPTS, CORRUPT, REASON, SOURCE, source_mark};
 use crate::cursor::member::{Member, clean_reason};
 use crate::cursor::name::dead_letter_topic;
 
@@ -50,14 +54,39 @@ impl Member {
 
     /// Moves the messages of a poll that were delivered too often. Returns false if that fails. It
     /// is not the consumer's error, who has to continue: only that frees a full disk.
-    pub(crate) fn move_dead_letters(&self, exhausted: &[Lease]) -> bool {
-        let outcome = exhausted.iter().try_for_each(|&lease| self.move_exhausted(lease));
-        if let Err(error) = &outcome
-            && error.kind() != ErrorKind::Closed
-        {
-            log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
+    ///
+    /// After a failure, or unless `can_move`, it skips to the next one that keeps the store full.
+    pub(crate) fn move_dead_letters(&self, exhausted: &[Lease], mut can_move: bool) -> bool {
+        for &lease in exhausted {
+            if !can_move && self.blocked_segment_end(lease).is_none() {
+                continue;
+            }
+            let outcome = self.move_exhausted(lease);
+            if let Err(error) = &outcome
+                && can_move
+                && error.kind() != ErrorKind::Closed
+            {
+                log::warn!("cannot move a dead letter of cursor {} yet: {error}", self.name());
+            }
+            can_move = outcome.is_ok();
         }
-        outcome.is_ok()
+        can_move
+    }
+
+    /// Returns the end of the oldest segment, if space is short and this job keeps forced cleaning
+    /// from deleting it. No acknowledgement can free space then.
+    fn blocked_segment_end(&self, lease: Lease) -> Option<Position> {
+        let engine = &self.engine;
+        let is_forced = engine.directories.shortage.is_short() && engine.policy().may_force();
+        if !is_forced || !self.entry.state().holds() {
+            return None;
+        }
+        let snapshot = engine.log.snapshot();
+        // The last segment is never deleted.
+        let [oldest, _, ..] = snapshot.segments() else { return None };
+        let queue = engine.queues.find(self.topic(), lease.queue)?;
+        let position = queue.position_from(lease.offset).ok()??;
+        (position < oldest.end()).then(|| oldest.end())
     }
 
     fn move_exhausted(&self, lease: Lease) -> Result<()> {
@@ -73,7 +102,23 @@ impl Member {
 
     /// Requires: `Entry::moving` is held.
     fn move_message(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
-        self.copy_dead_letter(lease, attempts, reason)?;
+        if let Err(error) = self.copy_dead_letter(lease, attempts, reason) {
+            // A letter is larger than its job, so no reserve suffices for a backlog that fails.
+            // Forced cleaning deletes letters, and the job must not hold space more strongly.
+            let lacks_space = error.kind() == ErrorKind::Full && !is_out_of_resources(&error);
+            let Some(end) = self.blocked_segment_end(lease).filter(|_| lacks_space) else {
+                return Err(error);
+            };
+            if self.entry.warned_end.swap(end.get(), Ordering::Relaxed) != end.get() {
+                log::warn!(
+                    "the store is full: cursor {} of topic {} discards the dead letters of its \
+                     jobs before position {end}",
+                    self.name(),
+                    self.topic()
+                );
+            }
+            count(&self.cursors.counters.dead_letters, 1);
+        }
         self.change_leased(lease, &|progress, _| {
             progress.finish(lease);
             Ok(())
@@ -112,9 +157,11 @@ impl Member {
         let append = |message| (self.cursors.append_dead_letter)(&message, stored.position());
         let mut outcome = append(message.clone());
         // The message may have no room for all that is added.
-        for len in [kept.len() + essential.len(), kept.len()] {
+        let marked = (kept.len(), source_mark(self.topic(), queue));
+        for (len, prepared_position) in [(kept.len() + essential.len(), 0), marked] {
             if outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::TooLarge) {
-                outcome = append(Message { properties: &properties[..len], ..message.clone() });
+                let properties = &properties[..len];
+                outcome = append(Message { properties, prepared_position, ..message.clone() });
             }
         }
         outcome?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::sync::{Mutex, MutexGuard, RwLock};
@@ -10,13 +10,16 @@ use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
 
-use crate::cursor::pages::{Part, encode_changes, saved_parts, set_saved, set_unsaved};
+use crate::cursor::pages::{Part, encode_changes, saved_parts, set_saved, set_terse, set_unsaved};
 use crate::cursor::settings::Settings;
 use crate::cursor::state::{CursorState, encode_settings};
 use crate::cursor::tally::Tally;
 use crate::cursor::time::CursorTime;
 use crate::cursor::view::CursorView;
 use crate::journal::{Change, Journal};
+
+/// Number of pending messages from which a cursor may be the reason why the journal is full.
+const MANY_PENDING: usize = 128;
 
 /// Topic and name of a cursor.
 pub type Key = (Arc<str>, Arc<str>);
@@ -35,6 +38,8 @@ pub struct Entry {
     pub moving: Mutex<()>,
     /// Held while dead letters are sent back or purged. Locked before all locks of the store.
     pub redriving: Mutex<()>,
+    /// The end of the last segment for which it was logged that dead letters are discarded.
+    pub warned_end: AtomicU64,
     tally: Mutex<Tally>,
     journal: Arc<Journal>,
     state: Mutex<CursorState>,
@@ -54,6 +59,7 @@ impl Entry {
             queues: Arc::new(TopicQueues::new(topic)),
             moving: Mutex::default(),
             redriving: Mutex::default(),
+            warned_end: AtomicU64::new(0),
             tally: Mutex::default(),
             journal,
             settings: RwLock::new(state.settings),
@@ -216,6 +222,19 @@ impl Entry {
     /// # Errors
     /// `Closed`, or any error of the disk. The next call saves the changes as well.
     pub fn save(&self, state: &mut CursorState) -> Result<()> {
+        let Err(error) = self.save_changes(state) else { return Ok(()) };
+        let pending: usize = state.queues.values().map(|progress| progress.pending().len()).sum();
+        if error.kind() != ErrorKind::Full || pending < MANY_PENDING {
+            return Err(error);
+        }
+        // The journal cannot grow, and this change would make all later ones fail as well.
+        state.queues.values_mut().for_each(set_terse);
+        let outcome = self.save_changes(state);
+        state.queues.values_mut().for_each(|progress| progress.pages.is_terse = false);
+        outcome
+    }
+
+    fn save_changes(&self, state: &mut CursorState) -> Result<()> {
         let mut changes = self.changes(state);
         let is_time_due = state.time.has_stepped() || state.time.is_stale() && !changes.is_empty();
         let saves_time = is_time_due && has_pending(state);

@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 
 use spanlog_engine::Engine;
+use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::QueueOffset;
 use spanlog_engine::consume_queue::TagFilter;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::{Batch, ReadLimits, read_where};
 use spanlog_engine::record::{Message, MessageView, property, reconsume_times_of};
 
@@ -29,8 +30,36 @@ pub const CORRUPT: &str = "DLQ_CORRUPT";
 /// The only cursor that delivers a job that was sent back, as `TOPIC/NAME`.
 const RECIPIENT: &str = "REDRIVEN_TO";
 
+/// The kinds of *marks*. If the properties of a copy have no room for [`SOURCE`] or [`RECIPIENT`],
+/// a mark in its unused prepared position replaces them (`FORMAT.md`, section 8).
+const SOURCE_MARK: u64 = 1 << 62;
+const RECIPIENT_MARK: u64 = 1 << 61;
+
+/// The bits of a mark that have the queue, or the checksum of the cursor's name.
+const MARK_VALUE: u32 = (1 << 31) - 1;
+
+fn mark(kind: u64, topic: &str, value: u32) -> u64 {
+    let topic = checksum(topic.as_bytes()) % (1 << 30);
+    kind | (u64::from(topic) << 31) | u64::from(value & MARK_VALUE)
+}
+
+/// Returns the value of a message's mark, if it has one of this kind and topic.
+fn marked_value(message: &MessageView<'_>, kind: u64, topic: &str) -> Option<u32> {
+    let found = message.prepared_position();
+    let value = found as u32 & MARK_VALUE;
+    (found == mark(kind, topic, value)).then_some(value)
+}
+
+/// Returns the prepared position of a dead letter that has no room for [`SOURCE`].
+pub fn source_mark(topic: &str, queue: u32) -> u64 {
+    mark(SOURCE_MARK, topic, queue)
+}
+
 /// Returns the queue of `topic` that a dead letter was taken from, if it is from this topic.
 pub fn source_queue(letter: &MessageView<'_>, topic: &str) -> Option<u32> {
+    if letter.prepared_position() & SOURCE_MARK != 0 {
+        return marked_value(letter, SOURCE_MARK, topic);
+    }
     match letter.property_values([SOURCE, "RETRY_TOPIC"]) {
         [Some(source), _] => source.strip_prefix(topic)?.strip_prefix('/')?.parse().ok(),
         // RocketMQ's broker does not record the queue.
@@ -63,7 +92,7 @@ pub fn read_letters(
 pub fn send_back(
     letter: &MessageView<'_>,
     (topic, name): (&str, &str),
-    append: impl FnOnce(&Message<'_>) -> Result<()>,
+    append: impl Fn(&Message<'_>) -> Result<()>,
 ) -> Result<bool> {
     let is_intact = letter.verify().is_ok() && letter.property(CORRUPT).is_none();
     let Some(queue) = source_queue(letter, topic).filter(|_| is_intact) else { return Ok(false) };
@@ -71,12 +100,20 @@ pub fn send_back(
     let kept = letter.properties().filter(|(name, _)| is_sent_back(name));
     let properties: Vec<_> = kept.chain([(RECIPIENT, &*recipient)]).collect();
     let keys: Vec<_> = letter.keys().collect();
-    append(&Message {
+    let job = Message {
         keys: &keys,
         properties: &properties,
         reconsume_times: letter.reconsume_times().max(1),
         ..letter.to_message(topic, queue)
-    })?;
+    };
+    match append(&job) {
+        Err(error) if error.kind() == ErrorKind::TooLarge => append(&Message {
+            properties: &properties[..properties.len() - 1],
+            prepared_position: mark(RECIPIENT_MARK, topic, checksum(name.as_bytes())),
+            ..job
+        })?,
+        outcome => outcome?,
+    }
     Ok(true)
 }
 
@@ -91,6 +128,10 @@ fn is_sent_back(name: &str) -> bool {
 
 /// Returns true if the message was sent back to another cursor of its topic than `name`.
 pub fn is_for_another(message: &MessageView<'_>, name: &str) -> bool {
+    if message.prepared_position() & RECIPIENT_MARK != 0 {
+        let recipient = marked_value(message, RECIPIENT_MARK, message.topic());
+        return recipient.is_some_and(|value| value != checksum(name.as_bytes()));
+    }
     // A program that forwards the properties of such a message does not address its own.
     message.reconsume_times() > 0
         && message

@@ -13,6 +13,9 @@ const MAX_UNPAGED: u64 = 1 << 16;
 /// Follows the next offset in a head with pages. Without pages, it would be an empty run.
 const PAGED: [u8; 2] = [0, 0];
 
+/// Terse pages round the times of retries up to a multiple of this, in milliseconds.
+const TERSE_STEP_MS: u64 = 60_000;
+
 /// The stages as they are loaded, by their number in the journal.
 const STAGES: [Stage; 4] =
     [Stage::Abandoned, Stage::Kept(UNCLAIMED), Stage::Rejected, Stage::Released];
@@ -66,6 +69,13 @@ pub fn set_unsaved(progress: &mut Progress) {
     progress.lost.is_changed = progress.has_lost();
 }
 
+/// Has all pages saved again, in as few bytes as possible, until `is_terse` is reset.
+pub fn set_terse(progress: &mut Progress) {
+    progress.pages.changed.extend(&progress.pages.saved);
+    progress.pages.is_head_changed = true;
+    progress.pages.is_terse = true;
+}
+
 /// Returns the values that the journal may have.
 pub fn saved_parts(progress: &Progress) -> impl Iterator<Item = Part> {
     let lost = (progress.lost.is_changed || progress.has_lost()).then_some(Part::Lost);
@@ -93,7 +103,12 @@ fn encode_head(progress: &Progress, pages: usize) -> Vec<u8> {
 
 /// Appends the runs of pending messages in a page.
 fn encode_page(progress: &Progress, page: u64, mut out: Vec<u8>) -> Vec<u8> {
-    let saved = |(&offset, pending)| (offset, (as_saved(pending), progress.reason(offset)));
+    let is_terse = progress.pages.is_terse;
+    let has_reasons = progress.saves_reasons() && !is_terse;
+    let saved = |(&offset, pending)| {
+        let pending = if is_terse { as_terse(pending) } else { as_saved(pending) };
+        (offset, (pending, progress.reason(offset).filter(|_| has_reasons)))
+    };
     let mut end = offsets(page).start;
     let mut messages = progress.pending().range(offsets(page)).map(saved).peekable();
     while let Some((first, state)) = messages.next() {
@@ -126,6 +141,15 @@ fn as_saved(&pending: &Pending) -> Pending {
         Stage::Kept(_) => Pending { stage: Stage::Kept(UNCLAIMED), ..pending },
         _ => pending,
     }
+}
+
+/// Like [`as_saved`], but makes the messages that wait for a retry alike, so that they form runs.
+fn as_terse(pending: &Pending) -> Pending {
+    if pending.stage.is_open() {
+        return as_saved(pending);
+    }
+    let due_ms = pending.due_ms.max(0).unsigned_abs().next_multiple_of(TERSE_STEP_MS);
+    Pending { due_ms: i64::try_from(due_ms).unwrap_or(i64::MAX), delivery: 0, ..*pending }
 }
 
 /// Decodes the head of a queue.

@@ -37,7 +37,7 @@ impl Member {
             let seen = self.entry.queues.total(&self.engine.queues);
             let (delivery, exhausted) = self.collect(limits);
             let has_more = delivery.is_incomplete || !exhausted.is_empty();
-            can_move = can_move && self.move_dead_letters(&exhausted);
+            can_move = self.move_dead_letters(&exhausted, can_move);
             // A timeout of zero checks all messages.
             let is_late = !timeout.is_zero() && deadline.remaining().is_zero();
             if has_more && !is_late && delivery.has_nothing() && delivery.failures().is_empty() {

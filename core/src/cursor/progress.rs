@@ -22,6 +22,9 @@ pub const UNCLAIMED: u32 = u32::MAX;
 /// Minimum number of superseded deliveries that a queue remembers.
 const REMEMBERED: usize = 1 << 14;
 
+/// Maximum total length of the saved reasons of a queue. On a full disk, the journal cannot grow.
+const MAX_SAVED_REASON_BYTES: usize = 64 << 10;
+
 /// Progress in one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
@@ -39,6 +42,8 @@ pub struct Progress {
     counted_ms: i64,
     /// Why messages failed their last attempt, by offset.
     reasons: BTreeMap<u64, String>,
+    /// Their total length.
+    reason_bytes: usize,
     /// Offsets and ids of recent deliveries that were not ended by their acknowledgement, in two
     /// generations. Only they tell a late acknowledgement from a repeated one. Not saved.
     superseded: [BTreeSet<(u64, u64)>; 2],
@@ -64,6 +69,8 @@ pub struct Pages {
     pub saved: BTreeSet<u64>,
     /// How many those were according to the queue's value, when it was loaded.
     pub expected: u64,
+    /// The current save omits what it can, because the journal has no room.
+    pub is_terse: bool,
 }
 
 /// The lost messages that a cursor has skipped. It delivers them if they are restored.
@@ -182,6 +189,12 @@ impl Progress {
         self.reasons.get(&offset).map(String::as_str)
     }
 
+    /// Returns true if the reasons are few enough to be saved.
+    #[must_use]
+    pub fn saves_reasons(&self) -> bool {
+        self.reason_bytes <= MAX_SAVED_REASON_BYTES
+    }
+
     /// Returns the number of messages that count towards `max_pending`.
     #[must_use]
     pub fn in_hand(&self) -> usize {
@@ -242,6 +255,7 @@ impl Progress {
     pub fn set(&mut self, offset: u64, pending: Pending, reason: Option<String>) {
         self.remove(offset);
         self.insert(offset, pending);
+        self.reason_bytes += reason.as_ref().map_or(0, String::len);
         self.reasons.extend(reason.map(|reason| (offset, reason)));
     }
 
@@ -264,7 +278,7 @@ impl Progress {
         }
         self.in_hand -= usize::from(matches!(old.stage, Stage::Running(_)));
         *old.counter(&mut self.counts, self.counted_ms) -= 1;
-        self.reasons.remove(&offset);
+        self.reason_bytes -= self.reasons.remove(&offset).map_or(0, |reason| reason.len());
         self.note_change(offset);
         Some(old)
     }
@@ -442,7 +456,7 @@ impl Progress {
     /// Ends the last delivery of a message that has no attempts left, and reserves the message
     /// until `due_ms` for the poll `delivery`, which moves it to the dead letters.
     pub fn exhaust(&mut self, offset: u64, delivery: u64, due_ms: i64) {
-        let given = self.reasons.remove(&offset);
+        let given = self.reasons.get(&offset).cloned();
         let old = self.supersede(offset).expect("the message is pending");
         let reason = match old.stage {
             Stage::Abandoned | Stage::Running(UNCLAIMED) => Some("worker ended".to_owned()),

@@ -51,7 +51,7 @@ impl Cursors {
         let member = Member::open(self, &entry.name, &entry.topic, options)?;
         let cursor = member.cursor_id;
         let lease = |(queue, offset, delivery)| Lease { cursor, delivery, queue, offset };
-        member.move_dead_letters(&failed.into_iter().map(lease).collect::<Vec<_>>());
+        member.move_dead_letters(&failed.into_iter().map(lease).collect::<Vec<_>>(), true);
         Ok(())
     }
 

@@ -1049,7 +1049,7 @@ fn dead_letters_are_moved_once() {
     let (_, exhausted) = member(&one).collect(ReadLimits::default());
     world.clock.advance(60_000);
     assert_eq!(poll(&two, 9), []);
-    assert!(exhausted.len() == 2 && member(&one).move_dead_letters(&exhausted));
+    assert!(exhausted.len() == 2 && member(&one).move_dead_letters(&exhausted, true));
     world.store.wait_indexed().unwrap();
     assert_eq!(world.store.bounds("%DLQ%billing", 0).unwrap().unwrap().max, QueueOffset::new(2));
 }

@@ -1,5 +1,6 @@
 //! Tests for counting, purging and sending back jobs. The scenarios have the simple cases.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -204,6 +205,78 @@ fn redrive_in_a_full_store_loses_no_letter() {
     assert!(dead > 50, "{dead} letters are left");
     assert_eq!(world.cursor.redrive(None).unwrap(), dead);
     assert_eq!(world.counts(), [dead, 0, 0, 0]);
+}
+
+/// Regression: dead letters are larger than their jobs, so they used up the spare room.
+#[test]
+fn failing_jobs_do_not_keep_a_store_full() {
+    for is_forced in [true, false] {
+        let world = World::new(Options::new().key_index(false).forced_clean(is_forced));
+        world.disk.set_capacity(Path::new("/"), 3 << 20);
+        // The second queue is polled last, and has the oldest jobs.
+        let put = |queue| world.store.append(&Message::new("jobs", queue, &[0; 2000]));
+        let jobs = (0..).take_while(|&count| put(u32::from(count < 100)).is_ok()).count() as u64;
+        let reason = "x".repeat(1000);
+        for _ in 0..2 {
+            for job in world.poll(usize::MAX).iter() {
+                world.cursor.nack(job.lease(), Duration::ZERO, Some(&reason)).unwrap();
+            }
+        }
+        for _ in 0..3 {
+            assert!(world.poll(10).is_empty());
+            world.clock.advance(5000);
+        }
+        let [ready, _, delayed, dead] = world.counts();
+        if is_forced {
+            assert_eq!((ready + delayed, world.store.metrics().unwrap().dead_letters), (0, jobs));
+            put(0).unwrap();
+        } else {
+            assert!(ready > 0 && ready + dead == jobs, "{ready} and {dead} of {jobs} are left");
+            assert_eq!(world.cursor.purge(JobState::Ready).unwrap(), ready);
+            assert_eq!(world.counts(), [0, 0, 0, dead]);
+        }
+    }
+}
+
+/// Regression: reasons and retries filled the journal, after which every change failed.
+#[test]
+fn waiting_jobs_do_not_fill_the_journal_of_a_full_disk() {
+    // Together, the reasons that the queues may save are longer than the journal.
+    let world = World::new(Options::new().forced_clean(false));
+    for number in 0..1200 {
+        world.store.append(&Message::new("jobs", number % 20, b"job")).unwrap();
+    }
+    for job in world.poll(1200).iter() {
+        world.cursor.nack(job.lease(), Duration::ZERO, None).unwrap();
+    }
+    let jobs = world.poll(1200);
+    world.cursor.commit().unwrap();
+    world.disk.set_capacity(Path::new("/"), 0);
+    for (number, job) in jobs.iter().enumerate().skip(1) {
+        world.cursor.nack(job.lease(), HOUR, Some(&format!("{number:1000}"))).unwrap();
+    }
+    world.cursor.ack(jobs.iter().next().unwrap().lease()).unwrap();
+    world.cursor.commit().unwrap();
+    world.disk.set_capacity(Path::new("/"), 1 << 40);
+    assert_eq!(world.after_power_failure().counts(), [0, 0, 0, 1199]);
+}
+
+/// Regression: the letter had no origin, so it belonged to no cursor.
+#[test]
+fn job_without_room_for_more_properties_is_sent_back() {
+    let world = World::new(Options::new());
+    let append = |&len: &usize| {
+        let properties = [("long", &*"x".repeat(len))];
+        world.store.append(&Message::new("jobs", 3, b"job").properties(&properties)).is_ok()
+    };
+    (0..1 << 15).rev().find(append).unwrap();
+    let namesake = world.store.cursor("workers", "other", CursorOptions::default()).unwrap();
+    let neighbor = world.store.cursor("audit", "jobs", CursorOptions::default()).unwrap();
+    world.fail(1);
+    assert_eq!((world.counts(), namesake.counts().unwrap().dead), ([0, 0, 0, 1], 0));
+    assert_eq!(world.cursor.redrive(None).unwrap(), 1);
+    assert_eq!(world.poll(9).iter().map(|job| job.lease().queue).collect::<Vec<_>>(), [3]);
+    assert_eq!(neighbor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);
 }
 
 #[test]

@@ -138,7 +138,12 @@ impl World {
         let lacks_space =
             self.has_capacity || self.has(Fault::FullDisk) || self.has(Fault::FilledByOthers);
         let is_forced = lacks_space && self.options.forced_clean && retention_ms < i64::MAX;
+        let max_attempts = self.cursor_options.max_attempts;
         for message in &mut self.model.messages {
+            if is_forced && max_attempts.is_some_and(|most| message.attempts >= most) {
+                // Its dead letter may be discarded for lack of space.
+                message.ack = message.ack.max(Ack::Maybe);
+            }
             message.was_due |= matches!(message.kind, Kind::Delayed(due_ms) if due_ms <= now_ms);
             message.was_late |= message.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms);
             if message.was_late {

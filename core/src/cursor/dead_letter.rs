@@ -89,6 +89,14 @@ impl Member {
         (position < oldest.end()).then(|| oldest.end())
     }
 
+    /// Returns true if a letter from the job's segment was discarded, and the store is still full.
+    /// Finding that out again would take a round of cleaning for each job.
+    fn is_discarding(&self, lease: Lease) -> bool {
+        let end = Position::new(self.entry.discarded_end.load(Ordering::Relaxed));
+        self.engine.directories.check_accepting().is_err()
+            && self.blocked_segment_end(lease) == Some(end)
+    }
+
     fn move_exhausted(&self, lease: Lease) -> Result<()> {
         let _moving = self.entry.moving.lock();
         let found = self.entry.state().queues.get(&lease.queue).and_then(|progress| {
@@ -102,14 +110,16 @@ impl Member {
 
     /// Requires: `Entry::moving` is held.
     fn move_message(&self, lease: Lease, attempts: u32, reason: Option<&str>) -> Result<()> {
-        if let Err(error) = self.copy_dead_letter(lease, attempts, reason) {
+        if self.is_discarding(lease) {
+            count(&self.cursors.counters.dead_letters, 1);
+        } else if let Err(error) = self.copy_dead_letter(lease, attempts, reason) {
             // A letter is larger than its job, so no reserve suffices for a backlog that fails.
             // Forced cleaning deletes letters, and the job must not hold space more strongly.
             let lacks_space = error.kind() == ErrorKind::Full && !is_out_of_resources(&error);
             let Some(end) = self.blocked_segment_end(lease).filter(|_| lacks_space) else {
                 return Err(error);
             };
-            if self.entry.warned_end.swap(end.get(), Ordering::Relaxed) != end.get() {
+            if self.entry.discarded_end.swap(end.get(), Ordering::Relaxed) != end.get() {
                 log::warn!(
                     "the store is full: cursor {} of topic {} discards the dead letters of its \
                      jobs before position {end}",

@@ -38,8 +38,8 @@ pub struct Entry {
     pub moving: Mutex<()>,
     /// Held while dead letters are sent back or purged. Locked before all locks of the store.
     pub redriving: Mutex<()>,
-    /// The end of the last segment for which it was logged that dead letters are discarded.
-    pub warned_end: AtomicU64,
+    /// The end of the last segment whose jobs had no room for their dead letters.
+    pub discarded_end: AtomicU64,
     tally: Mutex<Tally>,
     journal: Arc<Journal>,
     state: Mutex<CursorState>,
@@ -59,7 +59,7 @@ impl Entry {
             queues: Arc::new(TopicQueues::new(topic)),
             moving: Mutex::default(),
             redriving: Mutex::default(),
-            warned_end: AtomicU64::new(0),
+            discarded_end: AtomicU64::new(0),
             tally: Mutex::default(),
             journal,
             settings: RwLock::new(state.settings),

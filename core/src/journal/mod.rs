@@ -11,7 +11,7 @@
 //!
 //! So a change needs no room in the log, and the file is the snapshot that lets retention delete
 //! the copies. `format` has the bytes, `content` the map in memory, `file` and `records` the two
-//! places in which it is saved, and [`Journal`] connects them.
+//! places in which it is saved. `state` keeps these in agreement, and [`Journal`] locks it.
 //!
 //! # Lock order
 //!
@@ -25,6 +25,7 @@ mod format;
 mod map;
 mod reading;
 mod records;
+mod state;
 #[cfg(test)]
 mod tests;
 
@@ -33,5 +34,6 @@ pub(crate) use deletions::{DELETED, decode_deletion};
 pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{Change, Values};
-pub(crate) use map::{CURSORS, Journal, TABLE, journal_path, source_of};
+pub(crate) use map::{CURSORS, Journal, TABLE, source_of};
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
+pub(crate) use state::journal_path;

@@ -1,0 +1,176 @@
+//! [`State`]: keeps the map in memory, the file and the records of the log in agreement.
+
+use std::path::{Path, PathBuf};
+
+use spanlog_engine::Engine;
+use spanlog_engine::base::offsets::Position;
+use spanlog_engine::error::{ErrorKind, Result};
+use spanlog_engine::layout::{JOURNAL, private_dir};
+
+use crate::journal::content::{Content, ENDLESS};
+use crate::journal::deletions::{
+    DELETED, Deletions, changes_between, decode_deletions, save_deletions,
+};
+use crate::journal::file::JournalFile;
+use crate::journal::format::{Change, EVERYTHING, Moment};
+use crate::journal::reading::{Seen, load_file};
+use crate::journal::records::{Incoming, Outgoing, next_offset};
+
+/// Returns the path of the journal in the store at `root`.
+pub fn journal_path(root: &Path) -> PathBuf {
+    private_dir(root).join(JOURNAL)
+}
+
+/// What the lock of the journal protects.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub content: Content,
+    /// `None` in a store opened read-only.
+    pub file: Option<JournalFile>,
+    pub outgoing: Outgoing,
+    pub incoming: Incoming,
+    /// The next step has to flush.
+    pub needs_flush: bool,
+    /// Another store has changed the deleted topics, and the engine does not know yet.
+    pub has_new_deletions: bool,
+    /// In a store opened read-only: how far the file was read.
+    seen: Option<Seen>,
+}
+
+impl State {
+    pub fn open(engine: &Engine) -> Result<Self> {
+        if engine.options.read_only {
+            return Ok(Self::default());
+        }
+        let (file, content) =
+            JournalFile::open(&engine.disk, &journal_path(&engine.root), end_of_log(engine))?;
+        let incoming = Incoming::at(content.moment.next);
+        Ok(Self { content, file: Some(file), incoming, ..Self::default() })
+    }
+
+    pub fn file(&mut self) -> &mut JournalFile {
+        self.file.as_mut().expect("a store opened read-only changes nothing")
+    }
+
+    /// Continues at `moment` with a map that neither the file nor the log has.
+    pub fn restart(&mut self, moment: Moment) {
+        self.content.moment = moment;
+        self.content.set_all_unlogged();
+        self.incoming = Incoming::at(moment.next);
+        self.outgoing.clear();
+        self.file().set_stale();
+    }
+
+    /// Returns the moment of a change that is made now. Records that are not visible yet are
+    /// concurrent with it, and do not survive a crash of the process.
+    fn now(&self, engine: &Engine) -> Moment {
+        let Moment { position, next } = self.content.moment;
+        Moment { position: position.max(engine.log.visible().end()), next }
+    }
+
+    /// Saves and applies changes. Unless `has_room`, they need a longer file.
+    pub fn write(&mut self, engine: &Engine, changes: Vec<Change>, has_room: bool) -> Result<()> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        if engine.log.no_appends().is_some() && self.content.moment.next != ENDLESS.next {
+            // The records that are offline must not undo these changes when they are back.
+            self.restart(Moment { position: engine.log.appended(), next: ENDLESS.next });
+        }
+        let moment = self.now(engine);
+        let is_saved = has_room && self.file().append(moment, &changes, 0)?;
+        let Self { content, file, outgoing, .. } = self;
+        content.moment = moment;
+        outgoing.clear();
+        if is_saved {
+            changes.into_iter().for_each(|change| drop(content.apply_unlogged(change)));
+            return Ok(());
+        }
+        let apply = |change: Change| (change.0.clone(), content.apply_unlogged(change));
+        let undoing: Vec<_> = changes.into_iter().map(apply).collect();
+        let file = file.as_mut().expect("a store opened read-only changes nothing");
+        let save = if has_room { JournalFile::start_half } else { JournalFile::replace };
+        let outcome = save(file, content, &|position| try_flush_log(engine, position));
+        if outcome.is_err() {
+            undoing.into_iter().rev().for_each(|change| drop(content.apply(change)));
+        }
+        outcome
+    }
+
+    /// Deletes the messages that `ends`, the map or the engine name, in both of these.
+    pub fn merge_deletions(&mut self, engine: &Engine, ends: Deletions) -> Result<()> {
+        let saved = decode_deletions(self.content.values());
+        let mut merged = saved.clone();
+        for (queue, end) in engine.queues.deletions().into_iter().chain(ends) {
+            let known = merged.entry(queue).or_default();
+            *known = end.max(*known);
+        }
+        save_deletions(engine, merged)?;
+        self.has_new_deletions = false;
+        let changes = changes_between(&saved, &engine.queues.deletions());
+        self.needs_flush |= !changes.is_empty();
+        match self.write(engine, changes, true) {
+            // There is no room for a new file. The next open adds what the engine has saved.
+            Err(error) if error.kind() == ErrorKind::Full && saved.is_empty() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Applies the records that the map does not reflect yet.
+    pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
+        let Self { content, file, incoming, has_new_deletions, .. } = self;
+        incoming.read(engine, |changes, next| {
+            let position = content.moment.position.max(engine.log.visible().end());
+            let moment = Moment { position, next };
+            *has_new_deletions |=
+                changes.iter().any(|(key, _)| key == EVERYTHING || key.starts_with(DELETED));
+            // The next flush writes the whole map, and reports what is wrong with the disk.
+            if let Some(file) = file
+                && !file.append(moment, &changes, changes.len()).unwrap_or(false)
+            {
+                file.set_stale();
+            }
+            changes.into_iter().for_each(|change| drop(content.apply(change)));
+            content.moment.position = position;
+            content.set_logged(next);
+        })
+    }
+
+    /// Reads the file of another process, unless neither it nor the log has changed.
+    pub fn read_again(&mut self, engine: &Engine) -> Result<()> {
+        let path = journal_path(&engine.root);
+        let end = end_of_log(engine);
+        let disk = engine.disk.as_ref();
+        if self.seen.as_ref().is_some_and(|seen| seen.is_current(disk, &path, end)) {
+            return Ok(());
+        }
+        let loaded = load_file(disk, &path, end)?;
+        let seen = loaded.as_ref().map(|loaded| Seen::of(loaded, end));
+        let content = loaded.map(|loaded| loaded.content).unwrap_or_default();
+        *self = Self { incoming: Incoming::at(content.moment.next), content, ..Self::default() };
+        self.catch_up(engine)?;
+        self.seen = seen;
+        Ok(())
+    }
+}
+
+/// Returns the end of the log, or no end if it may be offline.
+fn end_of_log(engine: &Engine) -> Moment {
+    if engine.log.no_appends().is_some() {
+        return ENDLESS;
+    }
+    Moment { position: engine.log.appended(), next: next_offset(engine) }
+}
+
+/// Makes the log durable up to `position`, as far as it is online.
+pub(super) fn flush_log(engine: &Engine, position: Position) -> Result<()> {
+    engine.log.flush_to(position.min(engine.log.appended()))
+}
+
+/// Acknowledgements continue if the log cannot be flushed. Recovery then limits the cursors to
+/// their queues.
+pub(super) fn try_flush_log(engine: &Engine, position: Position) {
+    if let Err(error) = flush_log(engine, position) {
+        log::debug!("the journal may get ahead of the log: {error}");
+    }
+}

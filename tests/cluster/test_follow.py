@@ -54,7 +54,9 @@ def test_follower_compares_its_log_with_the_masters(create_broker, create_node):
 
     def copy_and_append(copy):
         spanlog("copy", "--root", original.root, "--to", copy.root)
-        return copy.append(["only in the copy", "this too"])[0]["position"]
+        end = copy.report()["flushed"]
+        copy.append(["only in the copy", "this too"])
+        return end
 
     original.append(["first"], "--segment-size=64KiB")
     copy_and_append(behind)
@@ -73,7 +75,8 @@ def test_follower_compares_its_log_with_the_masters(create_broker, create_node):
     for node, position in positions.items():
         assert node.wait_for("diverged")["diverged_at"] == position
         node.stop()
-        assert node.run("truncate", f"--at={position}", "--apply")[0]["records"] == 2
+        # The first append to a copy also writes its journal to the log.
+        assert node.run("truncate", f"--at={position}", "--apply")[0]["records"] == 3
         node.serve(*options).wait_for("following")
         wait_until(lambda node=node: node.bodies()[-len(kept) :] == kept)
     assert "begins at 131072" in behind.wait_for("behind")["problem"]

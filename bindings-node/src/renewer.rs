@@ -1,5 +1,7 @@
 //! Renews the leases of a worker in a thread, because a handler may block the event loop.
 
+#![expect(clippy::disallowed_types, reason = "a handler's timeout is real time, not the store's")]
+
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};

@@ -11,7 +11,7 @@
 //!
 //! So a change needs no room in the log, and the file is the snapshot that lets retention delete
 //! the copies. `format` has the bytes, `content` the map in memory, `file` and `records` the two
-//! places in which it is saved. `state` keeps these in agreement, and [`Journal`] locks it.
+//! places in which it is saved. `state` keeps these in agreement, and `Journal` locks it.
 //!
 //! # Lock order
 //!

@@ -18,6 +18,9 @@ use spanlog_tests::simulation::{Coverage, simulate};
 /// Number of seeds in every run.
 const FIXED_SEEDS: u64 = 300;
 
+/// Further seeds of every run. Each has a pair of an operation and a fault that those lack.
+const RARE_SEEDS: [u64; 1] = [355];
+
 /// Maximum number of seeds until the checks must detect a silent fault.
 const MAX_SEEDS: u64 = 3000;
 
@@ -53,7 +56,7 @@ fn all_guarantees_hold_for_all_operations_and_faults() {
         println!("{}", run.trace.join("\n"));
         return assert_eq!(run.violation.as_deref().and_then(|text| text.lines().next()), None);
     }
-    let (violations, coverage) = simulate_all(&seeds);
+    let (violations, coverage) = simulate_all(&[&seeds[..], &RARE_SEEDS].concat());
     println!("{coverage}");
     let summaries: Vec<_> = violations.iter().filter_map(|text| text.lines().next()).collect();
     assert!(violations.is_empty(), "{}\nAll violations:\n{}", violations[0], summaries.join("\n"));

@@ -8,19 +8,23 @@ use std::fs;
 use std::hint::black_box;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use spanlog::{Options, Queue, QueueOptions, Store, Stored};
+use spanlog::{
+    Cursor, CursorOptions, Message, Options, Queue, QueueOptions, ReadLimits, Store, Stored,
+};
 
 use crate::harness::{Figure, Outcome, Row, Setup};
 use crate::load::{QUEUES, append, body};
 use crate::read::read_queue;
 
 /// The operations, in the order of the table.
-pub const ROWS: [Row; 4] = [
+pub const ROWS: [Row; 5] = [
     Row { name: "instructions_append", unit: "per call" },
     Row { name: "instructions_index", unit: "per msg" },
     Row { name: "instructions_read", unit: "per msg" },
     Row { name: "instructions_push", unit: "per call" },
+    Row { name: "instructions_job", unit: "per job" },
 ];
 
 /// Operations that are counted.
@@ -90,6 +94,11 @@ pub fn child(name: &str, dir: &Path) -> Outcome<()> {
             read_all(&store)?;
             counted(&|| read_all(&store))
         }
+        "instructions_job" => {
+            let cursor = store.cursor("workers", "jobs", CursorOptions::default())?;
+            process_jobs(&store, &cursor, WARM_UP, &body)?;
+            counted(&|| process_jobs(&store, &cursor, COUNT, &body))
+        }
         _ => Err(format!("unknown operation {name}").into()),
     }
 }
@@ -104,6 +113,19 @@ fn counted(work: &dyn Fn() -> Outcome<()>) -> Outcome<()> {
 fn push(queue: &Queue, count: u64, body: &[u8]) -> Outcome<()> {
     for _ in 0..count {
         queue.push(body)?;
+    }
+    Ok(())
+}
+
+/// Puts, takes, verifies and acknowledges one job after the other.
+fn process_jobs(store: &Store, cursor: &Cursor, count: u64, body: &[u8]) -> Outcome<()> {
+    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    for _ in 0..count {
+        store.append(&Message::new(cursor.topic(), 0, body))?;
+        let delivery = cursor.poll(one, Duration::ZERO)?;
+        let job = delivery.iter().next().ok_or("the job was not delivered")?;
+        job.decode_verified()?;
+        cursor.ack(job.lease())?;
     }
     Ok(())
 }

@@ -42,15 +42,24 @@ impl Published {
 #[derive(Debug, Default)]
 pub struct Watermark {
     value: AtomicU64,
-    running: Mutex<bool>,
+    threads: Mutex<Threads>,
     moved: Condvar,
+}
+
+/// The threads that need a [`Watermark`] to advance.
+#[derive(Debug, Default)]
+struct Threads {
+    /// One of them is advancing it.
+    is_running: bool,
+    /// Number of those that sleep. Notifying is a system call even if there are none.
+    sleeping: usize,
 }
 
 impl Watermark {
     /// Creates a watermark at `at`.
     #[must_use]
     pub(crate) fn new(at: Position) -> Self {
-        Self { value: AtomicU64::new(at.get()), running: Mutex::new(false), moved: Condvar::new() }
+        Self { value: AtomicU64::new(at.get()), threads: Mutex::default(), moved: Condvar::new() }
     }
 
     /// Returns the current position.
@@ -92,19 +101,23 @@ impl Watermark {
         target: Position,
         mut run: impl FnMut() -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut running = self.running.lock();
+        let mut threads = self.threads.lock();
         while self.load() < target {
-            if *running {
-                running = wait(&self.moved, running);
+            if threads.is_running {
+                threads.sleeping += 1;
+                threads = wait(&self.moved, threads);
+                threads.sleeping -= 1;
                 continue;
             }
-            *running = true;
-            drop(running);
+            threads.is_running = true;
+            drop(threads);
             // After a panic too, the flag has to be cleared, or the other threads wait forever.
             let outcome = catch_unwind(AssertUnwindSafe(&mut run));
-            running = self.running.lock();
-            *running = false;
-            self.moved.notify_all();
+            threads = self.threads.lock();
+            threads.is_running = false;
+            if threads.sleeping > 0 {
+                self.moved.notify_all();
+            }
             outcome.unwrap_or_else(|panic| resume_unwind(panic))?;
         }
         Ok(())

@@ -7,6 +7,7 @@
 mod bad_files;
 mod closed_files;
 mod closed_streams;
+mod cold_reads;
 mod consumer_process;
 mod crash_process;
 mod descriptor_limit;

@@ -32,8 +32,11 @@ use memmap2::{MmapMut, MmapRaw};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::changes::Changes;
-use super::os::{detach_file, populate, prefer_huge_pages, release_pages, unmap};
-use super::resident::{PopulatedParts, populate_once};
+use super::os::{
+    coarse_steady_ms, detach_file, find_cached, populate, prefer_huge_pages, release_pages,
+    request_pages, unmap,
+};
+use super::resident::{PAGE_BYTES, PART_BYTES, PageCache, Residency, with_read_ahead};
 use super::{Access, File};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::watermark::Published;
@@ -62,7 +65,7 @@ pub struct Map {
     access: Access,
     writing: AtomicBool,
     prefers_huge_pages: AtomicBool,
-    populated: PopulatedParts,
+    residency: Residency,
     /// Owns the memory. All maps of an in-memory file share it.
     memory: Arc<MmapRaw>,
     /// The path to report in errors. None if the map does not belong to a file of the operating
@@ -96,7 +99,7 @@ impl Map {
             access,
             writing: AtomicBool::new(false),
             prefers_huge_pages: AtomicBool::new(false),
-            populated: PopulatedParts::new(),
+            residency: Residency::default(),
             memory,
             path: None,
             changes: None,
@@ -248,15 +251,40 @@ impl Map {
         unmap(unused.filter_map(|map| Arc::into_inner(map.memory)));
     }
 
-    /// Like [`Map::populate`] for reading, but with one system call per part of the map instead of
-    /// one per call. For random access, where the system call would take longer than the access
-    /// itself.
+    /// Returns an offset up to which all bytes from the start of `range` are in memory. It is
+    /// before the end of `range` only if a page is missing.
+    #[inline]
+    pub(crate) fn cached_end(&self, range: Range<u64>) -> u64 {
+        if self.path.is_none() {
+            return u64::MAX;
+        }
+        let len = self.len as u64;
+        let within = range.start..range.end.min(len);
+        let end = self.residency.cached_end(self, within, coarse_steady_ms());
+        if end < len { end } else { u64::MAX }
+    }
+
+    /// Starts loading the missing pages of `range`, without waiting for them. Returns false if all
+    /// are in memory.
+    #[inline]
+    pub(crate) fn request(&self, range: Range<u64>) -> bool {
+        let missing = self.cached_end(range.clone())..range.end;
+        if missing.is_empty() {
+            return false;
+        }
+        let Range { start, end } = with_read_ahead(self, missing);
+        request_pages(&self.memory, start as usize..end as usize);
+        true
+    }
+
+    /// Like [`Map::populate`] for reading, but loads little more than `range`, and usually makes no
+    /// system call if it is in memory.
     ///
     /// # Errors
     /// As [`Map::populate`].
+    #[inline]
     pub(crate) fn make_resident(&self, range: Range<u64>) -> Result<()> {
-        let populate = |part| self.populate(part, Access::Read);
-        populate_once(&self.populated, self.len as u64, range, populate)
+        if self.request(range.clone()) { self.populate(range, Access::Read) } else { Ok(()) }
     }
 
     /// Makes a range durable (msync).
@@ -290,6 +318,21 @@ impl Map {
                 .with_offset(range.start)
                 .with_limit(end)
         })
+    }
+}
+
+impl PageCache for Map {
+    fn len_bytes(&self) -> u64 {
+        self.len as u64
+    }
+
+    fn cached_pages(&self, part: u64) -> u64 {
+        let start = part * PART_BYTES;
+        let end = (start + PART_BYTES).min(self.len as u64);
+        let pages = find_cached(&self.memory, start as usize..end as usize, PAGE_BYTES as usize);
+        // Linux reports all pages as cached to a user who may not write to the file.
+        let is_doubtful = pages == u64::MAX && !self.is_writable();
+        if is_doubtful && self.populate(start..end, Access::Read).is_err() { 0 } else { pages }
     }
 }
 

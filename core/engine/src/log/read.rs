@@ -14,11 +14,8 @@ use crate::log::Log;
 use crate::record::{MIN_RECORD_BYTES, MessageView};
 use crate::segment::{Segment, SegmentList};
 
-/// Bytes that are made resident in one call before they are touched. The window grows by a factor
-/// of four, up to `MAX_WINDOW_BYTES`, while a reader continues where the last call ended. A call
-/// for 256 KiB would cost as much as reading ten messages.
-const WINDOW_BYTES: u64 = 16 * 1024;
-const MAX_WINDOW_BYTES: u64 = 2 << 20;
+/// The last bytes of the log are in memory until they are flushed, so they are read without a check.
+const FRESH_BYTES: u64 = 256 * 1024;
 
 /// The smallest unit that a device fails to read.
 const PAGE_BYTES: u64 = 4096;
@@ -32,14 +29,18 @@ pub struct LogReader {
     visible: Published,
     gaps_are_lost: bool,
     maps: Vec<Mapped>,
+    /// The bytes from this position on were just written.
+    fresh: Position,
+    /// Readable bytes of one segment that were found in memory.
+    resident: Range<Position>,
+    /// Index of the mapping of that segment.
+    current: usize,
 }
 
 #[derive(Debug)]
 struct Mapped {
     segment: Arc<Segment>,
     map: Arc<Map>,
-    /// The byte range that was made resident for this reader.
-    resident: Range<u64>,
 }
 
 /// A range of bytes in one of a reader's mappings.
@@ -59,10 +60,19 @@ impl Log {
     pub fn reader(&self) -> LogReader {
         // The watermark is loaded first: everything below it is in segments that are listed by now.
         let visible = self.visible();
-        let snapshot = self.snapshot();
-        let start = self.start();
-        let gaps_are_lost = self.gaps_are_lost();
-        LogReader { snapshot, start, visible, gaps_are_lost, maps: Vec::new() }
+        let last_bytes = Position::new(visible.end().get().saturating_sub(FRESH_BYTES));
+        let is_poisoned = self.poison.cause().is_some();
+        LogReader {
+            snapshot: self.snapshot(),
+            start: self.start(),
+            visible,
+            gaps_are_lost: self.gaps_are_lost(),
+            maps: Vec::new(),
+            // The system may drop the pages that it failed to write.
+            fresh: if is_poisoned { visible.end() } else { self.flushed().max(last_bytes) },
+            resident: Position::ZERO..Position::ZERO,
+            current: 0,
+        }
     }
 }
 
@@ -80,6 +90,9 @@ impl LogReader {
             visible: Published::all(),
             gaps_are_lost: false,
             maps: Vec::new(),
+            fresh: Position::ZERO,
+            resident: Position::ZERO..Position::ZERO,
+            current: 0,
         }
     }
 
@@ -107,6 +120,7 @@ impl LogReader {
         self.snapshot.gap_at(position, self.start..self.end()).filter(|_| self.gaps_are_lost)
     }
 
+    #[inline]
     fn within(&self, mapped: &Mapped) -> Published {
         self.visible.relative_to(mapped.segment.base())
     }
@@ -117,33 +131,74 @@ impl LogReader {
     /// # Errors
     /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log or
     /// of the segment.
+    #[inline]
     pub(crate) fn span(&mut self, position: Position, len: u32) -> Result<Span> {
-        let index = match self.maps.last() {
-            Some(last) if last.segment.covers(position) => self.maps.len() - 1,
-            _ => self.map_segment(position)?,
-        };
-        let visible = self.visible.end();
-        let mapped = &mut self.maps[index];
-        let at = mapped.within(position, len, visible)?;
-        mapped.make_resident(at, u64::from(len), visible.min(mapped.segment.end()))?;
-        Ok(span_of(index, at, len))
+        if !self.is_known_resident(position, len) && !self.find_resident(position, len)? {
+            self.load(position, len)?;
+        }
+        let at = position - self.maps[self.current].segment.base();
+        // A segment is shorter than 2 GiB, and a reader has far fewer mappings.
+        Ok(Span { map: self.current as u32, at: at as u32, len })
     }
 
-    /// Like [`LogReader::span`], but for random access: nothing is read ahead, and each part of a
-    /// segment is made resident only once.
-    ///
-    /// # Errors
-    /// See [`LogReader::span`].
-    pub(crate) fn span_at(&mut self, position: Position, len: u32) -> Result<Span> {
-        let index = match self.maps.last() {
-            Some(last) if last.segment.covers(position) => self.maps.len() - 1,
-            _ => self.map_segment(position)?,
-        };
+    /// Returns true if [`LogReader::span`] would wait for the disk.
+    #[inline]
+    pub(crate) fn is_cold(&mut self, position: Position, len: u32) -> bool {
+        !self.is_known_resident(position, len)
+            && self.find_resident(position, len).is_ok_and(|is_resident| !is_resident)
+    }
+
+    #[inline]
+    fn is_known_resident(&self, position: Position, len: u32) -> bool {
+        self.resident.contains(&position) && u64::from(len) <= self.resident.end - position
+    }
+
+    /// Makes the segment of `position` the current one. Returns true if `len` bytes from there on
+    /// are in memory.
+    fn find_resident(&mut self, position: Position, len: u32) -> Result<bool> {
+        let index = self.map_segment(position)?;
         let mapped = &self.maps[index];
         let at = mapped.within(position, len, self.visible.end())?;
-        let resident = mapped.map.make_resident(at..at + u64::from(len));
-        resident.map_err(|error| error.at(mapped.segment.path()))?;
-        Ok(span_of(index, at, len))
+        let readable = self.visible.end().min(mapped.segment.end());
+        let end = if position >= self.fresh && mapped.segment.is_writable() {
+            readable
+        } else {
+            let cached = mapped.map.cached_end(at..at + u64::from(len)) - at;
+            position + cached.min(readable - position)
+        };
+        self.current = index;
+        self.resident = position..end;
+        Ok(u64::from(len) <= end - position)
+    }
+
+    /// Loads bytes of the current segment. Accessing a page that the device cannot read would kill
+    /// the process. This returns an error instead.
+    #[cold]
+    fn load(&mut self, position: Position, len: u32) -> Result<()> {
+        let Mapped { segment, map } = &self.maps[self.current];
+        let at = position - segment.base();
+        map.make_resident(at..at + u64::from(len)).map_err(|error| error.at(segment.path()))?;
+        self.resident = position..position + u64::from(len);
+        Ok(())
+    }
+
+    /// Starts loading the first of the ascending `records`, as far as they are in the segment that
+    /// was read last, so that the disk works on all of them at once. Returns their number.
+    pub(crate) fn request(&self, records: impl Iterator<Item = Range<Position>>) -> usize {
+        let Mapped { segment, map } = &self.maps[self.current];
+        let mut count = 0;
+        let mut merged = 0..0_u64;
+        for record in records.take_while(|record| segment.covers(record.start)) {
+            let at = record.start - segment.base();
+            if at / PAGE_BYTES > merged.end.div_ceil(PAGE_BYTES) || merged.is_empty() {
+                map.request(merged);
+                merged = at..at;
+            }
+            merged.end = record.end - segment.base();
+            count += 1;
+        }
+        map.request(merged);
+        count
     }
 
     /// Returns the record at `position`, or `None` if no valid record begins there. Checksums are
@@ -153,11 +208,11 @@ impl LogReader {
     /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log.
     pub fn record(&mut self, position: Position) -> Result<Option<Span>> {
         let left = self.readable(position)?;
-        let head = self.span_at(position, MIN_RECORD_BYTES.min(left) as u32)?;
+        let head = self.span(position, MIN_RECORD_BYTES.min(left) as u32)?;
         self.prefetch(position, PREFETCH_BYTES);
         let size = read_i32(self.bytes(head), 0).and_then(|size| u32::try_from(size).ok());
         let Some(size) = size.filter(|&size| u64::from(size) <= left) else { return Ok(None) };
-        let span = self.span_at(position, size)?;
+        let span = self.span(position, size)?;
         let is_in_place = |view: MessageView<'_>| view.position() == position.get();
         Ok(MessageView::parse(self.bytes(span)).is_ok_and(is_in_place).then_some(span))
     }
@@ -176,8 +231,10 @@ impl LogReader {
     /// that was read last. Never blocks.
     #[inline]
     pub(crate) fn prefetch(&self, position: Position, len: u32) {
-        if let Some(last) = self.maps.last().filter(|last| last.segment.covers(position)) {
-            last.map.prefetch(position - last.segment.base(), len);
+        if let Some(mapped) = self.maps.get(self.current)
+            && let Some(at) = position.get().checked_sub(mapped.segment.base().get())
+        {
+            mapped.map.prefetch(at, len);
         }
     }
 
@@ -206,6 +263,7 @@ impl LogReader {
 
     /// Returns the bytes of a span.
     #[must_use]
+    #[inline]
     pub(crate) fn bytes(&self, span: Span) -> &[u8] {
         let mapped = &self.maps[span.map as usize];
         let from = u64::from(span.at);
@@ -235,13 +293,13 @@ impl LogReader {
     }
 
     fn map_segment(&mut self, position: Position) -> Result<usize> {
-        if let Some(index) = self.maps.iter().position(|mapped| mapped.segment.covers(position)) {
+        if let Some(index) = self.maps.iter().rposition(|mapped| mapped.segment.covers(position)) {
             return Ok(index);
         }
         let segment = Arc::clone(self.segment_at(position)?);
         let map = segment.map()?;
         debug_assert_eq!(map.len_bytes(), segment.len_bytes(), "the whole segment is mapped");
-        self.maps.push(Mapped { segment, map, resident: 0..0 });
+        self.maps.push(Mapped { segment, map });
         Ok(self.maps.len() - 1)
     }
 
@@ -270,11 +328,6 @@ impl LogReader {
     }
 }
 
-fn span_of(index: usize, at: u64, len: u32) -> Span {
-    let at = u32::try_from(at).expect("a segment is shorter than 2 GiB");
-    Span { map: u32::try_from(index).expect("a reader maps fewer than 2^32 segments"), at, len }
-}
-
 impl Mapped {
     /// Returns the offset of `position` in the mapping, if `len` bytes are readable there.
     fn within(&self, position: Position, len: u32, visible: Position) -> Result<u64> {
@@ -290,25 +343,5 @@ impl Mapped {
             .with_limit(readable.get()));
         }
         Ok(position - self.segment.base())
-    }
-
-    /// Makes a window of bytes resident. Accessing a page that the device cannot read would kill
-    /// the process. The system call returns an error instead.
-    fn make_resident(&mut self, at: u64, len: u64, readable: Position) -> Result<()> {
-        if self.resident.start <= at && at + len <= self.resident.end {
-            return Ok(());
-        }
-        let limit = readable - self.segment.base();
-        debug_assert!(at + len <= limit, "only readable bytes are made resident");
-        let last = self.resident.end - self.resident.start;
-        let is_sequential =
-            self.resident.contains(&at) || at.wrapping_sub(self.resident.end) < last;
-        let window = if is_sequential { (4 * last).min(MAX_WINDOW_BYTES) } else { 0 };
-        let end = (at + len.max(window).max(WINDOW_BYTES)).min(limit);
-        let populate = |end| self.map.populate(at..end, Access::Read).map(|()| end);
-        // The unreadable page may be in the part that was to be read ahead.
-        let populated = populate(end).or_else(|_| populate(at + len));
-        self.resident = at..populated.map_err(|error| error.at(self.segment.path()))?;
-        Ok(())
     }
 }

@@ -135,12 +135,18 @@ impl Batch {
         is_wanted: &impl Fn(&[u8]) -> Option<bool>,
     ) -> Result<bool> {
         (0..AHEAD_RECORDS).for_each(|at| self.prefetch(index_entries.get(at)));
+        let mut requested = 0;
         for (at, &(offset, entry)) in index_entries.iter().enumerate() {
             self.prefetch(index_entries.get(at + AHEAD_RECORDS));
             let added = match entry {
                 Some(entry) if entry.is_filler() => Ok(self.has_batches(engine)),
                 Some(entry) if self.is_full(limits, entry) => return Ok(false),
-                Some(entry) => self.add_record(engine, offset, entry, is_wanted),
+                Some(entry) => {
+                    if at >= requested && self.reader.is_cold(entry.position, entry.size) {
+                        requested = at + self.request(limits, &index_entries[at..]);
+                    }
+                    self.add_record(engine, offset, entry, is_wanted)
+                }
                 None => self.missing_entry(engine, offset).map(|()| true),
             };
             match added {
@@ -157,6 +163,24 @@ impl Batch {
             self.next = offset + 1;
         }
         Ok(true)
+    }
+
+    /// Starts loading the first records of `index_entries`, as many as the batch has room for.
+    /// Returns their number.
+    #[cold]
+    fn request(
+        &self,
+        limits: ReadLimits,
+        index_entries: &[(QueueOffset, Option<IndexEntry>)],
+    ) -> usize {
+        let entries = index_entries.iter().filter_map(|(_, entry)| *entry);
+        let entries = entries.filter(|entry| !entry.is_filler());
+        let mut bytes = self.bytes;
+        let fitting = entries.take(limits.max_messages - self.len()).take_while(|entry| {
+            bytes += u64::from(entry.size);
+            bytes <= limits.max_bytes
+        });
+        self.reader.request(fitting.map(|entry| entry.position..entry.end()))
     }
 
     /// Returns true if a record has several offsets, so that fillers are not missing messages.

@@ -317,7 +317,7 @@ impl Seeker<'_> {
         };
         let span = self
             .reader
-            .span_at(entry.position, entry.size.min(STORE_TIME_PREFIX_BYTES))
+            .span(entry.position, entry.size.min(STORE_TIME_PREFIX_BYTES))
             .map_err(|error| if error.kind() == ErrorKind::Invalid { mismatch() } else { error })?;
         let record = self.reader.bytes(span);
         let store_ms = store_ms_of(record).filter(|_| matches_entry(record, entry));

@@ -2,7 +2,7 @@
 
 use crate::base::bytes::read_i32;
 use crate::base::watermark::Published;
-use crate::disk::{Access, Map};
+use crate::disk::Map;
 use crate::error::Result;
 use crate::record::is_padding;
 
@@ -13,12 +13,12 @@ const HEAD_BYTES: u64 = 8;
 /// loaded into memory. Requires: no thread writes to these bytes.
 pub(crate) fn resident_from(map: &Map, from: u64) -> Result<&[u8]> {
     let end = map.len_bytes();
-    map.populate(from..end.min(from + HEAD_BYTES), Access::Read)?;
+    map.make_resident(from..end.min(from + HEAD_BYTES))?;
     let rest = map.bytes(from.min(end)..end, Published::all()).unwrap_or_default();
     let size = read_i32(rest, 0).and_then(|size| u64::try_from(size).ok()).unwrap_or(0);
     // A padding may cover a hole.
     if !is_padding(rest, rest.len() as u64) {
-        map.populate(from..end.min(from + size), Access::Read)?;
+        map.make_resident(from..end.min(from + size))?;
     }
     Ok(rest)
 }

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::atomic::AtomicU32;
@@ -61,6 +62,12 @@ pub fn seek_data(_: &File, from: u64) -> io::Result<Option<u64>> {
 pub fn populate(_: &MmapRaw, _: Access, _start: usize, _len: usize) -> io::Result<()> {
     Ok(())
 }
+
+pub fn find_cached(_: &MmapRaw, _: Range<usize>, _unit: usize) -> u64 {
+    u64::MAX
+}
+
+pub fn request_pages(_: &MmapRaw, _: Range<usize>) {}
 
 pub fn prefer_huge_pages(_: &MmapRaw) {}
 

@@ -4,6 +4,7 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -16,6 +17,7 @@ use rustix::fs::{
     AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, linkat, seek,
 };
 use rustix::io::{Errno, retry_on_intr};
+use rustix::param::page_size;
 use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::ClockId;
 
@@ -128,6 +130,35 @@ pub fn populate(mapping: &MmapRaw, access: Access, start: usize, len: usize) -> 
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(()),
             outcome => return outcome,
         }
+    }
+}
+
+/// Returns one bit for each `unit` bytes of a range of a mapping, which is set if they are in the
+/// page cache. The bits past the range are set. Requires: the range begins at a page and has at
+/// most 64 units, and `unit` is a power of two that is at most the size of a page.
+pub fn find_cached(mapping: &MmapRaw, range: Range<usize>, unit: usize) -> u64 {
+    let mut pages = [1_u8; 64];
+    assert!(range.end <= mapping.len(), "the range is within the mapping");
+    assert!(unit <= page_size() && range.len() <= pages.len() * unit, "each page has a byte");
+    let address = mapping.as_mut_ptr().wrapping_add(range.start);
+    // SAFETY: the call does not access the range, and writes one byte for each of its pages.
+    if unsafe { libc::mincore(address.cast(), range.len(), pages.as_mut_ptr()) } != 0 {
+        return 0;
+    }
+    if pages == [1; 64] {
+        return u64::MAX;
+    }
+    let shift = (page_size() / unit).ilog2();
+    (0..pages.len()).map(|bit| u64::from(pages[bit >> shift] & 1) << bit).sum()
+}
+
+/// Starts reading exactly the missing pages of a range of a mapping.
+pub fn request_pages(mapping: &MmapRaw, range: Range<usize>) {
+    // One call reads no more than the device's read-ahead, which is rarely less than this.
+    const STEP_BYTES: usize = 128 * 1024;
+    for start in range.clone().step_by(STEP_BYTES) {
+        // It is only advice.
+        let _ = mapping.advise_range(Advice::WillNeed, start, STEP_BYTES.min(range.end - start));
     }
 }
 

@@ -41,4 +41,4 @@ pub(crate) use resources::ok_unless_exhausted;
 
 pub(super) use calls::{coarse_ms, coarse_steady_ms, local_hour, precise_ms, precise_steady_ms};
 pub(super) use pages::{detach_file, release_pages, unmap};
-pub(super) use system::{populate, prefer_huge_pages};
+pub(super) use system::{find_cached, populate, prefer_huge_pages, request_pages};

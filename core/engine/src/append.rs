@@ -158,7 +158,7 @@ impl Engine {
             Some(_) => {}
         }
         if crosses(&written, PREPARE_STEP_BYTES) {
-            self.notifiers.prepare.notify_always();
+            self.notifiers.prepare.notify();
         }
         self.notify_appended();
         if flush_bytes.is_some() {
@@ -185,7 +185,7 @@ impl Engine {
         let encoding = Encoding { max_body: u32::MAX, ..self.encoding };
         let receipt = self.write_now(&[Message::new(JOURNAL_TOPIC, 0, body)], &encoding, false)?;
         if crosses(&(receipt.position..receipt.end), PREPARE_STEP_BYTES) {
-            self.notifiers.prepare.notify_always();
+            self.notifiers.prepare.notify();
         }
         Ok(receipt)
     }

@@ -113,6 +113,26 @@ fn segment_length_depends_on_the_smallest_disk() {
     assert_eq!(len(&broker, defaults()), GIB, "the store of a broker without messages");
 }
 
+/// Creating, reserving and mapping a file would stop the appender for milliseconds.
+#[test]
+fn a_fast_appender_only_links_the_next_segment() {
+    let disk = Arc::new(FaultDisk::new(memory(GIB)));
+    let store = open(&disk, defaults().segment_size(16 * MIB).key_index(false)).unwrap();
+    let slow = [Operation::Create, Operation::Reserve, Operation::Map, Operation::SyncDir];
+    let calls = || slow.map(|operation| disk.count(operation));
+    let mut rolls = 0;
+    for number in 0..130 {
+        while store.run(Task::Prepare).unwrap() == Next::Again {}
+        let before = calls();
+        let position = append(&store, number).unwrap().position.get();
+        if position > 0 && position.is_multiple_of(16 * MIB) {
+            assert_eq!(calls(), before, "the roll at {position}");
+            rolls += 1;
+        }
+    }
+    assert_eq!(rolls, 3);
+}
+
 #[test]
 fn first_messages_and_first_record_take_at_most_16_mib() {
     let small = [(None, 64 * MIB), (Some(Kind::Ext4), 64 * MIB), (Some(Kind::Btrfs), 256 * MIB)];

@@ -47,7 +47,7 @@ impl Engine {
         let queues = self.queues.bounds();
         let reservations = self.queues.reservations();
         self.queues.sync()?;
-        self.log.flush_to(self.log.appended())?;
+        self.flush_behind_appender()?;
         debug_assert!(position <= self.log.flushed(), "a checkpoint covers only durable records");
         // An offset table without a last record matches no log, so the next open rebuilds the
         // queues. See `Checkpoints::built_with_gaps`.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use crate::base::offsets::Position;
 use crate::directory::Directories;
 use crate::directory::drive::{Depth, Drive};
-use crate::disk::{Disk, File, is_out_of_resources};
+use crate::disk::{Access, Disk, File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Placement;
 use crate::retention::{Directory, order};
@@ -75,6 +75,30 @@ impl Directories {
         drop(preallocated);
         self.release(replaced);
         Ok(true)
+    }
+
+    /// Maps the preallocated segment, if there is one, and creates the pages of its first `bytes`.
+    /// `active` is the directory of the active segment.
+    ///
+    /// # Errors
+    /// Those of [`Segment::map`], or `Offline` if the disk is too slow.
+    pub(crate) fn populate_preallocated(&self, bytes: u64, active: u64) -> Result<()> {
+        let Some(segment) = self.preallocated.lock().clone() else { return Ok(()) };
+        let Some(drive) = self.drive(segment.directory()) else { return Ok(()) };
+        // While a frozen disk keeps a page from becoming writable, no thread of the process can map
+        // or unmap anything. Only the disk of the active segment may stop appends.
+        let device = |drive: &Drive| drive.identity().map(|(device, _)| device);
+        let is_same_disk = self.drive(active).is_some_and(|other| device(&other) == device(&drive));
+        let access = if is_same_disk { Access::Write } else { Access::Read };
+        let populating = drive.start(move || {
+            if !segment.file()?.is_reserved() {
+                return Ok(());
+            }
+            let map = segment.map()?;
+            map.prefer_huge_pages();
+            map.populate(0..bytes, access)
+        });
+        populating.wait_briefly(|| true).unwrap_or_else(|| Err(self.give_up(&drive)))
     }
 
     /// Discards the preallocated segment.

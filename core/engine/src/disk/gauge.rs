@@ -6,13 +6,17 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// What a flush costs a writer that uses its mapping: twice the largest folio.
-const FLUSH_BYTES: u64 = 4 << 20;
+/// Length of a huge page on common systems, and of the largest folio.
+pub const HUGE_PAGE_BYTES: u64 = 2 << 20;
+
+/// What a flush costs a writer that uses its mapping.
+const FLUSH_BYTES: u64 = 2 * HUGE_PAGE_BYTES;
 
 /// What each write earns besides its length: half of the block that it would cost on its own.
 const WRITE_BYTES: u64 = 2 << 10;
 
-/// Credit expires after this many milliseconds, because the operating system flushes too.
+/// A period of this many milliseconds costs as much as a flush, because the operating system
+/// flushes too.
 pub const GAUGE_PERIOD_MS: i64 = 1000;
 
 /// Measures whether a stream of writes is fast compared with its flushes. Writes earn credit, and
@@ -20,7 +24,7 @@ pub const GAUGE_PERIOD_MS: i64 = 1000;
 #[derive(Debug, Default)]
 pub struct WriteGauge {
     credit: AtomicU64,
-    /// The number of the period in which the credit last expired.
+    /// The number of the period of the last tick.
     period: AtomicI64,
 }
 
@@ -42,11 +46,13 @@ impl WriteGauge {
         spent.expect("`spend` always returns a value");
     }
 
-    /// Lets the credit expire. Requires: a call at least once per [`GAUGE_PERIOD_MS`].
+    /// Charges the periods that have ended. Requires: a call in each period with a write.
     pub fn tick(&self, now_ms: i64) {
         let period = now_ms / GAUGE_PERIOD_MS;
-        if self.period.swap(period, Ordering::Relaxed) != period {
-            self.credit.store(0, Ordering::Relaxed);
+        match period.abs_diff(self.period.swap(period, Ordering::Relaxed)) {
+            0 => {}
+            1 => self.count_flush(),
+            _ => self.credit.store(0, Ordering::Relaxed),
         }
     }
 
@@ -72,6 +78,17 @@ mod tests {
         assert!(count_mapped(&gauge, 10_000) > 8000);
         for _ in 0..3 {
             gauge.count_flush();
+            assert_eq!(count_mapped(&gauge, 10_000), 10_000);
+        }
+    }
+
+    /// A few system calls every second would be the slowest percent of its writes.
+    #[test]
+    fn a_fast_writer_keeps_its_mapping_across_periods() {
+        let gauge = WriteGauge::default();
+        count_mapped(&gauge, 10_000);
+        for second in 0..3 {
+            gauge.tick(second * 1000);
             assert_eq!(count_mapped(&gauge, 10_000), 10_000);
         }
     }

@@ -70,15 +70,15 @@ pub struct Map {
     memory: Arc<MmapRaw>,
     /// The path to report in errors. None if the map does not belong to a file of the operating
     /// system.
-    path: Option<PathBuf>,
+    path: Option<Arc<Mutex<PathBuf>>>,
     /// Tracks the changes to an in-memory file.
     changes: Option<Arc<Mutex<Changes>>>,
 }
 
 impl Map {
     /// Creates a map of a file. `path` is reported in errors.
-    pub(super) fn file(mapping: MmapRaw, access: Access, path: &Path) -> Arc<Self> {
-        Arc::new(Self { path: Some(path.to_owned()), ..Self::new(Arc::new(mapping), access) })
+    pub(super) fn file(mapping: MmapRaw, access: Access, path: &Arc<Mutex<PathBuf>>) -> Arc<Self> {
+        Arc::new(Self { path: Some(Arc::clone(path)), ..Self::new(Arc::new(mapping), access) })
     }
 
     /// Creates a map of immutable bytes, for a record that was copied from several files.
@@ -314,7 +314,7 @@ impl Map {
         let start = range.start as usize;
         let len = (end - range.start) as usize;
         populate(&self.memory, access, start, len).map_err(|error| {
-            Error::io("load file pages into memory", path, error)
+            Error::io("load file pages into memory", &path.lock(), error)
                 .with_offset(range.start)
                 .with_limit(end)
         })

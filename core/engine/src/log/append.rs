@@ -274,7 +274,7 @@ impl Log {
             self.directories.next_segment(base)?
         };
         assert_eq!(segment.base(), base, "the next segment begins where the last one ends");
-        self.prepare_notifier.notify_always();
+        self.prepare_notifier.notify();
         let writer = self.writer(&segment).and_then(|writer| {
             // Otherwise a power failure could leave only a file that recovery failed to remove.
             if self.saved.lock().failed_segments.iter().any(|(_, bases)| bases.contains(&base)) {

@@ -17,7 +17,7 @@ fn flush(world: &World, before_copy: impl FnOnce()) -> Result<()> {
     thread::scope(|scope| {
         // The flush adds the failed segment to the list, and then waits for this lock.
         let file = world.log.watermarks_file.lock();
-        let flush = scope.spawn(|| world.log.flush());
+        let flush = scope.spawn(|| world.log.flush(None));
         while failed_segments(world) == 0 && !flush.is_finished() {
             thread::yield_now();
         }
@@ -37,7 +37,7 @@ fn failed_segments(world: &World) -> usize {
 fn failing(path: WritePath) -> (World, Vec<(u64, u64)>) {
     let world = World::new(path);
     let mut appended = world.fill(2, 300);
-    world.log.flush().unwrap();
+    world.log.flush(None).unwrap();
     appended.extend(world.fill(3, 500));
     world.disk.set_read_only(Path::new("/d0"), true);
     (world, appended)
@@ -59,13 +59,13 @@ fn failed_flush_moves_segment_to_another_directory() {
         let span = reader.span(Position::ZERO, 300).unwrap();
         let slice = reader.slice(span);
         let before = reader.bytes(span).to_vec();
-        world.log.flush().unwrap();
+        world.log.flush(None).unwrap();
         // The read-only disk keeps the old file.
         assert_eq!((world.log.flushed(), failed_segments(&world)), (world.log.appended(), 1));
         assert!(is_on(&world, 0, "/d1"), "{path:?}");
         assert_eq!((&slice[..], reader.bytes(span)), (&before[..], &before[..]));
         appended.extend(world.fill(9, 500));
-        world.log.flush().unwrap();
+        world.log.flush(None).unwrap();
         let crashed = Arc::new(world.disk.crash(&mut || false));
         crashed.lose(Path::new("/d0/00000000000000000000"));
         assert_eq!(walk(&crashed, 0).0, appended, "{path:?}");
@@ -81,7 +81,7 @@ fn copy_contains_concurrent_appends() {
             flush(&world, || appended.extend(world.fill(count, 600))).unwrap();
             assert!(world.log.flushed() < world.log.appended());
             appended.extend(world.fill(1, 700));
-            world.log.flush().unwrap();
+            world.log.flush(None).unwrap();
             let crashed = Arc::new(world.disk.crash(&mut || false));
             crashed.lose(Path::new("/d0/00000000000000000000"));
             assert_eq!(walk(&crashed, 0).0, appended, "{path:?}, {count}");
@@ -119,7 +119,7 @@ fn failed_flush_without_another_directory_poisons_the_log() {
     for path in PATHS {
         let (world, _) = failing(path);
         world.disk.set_read_only(Path::new("/d1"), true);
-        let error = world.log.flush().unwrap_err();
+        let error = world.log.flush(None).unwrap_err();
         assert!(error.path().unwrap().starts_with("/d0"), "the original error: {error}");
         assert!(world.log.poison().cause().is_some());
         assert_eq!((world.log.flushed().get(), failed_segments(&world)), (600, 0));

@@ -67,20 +67,24 @@ impl Log {
         started.iter().find(|(full, _)| full.covers(flushed)).map(|(full, _)| full.end())
     }
 
-    /// Makes everything durable that was appended before the call, or only the oldest segment if
-    /// its flush was started. A segment whose flush fails is moved to another directory. For
-    /// errors, see [`Log::flush_to`].
-    pub(super) fn flush(&self) -> Result<()> {
+    /// Makes everything durable that was appended before the call, or before `limit`, or only the
+    /// oldest segment if its flush was started. A segment whose flush fails is moved to another
+    /// directory. For errors, see [`Log::flush_to`].
+    pub(super) fn flush(&self, limit: Option<Position>) -> Result<()> {
         let _flushing = self.flushing.lock();
         // Checked with the lock held: a flush that failed in the meantime may have lost bytes.
         self.check()?;
-        self.gauge.count_flush();
         let started = self.end_of_started();
-        if let Some(throttle) = &self.throttle {
-            // The wait for a flush that began earlier says nothing about the speed of its disk.
-            throttle.begin_flush(if started.is_some() { 0 } else { self.backlog() });
+        let end = started.or(limit.filter(|&limit| self.flushed() < limit));
+        if end.is_none() {
+            self.gauge.count_flush();
         }
-        let (outcome, time) = timed(|| self.flush_locked(started));
+        if let Some(throttle) = &self.throttle {
+            let bytes = end.unwrap_or(self.appended()).since(self.flushed());
+            // The wait for a flush that began earlier says nothing about the speed of its disk.
+            throttle.begin_flush(if started.is_some() { 0 } else { bytes });
+        }
+        let (outcome, time) = timed(|| self.flush_locked(end));
         if let Some(throttle) = &self.throttle {
             throttle.end_flush(self.appended().since(self.throttled_from()));
         }
@@ -93,10 +97,10 @@ impl Log {
         outcome
     }
 
-    /// Flushes the log, or only up to `started`. Requires: the flush lock is held.
-    fn flush_locked(&self, started: Option<Position>) -> Result<()> {
+    /// Flushes the log, or only up to `limit`. Requires: the flush lock is held.
+    fn flush_locked(&self, limit: Option<Position>) -> Result<()> {
         debug_assert!(self.flushing.try_lock().is_none(), "the flush lock is held");
-        let (end, mut staged) = started.map_or_else(|| self.take_staged(), |end| (end, Vec::new()));
+        let (end, mut staged) = limit.map_or_else(|| self.take_staged(), |end| (end, Vec::new()));
         debug_assert!(
             staged.iter().all(|(at, bytes)| *at + bytes.len() as u64 <= end),
             "staged bytes are before the end of the log"
@@ -111,7 +115,7 @@ impl Log {
         }
         self.suspect_tail.store(false, Ordering::Relaxed);
         self.flushed.publish(end);
-        if started.is_none() {
+        if limit.is_none() {
             self.recycle_buffers(&mut staged);
         }
         Ok(())
@@ -216,7 +220,15 @@ impl Log {
     /// because a failed flush must not be repeated on the same file. A lack of process resources,
     /// such as file descriptors, does not poison the log: the call may be repeated.
     pub fn flush_to(&self, position: Position) -> Result<()> {
-        let flushed = self.flushed.wait_or_run(position, || self.flush());
+        let flushed = self.flushed.wait_or_run(position, || self.flush(None));
+        flushed.inspect_err(|_| self.save_poison())
+    }
+
+    /// Like [`Log::flush_to`], but flushes nothing after `position`. Requires: a record ends there,
+    /// and records are not staged.
+    pub(crate) fn flush_only_to(&self, position: Position) -> Result<()> {
+        debug_assert_eq!(self.write_path(), WritePath::Mapped, "staged bytes are flushed together");
+        let flushed = self.flushed.wait_or_run(position, || self.flush(Some(position)));
         flushed.inspect_err(|_| self.save_poison())
     }
 }

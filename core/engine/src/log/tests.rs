@@ -57,7 +57,7 @@ impl World {
     }
 
     fn flush(&self) -> Result<()> {
-        self.log.flush()
+        self.log.flush(None)
     }
 
     fn flush_to(&self, position: Position) -> Result<()> {
@@ -299,6 +299,22 @@ fn staged_records_are_readable_once_flushed() {
     assert_eq!(kind(world.bytes(position, 900)), Some(ErrorKind::Invalid));
     world.flush().unwrap();
     world.bytes(position, 900).unwrap();
+}
+
+/// Background flushes end behind the appender.
+#[test]
+fn a_flush_can_end_before_the_last_record() {
+    let world = World::new(WritePath::Mapped);
+    let appended = world.fill(10, 900);
+    let middle = Position::new(world.append(300).unwrap());
+    world.append(300).unwrap();
+    world.log.flush_only_to(middle).unwrap();
+    assert_eq!(world.log.flushed(), middle);
+    world.log.flush_only_to(Position::new(900)).unwrap();
+    assert_eq!(world.log.flushed(), middle, "the watermark never goes back");
+    world.flush_to(middle + 1).unwrap();
+    assert_eq!(world.log.flushed(), world.log.appended());
+    check(&world, &appended);
 }
 
 /// After a failed flush the file is not flushed again, and all later appends and flushes fail.

@@ -43,8 +43,10 @@ pub struct OsFile {
     file: SystemFile,
     len: u64,
     reserved: AtomicBool,
-    /// The path to report in errors: the file, or its directory while it has no name.
-    name: Mutex<(PathBuf, Naming)>,
+    /// The path to report in errors: the file, or its directory while it has no name. Its mappings
+    /// share it.
+    path: Arc<Mutex<PathBuf>>,
+    naming: Mutex<Naming>,
 }
 
 impl OsFile {
@@ -77,7 +79,8 @@ impl OsFile {
     }
 
     fn new(file: SystemFile, path: PathBuf, naming: Naming, len: u64) -> Self {
-        Self { file, len, reserved: AtomicBool::new(false), name: Mutex::new((path, naming)) }
+        let path = Arc::new(Mutex::new(path));
+        Self { file, len, reserved: AtomicBool::new(false), path, naming: Mutex::new(naming) }
     }
 
     /// Updates the `reserved` flag: set if all blocks are allocated and stay allocated when they
@@ -117,7 +120,7 @@ impl OsFile {
     }
 
     fn path(&self) -> PathBuf {
-        self.name.lock().0.clone()
+        self.path.lock().clone()
     }
 
     fn io_error(&self, operation: &str, error: io::Error) -> Error {
@@ -222,8 +225,9 @@ impl File for OsFile {
     }
 
     fn link(&self, path: &Path) -> Result<()> {
-        let (current, naming) = &mut *self.name.lock();
-        let outcome = match naming {
+        let mut naming = self.naming.lock();
+        let current = &self.path();
+        let outcome = match *naming {
             Naming::Named => {
                 return Err(
                     Error::new(ErrorKind::Invalid, "the file already has a name").at(current)
@@ -236,7 +240,7 @@ impl File for OsFile {
         };
         outcome.map_err(failed("link file", path))?;
         owner::give_away(&self.file, path);
-        path.clone_into(current);
+        path.clone_into(&mut self.path.lock());
         *naming = Naming::Named;
         Ok(())
     }
@@ -244,7 +248,7 @@ impl File for OsFile {
     fn map(&self, access: Access) -> Result<Arc<Map>> {
         let path = self.path();
         match map(&self.file, self.len, access) {
-            Ok(mapping) => Ok(Map::file(mapping, access, &path)),
+            Ok(mapping) => Ok(Map::file(mapping, access, &self.path)),
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
                 Err(mapping_error(&path, error))
             }
@@ -315,11 +319,12 @@ impl File for OsFile {
 
 impl Drop for OsFile {
     fn drop(&mut self) {
-        let (path, naming) = self.name.get_mut();
-        if matches!(naming, Naming::Temporary(creator) if *creator == process::id()) {
+        if matches!(self.naming.get_mut(), Naming::Temporary(creator) if *creator == process::id())
+        {
+            let path = self.path();
             // If this fails, the file is found by its prefix when the store is next opened.
-            let _ = fs::remove_file(&*path);
-            remove_private_dir(path);
+            let _ = fs::remove_file(&path);
+            remove_private_dir(&path);
         }
     }
 }

@@ -7,8 +7,7 @@ use std::mem;
 use memmap2::{MmapRaw, UncheckedAdvice};
 use rustix::param::page_size;
 
-/// Size of a huge page on common systems, in bytes.
-const HUGE_PAGE_BYTES: usize = 2 << 20;
+use crate::disk::HUGE_PAGE_BYTES;
 
 /// Removes the whole pages of a range from a file mapping. Later accesses find them in the page
 /// cache. Without this, a flush would write-protect each page separately and interrupt all
@@ -16,7 +15,7 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// skipped.
 pub fn release_pages(mapping: &MmapRaw, start: usize, len: usize) {
     assert!(start + len <= mapping.len(), "the range is within the mapping");
-    if mapping.len() >= HUGE_PAGE_BYTES {
+    if mapping.len() as u64 >= HUGE_PAGE_BYTES {
         return;
     }
     let page_size = page_size();

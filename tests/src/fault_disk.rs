@@ -23,7 +23,7 @@ pub enum Operation {
     Stat,
     /// [`Disk::list`].
     List,
-    /// [`Disk::sync_dir`].
+    /// [`Disk::sync_dir`] and [`Disk::sync_file_system`].
     SyncDir,
     /// [`Disk::space`].
     Space,
@@ -493,6 +493,10 @@ impl Disk for FaultDisk {
         } else {
             self.inner().sync_dir(dir)
         }
+    }
+
+    fn sync_file_system(&self, dir: &Path) -> bool {
+        self.enter_path(Operation::SyncDir, dir).is_ok() && self.inner().sync_file_system(dir)
     }
 
     fn space(&self, path: &Path) -> Result<Space> {

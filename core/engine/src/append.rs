@@ -270,7 +270,7 @@ impl Engine {
         let position = self.log.append(
             bytes,
             durable || self.is_group_durable(),
-            &|end| self.flush_and_index_to(end),
+            &|end| self.write_entries_to(end),
             |bytes, position| {
                 let store_ms = self.clock.now_ms();
                 let queue_offset = if numbered { queue.next() } else { 0 };

@@ -39,6 +39,10 @@ impl Engine {
             self.mark_clean(was_clean)
         };
         let outcome = if self.options.read_only { Ok(()) } else { persist() };
+        if outcome.is_err() {
+            // They show the next open which offsets were assigned, even if the disk is lost.
+            self.write_entries(false);
+        }
         self.log.close_files();
         self.keys.close_files();
         self.budget.close();
@@ -68,7 +72,7 @@ impl Engine {
             // The log must be recovered once its end is back online.
             return Ok(());
         }
-        if self.queues.unpublished() > 0 || self.queues.has_lost_file() {
+        if self.queues.has_failures() || self.queues.has_lost_file() {
             // Some index entries could not be written. RocketMQ only rebuilds them after a crash.
             return Ok(());
         }

@@ -22,12 +22,13 @@ pub enum WaitTarget {
     Tail,
 }
 
-/// The queues of a topic. The list is refreshed when the store has new queues.
+/// The queues of a topic. The list is refreshed when the topic has new queues.
 #[derive(Debug)]
 pub struct TopicQueues {
     topic: Box<str>,
-    /// The number of all queues of the store when the list was made, and the list.
-    cache: Mutex<(u32, Vec<Arc<ConsumeQueue>>)>,
+    /// One of the queues, once there is any. Each has the totals of the topic.
+    any: OnceLock<Arc<ConsumeQueue>>,
+    list: Mutex<Vec<Arc<ConsumeQueue>>>,
     /// Number of times the waiters were woken for reasons other than new messages.
     wakes: AtomicU64,
 }
@@ -45,7 +46,12 @@ impl TopicQueues {
     /// Creates the list of the queues of `topic`. It is filled on first use.
     #[must_use]
     pub fn new(topic: &str) -> Self {
-        Self { topic: topic.into(), cache: Mutex::default(), wakes: AtomicU64::new(0) }
+        Self {
+            topic: topic.into(),
+            any: OnceLock::new(),
+            list: Mutex::default(),
+            wakes: AtomicU64::new(0),
+        }
     }
 
     /// Raises the total, although there is no new message.
@@ -57,21 +63,24 @@ impl TopicQueues {
     /// decreases.
     #[must_use]
     pub fn total(&self, queues: &Queues) -> u64 {
-        let end = |queue: &Arc<ConsumeQueue>| queue.bounds().max.get();
-        let ends: u64 = self.with(queues, |all| all.iter().map(end).sum());
-        ends + self.wakes.load(Ordering::Relaxed)
+        let messages = self.any(queues).map_or(0, |queue| queue.topic_messages());
+        messages + self.wakes.load(Ordering::Relaxed)
+    }
+
+    fn any(&self, queues: &Queues) -> Option<&Arc<ConsumeQueue>> {
+        self.any.get().or_else(|| {
+            let found = queues.any_of_topic(&self.topic)?;
+            Some(self.any.get_or_init(|| found))
+        })
     }
 
     /// Calls `visit` with the queues, ordered by number.
     pub fn with<T>(&self, queues: &Queues, visit: impl FnOnce(&[Arc<ConsumeQueue>]) -> T) -> T {
-        let mut cache = self.cache.lock();
-        let count = queues.count();
-        let (known_count, list) = &mut *cache;
-        if *known_count != count {
+        let mut list = self.list.lock();
+        if self.any(queues).is_some_and(|queue| queue.topic_queues() != list.len()) {
             *list = queues.of_topic(&self.topic);
-            *known_count = count;
         }
-        visit(list)
+        visit(&list)
     }
 }
 

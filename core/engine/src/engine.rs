@@ -52,8 +52,8 @@ use crate::segment::Budget;
 /// 8. Other state: `Cleaner::deleted` before `Cleaner::in_use`, `Cleaner::to_remove`,
 ///    `Progress::state`, `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of
 ///    waiters.
-/// 9. Consume queues: `synced_dirs`, `gap_limit`, `unpublished`, `unsynced`, then `state` of one
-///    queue.
+/// 9. Consume queues: `opening`, `synced_dirs`, `gap_limit`, `unpublished`, `changed`, then `state`
+///    of one queue, and `cached` of its files.
 /// 10. Segments: `Budget`, then `Segment::map` and `Segment::file`. `Log::segments` is always last.
 #[derive(Debug)]
 pub struct Engine {

@@ -20,10 +20,9 @@ impl ParkingState {
     pub fn close(&mut self) -> Result<()> {
         let is_parking = self.delivers && lanes(&self.engine).next().is_some();
         let is_leading = self.engine.log.check_unfenced().is_ok();
-        let has_gaps = is_leading && self.engine.queues.lack_last_entries();
         let topics = self.engine.root.join("config/topics.json");
-        let has_broker = (is_parking || has_gaps) && self.engine.disk.stat(&topics)?.is_some();
-        if has_broker && has_gaps {
+        let has_broker = (is_parking || is_leading) && self.engine.disk.stat(&topics)?.is_some();
+        if has_broker && is_leading {
             self.engine.fill_reserved_offsets()?;
         }
         if !is_parking {

@@ -58,7 +58,7 @@ impl Incoming {
             if len == 0 {
                 return Ok(());
             }
-            let index = |end| engine.flush_and_index_to(end);
+            let index = |end| engine.write_entries_to(end);
             engine.log.append_at(self.start, &self.bytes[..len], &index)?;
             let written = self.start..self.start + len as u64;
             self.advance(written.end);

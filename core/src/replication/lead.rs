@@ -6,7 +6,7 @@ use std::time::Duration;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::checkpoint::OffsetTable;
 use spanlog_engine::condition::{WaitCondition, WaitTarget};
-use spanlog_engine::consume_queue::{Bounds, Times};
+use spanlog_engine::consume_queue::Bounds;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::Watcher;
 
@@ -53,7 +53,7 @@ impl Node {
             }
         }
         let queues = queues.into_iter().skip(known).take(MAX_QUEUES).collect();
-        Ok(OffsetTable { position, last: None, queues, times: Times::default() }.encode())
+        Ok(OffsetTable::of_bounds(position, queues).encode())
     }
 
     /// Applies a request. Returns true if its sender has promised the same epoch.

@@ -132,7 +132,7 @@ impl LocalStore {
         engine.log.append(
             &mut bytes,
             false,
-            &|end| engine.flush_and_index_to(end),
+            &|end| engine.write_entries_to(end),
             |record, position| {
                 stamp(record, &Stamp { position: position.get(), queue_offset, store_ms });
             },

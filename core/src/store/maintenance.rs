@@ -16,7 +16,9 @@ impl LocalStore {
 
     pub(crate) fn wait_indexed(&self) -> Result<()> {
         self.engine.check_open()?;
-        self.engine.flush_and_index_to(self.engine.log.appended())
+        self.engine.flush_and_index_to(self.engine.log.appended())?;
+        self.engine.write_few_entries();
+        Ok(())
     }
 
     pub(crate) fn wait_keys_indexed(&self) -> Result<()> {

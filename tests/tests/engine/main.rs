@@ -12,6 +12,7 @@ mod golden;
 mod looking;
 mod lookup;
 mod losses;
+mod many_queues;
 mod missing_segments;
 mod moments;
 mod moves;

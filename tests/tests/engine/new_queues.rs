@@ -14,8 +14,8 @@ use spanlog_tests::small_store::{self, ROOT};
 
 const TOPICS: u32 = 20;
 
-/// Number of queues per topic.
-const QUEUES: u32 = 10;
+/// Number of queues per topic. With more, a checkpoint would flush the whole file system.
+const QUEUES: u32 = 3;
 
 fn options() -> Options {
     small_store::options().segment_size(1 << 20)

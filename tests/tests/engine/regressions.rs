@@ -275,6 +275,7 @@ fn a_failed_flush_of_a_queue_poisons_it() {
     let store = open(&faults, options()).unwrap();
     append(&store, 0..30);
     store.wait_indexed().unwrap();
+    store.flush().unwrap();
     faults.fail_nth(Operation::Sync, 1, Failure::Io);
     assert_eq!(store.run(Task::Checkpoint).unwrap_err().kind(), ErrorKind::Io);
     assert_eq!(store.run(Task::Checkpoint).unwrap_err().kind(), ErrorKind::Poisoned);

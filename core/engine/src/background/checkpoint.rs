@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use crate::background::{Next, Step};
 use crate::base::offsets::{ClockJump, NextOffsets, Position};
 use crate::checkpoint::{OffsetTable, RocketmqCheckpoint, encode_catalogue};
-use crate::consume_queue::{IndexEntry, Times};
+use crate::consume_queue::{FEW_QUEUES, IndexEntry};
 use crate::disk::slots::Slots;
 use crate::engine::Engine;
 use crate::error::Result;
@@ -38,21 +38,22 @@ impl Engine {
         // With the index lock held, the key index is never ahead of the queues.
         let indexing = self.indexer.lock();
         let (position, last) = self.indexer.progress();
-        self.retry_queues();
-        // If index entries are only in memory, the next open has to rebuild the queues.
-        let last = last.filter(|_| self.queues.unpublished() == 0);
         let times = self.queues.times().saved();
         let keys = self.keys.begin_sync(clean);
         drop(indexing);
+        let start = self.queues.start();
         let queues = self.queues.bounds();
         let reservations = self.queues.reservations();
-        self.queues.sync()?;
         self.flush_behind_appender()?;
+        self.write_entries(self.may_retry_queues());
+        // If index entries are only in memory, the next open has to rebuild the queues.
+        let last = last.filter(|_| !self.queues.has_failures());
+        self.queues.sync()?;
         debug_assert!(position <= self.log.flushed(), "a checkpoint covers only durable records");
         // An offset table without a last record matches no log, so the next open rebuilds the
         // queues. See `Checkpoints::built_with_gaps`.
         let known = last.filter(|_| !checkpoints.built_with_gaps() && !self.queues.has_lost_file());
-        let offset_table = OffsetTable { position, last: known, queues, times }.encode();
+        let offset_table = OffsetTable { position, start, last: known, queues, times }.encode();
         // The start of the log goes first: the offset table, whose minimum offsets follow from it,
         // must not be ahead of it.
         self.log.save_watermarks(clean)?;
@@ -80,23 +81,18 @@ impl Engine {
         rebuilding_bad_files(self.disk.as_ref(), &self.root, write)
     }
 
-    /// Tries again to write the queues that could not be written. Returns true if there were any,
-    /// and none is left. Requires: the index lock is held.
-    fn retry_queues(&self) -> bool {
+    /// Returns true if there are queues that could not be written, and they may try again.
+    fn may_retry_queues(&self) -> bool {
         // The reserve is completed first, because it is not meant for them.
-        if self.queues.unpublished() == 0 || !self.directories.refill_reserve() {
-            return false;
-        }
-        self.queues.retry();
-        self.queues.unpublished() == 0
+        self.queues.has_failures() && self.directories.refill_reserve()
     }
 
     /// Returns the growth of the log that justifies the next checkpoint, in bytes.
     fn checkpoint_cost(&self) -> u64 {
         let bytes = self.options.checkpoint_bytes;
-        let flushes = bytes / 4 * self.queues.unsynced() as u64;
+        let flushes = bytes / 4 * self.queues.changed() as u64;
         // Idle queues cost only their rows in the offset table.
-        let rows = bytes / 1024 * u64::from(self.queues.count());
+        let rows = bytes / 1024 * self.queues.count() as u64;
         bytes + flushes + rows
     }
 
@@ -175,7 +171,7 @@ impl Engine {
         self.log.wait_for_appends();
         let position = self.log.appended();
         self.log.flush_to(position)?;
-        let offset_table = OffsetTable { position, last: None, queues, times: Times::default() };
+        let offset_table = OffsetTable::of_bounds(position, queues);
         let file = floors.as_mut().expect("a store that deletes segments is writable");
         self.directories.write_with_reserve(|| file.write(self.disk.as_ref(), &offset_table))?;
         self.sync_last_name()?;
@@ -236,11 +232,13 @@ impl Engine {
 ///
 /// A checkpoint takes about twenty blocks, and more for each queue, so a slow stream gets one only
 /// now and then. In between, only the watermarks are saved: they let recovery distinguish
-/// corruption from a torn tail.
+/// corruption from a torn tail. New index entries are written without a flush, less often the more
+/// queues have some.
 pub fn checkpoint_step(engine: Arc<Engine>) -> Step {
     // The state at the last checkpoint.
     let mut written: Option<Progress> = None;
-    // When the step last ran, and when it last saved the watermarks.
+    // When the step last ran, wrote index entries, and saved the watermarks.
+    let mut entries_ms: Option<i64> = None;
     let mut ran_ms: Option<i64> = None;
     let mut saved_ms: Option<i64> = None;
     Box::new(move |now_ms| {
@@ -252,11 +250,14 @@ pub fn checkpoint_step(engine: Arc<Engine>) -> Step {
         {
             return Ok(Next::At(ran_ms.saturating_add_unsigned(interval)));
         }
-        let has_recovered = {
-            let _indexing = engine.indexer.lock();
-            engine.retry_queues()
-        };
-        if has_recovered {
+        let retries = engine.may_retry_queues();
+        // The files tell which messages were lost if a disk is missing after a crash.
+        let seconds = entries_ms.get_or_insert(now_ms).abs_diff(now_ms) / 1000;
+        if retries || engine.queues.changed() as u64 <= FEW_QUEUES as u64 * seconds.max(1) {
+            engine.write_entries(retries);
+            entries_ms = Some(now_ms);
+        }
+        if retries && !engine.queues.has_failures() {
             written = None;
         }
         let progress = Progress::of(&engine);

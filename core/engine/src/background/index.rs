@@ -13,10 +13,6 @@ use crate::engine::Engine;
 use crate::error::Result;
 use crate::indexer::STEP_RECORDS;
 
-/// Records per step for each queue that is written to, if that exceeds `STEP_RECORDS`: writing to a
-/// queue costs as much as indexing a hundred records.
-const QUEUE_RECORDS: usize = 16;
-
 /// Batches per step that are added to the key index while no consume queue is behind.
 const STEP_BATCHES: usize = 16;
 
@@ -138,8 +134,7 @@ impl Engine {
             self.index_keys(now_ms, self.indexer.ring.spare_batches());
             return Ok(Next::Again);
         }
-        // Each step costs some system calls per queue, so newer records wait until more have
-        // gathered.
+        // Newer records wait until more have gathered, which share the cost of a step.
         Ok(match self.index_keys(now_ms, STEP_BATCHES) {
             Next::Idle => Next::Soon,
             other => other,
@@ -161,8 +156,7 @@ impl Engine {
         let ring = &self.indexer.ring;
         let queues = &self.queues;
         let keys = &self.keys;
-        let limit = || STEP_RECORDS.max(QUEUE_RECORDS * queues.unpublished());
-        while records < limit() && position < reader.end() {
+        while records < STEP_RECORDS && position < reader.end() {
             if let Some(lost) = reader.lost_range(position) {
                 position = lost.end.min(reader.end());
                 continue;
@@ -176,7 +170,7 @@ impl Engine {
             records += chunk.records;
             last = chunk.last.or(last);
         }
-        queues.publish();
+        queues.publish(self.entry_limit());
         if self.indexed() < reader.start() {
             // These entries belong to segments that were deleted in the meantime.
             queues.raise_min(reader.start())?;

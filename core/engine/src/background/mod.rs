@@ -14,6 +14,7 @@
 //! [`Workers`] runs each step on a thread of its own.
 
 mod checkpoint;
+mod entries;
 mod flush;
 mod index;
 mod notify;

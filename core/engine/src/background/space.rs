@@ -40,7 +40,7 @@ impl Engine {
     pub fn store_bytes(&self) -> u64 {
         let segments = self.log.snapshot().segments().len() as u64 * self.options.segment_size;
         // A queue has a directory, and so may its topic.
-        let queues = self.queues.file_bytes() + 3 * BLOCK_BYTES * u64::from(self.queues.count());
+        let queues = self.queues.file_bytes() + 3 * BLOCK_BYTES * self.queues.count() as u64;
         let files = self.disk.list(&private_dir(&self.root)).unwrap_or_default();
         let metadata = files.iter().map(|file| file.len.saturating_add(BLOCK_BYTES));
         metadata.fold(segments + queues + self.keys.file_bytes(), u64::saturating_add)

@@ -140,7 +140,7 @@ mod tests {
         let queues = (0..queues).map(|id| (("orders".to_owned(), id), bounds)).collect();
         let position = Position::new(position);
         let times = Times::new(position, i64::MIN, Vec::new());
-        OffsetTable { position, last: None, queues, times }
+        OffsetTable { times, ..OffsetTable::of_bounds(position, queues) }
     }
 
     fn positions(disk: &MemDisk) -> Vec<u64> {

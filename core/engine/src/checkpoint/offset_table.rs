@@ -20,6 +20,8 @@ const MAGIC: &[u8; 8] = b"SPANQUE\x01";
 pub struct OffsetTable {
     /// Records below this position are in the queues' files.
     pub position: Position,
+    /// The minimum offsets are those of a log that starts here, or later.
+    pub start: Position,
     /// Position and store time (in milliseconds) of the last of these records.
     pub last: Option<(Position, i64)>,
     /// The offsets of each queue, by topic and number.
@@ -33,7 +35,13 @@ impl OffsetTable {
     #[must_use]
     pub(crate) fn of_ends(position: Position, ends: &NextOffsets) -> Self {
         let queues = ends.iter().map(|(key, &end)| (key.clone(), Bounds { min: end, max: end }));
-        Self { position, last: None, queues: queues.collect(), times: Times::default() }
+        Self::of_bounds(position, queues.collect())
+    }
+
+    /// Creates a table that only contains these bounds.
+    #[must_use]
+    pub fn of_bounds(position: Position, queues: BTreeMap<(String, u32), Bounds>) -> Self {
+        Self { position, start: Position::ZERO, last: None, queues, times: Times::default() }
     }
 
     /// Returns true if no queue of `ends` ends earlier in this table.
@@ -61,6 +69,9 @@ impl OffsetTable {
             out.extend_from_slice(&bounds.max.get().to_be_bytes());
         }
         self.encode_times(&mut out);
+        if self.start > Position::ZERO {
+            out.extend_from_slice(&self.start.get().to_be_bytes());
+        }
         let checksum = checksum(&out);
         out.extend_from_slice(&checksum.to_be_bytes());
         out
@@ -104,7 +115,8 @@ impl OffsetTable {
         let runs = (0..count).map(|_| run(rest)).collect::<Option<_>>()?;
         let mut times = Times::new(position, high_ms, runs);
         times.jump = jump(rest);
-        Some(Self { position, last, queues, times })
+        let start = Position::new(number(rest).unwrap_or(0));
+        Some(Self { position, start, last, queues, times })
     }
 }
 
@@ -126,6 +138,7 @@ fn run(from: &mut &[u8]) -> Option<TimeRun> {
 }
 
 fn jump(from: &mut &[u8]) -> Option<ClockJump> {
+    let from = &mut from.split_off(..16)?;
     let position = Position::new(number(from)?);
     Some(ClockJump { position, time_ms: i64::from_be_bytes(array(from)?) })
 }
@@ -153,15 +166,16 @@ mod tests {
         let run =
             TimeRun { start: Position::new(7), end: Position::new(99), low_ms: -3, high_ms: 5 };
         let times = Times::new(position, 8, vec![run]);
-        OffsetTable { position, last, queues, times }
+        OffsetTable { position, start: Position::new(7), last, queues, times }
     }
 
     #[test]
     fn round_trip() {
         assert_eq!(OffsetTable::decode(&offset_table().encode()), Some(offset_table()));
-        let queues = BTreeMap::new();
-        let times = Times::default();
-        let none = OffsetTable { position: Position::ZERO, last: None, queues, times };
+        let mut jumped = offset_table();
+        jumped.times.jump = Some(ClockJump { position: Position::new(9), time_ms: 5 });
+        assert_eq!(OffsetTable::decode(&jumped.encode()), Some(jumped));
+        let none = OffsetTable::of_bounds(Position::ZERO, BTreeMap::new());
         assert_eq!(OffsetTable::decode(&none.encode()), Some(none));
     }
 

@@ -17,6 +17,8 @@ pub struct Checkpoints {
     pub(crate) floors: Mutex<Option<Floors>>,
     /// The position of the offset table that this process wrote last; 0 before the first one.
     pub(crate) offset_table: AtomicU64,
+    /// The index entries of the records below this position were written, unless that failed.
+    pub(crate) written: AtomicU64,
     /// The consume queues were rebuilt while a part of the log was offline. The next open that
     /// finds the log complete rebuilds them again.
     built_with_gaps: AtomicBool,
@@ -27,7 +29,12 @@ impl Checkpoints {
     #[must_use]
     pub(crate) fn new(floors: Option<Floors>, built_with_gaps: bool) -> Self {
         let built_with_gaps = AtomicBool::new(built_with_gaps);
-        Self { floors: Mutex::new(floors), offset_table: AtomicU64::new(0), built_with_gaps }
+        Self {
+            floors: Mutex::new(floors),
+            offset_table: AtomicU64::new(0),
+            written: AtomicU64::new(0),
+            built_with_gaps,
+        }
     }
 
     /// Returns true if the consume queues lack the messages of a part of the log that may return.

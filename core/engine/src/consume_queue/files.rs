@@ -1,12 +1,13 @@
 //! The files of a consume queue. Entries have fixed offsets, are written with system calls and are
-//! read through memory mappings.
+//! read through memory mappings, or with system calls once the budget for mappings is used up.
 
+use std::fmt::Debug;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use crate::base::offsets::Position;
-use crate::base::sync::RwLock;
+use crate::base::sync::{Mutex, RwLock};
 use crate::base::watermark::Published;
 use crate::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
 use crate::disk::{
@@ -23,17 +24,31 @@ const CREATED_DEPTH: usize = 2;
 /// Length of an entry's position and size. An entry without a size counts as unwritten.
 const ENTRY_HEAD_BYTES: usize = 12;
 
+/// Number of entries that a short read from a file without a mapping keeps for the next reads.
+const CACHED_ENTRIES: u64 = 32;
+
+/// Number of entries that are read at most with one system call.
+const READ_ENTRIES: u64 = 4096;
+
 /// The files of a consume queue. Together they are an array of entries: the entry of queue offset
 /// `q` is at byte `q * 20`.
 #[derive(Debug)]
 pub struct EntryFiles {
-    storage: QueueStorage,
-    dir: PathBuf,
+    pub(super) storage: Arc<QueueStorage>,
+    pub(super) dir: PathBuf,
     segments: RwLock<SegmentList>,
+    /// The first offset and the bytes of the last short read. Cleared after each change of a file.
+    cached: Mutex<Option<(u64, Arc<[u8]>)>>,
+}
+
+/// Opens the files of a queue on first use. It has the log, from which bad ones are rebuilt.
+pub(crate) trait Opener: Debug + Send + Sync {
+    /// Opens the files of an existing queue.
+    fn open_queue(&self, topic: &str, id: u32) -> Result<()>;
 }
 
 /// Storage parameters of the consume queues.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct QueueStorage {
     /// The disk.
     pub(crate) disk: Arc<dyn Disk>,
@@ -45,6 +60,21 @@ pub(crate) struct QueueStorage {
     pub(crate) segment_len: u64,
     /// Whether files may be written.
     pub(crate) access: Access,
+    /// Set once the store is recovered.
+    pub(super) opener: OnceLock<Weak<dyn Opener>>,
+}
+
+impl QueueStorage {
+    /// Creates the parameters that all queues of a store share.
+    pub(crate) fn new(
+        disk: Arc<dyn Disk>,
+        budget: Arc<Budget>,
+        file_len: u64,
+        segment_len: u64,
+        access: Access,
+    ) -> Arc<Self> {
+        Arc::new(Self { disk, budget, file_len, segment_len, access, opener: OnceLock::new() })
+    }
 }
 
 /// A mapped file, for callers that read single entries.
@@ -70,8 +100,8 @@ impl EntryFile {
 }
 
 impl EntryFiles {
-    /// Returns the entry at `offset`, or `None` if it was never written. `file` caches the file
-    /// that was used last.
+    /// Returns the entry at `offset`, or `None` if it was never written or its file is not mapped.
+    /// `file` caches the file that was used last.
     pub(super) fn get_cached(
         &self,
         file: &mut Option<EntryFile>,
@@ -86,21 +116,28 @@ impl EntryFiles {
 
     fn file_of(&self, offset: u64) -> Result<Option<EntryFile>> {
         let snapshot = self.snapshot();
-        let Some(segment) = snapshot.find(Position::new(offset * INDEX_ENTRY_BYTES)) else {
+        let segment = snapshot.find(Position::new(offset * INDEX_ENTRY_BYTES));
+        let Some(segment) = segment.filter(|segment| self.may_map(segment)) else {
             return Ok(None);
         };
         Ok(Some(EntryFile { map: segment.map()?, segment: Arc::clone(segment) }))
     }
 
-    /// Opens the files in `dir`, which need not exist.
+    /// Returns false if a mapping would evict another one. With many queues, each read would.
+    fn may_map(&self, segment: &Segment) -> bool {
+        !self.storage.budget.is_exhausted() || segment.is_mapped()
+    }
+
+    /// Lists the files. Their directory need not exist.
     ///
     /// # Errors
     /// `Corrupt` if a file has an unexpected length or a file between two others is missing;
     /// `Io` if one is inaccessible. The caller then rebuilds the queue.
-    pub(super) fn open(storage: &QueueStorage, dir: PathBuf) -> Result<Self> {
+    pub(super) fn load(&self) -> Result<()> {
+        let Self { storage, dir, .. } = self;
         let mut found = Vec::new();
-        if store_dir_exists(storage.disk.as_ref(), &dir, CREATED_DEPTH)? {
-            for entry in storage.disk.list(&dir)? {
+        if store_dir_exists(storage.disk.as_ref(), dir, CREATED_DEPTH)? {
+            for entry in storage.disk.list(dir)? {
                 if let Some(base) = parse_file_base(&entry) {
                     check_access(storage.disk.as_ref(), &dir.join(&entry.name), storage.access)?;
                     found.push((base, entry.len));
@@ -108,17 +145,41 @@ impl EntryFiles {
             }
         }
         found.sort_unstable();
-        check_contiguous(&dir, &found, storage.file_len)?;
-        let files = Self::empty(storage, dir);
-        for (base, _) in found {
-            files.segments.write().push(files.existing(base));
+        check_contiguous(dir, &found, storage.file_len)?;
+        let segments = found.into_iter().map(|(base, _)| self.existing(base));
+        *self.segments.write() = SegmentList::new(segments.collect());
+        Ok(())
+    }
+
+    /// Empties the list of files.
+    pub(super) fn forget(&self) {
+        *self.segments.write() = SegmentList::default();
+        self.clear_cache();
+    }
+
+    /// Deletes all files durably, because they cannot be used.
+    pub(super) fn discard(&self) -> Result<()> {
+        self.forget();
+        let disk = self.storage.disk.as_ref();
+        if !store_dir_exists(disk, &self.dir, CREATED_DEPTH)? {
+            return Ok(());
         }
-        Ok(files)
+        for entry in disk.list(&self.dir)? {
+            if parse_segment_name(&entry.name).is_some() {
+                disk.remove(&self.dir.join(entry.name))?;
+            }
+        }
+        disk.sync_dir(&self.dir)
+    }
+
+    fn clear_cache(&self) {
+        *self.cached.lock() = None;
     }
 
     /// Adds files that another process has created after the last one, and closes files that it has
     /// deleted.
     pub(super) fn refresh(&self) -> Result<()> {
+        self.clear_cache();
         if self.storage.disk.stat(&self.dir)?.is_none() {
             return Ok(());
         }
@@ -139,8 +200,9 @@ impl EntryFiles {
     }
 
     /// Creates a queue without files.
-    pub(super) fn empty(storage: &QueueStorage, dir: PathBuf) -> Self {
-        Self { storage: storage.clone(), dir, segments: RwLock::default() }
+    pub(super) fn empty(storage: &Arc<QueueStorage>, dir: PathBuf) -> Self {
+        let storage = Arc::clone(storage);
+        Self { storage, dir, segments: RwLock::default(), cached: Mutex::default() }
     }
 
     /// Returns the length of the log's segments in bytes.
@@ -159,7 +221,7 @@ impl EntryFiles {
     }
 
     fn existing(&self, base: Position) -> Arc<Segment> {
-        let QueueStorage { disk, budget, access, .. } = &self.storage;
+        let QueueStorage { disk, budget, access, .. } = &*self.storage;
         Arc::new(Segment::existing(disk, budget, self.location(base), *access))
     }
 
@@ -220,6 +282,10 @@ impl EntryFiles {
             };
             offset = offset.max(segment.base().get() / INDEX_ENTRY_BYTES);
             let stop = to.min(segment.end().get() / INDEX_ENTRY_BYTES);
+            if !self.may_map(segment) {
+                offset = self.visit_unmapped(offset, stop, visit)?;
+                continue;
+            }
             let base = segment.base().get();
             let range = offset * INDEX_ENTRY_BYTES - base..stop * INDEX_ENTRY_BYTES - base;
             let map = segment.map()?;
@@ -241,6 +307,39 @@ impl EntryFiles {
         Ok(())
     }
 
+    /// Visits the first entries of `from..to`, which are in one file, without mapping it. Returns
+    /// the offset after them.
+    fn visit_unmapped(&self, from: u64, to: u64, visit: &mut dyn FnMut(u64, &[u8])) -> Result<u64> {
+        let count = (to - from).min(READ_ENTRIES);
+        let range_in = |first: u64| {
+            let start = (from.checked_sub(first)? * INDEX_ENTRY_BYTES) as usize;
+            Some(start..start + (count * INDEX_ENTRY_BYTES) as usize)
+        };
+        // Locked during the read, so that a concurrent change clears its result.
+        let mut cached = self.cached.lock();
+        if let Some((first, bytes)) = cached.clone()
+            && let Some(entries) = range_in(first).and_then(|range| bytes.get(range))
+        {
+            drop(cached);
+            visit(from, entries);
+            return Ok(from + count);
+        }
+        let mut bytes = Vec::new();
+        self.read(from, count.max(CACHED_ENTRIES), &mut bytes)?;
+        if count <= CACHED_ENTRIES {
+            // Another process may still replace the other entries.
+            let is_final =
+                |entry: &&[u8]| IndexEntry::decode(entry).is_some_and(|e| !e.is_filler());
+            let len =
+                bytes.chunks(INDEX_ENTRY_BYTES as usize).take_while(is_final).flatten().count();
+            *cached = Some((from, bytes[..len].into()));
+        }
+        drop(cached);
+        bytes.truncate((count * INDEX_ENTRY_BYTES) as usize);
+        visit(from, &bytes);
+        Ok(from + count)
+    }
+
     /// Reads up to `count` entries from `offset` on and appends their bytes to `into`. Stops at the
     /// end of the file, and reads nothing if no file covers `offset`.
     pub fn read(&self, offset: u64, count: u64, into: &mut Vec<u8>) -> Result<()> {
@@ -250,7 +349,7 @@ impl EntryFiles {
         let len = (count * INDEX_ENTRY_BYTES).min(segment.end() - at);
         let start = into.len();
         into.resize(start + usize::try_from(len).expect("the entries fit into memory"), 0);
-        let read = segment.file()?.read_at(at - segment.base(), &mut into[start..]);
+        let read = segment.file_to_read()?.read_at(at - segment.base(), &mut into[start..]);
         segment.close_file();
         read.map_err(|error| error.at(segment.path()).with_offset(at - segment.base()))
     }
@@ -298,6 +397,7 @@ impl EntryFiles {
             // an entry that a killed process wrote without its tag code.
             let written = segment.file()?.write_head_last(at, &entries[..len], ENTRY_HEAD_BYTES);
             segment.close_file();
+            self.clear_cache();
             written?;
             changed.push(segment);
             entries = &entries[len..];
@@ -306,11 +406,10 @@ impl EntryFiles {
         Ok(changed)
     }
 
-    /// Overwrites entries from `offset` on, durably.
-    pub(super) fn overwrite(&self, offset: u64, entries: &[IndexEntry]) -> Result<()> {
-        let bytes: Vec<_> = entries.iter().flat_map(|entry| entry.encode()).collect();
-        for segment in self.write(offset, &bytes)? {
-            let synced = segment.sync();
+    /// Like [`EntryFiles::write`], and flushes the files, but not the names of new ones.
+    pub(super) fn write_durably(&self, offset: u64, entries: &[u8]) -> Result<()> {
+        for segment in self.write(offset, entries)? {
+            let synced = segment.file().and_then(|file| file.sync());
             segment.close_file();
             synced?;
         }
@@ -320,7 +419,7 @@ impl EntryFiles {
     /// Creates the files from the one that contains `offset` up to the first one, durably and full
     /// of `filler`. The last comes first, so that a crash leaves no hole between two files.
     pub(super) fn extend_down_to(&self, offset: u64, filler: IndexEntry) -> Result<()> {
-        let QueueStorage { disk, budget, file_len, .. } = &self.storage;
+        let QueueStorage { disk, budget, file_len, .. } = &*self.storage;
         while offset < self.covered().0 {
             let base = Position::new(self.covered().0 * INDEX_ENTRY_BYTES - file_len);
             let file = disk.create(&self.dir, *file_len)?;
@@ -376,7 +475,7 @@ impl EntryFiles {
             write_fillers(file.as_ref(), 0..at - base, filler)?;
         }
         file.link(&location.path)?;
-        let QueueStorage { disk, budget, .. } = &self.storage;
+        let QueueStorage { disk, budget, .. } = &*self.storage;
         let segment = Arc::new(Segment::created(disk, budget, location, file));
         self.segments.write().push(Arc::clone(&segment));
         Ok(segment)
@@ -385,6 +484,7 @@ impl EntryFiles {
     /// Deletes the files after the one that contains offset `end`, and zeros that file from `end`
     /// on.
     pub(super) fn truncate(&self, end: u64) -> Result<()> {
+        self.clear_cache();
         let end = Position::new(end * INDEX_ENTRY_BYTES);
         let removed = self.segments.write().remove_after(end);
         for segment in removed.iter().rev() {

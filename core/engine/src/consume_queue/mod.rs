@@ -3,7 +3,7 @@
 //!
 //! [`Queues`] has all queues of a store. A [`ConsumeQueue`] is an array of [`IndexEntry`]: the
 //! older entries are in [`EntryFiles`], the newest ones in memory. Live indexing and recovery apply
-//! records with the same function.
+//! records with the same function. Decision 80 explains what keeps many queues cheap.
 
 mod entry;
 mod files;
@@ -11,6 +11,7 @@ mod gap_limit;
 mod queue;
 mod queues;
 mod spelling;
+mod table;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -18,10 +19,10 @@ mod times;
 
 pub use entry::{INDEX_ENTRY_BYTES, IndexEntry};
 pub use files::EntryFiles;
-pub(crate) use files::{EntryFile, QueueStorage};
+pub(crate) use files::{EntryFile, Opener, QueueStorage};
 pub use gap_limit::GapLimit;
 pub use queue::{Bounds, ConsumeQueue};
-pub(crate) use queues::is_valid_queue;
+pub(crate) use queues::{FEW_QUEUES, is_valid_queue};
 pub use queues::{Queues, needs_rebuild};
 pub use tags::TagFilter;
 pub(crate) use times::TimeRun;

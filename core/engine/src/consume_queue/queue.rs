@@ -3,20 +3,21 @@
 mod delete;
 mod end;
 mod missing;
+mod open;
 mod restore;
+mod write;
 
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{CachePadded, Mutex};
 use crate::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry, visit_tagged};
-use crate::consume_queue::files::{EntryFile, EntryFiles, QueueStorage};
+use crate::consume_queue::files::{EntryFile, EntryFiles};
 use crate::consume_queue::gap_limit::{GapLimit, MAX_EXPECTED_GAP, MAX_OFFSET};
-use crate::error::{ErrorKind, Result};
+use crate::error::Result;
 use crate::record::DELAY_TOPIC;
 use crate::segment::Segment;
 
@@ -29,23 +30,25 @@ pub struct Bounds {
     pub max: QueueOffset,
 }
 
-/// Once a read-only store has this many bytes of entries in memory, it checks which of them the
-/// writer's files contain.
-const EVICT_BYTES: usize = 16_384 * INDEX_ENTRY_BYTES as usize;
+/// Number of entries that a reader copies from memory at a time.
+const COPIED_ENTRIES: u64 = 32;
 
 /// A consume queue. The index step adds entries in order, and readers see those below `max`.
 ///
 /// Any thread may read. One thread at a time may add, truncate or delete.
 #[derive(Debug)]
 pub struct ConsumeQueue {
-    topic: Box<str>,
+    pub(super) topic: Arc<str>,
+    totals: Arc<TopicTotals>,
     id: u32,
     /// The queue's number within the store, assigned by the table.
     pub(super) number: u32,
-    /// The next queue in the same hash chain of the table.
-    pub(super) next_in_chain: OnceLock<Arc<Self>>,
     pub(super) files: EntryFiles,
+    /// The files were listed and checked: see [`ConsumeQueue::open`].
+    pub(super) is_open: AtomicBool,
     min: AtomicU64,
+    /// `min` is correct while the log starts below this position.
+    pub(super) min_until: AtomicU64,
     max: AtomicU64,
     /// Messages below this offset were deleted with their topic.
     deleted_below: AtomicU64,
@@ -63,19 +66,31 @@ pub struct ConsumeQueue {
     state: CachePadded<Mutex<Unwritten>>,
 }
 
+/// What the queues of a topic have together.
+#[derive(Debug)]
+struct TopicTotals {
+    queues: AtomicUsize,
+    /// The sum of their `max`.
+    messages: AtomicU64,
+}
+
 /// Entries that are not in files yet, and files that are not durable yet.
 #[derive(Debug, Default)]
 struct Unwritten {
     /// Offset of the first entry in `entries`.
     first: u64,
     entries: Vec<u8>,
-    /// The number of stale entries before `first` to overwrite, and the filler to write there.
-    overwrite: Option<(u64, IndexEntry)>,
+    /// The filler for the offsets before `first`, if the queue begins there.
+    first_filler: Option<IndexEntry>,
+    /// The entries below this offset were rebuilt, and replace the files.
+    rebuilt_end: Option<u64>,
     /// The offset at which the queue is known to continue after lost messages.
     gap_end: u64,
     dirty: Vec<Arc<Segment>>,
     /// The queue is listed for the next [`Queues::publish`](super::Queues::publish).
     is_listed: bool,
+    /// The queue is listed for the next [`Queues::sync`](super::Queues::sync).
+    is_changed: bool,
     /// Why the entries cannot be written to files, if an attempt failed.
     failure: Option<String>,
 }
@@ -87,11 +102,13 @@ impl ConsumeQueue {
         let unwritten = Unwritten { first: bounds.max.get(), ..Unwritten::default() };
         Self {
             topic: topic.into(),
+            totals: Arc::new(TopicTotals { queues: 1.into(), messages: bounds.max.get().into() }),
             id,
             number: u32::MAX,
-            next_in_chain: OnceLock::new(),
             files,
+            is_open: AtomicBool::new(true),
             min: AtomicU64::new(bounds.min.get()),
+            min_until: AtomicU64::new(0),
             max: AtomicU64::new(bounds.max.get()),
             deleted_below: AtomicU64::new(0),
             lost_from: AtomicU64::new(u64::MAX),
@@ -103,9 +120,29 @@ impl ConsumeQueue {
         }
     }
 
-    pub(super) fn empty(topic: &str, id: u32, storage: &QueueStorage, dir: PathBuf) -> Self {
-        let bounds = Bounds { min: QueueOffset::ZERO, max: QueueOffset::ZERO };
-        Self::new(topic, id, EntryFiles::empty(storage, dir), bounds)
+    /// Makes the queue share the name and the totals of another queue of its topic.
+    pub(super) fn join_topic_of(&mut self, sibling: &Self) {
+        self.topic = Arc::clone(&sibling.topic);
+        self.totals = Arc::clone(&sibling.totals);
+        self.totals.queues.fetch_add(1, Ordering::AcqRel);
+        self.totals.messages.fetch_add(*self.max.get_mut(), Ordering::AcqRel);
+    }
+
+    /// Returns the number of queues of the topic.
+    pub(crate) fn topic_queues(&self) -> usize {
+        self.totals.queues.load(Ordering::Acquire)
+    }
+
+    /// Returns the number of messages that the queues of the topic ever had.
+    pub(crate) fn topic_messages(&self) -> u64 {
+        self.totals.messages.load(Ordering::Acquire)
+    }
+
+    /// Sets the end of the visible entries. Requires: the lock of `state` is held.
+    fn set_max(&self, max: u64) {
+        let before = self.max.load(Ordering::Relaxed);
+        self.max.store(max, Ordering::Release);
+        self.totals.messages.fetch_add(max.wrapping_sub(before), Ordering::AcqRel);
     }
 
     /// Returns the queue's number within the store. It is stable while the store is open.
@@ -167,7 +204,7 @@ impl ConsumeQueue {
 
     /// Adds the entries of consecutive messages, starting at offset `first`. Existing entries are
     /// not changed, and gaps are filled with fillers. The new entries become visible with
-    /// [`ConsumeQueue::publish`].
+    /// [`Queues::publish`](super::Queues::publish).
     ///
     /// `has_checksum` is true if a checksum covers each whole record. Returns true if entries were
     /// added and the queue must be listed for the next [`Queues::publish`](super::Queues::publish).
@@ -222,7 +259,8 @@ impl ConsumeQueue {
         let filler = IndexEntry::filler_before(*entry, self.files.segment_len());
         if end == 0 {
             self.start_at(state, offset);
-            self.fill_before(state, offset, filler);
+            self.min_until.store(entry.position.get() + 1, Ordering::Release);
+            state.first_filler = Some(filler);
         } else if offset > end {
             let last = if offset - end > 1 { format!(" to {}", offset - 1) } else { String::new() };
             log::warn!("queue {}/{}: missing messages: {end}{last}", self.topic, self.id);
@@ -245,94 +283,10 @@ impl ConsumeQueue {
     fn start_at(&self, state: &mut Unwritten, offset: u64) {
         assert!(state.entries.is_empty(), "only an empty queue starts at another offset");
         state.first = offset;
+        state.first_filler = None;
+        state.rebuilt_end = state.rebuilt_end.and(Some(offset));
         self.min.store(offset, Ordering::Release);
         self.written.store(offset, Ordering::Release);
-    }
-
-    /// If the first file contains stale entries from before a rebuild, schedules them to be
-    /// overwritten with `filler`: RocketMQ reads a file from its start.
-    fn fill_before(&self, state: &mut Unwritten, offset: u64, filler: IndexEntry) {
-        let (first, end) = self.files.covered();
-        state.overwrite = (first < offset && offset < end).then(|| (offset - first, filler));
-    }
-
-    /// Makes all added entries visible. If `write` is true, also writes them to the files; after a
-    /// failed write, only if `retry` is true as well.
-    ///
-    /// Returns `Some(true)` if the queue now needs a flush and did not before. Returns `None` if
-    /// its entries could not be written; they are then read from memory.
-    pub(super) fn publish(&self, write: bool, retry: bool) -> Option<bool> {
-        let mut state = self.state.0.lock();
-        let was_clean = state.dirty.is_empty();
-        if write && (retry || state.failure.is_none()) {
-            let failure = self.write(&mut state).err().map(|error| error.to_string());
-            if let Some(why) = failure.as_ref().filter(|_| failure != state.failure) {
-                log::warn!(
-                    "queue {}/{}: cannot write index entries, keeping them in memory: {why}",
-                    self.topic,
-                    self.id
-                );
-            }
-            state.failure = failure;
-        }
-        let max = state.end();
-        self.raise_next(max);
-        self.max.store(max, Ordering::Release);
-        state.is_listed = state.failure.is_some();
-        (!state.is_listed).then_some(was_clean && !state.dirty.is_empty())
-    }
-
-    fn write(&self, state: &mut Unwritten) -> Result<()> {
-        if state.entries.is_empty() {
-            return Ok(());
-        }
-        let mut changed = Vec::new();
-        if let Some((count, filler)) = state.overwrite {
-            changed = self.files.fill(state.first - count..state.first, filler)?;
-            state.overwrite = None;
-        }
-        changed.extend(self.files.write(state.first, &state.entries)?);
-        for segment in changed {
-            if !state.dirty.iter().any(|dirty| Arc::ptr_eq(dirty, &segment)) {
-                state.dirty.push(segment);
-            }
-        }
-        state.first = state.end();
-        self.written.store(state.first, Ordering::Release);
-        state.entries.clear();
-        Ok(())
-    }
-
-    /// Returns why entries cannot be written to files, if an attempt failed. They are kept in
-    /// memory.
-    #[must_use]
-    pub fn failure(&self) -> Option<String> {
-        self.state.0.lock().failure.clone()
-    }
-
-    /// Makes the written entries durable, but not the names of new files.
-    ///
-    /// After an error the call can be repeated, unless it has set `failed`.
-    pub(super) fn sync(&self, failed: &AtomicBool) -> Result<()> {
-        let mut dirty = std::mem::take(&mut self.state.0.lock().dirty);
-        while let Some(segment) = dirty.pop() {
-            let file = match segment.file() {
-                Ok(file) => file,
-                // If the disk is full, a file may be deleted before it is durable.
-                Err(error) if error.kind() == ErrorKind::Gone => continue,
-                Err(error) => {
-                    dirty.push(segment);
-                    self.state.0.lock().dirty.append(&mut dirty);
-                    return Err(error);
-                }
-            };
-            segment.close_file();
-            if let Err(error) = file.sync() {
-                failed.store(true, Ordering::Release);
-                return Err(error);
-            }
-        }
-        Ok(())
     }
 
     /// Calls `visit` for each entry of `from..to` that can be read, in order.
@@ -342,72 +296,47 @@ impl ConsumeQueue {
         to: QueueOffset,
         visit: &mut (impl FnMut(QueueOffset, Option<IndexEntry>) + ?Sized),
     ) -> Result<()> {
-        let to = to.min(self.bounds().max).get();
-        let mut each = |offset, entry| visit(QueueOffset::new(offset), entry);
-        let rest = self.visit_persisted(from.get(), to, &mut |from, to| {
-            self.files.visit(from, to, &mut each)
-        })?;
-        rest.into_iter().for_each(|(offset, entry)| each(offset, entry));
-        Ok(())
+        self.visit_bytes(from, to, &mut |first, bytes| {
+            let (entries, _) = bytes.as_chunks::<{ INDEX_ENTRY_BYTES as usize }>();
+            for (offset, entry) in (first..).zip(entries) {
+                visit(QueueOffset::new(offset), IndexEntry::decode(entry));
+            }
+        })
     }
 
-    /// Calls `visit_files` for the part of the range that is in files, and returns the entries
-    /// after it, which are in memory.
-    fn visit_persisted(
+    /// Like [`ConsumeQueue::visit`], with the first offset and the bytes of consecutive entries.
+    fn visit_bytes(
         &self,
-        from: u64,
-        to: u64,
-        visit_files: &mut dyn FnMut(u64, u64) -> Result<()>,
-    ) -> Result<Vec<(u64, Option<IndexEntry>)>> {
-        let mut at = from;
-        loop {
-            let written = self.written.load(Ordering::Acquire).min(to);
-            visit_files(at, written)?;
-            at = at.max(written);
-            if let Some(entries) = self.unwritten_entries(at, to) {
-                return Ok(entries);
+        from: QueueOffset,
+        to: QueueOffset,
+        visit: &mut dyn FnMut(u64, &[u8]),
+    ) -> Result<()> {
+        let to = to.get().min(self.max.load(Ordering::Acquire));
+        let mut at = from.get();
+        while at < to {
+            if at < self.written.load(Ordering::Acquire) {
+                self.open()?;
+                let written = self.written.load(Ordering::Acquire).min(to);
+                self.files.visit_bytes(at, written, visit)?;
+                at = at.max(written);
+                continue;
             }
-        }
-    }
-
-    /// Returns the entries of `from..to` from memory, or `None` if they have been moved to files in
-    /// the meantime.
-    fn unwritten_entries(&self, from: u64, to: u64) -> Option<Vec<(u64, Option<IndexEntry>)>> {
-        let state = self.state.0.lock();
-        if from < to && from < state.first {
-            return None;
-        }
-        let entry = |offset: u64| {
-            let at = usize::try_from((offset - state.first) * INDEX_ENTRY_BYTES).ok()?;
-            IndexEntry::decode(state.entries.get(at..at + INDEX_ENTRY_BYTES as usize)?)
-        };
-        Some((from..to).map(|offset| (offset, entry(offset))).collect())
-    }
-
-    /// Evicts entries from memory that the files contain with the same bytes.
-    pub(super) fn evict_persisted(&self) -> Result<()> {
-        let (first, entries) = {
             let state = self.state.0.lock();
-            if state.entries.len() < EVICT_BYTES {
-                return Ok(());
+            // The entries may have been written in the meantime.
+            let Some(skipped) = at.checked_sub(state.first) else { continue };
+            let count = to.min(state.end()).saturating_sub(at).min(COPIED_ENTRIES);
+            if count == 0 {
+                break;
             }
-            (state.first, state.entries.clone())
-        };
-        self.files.refresh()?;
-        let mut matching = 0;
-        let end = first + entries.len() as u64 / INDEX_ENTRY_BYTES;
-        self.files.visit(first, end, &mut |offset, entry| {
-            let at = ((offset - first) * INDEX_ENTRY_BYTES) as usize;
-            let bytes = &entries[at..at + INDEX_ENTRY_BYTES as usize];
-            if matching == at && entry.is_some_and(|entry| entry.encode() == bytes) {
-                matching += INDEX_ENTRY_BYTES as usize;
-            }
-        })?;
-        let mut state = self.state.0.lock();
-        debug_assert_eq!(state.first, first, "one thread at a time changes a queue");
-        state.entries.drain(..matching);
-        state.first += matching as u64 / INDEX_ENTRY_BYTES;
-        self.written.store(state.first, Ordering::Release);
+            // Copied, so that `visit` does not keep the index step waiting.
+            let mut buffer = [0; (COPIED_ENTRIES * INDEX_ENTRY_BYTES) as usize];
+            let bytes = &mut buffer[..(count * INDEX_ENTRY_BYTES) as usize];
+            let start = (skipped * INDEX_ENTRY_BYTES) as usize;
+            bytes.copy_from_slice(&state.entries[start..start + bytes.len()]);
+            drop(state);
+            visit(at, bytes);
+            at += count;
+        }
         Ok(())
     }
 
@@ -423,17 +352,11 @@ impl ConsumeQueue {
         if codes.is_empty() || &*self.topic == DELAY_TOPIC {
             return self.visit(from, to, visit);
         }
-        let to = to.min(self.bounds().max).get();
-        let mut each = |offset, entry| visit(QueueOffset::new(offset), entry);
-        let rest = self.visit_persisted(from.get(), to, &mut |from, to| {
-            self.files.visit_bytes(from, to, &mut |first, bytes| {
-                visit_tagged(bytes, codes, &mut |at, entry| {
-                    each(first + at, IndexEntry::decode(entry))
-                });
-            })
-        })?;
-        rest.into_iter().for_each(|(offset, entry)| each(offset, entry));
-        Ok(())
+        self.visit_bytes(from, to, &mut |first, bytes| {
+            visit_tagged(bytes, codes, &mut |at, entry| {
+                visit(QueueOffset::new(first + at), IndexEntry::decode(entry));
+            });
+        })
     }
 
     /// Returns the number of entries that are not in files yet.
@@ -444,14 +367,17 @@ impl ConsumeQueue {
     /// Updates the list of files, which another process creates and deletes, and raises `min` to
     /// the first message at or after `start`.
     pub(super) fn refresh(&self, start: Position) -> Result<()> {
-        self.files.refresh()?;
+        if self.is_open() {
+            self.files.refresh()?;
+        }
         self.raise_min(start)
     }
 
     /// Discards all messages. The next message may have any offset.
     pub(super) fn reset(&self) {
         let mut state = self.state.0.lock();
-        *state = Unwritten::default();
+        *state = Unwritten { is_changed: state.is_changed, ..Unwritten::default() };
+        self.min_until.store(0, Ordering::Release);
         let max = self.max.load(Ordering::Acquire);
         self.min.store(max, Ordering::Release);
     }
@@ -462,6 +388,9 @@ impl ConsumeQueue {
     /// Offsets are never reused: if no message is left, `min` equals `max`.
     pub(super) fn remove_before(&self, start: Position) -> Result<usize> {
         self.raise_min(start)?;
+        if !self.is_open() {
+            return Ok(0);
+        }
         self.files.remove_before(self.entry_bounds().min.get(), start)
     }
 
@@ -470,8 +399,14 @@ impl ConsumeQueue {
         if self.lost_until.load(Ordering::Acquire) <= start.get() {
             self.lost_from.store(u64::MAX, Ordering::Release);
         }
-        let min = self.first_at(start)?;
-        self.min.fetch_max(min, Ordering::AcqRel);
+        if start.get() < self.min_until.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let bounds = self.entry_bounds();
+        let (_, first) = self.bracket(start, bounds.min.get())?;
+        self.min.fetch_max(first.map_or(bounds.max.get(), |(offset, _)| offset), Ordering::AcqRel);
+        let until = first.map_or(0, |(_, entry)| entry.position.get() + 1);
+        self.min_until.store(until, Ordering::Release);
         Ok(())
     }
 
@@ -483,14 +418,14 @@ impl ConsumeQueue {
         Ok(first.map_or(bounds.max.get(), |(offset, _)| offset))
     }
 
-    /// Returns the entry at `offset` if it is in a file. `file` caches the file that was used last,
+    /// Returns the entry at `offset` if it is in a mapped file. `file` caches the file that was used last,
     /// for callers that read many single entries.
     pub(crate) fn entry_in(
         &self,
         file: &mut Option<EntryFile>,
         offset: u64,
     ) -> Result<Option<IndexEntry>> {
-        if offset < self.written.load(Ordering::Acquire) {
+        if self.is_open() && offset < self.written.load(Ordering::Acquire) {
             self.files.get_cached(file, offset)
         } else {
             Ok(None)
@@ -537,6 +472,7 @@ mod tests {
     use std::sync::Barrier;
 
     use super::*;
+    use crate::consume_queue::files::QueueStorage;
     use crate::disk::{Access, MemDisk};
     use crate::segment::Budget;
 
@@ -546,11 +482,9 @@ mod tests {
     /// continuously.
     fn append_while_publishing() -> u64 {
         let disk = Arc::new(MemDisk::new());
-        let budget = Budget::new(2);
-        let file_len = 400;
-        let segment_len = 4096;
-        let storage = QueueStorage { disk, budget, file_len, segment_len, access: Access::Read };
-        let queue = ConsumeQueue::empty("orders", 0, &storage, "/queue".into());
+        let storage = QueueStorage::new(disk, Budget::new(2), 400, 4096, Access::Read);
+        let files = EntryFiles::empty(&storage, "/queue".into());
+        let queue = ConsumeQueue::new("orders", 0, files, Bounds::default());
         let ready = Barrier::new(2);
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {

@@ -1,40 +1,30 @@
 //! The consume queues of a store. Records are applied to them in log order.
-//!
-//! The queues are in a hash table by topic and number, and lookups take no lock.
-//!
-//! Appenders and the index step look up a queue for every message, on different cores. A read-write
-//! lock and a reference count would each write to a shared cache line twice per message, and moving
-//! these cache lines between cores took a third of the time of a small append. A lookup in this
-//! table only loads: chains grow at their ends, and no queue is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
-
-use rustc_hash::FxHasher;
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry};
-use crate::consume_queue::files::{EntryFiles, QueueStorage};
+use crate::consume_queue::files::{EntryFiles, Opener, QueueStorage};
 use crate::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
 use crate::consume_queue::queue::{Bounds, ConsumeQueue};
+use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::times::Times;
 use crate::disk::{Access, EntryKind, is_inaccessible};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::is_unreadable;
 use crate::record::{MessageView, is_directory_name};
-use crate::segment::name::parse_segment_name;
 
-/// Number of hash chains, which take 64 KiB of memory. Stores have a few thousand queues at most.
-const CHAINS: usize = 4096;
+/// The files of this many queues can be opened or written in a few milliseconds. A store with more
+/// opens them on first use.
+pub(crate) const FEW_QUEUES: usize = 256;
 
-/// Number of directories that may be created for a queue: its own, its topic's, and the parent of
-/// all topics.
-const LEVELS: usize = 3;
+/// Number of queues that such a store opens at once, to notice if all files are missing.
+const SAMPLED_QUEUES: usize = 16;
 
 /// All consume queues of a store. Any thread may look up a queue. One thread at a time may apply
 /// records.
@@ -48,25 +38,32 @@ pub struct Queues {
     /// On a case-insensitive file system, the topics by their names in lower case.
     pub(super) spellings: Option<Mutex<BTreeMap<String, String>>>,
     /// The delay levels, which determine the tag codes in RocketMQ's delay topic.
-    delay_levels: Vec<Duration>,
-    storage: QueueStorage,
-    /// The first queue of each hash chain. The others follow in [`ConsumeQueue::next_in_chain`].
-    chains: Box<[OnceLock<Arc<ConsumeQueue>>]>,
-    /// The number of queues. The lock is held while a queue is added.
-    count: Mutex<u32>,
+    pub(super) delay_levels: Vec<Duration>,
+    pub(super) storage: Arc<QueueStorage>,
+    table: QueueTable,
+    /// Recovery has not looked for files, so a queue that is new to the table may have some.
+    is_deferred: AtomicBool,
+    /// Held while the files of a queue are opened on first use.
+    pub(super) opening: Mutex<()>,
+    /// The start of the log to which the minimum offsets of all queues were raised.
+    start: AtomicU64,
     times: Mutex<Times>,
     gap_limit: Mutex<GapLimit>,
-    /// Queues with entries that are not visible or not in files yet.
+    /// The offsets below which messages were deleted with their topics.
+    pub(super) deletions: Mutex<BTreeMap<(String, u32), u64>>,
+    /// Queues with entries that are not visible yet.
     pub(super) unpublished: Mutex<Vec<Arc<ConsumeQueue>>>,
-    /// Queues with entries in files that are not durable yet.
-    unsynced: Mutex<Vec<Arc<ConsumeQueue>>>,
+    /// Queues with visible entries that are not durable yet.
+    pub(super) changed: Mutex<Vec<Arc<ConsumeQueue>>>,
+    /// The number of queues whose entries could not be written.
+    pub(super) failures: AtomicUsize,
     /// Directories whose own names are durable. Locked while queues are made durable. A directory
     /// that already existed is synced once, too: the process that created it may have been killed.
-    synced_dirs: Mutex<BTreeSet<PathBuf>>,
+    pub(super) synced_dirs: Mutex<BTreeSet<PathBuf>>,
     /// A flush failed, and it is not known which entries are durable.
-    failed: AtomicBool,
+    pub(super) has_flush_failed: AtomicBool,
     /// A file has become inaccessible, and may lack entries.
-    has_lost_file: AtomicBool,
+    pub(super) has_lost_file: AtomicBool,
 }
 
 /// Returns true if a saved queue is valid. Topics are used as directory names.
@@ -87,7 +84,7 @@ pub fn needs_rebuild(error: &Error) -> bool {
 impl Queues {
     /// Creates an empty set of queues. Their files are below `dir`.
     #[must_use]
-    pub(crate) fn new(dir: &Path, storage: QueueStorage) -> Self {
+    pub(crate) fn new(dir: &Path, storage: Arc<QueueStorage>) -> Self {
         Self {
             dir: dir.to_owned(),
             batch_dir: PathBuf::new(),
@@ -95,14 +92,18 @@ impl Queues {
             spellings: None,
             delay_levels: Vec::new(),
             storage,
-            chains: (0..CHAINS).map(|_| OnceLock::new()).collect(),
-            count: Mutex::default(),
+            table: QueueTable::default(),
+            is_deferred: AtomicBool::new(false),
+            opening: Mutex::default(),
+            start: AtomicU64::new(0),
             times: Mutex::default(),
             gap_limit: Mutex::default(),
             unpublished: Mutex::default(),
-            unsynced: Mutex::default(),
+            changed: Mutex::default(),
+            failures: AtomicUsize::new(0),
+            deletions: Mutex::default(),
             synced_dirs: Mutex::default(),
-            failed: AtomicBool::new(false),
+            has_flush_failed: AtomicBool::new(false),
             has_lost_file: AtomicBool::new(false),
         }
     }
@@ -139,99 +140,64 @@ impl Queues {
         self.times.lock()
     }
 
-    /// Returns the queue, or else the end of the chain to which it must be added.
-    fn search(
-        &self,
-        topic: &str,
-        id: u32,
-    ) -> Result<&Arc<ConsumeQueue>, &OnceLock<Arc<ConsumeQueue>>> {
-        let mut hasher = FxHasher::default();
-        (topic, id).hash(&mut hasher);
-        let mut link = &self.chains[hasher.finish() as usize % CHAINS];
-        while let Some(queue) = link.get() {
-            if queue.id() == id && queue.topic() == topic {
-                return Ok(queue);
-            }
-            link = &queue.next_in_chain;
-        }
-        Err(link)
-    }
-
     /// Returns the queue if it exists.
+    #[inline]
     #[must_use]
     pub fn find(&self, topic: &str, id: u32) -> Option<&Arc<ConsumeQueue>> {
-        self.search(topic, id).ok()
-    }
-
-    /// Returns the queue. Creates it with `make` if it does not exist.
-    fn find_or_add(
-        &self,
-        topic: &str,
-        id: u32,
-        make: impl FnOnce() -> ConsumeQueue,
-    ) -> &Arc<ConsumeQueue> {
-        if let Ok(queue) = self.search(topic, id) {
-            return queue;
-        }
-        let mut count = self.count.lock();
-        self.search(topic, id).unwrap_or_else(|end| {
-            let mut queue = make();
-            queue.number = *count;
-            *count += 1;
-            end.get_or_init(|| Arc::new(queue))
-        })
+        self.table.find(topic, id)
     }
 
     /// Returns the number of queues.
     #[must_use]
-    pub(crate) fn count(&self) -> u32 {
-        *self.count.lock()
+    pub(crate) fn count(&self) -> usize {
+        self.table.count()
     }
 
     /// Returns the space that the entries of all queues take in their sparse files, in bytes.
+    /// Includes entries that are not written yet.
     pub(crate) fn file_bytes(&self) -> u64 {
+        let file_entries = self.storage.file_len / INDEX_ENTRY_BYTES;
         let entries = |queue: &Arc<ConsumeQueue>| {
             let (first, end) = queue.files.covered();
-            queue.next().min(end).saturating_sub(first)
+            let of_min = queue.entry_bounds().min.get() / file_entries * file_entries;
+            queue.next().saturating_sub(if first < end { first } else { of_min })
         };
-        self.iter().map(entries).sum::<u64>() * INDEX_ENTRY_BYTES
+        self.all().iter().map(entries).sum::<u64>() * INDEX_ENTRY_BYTES
     }
 
-    /// Returns all queues, in no particular order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<ConsumeQueue>> {
-        let first = self.chains.iter().filter_map(OnceLock::get);
-        first
-            .flat_map(|queue| std::iter::successors(Some(queue), |queue| queue.next_in_chain.get()))
-    }
-
-    /// Returns the queue, and creates it if it does not exist. Files are created with the first
-    /// entry.
+    /// Returns the queue, and creates it if it does not exist. Files are created when its first
+    /// entries are written.
     #[must_use]
     pub(crate) fn find_or_create(&self, topic: &str, id: u32) -> &Arc<ConsumeQueue> {
-        let make = || ConsumeQueue::empty(topic, id, &self.storage, self.queue_dir(topic, id));
-        self.find_or_add(topic, id, make)
+        self.find(topic, id).unwrap_or_else(|| {
+            let mut queue = self.unopened(topic, id, Bounds::default());
+            queue.is_open = AtomicBool::new(!self.is_deferred());
+            self.table.insert(queue)
+        })
+    }
+
+    fn unopened(&self, topic: &str, id: u32, bounds: Bounds) -> ConsumeQueue {
+        let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
+        let mut queue = ConsumeQueue::new(topic, id, files, bounds);
+        queue.is_open = AtomicBool::new(false);
+        queue
     }
 
     /// Returns the queues of a topic, ordered by number.
     #[must_use]
     pub fn of_topic(&self, topic: &str) -> Vec<Arc<ConsumeQueue>> {
-        let queues = self.iter().filter(|queue| queue.topic() == topic);
-        let mut queues: Vec<_> = queues.cloned().collect();
-        queues.sort_by_key(|queue| queue.id());
-        queues
+        self.table.of_topic(topic, usize::MAX)
     }
 
-    /// Returns all queues, indexed by [`ConsumeQueue::number`].
+    /// Returns one queue of a topic, if it has any.
+    pub(crate) fn any_of_topic(&self, topic: &str) -> Option<Arc<ConsumeQueue>> {
+        self.table.of_topic(topic, 1).pop()
+    }
+
+    /// Returns the queue with this [`ConsumeQueue::number`].
     #[must_use]
-    pub(crate) fn by_number(&self) -> Vec<Option<Arc<ConsumeQueue>>> {
-        let mut numbered = Vec::new();
-        for queue in self.iter() {
-            let at = queue.number() as usize;
-            numbered.resize(numbered.len().max(at + 1), None);
-            debug_assert!(numbered[at].is_none(), "each queue has a number of its own");
-            numbered[at] = Some(Arc::clone(queue));
-        }
-        numbered
+    pub(crate) fn by_number(&self, number: usize) -> Arc<ConsumeQueue> {
+        self.table.by_number(number)
     }
 
     /// Adds the entries of consecutive messages, starting at offset `first`. They become visible
@@ -245,9 +211,7 @@ impl Queues {
     /// Returns all queues, ordered by topic and number.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<ConsumeQueue>> {
-        let mut all: Vec<_> = self.iter().cloned().collect();
-        all.sort_by(|a, b| (a.topic(), a.id()).cmp(&(b.topic(), b.id())));
-        all
+        self.table.all()
     }
 
     /// Adds the store time and the index entry of a record. The entry becomes visible with
@@ -269,73 +233,15 @@ impl Queues {
         }
     }
 
-    /// Makes all added entries visible, and writes them to files unless the store is read-only.
-    ///
-    /// If the files of a queue cannot be written, its entries are read from memory until
-    /// [`Queues::retry`] succeeds. Other queues are not affected.
-    pub(crate) fn publish(&self) {
-        self.publish_all(false);
-    }
-
-    /// Like [`Queues::publish`], but also retries queues whose files could not be written.
-    pub(crate) fn retry(&self) {
-        self.publish_all(true);
-    }
-
-    fn publish_all(&self, retry: bool) {
-        let write = self.storage.access == Access::Write;
-        let mut unpublished = self.unpublished.lock();
-        for queue in std::mem::take(&mut *unpublished) {
-            match queue.publish(write, retry) {
-                Some(true) => self.unsynced.lock().push(queue),
-                Some(false) => {}
-                None => unpublished.push(queue),
-            }
-        }
-    }
-
-    /// Returns the number of queues that the next [`Queues::publish`] processes.
-    #[must_use]
-    pub(crate) fn unpublished(&self) -> usize {
-        self.unpublished.lock().len()
-    }
-
     /// Returns true if a file has become inaccessible. The next open has to rebuild the queues.
     #[must_use]
     pub(crate) fn has_lost_file(&self) -> bool {
         self.has_lost_file.load(Ordering::Acquire)
     }
 
-    /// Fails with `Poisoned` if a flush of a file has failed. Retention cannot continue then.
-    pub fn check_flushable(&self) -> Result<()> {
-        if self.failed.load(Ordering::Acquire) {
-            let text = "an earlier flush of the consume queues failed: reopen the store";
-            return Err(Error::new(ErrorKind::Poisoned, text).at(&self.dir));
-        }
-        Ok(())
-    }
-
-    /// Makes all published entries durable, and then the names of new files.
-    ///
-    /// # Errors
-    /// `Poisoned` if an earlier flush of a file failed. Such a file must not be flushed again: the
-    /// entries are rebuilt when the store is reopened.
-    pub(crate) fn sync(&self) -> Result<()> {
-        self.check_flushable()?;
-        let mut synced_dirs = self.synced_dirs.lock();
-        let mut unsynced = std::mem::take(&mut *self.unsynced.lock());
-        let sync = |queue: &Arc<ConsumeQueue>| self.isolate_inaccessible(queue.sync(&self.failed));
-        let synced = unsynced.iter().try_for_each(sync);
-        let synced = synced.and_then(|()| self.sync_names(&unsynced, &mut synced_dirs));
-        if synced.is_err() {
-            self.unsynced.lock().append(&mut unsynced);
-        }
-        synced
-    }
-
     /// Drops the error of a file that has become inaccessible, so that one queue does not stop the
     /// checkpoints and the cleaning of all others.
-    fn isolate_inaccessible(&self, outcome: Result<()>) -> Result<()> {
+    pub(super) fn isolate_inaccessible(&self, outcome: Result<()>) -> Result<()> {
         outcome.or_else(|error| self.lose_file_if(is_inaccessible(&error), error))
     }
 
@@ -358,32 +264,6 @@ impl Queues {
         Ok(())
     }
 
-    /// Returns the number of queues that [`Queues::sync`] would flush.
-    #[must_use]
-    pub(crate) fn unsynced(&self) -> usize {
-        self.unsynced.lock().len()
-    }
-
-    /// Makes the names of all files of these queues durable, and those of the directories above
-    /// them. Creating a queue does not do that, since nothing on disk refers to it earlier.
-    fn sync_names(
-        &self,
-        queues: &[Arc<ConsumeQueue>],
-        synced: &mut BTreeSet<PathBuf>,
-    ) -> Result<()> {
-        let unnamed: Vec<_> = queues.iter().flat_map(|queue| queue.files.unnamed()).collect();
-        let dirs: BTreeSet<&Path> = unnamed.iter().map(|file| parent(file.path())).collect();
-        let above = dirs.iter().flat_map(|dir| dir.ancestors().take(LEVELS));
-        let new: BTreeSet<&Path> = above.filter(|dir| !synced.contains(*dir)).collect();
-        let changed: BTreeSet<&Path> = new.iter().map(|dir| parent(dir)).chain(dirs).collect();
-        for dir in changed {
-            self.isolate_inaccessible(self.storage.disk.sync_dir(dir))?;
-        }
-        synced.extend(new.into_iter().map(Path::to_owned));
-        unnamed.iter().for_each(|file| file.set_name_durable());
-        Ok(())
-    }
-
     /// Returns the offsets of each queue by topic and number, for the offset table.
     #[must_use]
     pub fn bounds(&self) -> BTreeMap<(String, u32), Bounds> {
@@ -402,11 +282,14 @@ impl Queues {
 
     fn each_bounds(&self, of: impl Fn(&ConsumeQueue) -> Bounds) -> BTreeMap<(String, u32), Bounds> {
         let row = |queue: &Arc<ConsumeQueue>| ((queue.topic().to_owned(), queue.id()), of(queue));
-        self.iter().map(row).filter(|(_, bounds)| bounds.max > QueueOffset::ZERO).collect()
+        self.all().iter().map(row).filter(|(_, bounds)| bounds.max > QueueOffset::ZERO).collect()
     }
 
     /// Opens the queues with these offsets. Requires: their entries were durable. Cleaning may
     /// have deleted those below `start`, the start of the log, since.
+    ///
+    /// With `defers`, the files of most queues are opened on first use. This requires that the
+    /// minimum offsets are those for `start`.
     ///
     /// # Errors
     /// An error for which [`needs_rebuild`] is true if the files of a queue do not contain its
@@ -415,42 +298,35 @@ impl Queues {
         &self,
         known: &BTreeMap<(String, u32), Bounds>,
         start: Position,
+        defers: bool,
     ) -> Result<()> {
-        let open = |((topic, id), bounds): (&(String, u32), &Bounds)| {
-            self.open_durable(topic, *id, *bounds, start)
-        };
-        let opened: Vec<_> = known.iter().map(open).collect::<Result<_>>()?;
-        opened.into_iter().for_each(|queue| self.insert(queue));
+        let stride = if defers { known.len().div_ceil(SAMPLED_QUEUES) } else { 1 };
+        let mut opened = Vec::new();
+        for ((topic, id), bounds) in known.iter().step_by(stride) {
+            self.claim(topic)?;
+            let queue = self.unopened(topic, *id, *bounds);
+            queue.open_files(start)?;
+            opened.push(queue);
+        }
+        let mut opened = opened.into_iter();
+        for (at, ((topic, id), bounds)) in known.iter().enumerate() {
+            let queue = if at % stride == 0 { opened.next() } else { None };
+            let mut queue = queue.unwrap_or_else(|| self.unopened(topic, *id, *bounds));
+            queue.min_until = AtomicU64::new(if defers { start.get() + 1 } else { 0 });
+            self.table.insert(queue);
+        }
+        self.is_deferred.store(defers, Ordering::Release);
         Ok(())
     }
 
-    fn insert(&self, queue: ConsumeQueue) {
-        let topic = queue.topic().to_owned();
-        let id = queue.id();
-        self.find_or_add(&topic, id, || queue);
+    /// Returns true if the files of queues are opened on first use.
+    pub(crate) fn is_deferred(&self) -> bool {
+        self.is_deferred.load(Ordering::Acquire)
     }
 
-    fn open_durable(
-        &self,
-        topic: &str,
-        id: u32,
-        bounds: Bounds,
-        start: Position,
-    ) -> Result<ConsumeQueue> {
-        self.claim(topic)?;
-        let files = self.open_files(topic, id)?;
-        let Bounds { mut min, max } = bounds;
-        let (first, end) = files.covered();
-        if (min.get() + 1..max.get()).contains(&first) && files.is_deleted_at(first, start)? {
-            min = QueueOffset::new(first);
-        }
-        let covered = min == max || (first <= min.get() && max.get() <= end);
-        if !covered || (min < max && files.get(max.get() - 1)?.is_none()) {
-            return Err(Error::new(ErrorKind::Corrupt, "index entries of the queue are missing")
-                .at(&self.queue_dir(topic, id))
-                .with_offset(max.get()));
-        }
-        Ok(ConsumeQueue::new(topic, id, files, Bounds { min, max }))
+    /// Sets what opens them. Requires: this is the first call.
+    pub(crate) fn set_opener(&self, opener: Weak<dyn Opener>) {
+        assert!(self.storage.opener.set(opener).is_ok(), "queues belong to one engine");
     }
 
     /// Opens the queues on disk that are not open yet, with their entries that point below `start`.
@@ -475,7 +351,7 @@ impl Queues {
                 continue;
             }
             match self.open_files(&topic, id) {
-                Ok(files) => self.insert(make(&topic, id, files)?),
+                Ok(files) => drop(self.table.insert(make(&topic, id, files)?)),
                 Err(error) if needs_rebuild(&error) => {
                     log::warn!("rebuilding the queue: {error}");
                     match self.discard(&topic, id) {
@@ -508,7 +384,19 @@ impl Queues {
 
     /// Raises the minimum offsets to the first messages at or after `start`. Deletes no files.
     pub(crate) fn raise_min(&self, start: Position) -> Result<()> {
-        self.all().iter().try_for_each(|queue| self.isolate_unreadable(queue.raise_min(start)))
+        self.all().iter().try_for_each(|queue| self.isolate_unreadable(queue.raise_min(start)))?;
+        self.set_start(start);
+        Ok(())
+    }
+
+    /// Records that no minimum offset is that of a message below `start`.
+    pub(crate) fn set_start(&self, start: Position) {
+        self.start.fetch_max(start.get(), Ordering::AcqRel);
+    }
+
+    /// Returns the position of [`Queues::set_start`].
+    pub(crate) fn start(&self) -> Position {
+        Position::new(self.start.load(Ordering::Acquire))
     }
 
     /// Raises the minimum offsets to the first messages at or after `start`, and deletes the files
@@ -522,6 +410,7 @@ impl Queues {
                 Err(error) => self.isolate_unreadable(Err(error))?,
             }
         }
+        self.set_start(start);
         Ok(removed)
     }
 
@@ -530,24 +419,21 @@ impl Queues {
     /// # Errors
     /// `Corrupt` if a file has an unexpected length or a file between two others is missing.
     pub fn open_files(&self, topic: &str, id: u32) -> Result<EntryFiles> {
-        EntryFiles::open(&self.storage, self.queue_dir(topic, id))
-    }
-
-    /// Evicts entries from memory that the writer's files contain. Used by read-only stores.
-    pub(crate) fn evict_persisted(&self) -> Result<()> {
-        self.iter().try_for_each(|queue| queue.evict_persisted())
+        let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
+        files.load()?;
+        Ok(files)
     }
 
     /// Raises the minimum offsets after the writer has moved the start of the log, and closes files
     /// that it has deleted. Used by read-only stores.
     pub(crate) fn refresh(&self, start: Position) -> Result<()> {
-        self.iter().try_for_each(|queue| queue.refresh(start))
+        self.all().iter().try_for_each(|queue| queue.refresh(start))
     }
 
     /// Discards the messages of all queues. The next message of each queue may have any offset.
     /// Used by read-only stores.
     pub(crate) fn reset(&self) {
-        self.iter().for_each(|queue| queue.reset());
+        self.all().iter().for_each(|queue| queue.reset());
     }
 
     /// Returns the topic and number of each queue that has a directory.
@@ -557,7 +443,7 @@ impl Queues {
         topics.retain(|topic| !self.is_batch_topic(topic));
         topics.extend(self.batch_topics.iter().cloned());
         for topic in topics {
-            for id in self.directories(&self.topic_dir(&topic))? {
+            for id in self.directories(&self.topics_dir(&topic).join(&topic))? {
                 // RocketMQ also ignores names that are not numbers.
                 if let Ok(id) = id.parse() {
                     found.push((topic.clone(), id));
@@ -582,27 +468,21 @@ impl Queues {
 
     /// Deletes the files of a queue that cannot be used.
     fn discard(&self, topic: &str, id: u32) -> Result<()> {
-        let dir = self.queue_dir(topic, id);
         if self.storage.access == Access::Read {
             return Ok(());
         }
-        for entry in self.storage.disk.list(&dir)? {
-            if parse_segment_name(&entry.name).is_some() {
-                self.storage.disk.remove(&dir.join(entry.name))?;
-            }
-        }
-        Ok(())
+        EntryFiles::empty(&self.storage, self.queue_dir(topic, id)).discard()
     }
 
-    fn topic_dir(&self, topic: &str) -> PathBuf {
-        let dir = if self.is_batch_topic(topic) { &self.batch_dir } else { &self.dir };
-        dir.join(topic)
+    /// Returns the directory that contains the one of `topic`.
+    pub(super) fn topics_dir(&self, topic: &str) -> &Path {
+        if self.is_batch_topic(topic) { &self.batch_dir } else { &self.dir }
     }
 
     /// Returns the directory of a queue.
     #[must_use]
     pub fn queue_dir(&self, topic: &str, id: u32) -> PathBuf {
-        self.topic_dir(topic).join(id.to_string())
+        self.topics_dir(topic).join(format!("{topic}/{id}"))
     }
 }
 
@@ -630,10 +510,6 @@ fn expired_part(topic: &str, id: u32, files: EntryFiles, start: Position) -> Res
     let known = if is_live && expired == first { 0 } else { expired };
     let max = QueueOffset::new(if is_live { known } else { written });
     Ok(ConsumeQueue::new(topic, id, files, Bounds { min: max, max }))
-}
-
-fn parent(path: &Path) -> &Path {
-    path.parent().expect("a queue file is below the store's root")
 }
 
 /// Returns the end of the last record that the entries point to.

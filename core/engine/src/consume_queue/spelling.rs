@@ -37,7 +37,7 @@ impl Queues {
 
     /// Calls [`Queues::claim`] for the topics of all queues.
     pub(crate) fn claim_all(&self) -> Result<()> {
-        self.iter().try_for_each(|queue| self.claim(queue.topic()))
+        self.all().iter().try_for_each(|queue| self.claim(queue.topic()))
     }
 
     /// Returns the queue. If it does not exist, calls [`Queues::claim`] and creates it.

@@ -21,11 +21,8 @@ const SEGMENT_LEN: u64 = 8 * SIZE;
 /// Length of every record, and therefore the distance between their positions.
 const SIZE: u64 = 200;
 
-fn storage(disk: &Arc<MemDisk>, access: Access) -> QueueStorage {
-    let shared = Arc::clone(disk) as Arc<dyn Disk>;
-    let file_len = FILE_LEN;
-    let segment_len = SEGMENT_LEN;
-    QueueStorage { disk: shared, budget: Budget::new(16), file_len, segment_len, access }
+fn storage(disk: &Arc<MemDisk>, access: Access) -> Arc<QueueStorage> {
+    QueueStorage::new(disk.clone(), Budget::new(16), FILE_LEN, SEGMENT_LEN, access)
 }
 
 fn queues(disk: &Arc<MemDisk>) -> Queues {
@@ -48,13 +45,18 @@ fn record(offset: u64, position: u64) -> Vec<u8> {
     bytes
 }
 
-/// Applies and publishes messages. The message with offset `n` is at position `n * SIZE`.
+/// Applies and writes messages. The message with offset `n` is at position `n * SIZE`.
 fn apply(queues: &Queues, offsets: impl IntoIterator<Item = u64>) {
     for offset in offsets {
         let bytes = record(offset, offset * SIZE);
         queues.apply(&MessageView::parse(&bytes).unwrap());
     }
-    queues.publish();
+    write(queues);
+}
+
+fn write(queues: &Queues) {
+    queues.publish(Position::MAX_STORED);
+    queues.write(Position::MAX_STORED, false);
 }
 
 fn bounds(queues: &Queues) -> (u64, u64) {
@@ -101,7 +103,7 @@ fn files(disk: &MemDisk) -> Vec<u64> {
 fn resumed(disk: &Arc<MemDisk>, min: u64, max: u64) -> Result<Queues> {
     let queues = queues(disk);
     let bounds = Bounds { min: QueueOffset::new(min), max: QueueOffset::new(max) };
-    queues.resume(&[(("T".to_owned(), 0), bounds)].into(), Position::ZERO)?;
+    queues.resume(&[(("T".to_owned(), 0), bounds)].into(), Position::ZERO, false)?;
     Ok(queues)
 }
 
@@ -172,8 +174,8 @@ fn gaps_are_filled_with_filler_entries() {
 /// Without a checksum, a corrupt header may contain any offset. It must not fill the disk.
 #[test]
 fn implausible_offsets_are_ignored() {
-    let storage = storage(&Arc::new(MemDisk::new()), Access::Write);
-    let queue = queue::ConsumeQueue::empty("T", 0, &storage, "/cq/T/0".into());
+    let queues = queues(&Arc::new(MemDisk::new()));
+    let queue = queues.find_or_create("T", 0);
     let entry = IndexEntry { position: Position::ZERO, size: 200, tag_code: 0 };
     let gap_limit = &mut gap_limit::GapLimit::UNLIMITED.clone();
     assert!(
@@ -183,7 +185,8 @@ fn implausible_offsets_are_ignored() {
     assert!(queue.add(7, &[entry], false, gap_limit));
     assert!(!queue.add(8 + (1 << 20) + 1, &[entry], false, gap_limit));
     assert!(!queue.add(u64::MAX / 80, &[entry], true, gap_limit));
-    queue.publish(true, false).unwrap();
+    queues.unpublished.lock().push(Arc::clone(queue));
+    write(&queues);
     assert_eq!(queue.bounds().max.get(), 8);
 }
 
@@ -328,9 +331,9 @@ fn remove_before_updates_all_queues() {
         let queue = queues.find_or_create("U", id);
         let entry =
             IndexEntry { position: Position::new(u64::from(id) * 1000), size: 9, tag_code: 0 };
-        queue.add(0, &[entry], true, &mut gap_limit::GapLimit::default());
-        queue.publish(true, false).unwrap();
+        queues.add(queue, 0, &[entry]);
     }
+    write(&queues);
     queues.remove_before(Position::new(1000)).unwrap();
     let mins: Vec<_> = queues.bounds().values().map(|bounds| bounds.min.get()).collect();
     assert_eq!(mins, [1, 0, 0]);
@@ -411,7 +414,7 @@ fn failed_resume_opens_no_queue() {
     let known = |id, max| {
         (("T".to_owned(), id), Bounds { min: QueueOffset::ZERO, max: QueueOffset::new(max) })
     };
-    let outcome = queues.resume(&[known(0, 3), known(1, 7)].into(), Position::ZERO);
+    let outcome = queues.resume(&[known(0, 3), known(1, 7)].into(), Position::ZERO, false);
     assert_eq!((kind(outcome), queues.count()), (Some(ErrorKind::Corrupt), 0));
 }
 
@@ -471,13 +474,13 @@ fn entries_stay_in_memory_on_a_full_disk() {
     for end in 6..9 {
         apply(&queues, end - 1..end);
         check(&queues, 0, end);
-        assert_eq!(queues.unpublished(), 1);
+        assert!(queues.has_failures());
         assert!(queues.find("T", 0).unwrap().failure().unwrap().contains("full"));
     }
     disk.set_capacity(Path::new("/cq"), 1 << 20);
-    queues.retry();
+    queues.write(Position::MAX_STORED, true);
     check(&queues, 0, 8);
-    assert_eq!((queues.unpublished(), files(&disk)), (0, vec![0, 1]));
+    assert_eq!((queues.has_failures(), files(&disk)), (false, vec![0, 1]));
     assert_eq!(queues.find("T", 0).unwrap().failure(), None);
 }
 
@@ -490,7 +493,7 @@ fn read_only_store_writes_nothing() {
     disk.set_read_only(Path::new("/"), true);
     let reader = Queues::new(Path::new("/cq"), storage(&disk, Access::Read));
     let bounds = Bounds { min: QueueOffset::ZERO, max: QueueOffset::new(7) };
-    reader.resume(&[(("T".to_owned(), 0), bounds)].into(), Position::ZERO).unwrap();
+    reader.resume(&[(("T".to_owned(), 0), bounds)].into(), Position::ZERO, false).unwrap();
     apply(&reader, 7..20);
     check(&reader, 0, 20);
     let after: Vec<_> = (0..2).map(|number| disk.read(&file(number)).unwrap()).collect();

@@ -133,6 +133,10 @@ impl Disk for MemDisk {
         self.state.lock().sync_dir(&canonical(dir)).map_err(failed("sync directory", dir))
     }
 
+    fn sync_file_system(&self, dir: &Path) -> bool {
+        self.state.lock().sync_below(&canonical(dir)).is_ok()
+    }
+
     fn space(&self, path: &Path) -> Result<Space> {
         let space = self.state.lock().space(&canonical(path));
         space.map_err(failed("read file system usage", path))

@@ -179,6 +179,13 @@ pub trait Disk: Send + Sync + Debug {
     /// Makes the entries of a directory durable (directory fsync).
     fn sync_dir(&self, dir: &Path) -> Result<()>;
 
+    /// Tries to make all files and names below `dir` durable with one flush of its file system.
+    /// Returns false if that is not supported or has failed. The flush of each file then still
+    /// reports its own errors.
+    fn sync_file_system(&self, _dir: &Path) -> bool {
+        false
+    }
+
     /// Returns the space of the file system that contains `path`.
     fn space(&self, path: &Path) -> Result<Space>;
 

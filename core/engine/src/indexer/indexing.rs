@@ -11,8 +11,8 @@ use crate::indexer::ring::{RecordInfo, RecordRing};
 use crate::key_index::{KeyIndex, KeyWriter, hash_record};
 use crate::log::{Chunk, Log, LogReader};
 
-/// Records per step: enough to spread the cost of a system call per queue, and few enough not to
-/// delay a waiting reader.
+/// Records per step: enough to spread its fixed cost, and few enough not to delay a waiting
+/// reader.
 pub(crate) const STEP_RECORDS: usize = 4096;
 
 /// The state of the index step, protected by the index lock.
@@ -121,7 +121,9 @@ impl Indexing {
     fn add_entry(&mut self, queues: &Queues, record: RecordInfo) {
         let Some(number) = record.queue.map(|number| number as usize) else { return };
         if self.runs.get(number).is_none_or(Option::is_none) {
-            self.find_queues(queues);
+            self.runs.resize_with(self.runs.len().max(number + 1), || None);
+            let queue = queues.by_number(number);
+            self.runs[number] = Some(Run { queue, first: 0, entries: Vec::new() });
         }
         let run =
             self.runs[number].as_mut().expect("a queue is registered before its first message");
@@ -134,17 +136,6 @@ impl Indexing {
         }
         let RecordInfo { position, size, tag_code, .. } = record;
         run.entries.push(IndexEntry { position, size, tag_code });
-    }
-
-    fn find_queues(&mut self, queues: &Queues) {
-        let numbered = queues.by_number();
-        assert!(numbered.len() >= self.runs.len(), "no queue is ever removed");
-        self.runs.resize_with(numbered.len(), || None);
-        for (run, queue) in self.runs.iter_mut().zip(numbered) {
-            if run.is_none() {
-                *run = queue.map(|queue| Run { queue, first: 0, entries: Vec::new() });
-            }
-        }
     }
 
     fn flush(&mut self, queues: &Queues) {

@@ -256,9 +256,8 @@ impl ReadOnlyView {
         let engine = &self.engine;
         if end > engine.log.appended() {
             engine.log.advance_to(end, flushed);
-            engine.queues.publish();
+            engine.queues.publish(Position::ZERO);
             engine.indexer.publish(end, last);
-            engine.queues.evict_persisted()?;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use crate::checkpoint::{Floors, OffsetTable};
 use crate::error::Result;
 use crate::layout::{DELETIONS, private_dir};
 use crate::options::OnDamage;
+use crate::recovery::scan::Recovery;
 use crate::recovery::survey::Survey;
 
 impl Survey {
@@ -22,17 +23,23 @@ impl Survey {
         }
     }
 
-    /// Reserves all offsets that were assigned, in a log that was read up to `end`. `floors` is
+    /// Reserves all offsets that were assigned, in a log that was read to its end. `floors` is
     /// `None` in a read-only store. `checks_files` is true if the files of a queue may have entries
     /// after its last message, which are then removed.
     pub(crate) fn reserve_offsets(
         &self,
-        end: Position,
+        report: &Recovery,
         checks_files: bool,
         floors: Option<&mut Floors>,
     ) -> Result<()> {
+        let end = report.end;
         let mut ends = self.saved_ends(end)?;
-        let checked = if checks_files { self.queues.all() } else { Vec::new() };
+        // If the files were not opened, only damage to the log can have left such entries.
+        let is_damaged = !report.skipped.is_empty() || report.salvaged_records > 0;
+        let checks_files = checks_files && (is_damaged || !self.queues.is_deferred());
+        let mut checked = if checks_files { self.queues.all() } else { Vec::new() };
+        // The others are rebuilt on first use.
+        checked.retain(|queue| queue.open().is_ok());
         for queue in &checked {
             if let Some(found) = queue.end_in_files(end)? {
                 raise(&mut ends, &(queue.topic().to_owned(), queue.id()), found);

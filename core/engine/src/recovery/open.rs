@@ -156,7 +156,7 @@ impl Survey {
         let mut scan =
             Scan::new(self.snapshot.clone(), restored.unwrap_or_else(|| self.first_base()));
         let mut report = Recovery::default();
-        let truncate = self.read_log(&mut scan, &mut report)?;
+        let truncate = self.read_log(&mut scan, restored.is_some(), &mut report)?;
         self.queues.claim_all()?;
         report.rebuilt_queues = restored.is_none() && report.records > 0;
         let table = self.offset_table.as_ref().filter(|_| restored.is_some());
@@ -188,11 +188,12 @@ impl Survey {
         log.throttle = Some(Throttle::new(clock, interval_ms, self.options.background));
         let keys = self.keys(restored.is_some() && !built_with_gaps, start)?;
         let (log, mut floors) = self.open_progress_files(log, expected)?;
-        self.reserve_offsets(report.end, checks_files, floors.as_mut())?;
+        self.reserve_offsets(&report, checks_files, floors.as_mut())?;
         let indexer = Indexer::new(log.appended(), last);
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
+        engine.queues.set_opener(Arc::<Engine>::downgrade(&engine));
         prepare(&engine, stuck)?;
         let loaded = load(&engine)?;
         Ok(Opened { engine, loaded, recovery: report, lock: None })
@@ -399,6 +400,7 @@ impl Survey {
         if report.records > 0 || moved {
             self.queues.raise_min(start)?;
         }
+        self.queues.set_start(start);
         Ok(())
     }
 }

@@ -1,10 +1,8 @@
 //! Changes to the log that an open store cannot make, because its watermarks only increase.
 
-use std::collections::BTreeMap;
-
 use crate::base::offsets::Position;
 use crate::checkpoint::OffsetTable;
-use crate::consume_queue::{Bounds, Times};
+use crate::consume_queue::Bounds;
 use crate::directory::SavedWatermarks;
 use crate::disk::slots::Slots;
 use crate::error::{Error, ErrorKind, Result};
@@ -72,9 +70,7 @@ impl Survey {
         let queues = self.offset_table.iter().flat_map(|table| &table.queues);
         let queues =
             queues.map(|(key, bounds)| (key.clone(), Bounds { min: bounds.min, max: bounds.min }));
-        let queues = BTreeMap::from_iter(queues);
-        let times = Times::default();
-        let table = OffsetTable { position: Position::ZERO, last: None, queues, times };
+        let table = OffsetTable::of_bounds(Position::ZERO, queues.collect());
         disk.replace(&self.offset_table_path(), &table.encode())?;
         let flushed = self.flushed().min(end);
         let saved = self.watermarks.clone();

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
 use crate::checkpoint::OffsetTable;
-use crate::consume_queue::needs_rebuild;
+use crate::consume_queue::{FEW_QUEUES, needs_rebuild};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Damaged, Scan, StopReason};
 use crate::options::OnDamage;
@@ -60,14 +60,17 @@ impl Survey {
         if !self.fits(offset_table)? {
             return Ok(None);
         }
-        match self.queues.resume(&offset_table.queues, self.first_base()) {
+        let defers = self.can_defer_queues(offset_table);
+        match self.queues.resume(&offset_table.queues, self.first_base(), defers) {
             Err(error) if needs_rebuild(&error) => {
                 log::warn!("rebuilding the consume queues: {error}");
                 return Ok(None);
             }
             other => other?,
         }
-        self.queues.resume_unlisted()?;
+        if !defers {
+            self.queues.resume_unlisted()?;
+        }
         *self.queues.times() = offset_table.times.saved();
         Ok(Some(offset_table.position))
     }
@@ -120,15 +123,23 @@ impl Survey {
     ///
     /// # Errors
     /// `Corrupt` if the log is corrupt before its end and `on_damage` is `Refuse`.
-    pub(crate) fn read_log(&self, scan: &mut Scan, report: &mut Recovery) -> Result<bool> {
+    pub(crate) fn read_log(
+        &self,
+        scan: &mut Scan,
+        is_restored: bool,
+        report: &mut Recovery,
+    ) -> Result<bool> {
         report.was_clean = self.clean;
         report.scanned_from = scan.position();
+        // See `Engine::entry_limit`. During a rebuild, no offset table relies on the files.
+        let has_many = is_restored && self.queues.count() > FEW_QUEUES;
+        let limit = if has_many { self.flushed() } else { Position::MAX_STORED };
         let truncate = loop {
             let stop = scan.run(&mut |view| {
                 self.queues.apply(&view);
                 report.records += 1;
                 if report.records.is_multiple_of(PUBLISH_RECORDS) {
-                    self.queues.publish();
+                    self.queues.publish(limit);
                 }
                 Ok(())
             })?;
@@ -156,7 +167,10 @@ impl Survey {
             };
             scan.continue_at(next);
         };
-        self.queues.publish();
+        self.queues.publish(limit);
+        if self.queues.changed() <= FEW_QUEUES {
+            self.queues.write(limit, false);
+        }
         report.end = scan.position();
         // Also recreate an empty preallocated segment after the end, as RocketMQ leaves it.
         Ok(truncate || self.snapshot.last().is_some_and(|last| report.end < last.base()))

@@ -153,13 +153,13 @@ impl Survey {
         let options = &directories.load_policy(options, has_log)?;
         let private = private_dir(root);
         let registry = directories.registry();
-        let storage = QueueStorage {
-            disk: Arc::clone(disk),
-            budget: Arc::clone(&budget),
-            file_len: registry.queue_file_len,
-            segment_len: registry.segment_len,
-            access: if options.read_only { Access::Read } else { Access::Write },
-        };
+        let storage = QueueStorage::new(
+            Arc::clone(disk),
+            Arc::clone(&budget),
+            registry.queue_file_len,
+            registry.segment_len,
+            if options.read_only { Access::Read } else { Access::Write },
+        );
         let queues = Queues::new(&root.join(QUEUES), storage);
         let queues = queues.with_delay_levels(options.delay_levels.clone());
         let offset_table = disk.read(&private.join(OFFSET_TABLE))?;

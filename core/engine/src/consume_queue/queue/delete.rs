@@ -25,20 +25,20 @@ impl Queues {
     /// Returns the offsets below which messages were deleted, by topic and number. None is 0.
     #[must_use]
     pub fn deletions(&self) -> BTreeMap<(String, u32), u64> {
-        let deleted = self.iter().filter(|queue| queue.deleted_below() > 0);
-        deleted
-            .map(|queue| ((queue.topic().to_owned(), queue.id()), queue.deleted_below()))
-            .collect()
+        self.deletions.lock().clone()
     }
 
     /// Sets [`ConsumeQueue::deleted_below`] of all queues.
     pub(crate) fn set_deletions(&self, deletions: &BTreeMap<(String, u32), u64>) {
-        for (topic, id) in self.deletions().keys().filter(|queue| !deletions.contains_key(queue)) {
+        let mut current = self.deletions.lock();
+        for (topic, id) in current.keys().filter(|queue| !deletions.contains_key(queue)) {
             self.find_or_create(topic, *id).deleted_below.store(0, Ordering::Release);
         }
         for ((topic, id), &end) in deletions {
             self.find_or_create(topic, *id).deleted_below.store(end, Ordering::Release);
         }
+        current.clone_from(deletions);
+        current.retain(|_, end| *end > 0);
     }
 
     /// Returns true if the message was deleted with its topic.

@@ -16,6 +16,7 @@ impl ConsumeQueue {
     /// Returns the end of the entries that the files contain after the last message, if there are
     /// any. Their records are missing. Entries of records at or after `limit` do not count.
     pub fn end_in_files(&self, limit: Position) -> Result<Option<QueueOffset>> {
+        self.open()?;
         let first = self.state.0.lock().end().max(self.files.covered().0);
         let last = first.checked_sub(1).map_or(Ok(None), |last| self.files.get(last))?;
         let mut position =
@@ -50,7 +51,7 @@ impl ConsumeQueue {
     pub(crate) fn reserve_below(&self, floor: QueueOffset) {
         let mut state = self.state.0.lock();
         if self.is_empty(&state) && self.bounds().max < floor {
-            self.max.store(floor.get(), Ordering::Release);
+            self.set_max(floor.get());
             self.start_at(&mut state, floor.get());
         }
         self.reserved.fetch_max(floor.get(), Ordering::AcqRel);
@@ -69,6 +70,7 @@ impl ConsumeQueue {
     /// The queue is about to continue at `floor` or later, in a log that begins at `start`. If it
     /// is empty, its files are only kept if they lead up to that offset with deleted messages.
     pub(crate) fn trim(&self, floor: QueueOffset, start: Position) -> Result<()> {
+        self.open()?;
         let state = self.state.0.lock();
         let end = state.end();
         if self.is_empty(&state) {
@@ -84,13 +86,16 @@ impl ConsumeQueue {
     /// Returns the position of the last message, if its entry is in the files.
     pub(crate) fn last_position(&self) -> Result<Option<Position>> {
         let Some(last) = self.entry_bounds().max.get().checked_sub(1) else { return Ok(None) };
+        self.open()?;
         Ok(self.files.get(last)?.filter(|entry| !entry.is_filler()).map(|entry| entry.position))
     }
 
     /// Returns true if the files do not show where the queue continues.
     fn lacks_last_entry(&self) -> bool {
         let Bounds { min, max } = self.entry_bounds();
-        max < self.reserved_end() || min == max && self.files.covered().1 < max.get()
+        let is_uncovered =
+            || self.open().is_ok() && self.in_memory() == 0 && self.files.covered().1 < max.get();
+        max < self.reserved_end() || min == max && is_uncovered()
     }
 
     /// Adds fillers up to the end of the reserved offsets. Returns true if the queue must be listed
@@ -122,22 +127,22 @@ impl Queues {
             let is_reserved = end > max || (min == max || is_last_lost) && max > QueueOffset::ZERO;
             is_reserved.then(|| ((queue.topic().to_owned(), queue.id()), end))
         };
-        self.iter().filter_map(reservation).collect()
+        self.all().iter().filter_map(reservation).collect()
     }
 
     /// Returns true if the files of a queue do not show where it continues.
     #[must_use]
     pub fn lack_last_entries(&self) -> bool {
-        self.iter().any(|queue| queue.lacks_last_entry())
+        self.all().iter().any(|queue| queue.lacks_last_entry())
     }
 
-    /// Writes `filler` for the reserved offsets that the files do not show.
+    /// Adds `filler` for the reserved offsets that the files do not show.
     pub(crate) fn fill_reserved(&self, filler: IndexEntry) {
-        for queue in self.iter().filter(|queue| queue.lacks_last_entry()) {
+        for queue in self.all().iter().filter(|queue| queue.lacks_last_entry()) {
             if queue.fill_reserved(filler) {
                 self.unpublished.lock().push(Arc::clone(queue));
             }
         }
-        self.publish();
+        self.publish(Position::ZERO);
     }
 }

@@ -21,7 +21,7 @@ impl ConsumeQueue {
         start: Position,
         end: u64,
     ) -> Result<Vec<(usize, Range<u64>)>> {
-        let first = self.first_in_files();
+        let first = self.first_in_files()?;
         let mut found = Vec::new();
         let mut low = first;
         let mut at = 0;
@@ -61,10 +61,11 @@ impl ConsumeQueue {
 
     /// Returns the first offset that has an entry. A rebuild raises the start of the queue past its
     /// missing messages, but keeps their files.
-    pub(crate) fn first_in_files(&self) -> u64 {
+    pub(crate) fn first_in_files(&self) -> Result<u64> {
+        self.open()?;
         let min = self.entry_bounds().min.get();
         let (first, end) = self.files.covered();
-        if min <= end { first.min(min) } else { min }
+        Ok(if min <= end { first.min(min) } else { min })
     }
 
     /// Returns the offset after the last message before `position`, or `low` if there is none from

@@ -15,7 +15,7 @@ impl ConsumeQueue {
         segment: &Range<Position>,
         new: Option<Range<u64>>,
     ) -> Result<(u64, Vec<Option<IndexEntry>>)> {
-        let from = self.bracket(segment.start, self.first_in_files())?.0;
+        let from = self.bracket(segment.start, self.first_in_files()?)?.0;
         let to = self.bracket(segment.end, from)?.0;
         let offsets = new.map_or(from..to, |new| from.min(new.start)..to.max(new.end));
         let mut entries = vec![None; (offsets.end - offsets.start) as usize];
@@ -34,6 +34,8 @@ impl ConsumeQueue {
         entries: &[Option<IndexEntry>],
         segment: &Range<Position>,
     ) -> Result<()> {
+        self.open()?;
+        self.min_until.store(0, Ordering::Release);
         let end = first + entries.len() as u64;
         if end > self.written.load(Ordering::Acquire) {
             let why = self.failure().unwrap_or_else(|| "they are not indexed".to_owned());
@@ -58,12 +60,16 @@ impl ConsumeQueue {
                 steps[at] = if old == new[at] { old } else { old.to_filler() };
             }
         })?;
-        [steps, new].iter().try_for_each(|entries| self.files.overwrite(first, entries))
+        [steps, new].iter().try_for_each(|entries| {
+            let bytes: Vec<_> = entries.iter().flat_map(|entry| entry.encode()).collect();
+            self.files.write_durably(first, &bytes)
+        })
     }
 
     /// Makes the queue start at `offset`, unless it starts earlier. Returns true if that changed
     /// it.
     pub(crate) fn lower_min(&self, offset: u64) -> bool {
+        self.min_until.store(0, Ordering::Release);
         self.min.fetch_min(offset, Ordering::AcqRel) > offset
     }
 }

@@ -175,6 +175,15 @@ impl DiskState {
         Ok(())
     }
 
+    /// Syncs only what is below `dir`, so that simulated crashes reveal callers that rely on more.
+    pub fn sync_below(&mut self, dir: &Path) -> io::Result<()> {
+        self.directory(dir)?;
+        self.writable(dir)?;
+        below(&self.entries, dir).for_each(|(_, inode)| inode.sync(0..u64::MAX));
+        self.make_durable(|change| change.directory().is_some_and(|found| found.starts_with(dir)));
+        Ok(())
+    }
+
     pub fn space(&self, path: &Path) -> io::Result<Space> {
         self.get(path).ok_or(io::ErrorKind::NotFound)?;
         let mount = self.mount(path);

@@ -41,6 +41,10 @@ pub use {allocate_blocks as zero_blocks, allocate_blocks as free_blocks};
 
 pub fn drop_cache(_: &File, _from: u64, _to: u64) {}
 
+pub fn sync_file_system(_: &File) -> bool {
+    false
+}
+
 /// APFS is a copy-on-write file system.
 pub fn overwrites_in_place(_: &File, _len: u64) -> bool {
     false

@@ -12,7 +12,7 @@ use super::opening::{MAX_WHOLE_FILE_BYTES, open_dir, open_file, read};
 use super::paths::{
     make_dir, make_dir_with, none_if_missing, remove, rename_no_replace, replace, sync_dir,
 };
-use super::{calls, label, owner};
+use super::{calls, label, owner, system};
 use crate::disk::access::failed;
 use crate::disk::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat};
 use crate::error::{Error, ErrorKind, Result};
@@ -57,6 +57,10 @@ impl Disk for OsDisk {
 
     fn sync_dir(&self, dir: &Path) -> Result<()> {
         sync_dir(dir).map_err(failed("sync directory", dir))
+    }
+
+    fn sync_file_system(&self, dir: &Path) -> bool {
+        open_dir(dir).is_ok_and(|dir| system::sync_file_system(&dir))
     }
 
     fn space(&self, path: &Path) -> Result<Space> {

@@ -14,7 +14,8 @@ use libc::c_int;
 use memmap2::{Advice, MmapMut, MmapRaw};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::{
-    AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, linkat, seek,
+    AtFlags, CWD, FallocateFlags, OFlags, SeekFrom, fadvise, fallocate, fstatfs, linkat, seek,
+    syncfs,
 };
 use rustix::io::{Errno, retry_on_intr};
 use rustix::param::page_size;
@@ -65,6 +66,21 @@ fn change_blocks(file: &File, mode: FallocateFlags, from: u64, to: u64) -> io::R
 pub fn drop_cache(file: &File, from: u64, to: u64) {
     // It is only advice.
     let _ = fadvise(file, from, NonZeroU64::new(to - from), rustix::fs::Advice::DontNeed);
+}
+
+/// Flushes the file system of `dir`, and returns true if everything on it is durable.
+///
+/// `syncfs` reports all errors only since Linux 5.17, and some file systems ignore it, such as most
+/// of those in user space. It does not consume the error that an fsync of a file would report.
+pub fn sync_file_system(dir: &File) -> bool {
+    // ext4, XFS, Btrfs, F2FS, overlayfs and tmpfs.
+    const TYPES: [u32; 6] =
+        [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, 0x794C_7630, 0x0102_1994];
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    let version = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
+    version.ge([5, 17])
+        && fstatfs(dir).is_ok_and(|found| TYPES.contains(&(found.f_type as u32)))
+        && syncfs(dir).is_ok()
 }
 
 /// Returns true if overwriting a block of `file` never needs a free block. `len` is the length of

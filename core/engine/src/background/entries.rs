@@ -1,0 +1,52 @@
+//! When index entries are written. The index step only writes those of queues that have many.
+
+use std::sync::atomic::Ordering;
+
+use crate::base::offsets::Position;
+use crate::consume_queue::FEW_QUEUES;
+use crate::engine::Engine;
+use crate::error::Result;
+
+impl Engine {
+    /// Returns the position below which the entries of records may be written.
+    ///
+    /// Recovery does not open the files of many queues, so it could not remove entries whose
+    /// records a power failure has lost.
+    pub(super) fn entry_limit(&self) -> Position {
+        // Loaded first: a checkpoint that counts many queues then flushes these records.
+        let appended = self.log.appended();
+        if self.queues.count() > FEW_QUEUES { self.log.flushed() } else { appended }
+    }
+
+    /// Writes the entries that are in memory, without a flush. Includes queues whose files could
+    /// not be written before if `retry` is true.
+    pub(crate) fn write_entries(&self, retry: bool) {
+        let indexed = self.indexed();
+        let limit = self.entry_limit();
+        self.queues.write(limit, retry);
+        self.checkpoints.written.fetch_max(indexed.min(limit).get(), Ordering::AcqRel);
+    }
+
+    /// Writes the entries that are in memory, unless that takes long.
+    pub fn write_few_entries(&self) {
+        if self.queues.changed() <= FEW_QUEUES {
+            self.write_entries(false);
+        }
+    }
+
+    /// Indexes the records below `end` and writes their entries, because RocketMQ recovers only the
+    /// last segments after a crash.
+    ///
+    /// # Errors
+    /// Those of [`Engine::flush_and_index_to`].
+    pub fn write_entries_to(&self, end: Position) -> Result<()> {
+        self.flush_and_index_to(end)?;
+        if self.checkpoints.written.load(Ordering::Acquire) < end.get() {
+            if self.entry_limit() < end {
+                self.log.flush_to(end)?;
+            }
+            self.write_entries(false);
+        }
+        Ok(())
+    }
+}

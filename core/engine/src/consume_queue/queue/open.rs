@@ -1,0 +1,129 @@
+//! Opens the files of a queue on first use, and rebuilds its entries if they are bad. Recovery
+//! leaves this for later if a store has many queues.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use crate::base::offsets::Position;
+use crate::consume_queue::{ConsumeQueue, GapLimit, IndexEntry, Queues, needs_rebuild};
+use crate::error::{Error, ErrorKind, Result};
+use crate::record::MessageView;
+
+/// Calls its argument for each record of the log, and returns the end of the log.
+type Walk<'a> = &'a dyn Fn(&mut dyn FnMut(&MessageView<'_>)) -> Result<Position>;
+
+impl ConsumeQueue {
+    /// Returns true if the list of files is known.
+    #[inline]
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
+    /// Opens the files unless they are open. Every use of the files begins with this call.
+    /// Requires: no lock of the queues is held.
+    #[inline]
+    pub(crate) fn open(&self) -> Result<()> {
+        if self.is_open() {
+            return Ok(());
+        }
+        match self.files.storage.opener.get().and_then(Weak::upgrade) {
+            Some(opener) => opener.open_queue(&self.topic, self.id),
+            None => self.open_files(Position::ZERO),
+        }
+    }
+
+    /// Lists the files, and checks that they contain the entries that are not in memory. Cleaning
+    /// may have deleted those below `start`, the start of the log.
+    ///
+    /// # Errors
+    /// An error for which [`needs_rebuild`] is true if entries are missing or inaccessible.
+    pub(in crate::consume_queue) fn open_files(&self, start: Position) -> Result<()> {
+        self.files.load()?;
+        let mut min = self.min.load(Ordering::Acquire);
+        let max = self.written.load(Ordering::Acquire);
+        let (first, end) = self.files.covered();
+        if (min + 1..max).contains(&first) && self.files.is_deleted_at(first, start)? {
+            min = first;
+        }
+        if min < max && (min < first || end < max || self.files.get(max - 1)?.is_none()) {
+            let text = "index entries of the queue are missing";
+            return Err(Error::new(ErrorKind::Corrupt, text).at(&self.files.dir).with_offset(max));
+        }
+        self.min.fetch_max(min, Ordering::AcqRel);
+        self.is_open.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Replaces the entries of the files by those that were `found` in a log that ends at `end`.
+    /// They stay in memory until they are written. Returns true if the queue has to be added to the
+    /// changed ones.
+    fn rebuild(&self, found: &BTreeMap<u64, IndexEntry>, end: Position) -> Result<bool> {
+        let mut state = self.state.0.lock();
+        let offsets = self.min.load(Ordering::Acquire).min(state.first)..state.first;
+        let missing = offsets.end - offsets.start - found.range(offsets.clone()).count() as u64;
+        if !GapLimit::default().allows(1, missing, true) {
+            let text = "the log lacks the messages of the queue: reopen the store";
+            return Err(Error::new(ErrorKind::Corrupt, text).at(&self.files.dir));
+        }
+        let entry = |offset| match found.range(offset..).next() {
+            Some((&at, &entry)) if at == offset => entry,
+            next => {
+                let last = IndexEntry { position: end, ..IndexEntry::FILLER };
+                let next = next.map_or(last, |(_, &entry)| entry);
+                IndexEntry::filler_before(next, self.files.segment_len())
+            }
+        };
+        state.entries.splice(..0, offsets.clone().flat_map(|offset| entry(offset).encode()));
+        state.first = offsets.start;
+        state.rebuilt_end = Some(offsets.end);
+        self.files.forget();
+        self.written.store(state.first, Ordering::Release);
+        self.is_open.store(true, Ordering::Release);
+        Ok(!std::mem::replace(&mut state.is_changed, true))
+    }
+}
+
+impl Queues {
+    /// Opens the files of a queue, in a log that begins at `start`. If they are bad, checks all
+    /// other queues too, so that one `walk` rebuilds them all.
+    pub(crate) fn open_queue(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        start: Position,
+        walk: Walk<'_>,
+    ) -> Result<()> {
+        let _opening = self.opening.lock();
+        let open = |queue: &ConsumeQueue| {
+            if queue.is_open() { Ok(()) } else { queue.open_files(start) }
+        };
+        match open(queue) {
+            Err(error) if needs_rebuild(&error) => log::warn!("rebuilding the queue: {error}"),
+            outcome => return outcome,
+        }
+        let mut bad = self.all();
+        bad.retain(|other| {
+            Arc::ptr_eq(other, queue) || open(other).is_err_and(|error| needs_rebuild(&error))
+        });
+        let outcome = self.rebuild(&bad, walk);
+        outcome.inspect_err(|_| self.has_lost_file.store(true, Ordering::Release))
+    }
+
+    fn rebuild(&self, queues: &[Arc<ConsumeQueue>], walk: Walk<'_>) -> Result<()> {
+        let mut found: BTreeMap<_, _> =
+            queues.iter().map(|queue| (queue.number, BTreeMap::new())).collect();
+        let end = walk(&mut |view| {
+            let queue = self.find(view.topic(), view.queue()).filter(|_| view.has_index_entry());
+            if let Some(entries) = queue.and_then(|queue| found.get_mut(&queue.number)) {
+                let entry = IndexEntry::of(view, &self.delay_levels);
+                entries.entry(view.queue_offset()).or_insert(entry);
+            }
+        })?;
+        for queue in queues {
+            if queue.rebuild(&found[&queue.number], end)? {
+                self.changed.lock().push(Arc::clone(queue));
+            }
+        }
+        Ok(())
+    }
+}

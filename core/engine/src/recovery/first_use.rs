@@ -1,0 +1,43 @@
+//! Recovery of a store with many queues, whose files are only opened on first use.
+//!
+//! Such a store writes no index entry before its record is durable, so a crash leaves no entry
+//! after the end of a queue, and recovery has nothing to remove.
+
+use crate::checkpoint::OffsetTable;
+use crate::consume_queue::{FEW_QUEUES, Opener};
+use crate::engine::Engine;
+use crate::error::{ErrorKind, Result};
+use crate::options::OnDamage;
+use crate::recovery::survey::Survey;
+
+impl Survey {
+    /// Returns true if the files of the queues in `table` need not be opened now: there are many,
+    /// and neither another program nor the loss of segments has made the table outdated.
+    pub(super) fn can_defer_queues(&self, table: &OffsetTable) -> bool {
+        let is_latest = table.last.is_some_and(|(_, ms)| ms == self.rocketmq.log_time_ms);
+        let is_complete =
+            !self.partial && self.lost.iter().all(|lost| lost.end <= table.start.get());
+        table.queues.len() > FEW_QUEUES
+            && is_latest
+            && is_complete
+            && table.start >= self.first_base()
+            && self.watermarks.is_some()
+            && self.options.on_damage != OnDamage::Truncate
+    }
+}
+
+impl Opener for Engine {
+    fn open_queue(&self, topic: &str, id: u32) -> Result<()> {
+        let queue = self.queues.find(topic, id).expect("no queue is ever removed");
+        let start = self.log.start();
+        self.queues.open_queue(queue, start, &|visit| {
+            let end = self.indexed();
+            let mut skipped = self.log.walk(start..end, visit)?.into_iter();
+            let is_lost = |kind| match kind {
+                ErrorKind::Corrupt => self.options.on_damage == OnDamage::Skip,
+                _ => kind == ErrorKind::Gone,
+            };
+            skipped.find(|error| !is_lost(error.kind())).map_or(Ok(end), Err)
+        })
+    }
+}

@@ -1,0 +1,173 @@
+//! The calls to the disk do not depend on the number of queues.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use spanlog::disk::{Disk, MemDisk};
+use spanlog::{Message, Options, QueueOffset, ReadLimits, Store, Task, Verification};
+use spanlog_tests::fault_disk::{FaultDisk, Operation};
+use spanlog_tests::small_store::{self, ROOT};
+
+/// Enough for a store to open its queues on first use.
+const QUEUES: u32 = 300;
+
+const TOPIC: &str = "devices";
+
+/// Damages the file at a path.
+type Damage = fn(&MemDisk, &Path);
+
+fn options() -> Options {
+    small_store::options().segment_size(128 << 10).key_index(false).max_maps(8)
+}
+
+fn open(mem: MemDisk) -> (Store, Arc<FaultDisk>) {
+    let disk = Arc::new(FaultDisk::new(Arc::new(mem)));
+    (small_store::open(&disk, options()).unwrap(), disk)
+}
+
+fn append(store: &Store, queues: impl IntoIterator<Item = u32>) {
+    for queue in queues {
+        store.append(&Message::new(TOPIC, queue, b"21.5")).unwrap();
+    }
+}
+
+fn read(store: &Store, queue: u32) -> usize {
+    store.read(TOPIC, queue, QueueOffset::ZERO, ReadLimits::default()).unwrap().len()
+}
+
+/// Returns the disk of a closed store with two messages in each queue.
+fn closed_store() -> MemDisk {
+    let mem = Arc::new(MemDisk::new());
+    let store = small_store::open(&mem, options()).unwrap();
+    append(&store, (0..QUEUES).chain(0..QUEUES));
+    store.close().unwrap();
+    mem.crash(&mut || false)
+}
+
+fn file(queue: u32) -> PathBuf {
+    Path::new(ROOT).join(format!("consumequeue/{TOPIC}/{queue}/{:020}", 0))
+}
+
+fn calls(disk: &FaultDisk) -> u64 {
+    Operation::ALL.into_iter().map(|operation| disk.count(operation)).sum()
+}
+
+#[track_caller]
+fn assert_sound(mem: &Arc<MemDisk>) {
+    let disk: Arc<dyn Disk> = mem.clone();
+    let mut verification = Verification::on(disk, ROOT, &options()).unwrap();
+    verification.run().unwrap();
+    assert!(verification.findings().is_empty(), "{:?}", verification.findings());
+}
+
+#[test]
+fn new_entries_are_read_from_memory_and_flushed_together() {
+    let (store, disk) = open(MemDisk::new());
+    append(&store, [0]);
+    assert_eq!(read(&store, 0), 1);
+    let files = || disk.count(Operation::Create) + disk.count(Operation::Open);
+    let before = files();
+    for queue in 1..QUEUES {
+        append(&store, [queue]);
+        assert_eq!(read(&store, queue), 1);
+    }
+    assert_eq!(files(), before);
+    let flushes = || disk.count(Operation::Sync) + disk.count(Operation::SyncDir);
+    let before = flushes();
+    store.run(Task::Checkpoint).unwrap();
+    assert!(flushes() - before < 10, "{} flushes", flushes() - before);
+}
+
+#[test]
+fn opening_and_closing_touch_few_queues() {
+    let mem = Arc::new(closed_store());
+    let closed = mem.kill();
+    let store = small_store::open(&mem, options()).unwrap();
+    append(&store, 0..QUEUES + 1);
+    for (mem, messages) in [(closed, 2), (mem.kill(), 3)] {
+        let (store, disk) = open(mem);
+        assert!(disk.count(Operation::List) < 50, "{messages}");
+        assert_eq!(read(&store, 7), messages);
+    }
+    let (store, disk) = open(closed_store());
+    let before = calls(&disk);
+    store.close().unwrap();
+    assert!(calls(&disk) - before < 50, "{} calls", calls(&disk) - before);
+}
+
+#[test]
+fn reads_beyond_the_budget_for_mappings_are_cached() {
+    let (store, disk) = open(closed_store());
+    let read_all = || (0..QUEUES).for_each(|queue| assert_eq!(read(&store, queue), 2));
+    read_all();
+    assert!(disk.count(Operation::Map) < 20);
+    read_all();
+    let before = calls(&disk);
+    read_all();
+    assert_eq!(calls(&disk), before);
+}
+
+#[test]
+fn cleaning_opens_only_the_queues_of_deleted_messages() {
+    let (store, disk) = open(MemDisk::new());
+    while store.segments().unwrap().len() < 2 {
+        store.append(&Message::new("first", 0, &[0; 30_000])).unwrap();
+    }
+    append(&store, 0..QUEUES);
+    store.wait_indexed().unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    let before = disk.count(Operation::Open);
+    store.trim(store.segments().unwrap()[1].base).unwrap();
+    assert!(disk.count(Operation::Open) - before < 20);
+    assert_eq!(store.bounds("first", 0).unwrap().unwrap().min.get(), 4);
+}
+
+#[test]
+fn bad_files_are_rebuilt_on_first_use() {
+    let damages: [Damage; 3] = [
+        |mem, path| mem.lose(path.parent().unwrap()),
+        |mem, path| mem.truncate(path, 30).unwrap(),
+        |mem, path| mem.corrupt(path, 20, &[0; 20]).unwrap(),
+    ];
+    let mem = Arc::new(closed_store());
+    (1..).zip(damages).for_each(|(queue, damage)| damage(&mem, &file(queue)));
+    let reader = small_store::open(&mem, options().read_only(true)).unwrap();
+    assert_eq!([1, 2, 3].map(|queue| read(&reader, queue)), [2; 3]);
+    for begins_with_read in [false, true] {
+        let mem = Arc::new(mem.kill());
+        let store = small_store::open(&mem, options()).unwrap();
+        assert!(!store.recovery().rebuilt_queues);
+        if begins_with_read {
+            assert_eq!(read(&store, 2), 2);
+        }
+        append(&store, [1]);
+        store.wait_indexed().unwrap();
+        assert_eq!([1, 2, 3].map(|queue| read(&store, queue)), [3, 2, 2]);
+        store.close().unwrap();
+        assert_sound(&Arc::new(mem.crash(&mut || false)));
+    }
+}
+
+#[test]
+fn deleted_queues_are_rebuilt_when_the_store_is_opened() {
+    let mem = closed_store();
+    mem.lose(&Path::new(ROOT).join("consumequeue"));
+    let (store, _) = open(mem);
+    assert!(store.recovery().rebuilt_queues);
+    assert_eq!(read(&store, 7), 2);
+}
+
+/// Recovery would not remove such an entry.
+#[test]
+fn no_entry_is_written_before_its_record_is_durable() {
+    let mem = Arc::new(closed_store());
+    let store = small_store::open(&mem, options()).unwrap();
+    let entries = || mem.read(&file(7)).unwrap();
+    let before = entries();
+    append(&store, [7]);
+    store.wait_indexed().unwrap();
+    assert_eq!(entries(), before);
+    store.flush().unwrap();
+    store.wait_indexed().unwrap();
+    assert_ne!(entries(), before);
+}

@@ -51,11 +51,9 @@ fn append_one(
     append: impl FnOnce(&Store, &Message<'_>) -> Result<Receipt>,
 ) -> Result<()> {
     let open = self::store(store)?;
-    let given = message.read()?;
+    let given = &*message.read()?;
     let mut lists = Lists::default();
-    if given.key_count > 0 || given.property_count > 0 {
-        given.read_lists(&mut lists)?;
-    }
+    given.read_lists(&mut lists)?;
     let message = given.message(&lists.keys, &lists.properties)?;
     receipt.write(open.change(|store| append(store, &message))?.into());
     Ok(())
@@ -73,11 +71,12 @@ fn append_many(
     // SAFETY: `count` is the length of `messages`.
     let given = unsafe { messages.elements(count) }?;
     let mut lists = Lists::default();
-    given.iter().try_for_each(|message| message.read_lists(&mut lists))?;
+    given.clone().try_for_each(|message| message?.read_lists(&mut lists))?;
     let mut keys = &lists.keys[..];
     let mut properties = &lists.properties[..];
-    let mut messages = Vec::with_capacity(given.len());
-    for message in &given {
+    let mut messages = Vec::with_capacity(count);
+    for message in given {
+        let message = &*message?;
         let (message_keys, other_keys) = keys.split_at(message.key_count);
         let (message_properties, other_properties) = properties.split_at(message.property_count);
         messages.push(message.message(message_keys, message_properties)?);

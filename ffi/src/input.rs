@@ -87,11 +87,10 @@ impl<'a, T> In<'a, T> {
             return Ok(&[]);
         }
         if self.0.is_null() || !self.0.is_aligned() {
-            let fault = if self.0.is_null() { "NULL" } else { "not aligned" };
-            return Err(invalid(format!("{name} is {fault}, but has {len} elements")));
+            return Err(bad_array(name, len, self.0.is_null()));
         }
         if len > isize::MAX.unsigned_abs() / mem::size_of::<T>().max(1) {
-            return Err(invalid(format!("{name} has {len} elements, more than memory can hold")));
+            return Err(too_long(name, len));
         }
         // SAFETY: the pointer is aligned and not NULL, and the caller guarantees the length.
         Ok(unsafe { slice::from_raw_parts(self.0, len) })
@@ -133,13 +132,13 @@ impl<'a> In<'a, c_char> {
     // as reading them.
     #[inline(always)]
     pub fn text(self, name: &str) -> Result<&'a str> {
-        self.text_or_none(name)?.ok_or_else(|| invalid(format!("{name} is NULL")))
+        self.text_or_none(name)?.ok_or_else(|| null(name))
     }
 
     /// Returns a path, which need not be UTF-8.
     pub fn path(self, name: &str) -> Result<&'a Path> {
         match self.string() {
-            None => Err(invalid(format!("{name} is NULL"))),
+            None => Err(null(name)),
             Some([]) => Err(invalid(format!("{name} is empty"))),
             Some(bytes) => Ok(Path::new(OsStr::from_bytes(bytes))),
         }
@@ -160,7 +159,7 @@ impl<'a> In<'a, In<'a, c_char>> {
 }
 
 /// Most strings are short and ASCII, which is faster to check than UTF-8.
-#[inline]
+#[inline(always)]
 fn utf8(bytes: &[u8]) -> std::result::Result<&str, Utf8Error> {
     if all_words(bytes, |word| word & (REPEAT_BYTE * 0x80) == 0) {
         // SAFETY: ASCII is UTF-8.
@@ -168,6 +167,23 @@ fn utf8(bytes: &[u8]) -> std::result::Result<&str, Utf8Error> {
     } else {
         str::from_utf8(bytes)
     }
+}
+
+// Formatting in place would make each successful call store the arguments first.
+#[cold]
+fn null(name: &str) -> Error {
+    invalid(format!("{name} is NULL"))
+}
+
+#[cold]
+fn bad_array(name: &str, len: usize, is_null: bool) -> Error {
+    let fault = if is_null { "NULL" } else { "not aligned" };
+    invalid(format!("{name} is {fault}, but has {len} elements"))
+}
+
+#[cold]
+fn too_long(name: &str, len: usize) -> Error {
+    invalid(format!("{name} has {len} elements, more than memory can hold"))
 }
 
 #[cold]
@@ -179,6 +195,7 @@ fn not_utf8(name: &str, offset: usize) -> Error {
 ///
 /// # Safety
 /// `given` is NULL or readable.
+#[inline]
 pub(crate) unsafe fn size_of_given<T: Versioned>(given: *const T) -> Result<usize> {
     let name = T::NAME;
     if given.is_null() || !given.is_aligned() {
@@ -220,21 +237,20 @@ impl<'a, T: Versioned> In<'a, T> {
     ///
     /// # Safety
     /// `len` is the length that C code passed for this array.
-    pub unsafe fn elements(self, len: usize) -> Result<Vec<Cow<'a, T>>> {
-        if len == 0 {
-            return Ok(Vec::new());
-        }
+    pub unsafe fn elements(
+        self,
+        len: usize,
+    ) -> Result<impl Iterator<Item = Result<Cow<'a, T>>> + Clone> {
         // SAFETY: the array is NULL or has a first element.
-        let size = unsafe { size_of_given(self.0) }?;
+        let size = if len > 0 { unsafe { size_of_given(self.0) }? } else { mem::size_of::<T>() };
         if len > isize::MAX.unsigned_abs() / size {
-            let text = format!("{len} elements of {} are more than memory can hold", T::NAME);
-            return Err(invalid(text));
+            return Err(too_long(&format!("the array of {}", T::NAME), len));
         }
-        let element = |index| {
+        let element = move |index| {
             // SAFETY: `index` is less than the length, which the caller guarantees.
             In(unsafe { self.0.byte_add(size * index) }, PhantomData).read()
         };
-        (0..len).map(element).collect()
+        Ok((0..len).map(element))
     }
 }
 
@@ -280,6 +296,7 @@ pub fn optional_u32(number: i64, name: &str) -> Result<Option<u32>> {
 }
 
 /// Refuses values in reserved fields, so that later releases can give them a meaning.
+#[inline]
 pub fn check_reserved(name: &str, reserved: i32) -> Result<()> {
     match reserved {
         0 => Ok(()),
@@ -331,7 +348,7 @@ mod tests {
         let rows = In(given.as_ptr().cast::<Extended>(), PhantomData);
         // SAFETY: there are three elements of 16 bytes.
         let rows = unsafe { rows.elements(3) }.unwrap();
-        assert_eq!(rows.iter().map(|row| row.old).collect::<Vec<_>>(), [1, 2, 3]);
+        assert_eq!(rows.map(|row| row.unwrap().old).collect::<Vec<_>>(), [1, 2, 3]);
     }
 
     #[test]

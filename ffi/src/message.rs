@@ -84,6 +84,7 @@ pub struct Lists<'a> {
 
 impl<'a> spanlog_message<'a> {
     /// Adds the keys and properties of this message to `lists`.
+    #[inline(always)]
     pub fn read_lists(&self, lists: &mut Lists<'a>) -> Result<()> {
         // SAFETY: `key_count` is the length of `keys`.
         for key in unsafe { self.keys.array(self.key_count, "keys") }? {

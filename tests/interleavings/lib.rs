@@ -5,5 +5,3 @@
 
 #[path = "../../core/engine/src/base/mod.rs"]
 mod base;
-#[path = "../../core/engine/src/indexer/ring.rs"]
-mod ring;

@@ -6,10 +6,10 @@
 //! buffer that the flush writes: see `log::WritePath`. Callers that need durability wait for
 //! `flushed`; one of them flushes for all. A writer that is faster than the disk is throttled.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::ops::Range;
-use std::slice;
 use std::sync::atomic::Ordering;
+use std::{ptr, slice};
 
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::indexer::RecordInfo;
 use crate::key_index::{hash_message, hash_topic};
 use crate::record::{
-    DELAY_TOPIC, Encoding, Message, MessageView, Stamp, record_bytes, stamp_checksum, stamp_fields,
-    sys_flag, write_record,
+    DELAY_TOPIC, Encoding, Message, MessageView, Stamp, UniqueId, check_topic, checked_bytes,
+    stamp_checksum, stamp_fields, sys_flag, write_record,
 };
 
 /// Where a message was stored. For a batch, position and offset are those of the first message.
@@ -66,25 +66,19 @@ struct Draft {
     /// buffer need not be cleared each time.
     bytes: Vec<u8>,
     len: usize,
-    records: Vec<Drafted>,
+    /// Their metadata. Position, offset and store time are set under the append lock.
+    records: Vec<RecordInfo>,
+    /// The CRCs of their bodies.
+    body_crcs: Vec<u32>,
     /// Hashes of the records' keys, for the key index.
     hashes: Vec<u32>,
-}
-
-/// An encoded record: its place in the buffer, its tag code and its number of hashes.
-#[derive(Debug)]
-struct Drafted {
-    range: Range<usize>,
-    tag_code: i64,
-    hashes: u32,
 }
 
 /// Maximum memory that a draft keeps between appends.
 const KEPT_BYTES: usize = 1 << 20;
 
 thread_local! {
-    /// Records are encoded outside the append lock, so each thread has its own buffer. It is empty
-    /// between appends.
+    /// Records are encoded outside the append lock, so each thread has its own buffer.
     static DRAFT: RefCell<Draft> = RefCell::default();
 }
 
@@ -212,27 +206,25 @@ impl Engine {
         durable: bool,
     ) -> Result<Receipt> {
         DRAFT.with_borrow_mut(|draft| {
-            // A caller may have caught a panic during an earlier append, which left data in the
-            // draft.
             draft.clear();
             let outcome = self.write_draft(messages, encoding, draft, durable);
-            draft.clear();
+            if draft.bytes.len() > KEPT_BYTES {
+                draft.bytes.truncate(KEPT_BYTES);
+                draft.bytes.shrink_to_fit();
+            }
             outcome
         })
     }
 
     /// Fails if the topic is that of the journal, or RocketMQ keeps it in a format that cannot be
     /// appended to.
+    #[inline]
     pub fn check_accepts_topic(&self, topic: &str) -> Result<()> {
         if topic == JOURNAL_TOPIC {
-            let text = format!("cannot append to topic {topic:?}: it belongs to the store");
-            return Err(Error::new(ErrorKind::Invalid, text));
+            return Err(refused_topic(topic, "it belongs to the store"));
         }
         if self.queues.is_batch_topic(topic) {
-            return Err(Error::new(
-                ErrorKind::Invalid,
-                format!("cannot append to topic {topic:?}: it has RocketMQ batch queues"),
-            ));
+            return Err(refused_topic(topic, "it has RocketMQ batch queues"));
         }
         Ok(())
     }
@@ -245,70 +237,47 @@ impl Engine {
         draft: &mut Draft,
         durable: bool,
     ) -> Result<Receipt> {
+        let end_before = self.log.appended();
         let now_ms = self.clock.now_ms();
-        let is_indexed = self.keys.is_writable();
-        let topic_hash = hash_topic(messages[0].topic);
-        for message in messages {
-            let id = self.ids.next(now_ms);
-            let range = draft.take(record_bytes(message, encoding)?);
-            write_record(message, encoding, &id, &mut draft.bytes[range.clone()]);
-            let tag_code = message.tags.map_or(0, |tags| i64::from(java_hash(tags)));
-            let hashes = if is_indexed {
-                hash_message(topic_hash, message, &id, &mut draft.hashes)
-            } else {
-                0
-            };
-            draft.records.push(Drafted { range, tag_code, hashes });
-        }
         let first = &messages[0];
+        check_topic(first.topic)?;
+        let topic_hash = self.keys.is_writable().then(|| hash_topic(first.topic));
+        for message in messages {
+            draft.add(message, encoding, &self.ids.next(now_ms), topic_hash)?;
+        }
         let queue = self.queues.find_or_claim(first.topic, first.queue)?;
-        let numbered = takes_offset(first);
-        // Of the first record. Set under the append lock.
-        let first_stamp = Cell::new(Stamp::default());
-        let Draft { bytes, len, records, hashes } = draft;
-        let bytes = &mut bytes[..*len];
+        let number = takes_offset(first).then(|| queue.number());
+        let Draft { bytes, len, records, body_crcs, hashes } = draft;
         let position = self.log.append(
-            bytes,
+            &mut bytes[..*len],
             durable || self.is_group_durable(),
             &|end| self.write_entries_to(end),
             |bytes, position| {
-                let store_ms = self.clock.now_ms();
-                let queue_offset = if numbered { queue.next() } else { 0 };
-                first_stamp.set(Stamp { position: position.get(), queue_offset, store_ms });
-                stamp_all(bytes, records, first_stamp.get(), numbered);
+                // Store times follow the order of the log, so the time from before the lock will
+                // do only if no other record was appended since.
+                let store_ms = if position == end_before { now_ms } else { self.clock.now_ms() };
+                let queue_offset = if number.is_some() { queue.next() } else { 0 };
+                let stamp = Stamp { position: position.get(), queue_offset, store_ms };
+                stamp_all(bytes, records, stamp, number);
+                checksum_all(bytes, records, messages, body_crcs);
+                &*records
             },
-            || {
-                queue.advance(if numbered { messages.len() as u64 } else { 0 });
+            |records| {
+                queue.advance(if number.is_some() { records.len() as u64 } else { 0 });
+                // The tag codes of RocketMQ's delay topic are times, which the index step reads.
                 if first.topic != DELAY_TOPIC {
-                    let queue = numbered.then(|| queue.number());
-                    self.pass_to_index(records, hashes, first_stamp.get(), queue);
+                    self.indexer.pending.add(records, hashes);
                 }
             },
         )?;
-        let end = position + bytes.len() as u64;
-        let Stamp { queue_offset, store_ms, .. } = first_stamp.get();
-        let queue_offset = QueueOffset::new(queue_offset);
+        let RecordInfo { offset, store_ms, .. } = records[0];
+        let queue_offset = QueueOffset::new(offset);
+        let end = position + *len as u64;
         Ok(Receipt { position, queue_offset, end, store_ms, is_duplicate: false })
     }
 
-    /// Passes the records to the index step, which then need not read them from the log. Requires:
-    /// the records are not published yet, and are not in RocketMQ's delay topic, whose tag codes
-    /// are times and not hashes of the tags.
-    #[inline]
-    fn pass_to_index(&self, records: &[Drafted], hashes: &[u32], first: Stamp, queue: Option<u32>) {
-        let infos = records.iter().enumerate().map(|(number, record)| RecordInfo {
-            position: Position::new(first.position + record.range.start as u64),
-            size: record.range.len() as u32,
-            queue,
-            offset: first.queue_offset + number as u64,
-            tag_code: record.tag_code,
-            store_ms: first.store_ms,
-            hashes: record.hashes,
-        });
-        self.indexer.ring.add(infos, hashes);
-    }
-
     /// Fails if appends are refused, for whatever reason but a fence.
+    #[inline]
     pub fn check_appendable(&self) -> Result<()> {
         self.check_writable()?;
         if let Some(why) = self.log.no_appends() {
@@ -319,22 +288,41 @@ impl Engine {
 }
 
 impl Draft {
-    /// Reserves space for the next record.
+    /// Checks and encodes a message whose topic is valid. Its keys are hashed if there is a
+    /// `topic_hash`.
     #[inline]
-    fn take(&mut self, len: usize) -> Range<usize> {
-        let range = self.len..self.len + len;
-        if self.bytes.len() < range.end {
-            self.bytes.resize(range.end, 0);
+    fn add(
+        &mut self,
+        message: &Message<'_>,
+        encoding: &Encoding,
+        id: &UniqueId,
+        topic_hash: Option<i32>,
+    ) -> Result<()> {
+        let size = checked_bytes(message, encoding)?;
+        let end = self.len + size;
+        if self.bytes.len() < end {
+            self.bytes.resize(end, 0);
         }
-        self.len = range.end;
-        range
+        self.body_crcs.push(write_record(message, encoding, id, &mut self.bytes[self.len..end]));
+        self.len = end;
+        let hashes = topic_hash.map_or(0, |hash| hash_message(hash, message, id, &mut self.hashes));
+        self.records.push(RecordInfo {
+            position: Position::ZERO,
+            size: size as u32,
+            queue: None,
+            offset: 0,
+            tag_code: message.tags.map_or(0, |tags| i64::from(java_hash(tags))),
+            store_ms: 0,
+            hashes,
+        });
+        Ok(())
     }
 
+    #[inline]
     fn clear(&mut self) {
         self.len = 0;
-        self.bytes.truncate(KEPT_BYTES);
-        self.bytes.shrink_to(KEPT_BYTES);
         self.records.clear();
+        self.body_crcs.clear();
         self.hashes.clear();
     }
 }
@@ -343,31 +331,62 @@ impl Draft {
 /// `bytes` bytes of log.
 #[inline]
 fn crosses(written: &Range<Position>, bytes: u64) -> bool {
-    written.start.get() / bytes != written.end.get() / bytes
+    written.end.get() % bytes < written.end - written.start
 }
 
-/// Completes the records, given the stamp of the first one. Requires: the append lock is held.
-fn stamp_all(bytes: &mut [u8], records: &[Drafted], first: Stamp, numbered: bool) {
-    debug_assert!(
-        records.last().is_some_and(|last| last.range.end == bytes.len()),
-        "the records fill the buffer"
-    );
-    for (number, Drafted { range, .. }) in records.iter().enumerate() {
-        let queue_offset = if numbered { first.queue_offset + number as u64 } else { 0 };
-        let position = first.position + range.start as u64;
-        stamp_fields(&mut bytes[range.clone()], &Stamp { position, queue_offset, ..first });
+/// Writes position, offset and time to the records and their metadata, given the stamp of the
+/// first one and the number of their queue. Requires: the append lock is held.
+#[inline]
+fn stamp_all(
+    mut bytes: &mut [u8],
+    records: &mut [RecordInfo],
+    mut stamp: Stamp,
+    queue: Option<u32>,
+) {
+    for record in records {
+        stamp_fields(take_record(&mut bytes, record), &stamp);
+        record.position = Position::new(stamp.position);
+        record.queue = queue;
+        record.offset = stamp.queue_offset;
+        record.store_ms = stamp.store_ms;
+        stamp.position += u64::from(record.size);
+        stamp.queue_offset += u64::from(queue.is_some());
     }
-    for Drafted { range, .. } in records {
-        stamp_checksum(&mut bytes[range.clone()]);
+    debug_assert!(bytes.is_empty(), "the records fill the buffer");
+}
+
+/// Writes the checksums of the stamped records of `messages`.
+#[inline]
+fn checksum_all(
+    mut bytes: &mut [u8],
+    records: &[RecordInfo],
+    messages: &[Message<'_>],
+    body_crcs: &[u32],
+) {
+    for ((record, message), &body_crc) in records.iter().zip(messages).zip(body_crcs) {
+        stamp_checksum(take_record(&mut bytes, record), message.body.len(), body_crc);
     }
+}
+
+/// Returns the first record of `bytes`, which then begins after it.
+#[inline]
+fn take_record<'a>(bytes: &mut &'a mut [u8], record: &RecordInfo) -> &'a mut [u8] {
+    bytes.split_off_mut(..record.size as usize).expect("the draft contains each record")
+}
+
+#[cold]
+fn refused_topic(topic: &str, reason: &str) -> Error {
+    Error::new(ErrorKind::Invalid, format!("cannot append to topic {topic:?}: {reason}"))
 }
 
 /// Returns false for prepared and rolled-back transactions, which are not in the queue.
+#[inline]
 fn takes_offset(message: &Message<'_>) -> bool {
     sys_flag::has_index_entry(message.sys_flag)
 }
 
 /// Checks that there are messages, and that they can be appended together.
+#[inline]
 pub fn check_batch(messages: &[Message<'_>]) -> Result<()> {
     let Some((first, rest)) = messages.split_first() else {
         return Err(Error::new(
@@ -376,7 +395,7 @@ pub fn check_batch(messages: &[Message<'_>]) -> Result<()> {
         ));
     };
     let is_alike = |other: &Message<'_>| {
-        other.topic == first.topic
+        (ptr::eq(other.topic, first.topic) || other.topic == first.topic)
             && other.queue == first.queue
             && takes_offset(other) == takes_offset(first)
     };

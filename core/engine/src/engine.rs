@@ -143,6 +143,7 @@ impl Engine {
     ///
     /// # Errors
     /// `Closed`.
+    #[inline]
     pub fn check_open(&self) -> Result<()> {
         if self.is_closed() {
             return Err(Error::new(ErrorKind::Closed, "the store was closed"));
@@ -154,6 +155,7 @@ impl Engine {
     ///
     /// # Errors
     /// `Closed` or `Invalid`.
+    #[inline]
     pub fn check_writable(&self) -> Result<()> {
         self.check_open()?;
         if self.options.read_only {

@@ -49,6 +49,7 @@ impl Store {
     /// assert!(second.is_duplicate && second.position == first.position);
     /// # Ok::<(), spanlog::Error>(())
     /// ```
+    #[inline]
     pub fn append(&self, message: &Message<'_>) -> Result<Receipt> {
         self.append_batch(std::slice::from_ref(message))
     }

@@ -100,7 +100,9 @@ impl RecordQueue {
         if self.live.is_each() || self.live.is_group() {
             self.prepare_flush(&tail)?;
         }
-        tail.erase_failed_push()?;
+        if tail.failed_end > start {
+            tail.erase_failed_push()?;
+        }
         tail.is_fast = self.gauge.count_write(end - tail.end);
         if let Err(error) = self.write_records(&mut tail, payloads, first_checksum) {
             tail.failed_end = end;
@@ -117,7 +119,9 @@ impl RecordQueue {
             self.flush_before(boundary)?;
         }
         self.appended.publish(boundary.position);
-        tail.retire(self.live.is_group());
+        if tail.open.front().is_some_and(|first| first.segment.end() <= end) {
+            tail.retire(self.live.is_group());
+        }
         Ok((start, boundary))
     }
 
@@ -269,6 +273,7 @@ impl RecordQueue {
     }
 
     /// Retries a push that failed with `error` for lack of space, according to [`OnFull`].
+    #[cold]
     fn push_when_full(
         &self,
         payloads: &[&[u8]],

@@ -43,16 +43,23 @@ pub struct OpenSegment {
 }
 
 impl OpenSegment {
-    #[inline]
+    #[inline(always)]
     fn write(&mut self, at: Position, bytes: &[u8], is_fast: bool) -> Result<()> {
         debug_assert!(at + bytes.len() as u64 <= self.segment.end(), "the bytes fit the segment");
         let at = at - self.segment.base();
         match &mut self.map {
             Some(map) if is_fast => map.put(at, bytes),
-            Some(map) => map.put_sparingly(self.segment.file(), at, bytes)?,
-            None => self.segment.file()?.write_at(at, bytes)?,
+            _ => self.write_to_file(at, bytes)?,
         }
         Ok(())
+    }
+
+    #[inline(never)]
+    fn write_to_file(&mut self, at: u64, bytes: &[u8]) -> Result<()> {
+        match &mut self.map {
+            Some(map) => map.put_sparingly(self.segment.file(), at, bytes),
+            None => self.segment.file()?.write_at(at, bytes),
+        }
     }
 }
 
@@ -68,7 +75,7 @@ impl QueueTail {
     }
 
     /// Writes `bytes` at `at`, which can span several of the open segments.
-    #[inline]
+    #[inline(always)]
     pub fn write(&mut self, at: Position, bytes: &[u8]) -> Result<()> {
         let first = self.open.front_mut().expect("a segment is open");
         if at + bytes.len() as u64 <= first.segment.end() {
@@ -77,6 +84,7 @@ impl QueueTail {
         self.write_across(at, bytes)
     }
 
+    #[cold]
     fn write_across(&mut self, mut at: Position, mut bytes: &[u8]) -> Result<()> {
         for open in &mut self.open {
             if bytes.is_empty() {
@@ -98,6 +106,7 @@ impl QueueTail {
 
     /// Zeros the data of a failed push. Otherwise one of its records could directly follow the end
     /// of a later, shorter push and be mistaken for a valid record.
+    #[cold]
     pub fn erase_failed_push(&mut self) -> Result<()> {
         for OpenSegment { segment, .. } in &self.open {
             let from = self.end.max(segment.base());
@@ -112,7 +121,7 @@ impl QueueTail {
     }
 
     /// Releases the segments that are full. Their files stay open if the push `will_flush` them.
-    #[inline]
+    #[cold]
     pub fn retire(&mut self, will_flush: bool) {
         while let Some(full) = self.open.front().filter(|open| open.segment.end() <= self.end) {
             if !will_flush && full.map.is_some() {

@@ -18,6 +18,7 @@ use crate::store::ids::Written;
 
 impl LocalStore {
     /// Appends a batch. Every append for a caller ends with the wait for followers.
+    #[inline]
     pub(crate) fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
         let receipt = self.write(messages, durable)?;
         self.engine.complete(receipt.position..receipt.end, durable)?;
@@ -136,7 +137,7 @@ impl LocalStore {
             |record, position| {
                 stamp(record, &Stamp { position: position.get(), queue_offset, store_ms });
             },
-            || queue.advance(taken.saturating_sub(queue.next())),
+            |()| queue.advance(taken.saturating_sub(queue.next())),
         )?;
         engine.notifiers.index.notify();
         Ok(())
@@ -156,6 +157,9 @@ fn with_properties<T>(
     messages: &[Message<'_>],
     write: impl FnOnce(&[Message<'_>]) -> Result<T>,
 ) -> Result<T> {
+    if messages.iter().all(|message| message.id.is_none() && message.ttl_ms == 0) {
+        return write(messages);
+    }
     let id_ms = clock.now_ms().to_string();
     let now_ms = clock.precise_now_ms();
     let mut expiries = Vec::new();

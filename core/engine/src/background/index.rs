@@ -131,7 +131,7 @@ impl Engine {
         // that waits for the index.
         self.index_to(self.indexed() + 1)?;
         if self.indexed() < visible {
-            self.index_keys(now_ms, self.indexer.ring.spare_batches());
+            self.index_keys(now_ms, self.indexer.pending.spare_batches());
             return Ok(Next::Again);
         }
         // Newer records wait until more have gathered, which share the cost of a step.
@@ -153,7 +153,7 @@ impl Engine {
         let mut position = self.indexed().max(reader.start());
         let mut records = 0;
         let mut last = None;
-        let ring = &self.indexer.ring;
+        let pending = &self.indexer.pending;
         let queues = &self.queues;
         let keys = &self.keys;
         while records < STEP_RECORDS && position < reader.end() {
@@ -161,7 +161,7 @@ impl Engine {
                 position = lost.end.min(reader.end());
                 continue;
             }
-            let chunk = match indexing.index_from_ring(ring, queues, keys, &reader, position) {
+            let chunk = match indexing.index_pending(pending, queues, keys, &reader, position) {
                 Some(chunk) => chunk,
                 None => indexing.index_from_log(&self.log, queues, keys, position)?,
             };

@@ -1,36 +1,57 @@
 //! Java's `String.hashCode`, which RocketMQ stores for tags and keys.
 
-/// `31^7` down to `31^0`: the weights of the characters in a group of eight.
-const WEIGHTS: [i32; 8] =
-    [27_512_614_111_u64 as i32, 887_503_681, 28_629_151, 923_521, 29_791, 961, 31, 1];
-
-/// `31^8` in wrapping 32-bit arithmetic: the factor that a whole group applies to the hash before
-/// it.
-const GROUP_FACTOR: i32 = 852_891_037_441_u64 as i32;
+use crate::base::bytes::REPEAT_BYTE;
 
 /// Returns `String.hashCode` of `text`: `h = 31 * h + unit` over its UTF-16 code units, wrapping at
 /// 32 bits.
 #[must_use]
+#[inline]
 pub fn java_hash(text: &str) -> i32 {
     extend_java_hash(0, text)
 }
 
 /// Continues a hash: returns the hash of a prefix, whose hash is `hash`, followed by `text`.
 #[must_use]
+#[inline]
 pub(crate) fn extend_java_hash(hash: i32, text: &str) -> i32 {
-    if !text.is_ascii() {
-        return text.encode_utf16().fold(hash, |hash, unit| step(hash, i32::from(unit)));
-    }
-    // Groups of eight shorten the chain of dependent multiplications: one per group instead of one
-    // per character.
     let (groups, rest) = text.as_bytes().as_chunks::<8>();
-    let hash = groups.iter().fold(hash, |hash, group| {
-        let terms = group.iter().zip(WEIGHTS).map(|(&byte, by)| i32::from(byte).wrapping_mul(by));
-        hash.wrapping_mul(GROUP_FACTOR).wrapping_add(terms.fold(0, i32::wrapping_add))
-    });
-    rest.iter().fold(hash, |hash, &byte| step(hash, i32::from(byte)))
+    let mut extended = hash;
+    for group in groups {
+        if u64::from_be_bytes(*group) & (REPEAT_BYTE * 0x80) != 0 {
+            return extend_by_units(hash, text);
+        }
+        extended = extend_by_group(extended, group);
+    }
+    for &byte in rest {
+        if !byte.is_ascii() {
+            return extend_by_units(hash, text);
+        }
+        extended = step(extended, i32::from(byte));
+    }
+    extended
 }
 
+/// Like [`extend_java_hash`] for eight ASCII characters, with four multiplications.
+#[must_use]
+#[inline]
+pub(crate) fn extend_by_group(hash: i32, group: &[u8; 8]) -> i32 {
+    // Each step joins adjacent parts of the word: 8 x 1 character, 4 x 2, 2 x 4, 1 x 8. The upper
+    // part of each pair has the weight of its place, which is reduced to a power of 31.
+    let join = |word: u64, bits: u32, mask: u64, weight: u64| {
+        word.wrapping_sub(((word >> bits) & mask).wrapping_mul((1 << bits) - weight))
+    };
+    let twos = join(u64::from_be_bytes(*group), 8, 0x00FF_00FF_00FF_00FF, 31);
+    let fours = join(twos, 16, 0x0000_FFFF_0000_FFFF, 31 * 31);
+    let eight = ((fours >> 32) as i32).wrapping_mul(31_i32.pow(4)).wrapping_add(fours as i32);
+    hash.wrapping_mul(31_i32.wrapping_pow(8)).wrapping_add(eight)
+}
+
+#[cold]
+fn extend_by_units(hash: i32, text: &str) -> i32 {
+    text.encode_utf16().fold(hash, |hash, unit| step(hash, i32::from(unit)))
+}
+
+#[inline]
 fn step(hash: i32, unit: i32) -> i32 {
     hash.wrapping_mul(31).wrapping_add(unit)
 }
@@ -55,7 +76,7 @@ mod tests {
 
     #[test]
     fn grouped_hash_equals_the_plain_loop() {
-        let text = "polygenelubricants, TopicTest#T#\u{e9}t\u{e9}";
+        let text = "\x7F\x7F\x7F\x7F\x7F\x7F\x7F\x7Fpolygenelubricants, TopicTest#T#\u{e9}t\u{e9}";
         for (end, _) in text.char_indices() {
             let plain = text[..end].encode_utf16().fold(0, |hash, unit| step(hash, unit.into()));
             assert_eq!(java_hash(&text[..end]), plain, "{end}");

@@ -79,6 +79,7 @@ impl Watermark {
     ///
     /// # Panics
     /// If the watermark would decrease, which is a bug in the engine.
+    #[inline]
     pub fn publish(&self, to: Position) {
         let before = self.value.load(Ordering::Relaxed);
         assert!(before <= to.get(), "watermark would decrease: {before} to {to}");

@@ -107,10 +107,13 @@ impl Directories {
     ///
     /// # Errors
     /// `Full`, with the disk usage of each directory.
+    #[inline]
     pub fn check_accepting(&self) -> Result<()> {
-        if !self.refuses_appends.load(Ordering::Acquire) {
-            return Ok(());
-        }
+        if self.refuses_appends.load(Ordering::Acquire) { self.check_space() } else { Ok(()) }
+    }
+
+    #[cold]
+    fn check_space(&self) -> Result<()> {
         evaluate(&self.all(), &self.policy()).refused.map_or(Ok(()), Err)
     }
 

@@ -46,6 +46,7 @@ impl Clock {
     /// Returns the milliseconds since 1970-01-01 UTC. The value may stand still or jump, even
     /// backwards.
     #[must_use]
+    #[inline]
     pub fn now_ms(&self) -> i64 {
         let skipped_ms = self.skipped_ms();
         let now_ms = match &self.manual_ms {

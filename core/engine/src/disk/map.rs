@@ -49,10 +49,19 @@ pub const HEAD_BYTES: usize = 8;
 ///
 /// # Panics
 /// If it is not: callers clamp or reserve the range before.
+#[inline]
 fn within(len: usize, at: u64, bytes: usize) -> usize {
-    let end = at.checked_add(bytes as u64).filter(|end| *end <= len as u64);
-    assert!(end.is_some(), "range out of bounds: {bytes} bytes at {at}, length {len}");
+    if at.checked_add(bytes as u64).is_none_or(|end| end > len as u64) {
+        out_of_bounds(len, at, bytes);
+    }
     at as usize
+}
+
+/// With `assert!`, each access would first store the numbers for the message.
+#[cold]
+#[inline(never)]
+fn out_of_bounds(len: usize, at: u64, bytes: usize) -> ! {
+    panic!("range out of bounds: {bytes} bytes at {at}, length {len}");
 }
 
 /// The contents of one file in memory. Any number of threads may read; `Map::writer` returns the
@@ -187,8 +196,11 @@ impl Map {
     pub fn prefetch(&self, at: u64, len: u32) {
         let end = at.saturating_add(u64::from(len.min(MAX_PREFETCH_BYTES))).min(self.len as u64);
         // Maps are aligned to cache lines.
-        for line in (at - at % LINE_BYTES as u64..end).step_by(LINE_BYTES) {
-            prefetch_line(self.address(line as usize));
+        let base = self.address(0);
+        let mut line = at - at % LINE_BYTES as u64;
+        while line < end {
+            prefetch_line(base.wrapping_add(line as usize));
+            line += LINE_BYTES as u64;
         }
     }
 
@@ -205,7 +217,7 @@ impl Map {
     fn words(&self, at: u64, count: usize) -> &[AtomicU32] {
         let len = count * size_of::<AtomicU32>();
         let address = self.address(within(self.len, at, len)).cast::<AtomicU32>();
-        assert!(address.is_aligned(), "unaligned word at {at}");
+        assert!(address.is_aligned(), "unaligned word");
         // SAFETY: the words are aligned and within the memory that `self` keeps alive, and no other
         // slices exist of a file of words (see the module docs).
         unsafe { slice::from_raw_parts(address, count) }
@@ -235,12 +247,26 @@ impl Map {
     #[inline]
     pub(crate) fn store_words<const N: usize>(&self, at: u64, values: [u32; N]) {
         assert!(self.is_writable(), "the map is read-only");
-        let mut changes = self.changes();
-        for (word, value) in self.words(at, N).iter().zip(values) {
-            word.store(value.to_be(), Ordering::Release);
+        let words = self.words(at, N);
+        self.change(at, size_of_val(&values), move || {
+            for (word, value) in words.iter().zip(values) {
+                word.store(value.to_be(), Ordering::Release);
+            }
+        });
+    }
+
+    /// Calls `write`, which changes `len` bytes at `at`, and tracks that for an in-memory file.
+    #[inline(always)]
+    fn change(&self, at: u64, len: usize, write: impl FnOnce()) {
+        #[cold]
+        fn tracked(changes: &Mutex<Changes>, range: Range<u64>, write: impl FnOnce()) {
+            let mut changes = changes.lock();
+            write();
+            changes.mark_written(range);
         }
-        if let Some(changes) = &mut changes {
-            changes.mark_written(at..at + size_of_val(&values) as u64);
+        match &self.changes {
+            None => write(),
+            Some(changes) => tracked(changes, at..at + len as u64, write),
         }
     }
 
@@ -437,15 +463,11 @@ impl MapWriter {
     #[inline]
     pub fn put(&mut self, at: u64, bytes: &[u8]) {
         let target = self.map.address(within(self.map.len, at, bytes.len()));
-        let mut changes = self.map.changes();
         // SAFETY: the range is within the map and above every watermark (see the module docs).
-        unsafe { store(target, bytes) };
+        self.map.change(at, bytes.len(), move || unsafe { store(target, bytes) });
         // Prefetch the destination of the next record. Otherwise releasing the append lock, which
         // waits for all stores, stalls until each of these cache lines has arrived from memory.
         self.map.prefetch(at + bytes.len() as u64, bytes.len() as u32);
-        if let Some(changes) = &mut changes {
-            changes.mark_written(at..at + bytes.len() as u64);
-        }
     }
 
     /// Like [`MapWriter::put`], but by a system call on the mapped `file`, so that only the changed
@@ -489,6 +511,7 @@ pub(crate) fn prefetch(bytes: &[u8], part: Range<usize>) {
 const MAX_PREFETCH_BYTES: u32 = 2048;
 
 /// Prefetches the cache line at `address`.
+#[inline]
 fn prefetch_line(address: *const u8) {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: a prefetch is a hint that is valid for any address.
@@ -505,7 +528,10 @@ fn prefetch_line(address: *const u8) {
 /// `target` must be valid for writes of `bytes.len()` bytes, and no slice of them may exist.
 #[inline]
 unsafe fn store(target: *mut u8, bytes: &[u8]) {
-    let (head, tail) = bytes.split_at(HEAD_BYTES.min(bytes.len()));
+    let Some((head, tail)) = bytes.split_first_chunk::<HEAD_BYTES>() else {
+        // SAFETY: the caller guarantees the range.
+        return unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), target, bytes.len()) };
+    };
     let rest = target.wrapping_add(head.len());
     // SAFETY: `rest` is the end of the range that the caller guarantees.
     unsafe { ptr::copy_nonoverlapping(tail.as_ptr(), rest, tail.len()) };

@@ -1,10 +1,13 @@
 //! Records that are in the consume queues and still have to be added to the key index.
 //!
-//! Consume queues come first: readers wait for them, and indexing becomes slower once the ring is
-//! full. Records that do not fit here are read from the log later.
+//! Consume queues come first: readers wait for them, and indexing becomes slower once the list of
+//! pending records is full. Records that do not fit here are read from the log later.
+
+use std::iter;
 
 use crate::base::offsets::Position;
 use crate::error::Result;
+use crate::indexer::pending::RecordInfo;
 use crate::key_index::{KeyWriter, hash_record};
 use crate::record::MessageView;
 
@@ -29,17 +32,24 @@ pub(super) struct Backlog {
     consumed: usize,
     /// Number of their hashes.
     consumed_hashes: usize,
-    /// The end of the last record that was pushed or left out for lack of room.
+    /// The end of the last record that was added.
     end: Position,
 }
 
 /// The keys of one record, or a padding.
 #[derive(Clone, Copy, Debug)]
-struct RecordKeys {
+pub(super) struct RecordKeys {
     position: Position,
     store_ms: i64,
     size: u32,
     hashes: u32,
+}
+
+impl From<&RecordInfo> for RecordKeys {
+    fn from(record: &RecordInfo) -> Self {
+        let RecordInfo { position, store_ms, size, hashes, .. } = *record;
+        Self { position, store_ms, size, hashes }
+    }
 }
 
 impl RecordKeys {
@@ -54,19 +64,31 @@ impl Backlog {
         self.consumed == self.records.len()
     }
 
-    /// Adds a record and its hashes, unless there is no room. Ignores records that were pushed
-    /// before.
-    pub(super) fn push(&mut self, position: Position, size: u32, store_ms: i64, hashes: &[u32]) {
-        if position < self.end {
+    /// Adds records and their hashes, unless there is no room. Ignores them if the first one was
+    /// pushed before.
+    pub(super) fn push_all(
+        &mut self,
+        records: impl ExactSizeIterator<Item = RecordKeys>,
+        hashes: &[u32],
+    ) {
+        let mut records = records.peekable();
+        if records.peek().is_none_or(|first| first.position < self.end) {
             return;
         }
         self.compact();
-        let record = RecordKeys { position, store_ms, size, hashes: hashes.len() as u32 };
-        self.end = record.end();
-        if self.records.len() < MAX_RECORDS && self.hashes.len() + hashes.len() <= MAX_HASHES {
-            self.records.push(record);
+        if self.records.len() + records.len() <= MAX_RECORDS
+            && self.hashes.len() + hashes.len() <= MAX_HASHES
+        {
+            self.records.extend(records);
             self.hashes.extend_from_slice(hashes);
+            self.end = self.records.last().expect("a record was added").end();
         }
+    }
+
+    /// Like [`Backlog::push_all`], for one record.
+    fn push(&mut self, position: Position, size: u32, store_ms: i64, hashes: &[u32]) {
+        let record = RecordKeys { position, store_ms, size, hashes: hashes.len() as u32 };
+        self.push_all(iter::once(record), hashes);
     }
 
     /// Like [`Backlog::push`], for a record that was read from the log. `hashes` is a scratch

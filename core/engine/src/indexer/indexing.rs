@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::base::offsets::Position;
 use crate::consume_queue::{ConsumeQueue, IndexEntry, Queues};
 use crate::error::{Error, ErrorKind, Result};
-use crate::indexer::backlog::Backlog;
-use crate::indexer::ring::{RecordInfo, RecordRing};
+use crate::indexer::backlog::{Backlog, RecordKeys};
+use crate::indexer::pending::{Pending, RecordInfo};
 use crate::key_index::{KeyIndex, KeyWriter, hash_record};
 use crate::log::{Chunk, Log, LogReader};
 
@@ -51,15 +51,13 @@ struct Run {
 }
 
 impl Indexing {
-    /// Takes more records from the ring if all previous ones are used up.
-    fn refill(&mut self, ring: &RecordRing) {
+    /// Takes more records from the appenders if all previous ones are used up.
+    fn refill(&mut self, pending: &Pending) {
         if self.consumed == self.received.len() {
             debug_assert_eq!(self.consumed_hashes, self.received_hashes.len(), "no hash is left");
-            self.received.clear();
-            self.received_hashes.clear();
             self.consumed = 0;
             self.consumed_hashes = 0;
-            ring.take(&mut self.received, &mut self.received_hashes);
+            pending.take(&mut self.received, &mut self.received_hashes);
         }
     }
 
@@ -75,18 +73,18 @@ impl Indexing {
 
     /// Indexes the received records from `position` on, up to the end of `reader`. Returns `None`
     /// if the record at `position` was not received.
-    pub(crate) fn index_from_ring(
+    pub(crate) fn index_pending(
         &mut self,
-        ring: &RecordRing,
+        pending: &Pending,
         queues: &Queues,
         keys: &KeyIndex,
         reader: &LogReader,
         position: Position,
     ) -> Option<Chunk> {
         self.skip_below(position);
-        // Called after the reader was created: records are added to the ring before they become
+        // Called after the reader was created: records are added to the list before they become
         // visible.
-        self.refill(ring);
+        self.refill(pending);
         self.skip_below(position);
         let received = &self.received[self.consumed..];
         if received.first()?.position != position {
@@ -109,15 +107,20 @@ impl Indexing {
             self.add_entry(queues, self.received[at]);
         }
         self.flush(queues);
+        let records = &self.received[self.consumed..][..count];
+        let hash_count = records.iter().map(|record| record.hashes as usize).sum();
         if keys.is_writable() {
-            self.defer_keys(count);
+            let hashes = &self.received_hashes[self.consumed_hashes..][..hash_count];
+            self.backlog.push_all(records.iter().map(RecordKeys::from), hashes);
         }
-        self.skip_below(last.end());
+        self.consumed += count;
+        self.consumed_hashes += hash_count;
         segment.set_last_store_ms(last.store_ms);
         let last_record = Some((last.position, last.store_ms));
         Some(Chunk { end: last.end(), records: count, last: last_record })
     }
 
+    #[inline]
     fn add_entry(&mut self, queues: &Queues, record: RecordInfo) {
         let Some(number) = record.queue.map(|number| number as usize) else { return };
         if self.runs.get(number).is_none_or(Option::is_none) {
@@ -142,16 +145,6 @@ impl Indexing {
         for number in self.nonempty.drain(..) {
             let run = self.runs[number].as_mut().expect("the run was filled");
             run.flush(queues);
-        }
-    }
-
-    /// Adds the next `count` received records to the backlog of the key index.
-    fn defer_keys(&mut self, count: usize) {
-        let mut hashes = &self.received_hashes[self.consumed_hashes..];
-        for record in &self.received[self.consumed..self.consumed + count] {
-            let (keys, rest) = hashes.split_at(record.hashes as usize);
-            self.backlog.push(record.position, record.size, record.store_ms, keys);
-            hashes = rest;
         }
     }
 

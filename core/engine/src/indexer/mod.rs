@@ -1,22 +1,22 @@
 //! The state of indexing: how far the log is indexed, and the records that are next.
 //!
-//! Appenders pass the metadata of their records through a ring (`ring.rs`). The index step takes it
+//! Appenders pass the metadata of their records through a list (`pending.rs`). The index step takes it
 //! from there and adds it to the consume queues (`indexing.rs`). The keys then wait in a backlog
-//! (`backlog.rs`) until there is time to add them to the key index. Ring and backlog are bounded:
+//! (`backlog.rs`) until there is time to add them to the key index. Both are bounded:
 //! what does not fit is read from the log.
 
 mod backlog;
 mod indexing;
-mod ring;
+mod pending;
 
 pub(crate) use indexing::STEP_RECORDS;
-pub(crate) use ring::RecordInfo;
+pub(crate) use pending::RecordInfo;
 
 use crate::base::offsets::Position;
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::watermark::Watermark;
 use crate::indexer::indexing::Indexing;
-use crate::indexer::ring::RecordRing;
+use crate::indexer::pending::Pending;
 
 /// How far the log is indexed, and what is needed to continue.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct Indexer {
     /// The position and the store time of the last indexed record. Updated together with `indexed`.
     last: Mutex<Option<(Position, i64)>>,
     /// Metadata of records that are not indexed yet.
-    pub(crate) ring: RecordRing,
+    pub(crate) pending: Pending,
     /// Its mutex is the index lock. Taken before `last`: the index step publishes its progress
     /// while it holds this lock.
     state: Mutex<Indexing>,
@@ -39,7 +39,7 @@ impl Indexer {
         Self {
             indexed: Watermark::new(indexed),
             last: Mutex::new(last),
-            ring: RecordRing::default(),
+            pending: Pending::default(),
             state: Mutex::default(),
         }
     }

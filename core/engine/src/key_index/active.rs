@@ -9,7 +9,7 @@ use crate::disk::{Access, File, Map};
 use crate::error::Result;
 use crate::key_index::file::{
     BEGIN, BEGIN_MS, END, END_MS, ENTRY_BYTES, HASH, INDEX_HEADER_BYTES, IndexFile, SLOT_BYTES,
-    USED,
+    Summary, USED,
 };
 
 /// Length of a page in bytes.
@@ -41,6 +41,8 @@ pub(super) struct Active {
     prepared_end: u64,
     /// The last record, and how many of its entries were written, including those in earlier files.
     pub(super) partial: (Position, usize),
+    /// The store time of the last entry, if the header does not count that entry yet.
+    unsaved_ms: Option<i64>,
 }
 
 impl Active {
@@ -61,6 +63,7 @@ impl Active {
             prepared_slots: vec![0; slot_bytes.div_ceil(64 * SLOT_CHUNK_BYTES) as usize],
             prepared_end: 0,
             partial: (Position::ZERO, 0),
+            unsaved_ms: None,
         };
         active.set_sparing(is_sparing)?;
         if !file.linked.load(Ordering::Relaxed) {
@@ -113,28 +116,33 @@ impl Active {
     }
 
     /// Stores consecutive words at byte `at` in ascending order. Requires: the range was prepared.
-    #[inline]
+    #[inline(always)]
     fn store<const N: usize>(&self, at: u64, words: [u32; N]) -> Result<()> {
         debug_assert!(at.is_multiple_of(4), "words are aligned");
         match &self.unmapped {
             None => self.map.store_words(at, words),
-            Some(file) => {
-                let _storing = self.file.storing.lock();
-                file.write_at(at, words.map(u32::to_be_bytes).as_flattened())?;
-            }
+            Some(file) => self.write(file.as_ref(), at, words)?,
         }
         Ok(())
+    }
+
+    #[cold]
+    fn write<const N: usize>(&self, file: &dyn File, at: u64, words: [u32; N]) -> Result<()> {
+        let _storing = self.file.storing.lock();
+        file.write_at(at, words.map(u32::to_be_bytes).as_flattened())
     }
 
     fn store_u64(&self, at: u64, value: u64) -> Result<()> {
         self.store(at, [(value >> 32) as u32, value as u32])
     }
 
+    #[inline]
     pub(super) fn has_room(&self) -> bool {
         self.file.count.load(Ordering::Relaxed) < self.file.shape.entries
     }
 
-    /// Adds the entries of a record from hash number `next` on, until the file is full.
+    /// Adds the entries of a record from hash number `next` on, until the file is full. The caller
+    /// must call [`Active::save_header`] after its last record.
     #[inline]
     pub(super) fn insert(
         &mut self,
@@ -153,22 +161,27 @@ impl Active {
         let seconds = (store_ms.saturating_sub(self.begin_ms) / 1000).clamp(0, i32::MAX.into());
         let high = (position.get() >> 32) as u32;
         let low = position.get() as u32;
-        let before = number;
-        let mut outcome = Ok(());
+        let is_first = number == 1;
         while let Some(&hash) = hashes.get(*next).filter(|_| number < self.file.shape.entries) {
-            outcome = self.insert_one(number, hash, [high, low, seconds as u32]);
-            if outcome.is_err() {
-                break;
-            }
+            self.insert_one(number, hash, [high, low, seconds as u32])?;
+            self.unsaved_ms = Some(store_ms);
             number += 1;
             *next += 1;
         }
-        if number > before {
-            // The header fields are written in order, the count last.
-            self.store_u64(END_MS, store_ms as u64)?;
-            self.store(END, [high, low, self.used_slots, number])?;
-        }
-        outcome
+        // After a crash, RocketMQ discards a file by the time in its header.
+        if is_first { self.save_header() } else { Ok(()) }
+    }
+
+    /// Writes the header if entries were added. It only has to be current in a closed store:
+    /// lookups do not use it, and it is rebuilt after a crash.
+    pub(super) fn save_header(&mut self) -> Result<()> {
+        let Some(end_ms) = self.unsaved_ms else { return Ok(()) };
+        let Summary { end, count, .. } = self.file.summary();
+        // The fields are written in order, the count last.
+        self.store_u64(END_MS, end_ms as u64)?;
+        self.store(END, [(end.get() >> 32) as u32, end.get() as u32, self.used_slots, count])?;
+        self.unsaved_ms = None;
+        Ok(())
     }
 
     /// Adds an entry. The entry is written first, then the count, then the slot that points to it.
@@ -195,6 +208,7 @@ impl Active {
         Ok(())
     }
 
+    #[inline]
     fn is_slot_prepared(&self, slot_at: u64) -> bool {
         let chunk = slot_at / SLOT_CHUNK_BYTES;
         self.prepared_slots[(chunk / 64) as usize] >> (chunk % 64) & 1 == 1

@@ -85,16 +85,19 @@ impl Shape {
         if dirty <= 64 << 10 { 0 } else { dirty }
     }
 
+    #[inline]
     pub(super) fn slot_of(self, hash: u32) -> u32 {
         hash % self.slots
     }
 
+    #[inline]
     pub(super) fn slot_at(self, slot: u32) -> u64 {
         INDEX_HEADER_BYTES + SLOT_BYTES * u64::from(slot)
     }
 
     /// Returns the offset of an entry in bytes.
     #[must_use]
+    #[inline]
     pub fn entry_at(self, number: u32) -> u64 {
         self.slot_at(self.slots) + ENTRY_BYTES * u64::from(number)
     }

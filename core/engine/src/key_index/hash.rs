@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::hash::extend_java_hash;
+use crate::base::hash::{extend_by_group, extend_java_hash};
 use crate::record::{Message, MessageView, UniqueId, property, split_keys, sys_flag};
 
 /// The kind of key to look up a message by.
@@ -50,20 +50,30 @@ impl KeyKind {
 
 /// Returns the common part of the hashes of all keys of a topic.
 #[must_use]
+#[inline]
 pub(crate) fn hash_topic(topic: &str) -> i32 {
     extend_java_hash(extend_java_hash(0, topic), "#")
 }
 
+#[inline]
 fn hash_key(topic_hash: i32, key: &str) -> u32 {
     magnitude(extend_java_hash(topic_hash, key))
 }
 
+/// Like [`hash_key`], but the digits need no check.
+#[inline]
+fn hash_unique_id(topic_hash: i32, id: &UniqueId) -> u32 {
+    magnitude(id.as_bytes().as_chunks().0.iter().fold(topic_hash, extend_by_group))
+}
+
+#[inline]
 fn hash_tags(topic_hash: i32, tags: &str) -> u32 {
     magnitude(extend_java_hash(extend_java_hash(topic_hash, "T#"), tags))
 }
 
 /// Returns the absolute value, or 0 for the smallest integer, which has none. RocketMQ does the
 /// same.
+#[inline]
 fn magnitude(hash: i32) -> u32 {
     hash.checked_abs().map_or(0, i32::unsigned_abs)
 }
@@ -71,6 +81,7 @@ fn magnitude(hash: i32) -> u32 {
 /// Appends the hashes of a message to `into`, in the order in which RocketMQ writes the entries.
 /// Returns their number. `topic_hash` is that of [`hash_topic`]. `unique_id` is used if the message
 /// has no unique ID of its own.
+#[inline]
 pub(crate) fn hash_message(
     topic_hash: i32,
     message: &Message<'_>,
@@ -82,9 +93,16 @@ pub(crate) fn hash_message(
     }
     let before = into.len();
     let given = message.properties.iter().rfind(|(name, _)| *name == property::UNIQ_KEY);
-    into.push(hash_key(topic_hash, given.map_or(unique_id.as_str(), |(_, id)| id)));
-    into.extend(message.keys.iter().map(|key| hash_key(topic_hash, key)));
-    into.extend(message.tags.map(|tags| hash_tags(topic_hash, tags)));
+    into.push(match given {
+        Some((_, id)) => hash_key(topic_hash, id),
+        None => hash_unique_id(topic_hash, unique_id),
+    });
+    for key in message.keys {
+        into.push(hash_key(topic_hash, key));
+    }
+    if let Some(tags) = message.tags {
+        into.push(hash_tags(topic_hash, tags));
+    }
     (into.len() - before) as u32
 }
 

@@ -220,6 +220,36 @@ fn partially_added_record_is_completed() {
     check(&index, 0..12);
 }
 
+/// The keys of a chunk of the log are added before the index advances past any of them.
+#[test]
+fn repeated_chunk_adds_no_entry_twice() {
+    let disk = Arc::new(MemDisk::new());
+    let index = opened(&disk, None);
+    for end in [4, 7] {
+        let mut writer = index.writer();
+        for n in 0..end {
+            writer.add(Position::new(100 * n), START_MS, &hashes(n)).unwrap();
+        }
+    }
+    index.writer().advance(Position::new(700));
+    check(&index, 0..7);
+}
+
+/// With few keys, each change of the header is a system call.
+#[test]
+fn header_is_written_once_for_all_records_of_a_writer() {
+    let disk = Arc::new(MemDisk::new());
+    let index = opened(&disk, None);
+    let count = || disk.read(&files(&disk)[0]).unwrap().unwrap()[39];
+    let mut writer = index.writer();
+    for n in 0..5 {
+        writer.add(Position::new(100 * n), START_MS, &hashes(n)).unwrap();
+        assert_eq!(count(), 3, "only the first record of a file is counted at once");
+    }
+    drop(writer);
+    assert_eq!(count(), 11);
+}
+
 /// Adding records a second time changes nothing.
 #[test]
 fn add_is_idempotent() {

@@ -28,24 +28,36 @@ impl KeyIndex {
     }
 }
 
+impl Drop for KeyWriter<'_> {
+    fn drop(&mut self) {
+        // The next writer tries again. Opening repairs a header that does not match the entries.
+        if let Some(Err(error)) = self.active.as_mut().map(Active::save_header) {
+            log::debug!("cannot write the header of the key index yet: {error}");
+        }
+    }
+}
+
 impl KeyWriter<'_> {
     /// Sets whether entries are written by system calls, which change single blocks instead of huge
     /// pages. This is for few entries: it takes much longer.
     #[must_use]
-    pub(crate) fn sparing(self, is_sparing: bool) -> Self {
-        Self { is_sparing, ..self }
+    pub(crate) fn sparing(mut self, is_sparing: bool) -> Self {
+        self.is_sparing = is_sparing;
+        self
     }
 
     /// Adds the entries of the record at `position`. Records below [`KeyIndex::indexed`] are
     /// ignored.
     ///
     /// After an error, the call can be repeated. It skips the entries that were already added.
+    #[inline]
     pub(crate) fn add(&mut self, position: Position, store_ms: i64, hashes: &[u32]) -> Result<()> {
-        if position < self.index.indexed() {
+        let (last, added) =
+            self.active.as_ref().map_or((Position::ZERO, 0), |active| active.partial);
+        if position < self.index.indexed().max(last) {
             return Ok(());
         }
-        let partial = self.active.as_ref().map(|active| active.partial);
-        let mut added = partial.filter(|(last, _)| *last == position).map_or(0, |(_, added)| added);
+        let mut added = if position == last { added } else { 0 };
         while added < hashes.len() {
             let active = self.active_with_room(store_ms)?;
             let outcome = active.insert(hashes, &mut added, position, store_ms);
@@ -74,10 +86,7 @@ impl KeyWriter<'_> {
     #[inline]
     fn active_with_room(&mut self, store_ms: i64) -> Result<&mut Active> {
         if !self.active.as_ref().is_some_and(Active::has_room) {
-            if let Some(full) = &*self.active {
-                self.index.set_full_ms(full.map.load_u64(END_MS) as i64);
-            }
-            *self.active = Some(self.next_active(store_ms)?);
+            self.change_file(store_ms)?;
         }
         let active = self.active.as_mut().expect("set above");
         if active.is_sparing != self.is_sparing {
@@ -87,6 +96,16 @@ impl KeyWriter<'_> {
             active.file.is_dirty.store(true, Ordering::Relaxed);
         }
         Ok(active)
+    }
+
+    #[cold]
+    fn change_file(&mut self, store_ms: i64) -> Result<()> {
+        if let Some(full) = &mut *self.active {
+            full.save_header()?;
+            self.index.set_full_ms(full.map.load_u64(END_MS) as i64);
+        }
+        *self.active = Some(self.next_active(store_ms)?);
+        Ok(())
     }
 
     fn next_active(&self, store_ms: i64) -> Result<Active> {

@@ -23,21 +23,22 @@ const MAX_UNINDEXED_SEGMENTS: u64 = 8;
 impl Log {
     /// Appends `records`, one record or a batch, as a unit. Returns the position of the first one.
     ///
-    /// `stamp` receives the position and completes the records, and `accepted` runs once they are
-    /// in the log. Both are called with the append lock held. `will_flush` is true if the caller
-    /// flushes the records next. `index` adds everything below a position to the consume queues. It
-    /// is called without the append lock, and only before the log takes more disk space.
+    /// `stamp` receives the position and completes the records, and `accepted` receives its result
+    /// once they are in the log. Both are called with the append lock held. `will_flush` is true if
+    /// the caller flushes the records next. `index` adds everything below a position to the consume
+    /// queues. It is called without the append lock, and only before the log takes more disk space.
     ///
     /// # Errors
     /// `TooLarge` if the records do not fit in a segment, `NotLeader`, `Poisoned`, `Closed`, and
     /// `Full` or `Io` if no directory can take a new segment. Nothing was appended then.
-    pub fn append(
+    #[inline]
+    pub fn append<T>(
         &self,
         records: &mut [u8],
         will_flush: bool,
         index: &dyn Fn(Position) -> Result<()>,
-        stamp: impl FnOnce(&mut [u8], Position),
-        accepted: impl FnOnce(),
+        stamp: impl FnOnce(&mut [u8], Position) -> T,
+        accepted: impl FnOnce(T),
     ) -> Result<Position> {
         let size = records.len() as u64;
         let mut tail = self.lock_tail()?;
@@ -57,10 +58,10 @@ impl Log {
         let position = tail.end;
         debug_assert_eq!(position, self.appended(), "every earlier append was published");
         let is_first = tail.open.as_ref().is_some_and(|(segment, _)| segment.base() == position);
-        stamp(records, position);
+        let stamped = stamp(records, position);
         tail.put(records, &self.gauge)?;
         tail.end += size;
-        accepted();
+        accepted(stamped);
         self.appended.publish(tail.end);
         drop(tail);
         if is_first {
@@ -170,6 +171,7 @@ impl Log {
     }
 
     /// Opens the last segment if necessary, and grows it by `size` bytes or rolls to a new one.
+    #[cold]
     fn make_room(&self, tail: &mut Tail, size: u64) -> Result<()> {
         if tail.open.is_none() {
             self.open_tail(tail)?;

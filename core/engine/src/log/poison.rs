@@ -28,6 +28,7 @@ impl Poison {
     ///
     /// # Errors
     /// `Poisoned` with the first cause.
+    #[inline]
     pub fn check(&self) -> Result<()> {
         match self.cause() {
             None => Ok(()),

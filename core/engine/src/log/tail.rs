@@ -65,6 +65,7 @@ impl Tail {
     }
 
     /// Writes `bytes` at the end of the log, without moving the end.
+    #[inline]
     pub(super) fn put(&mut self, bytes: &[u8], gauge: &WriteGauge) -> Result<()> {
         self.erase_torn_write()?;
         let is_fast = gauge.count_write(bytes.len() as u64);
@@ -77,6 +78,7 @@ impl Tail {
     }
 
     /// Calls [`Tail::erase_torn_write`] and logs a failure. The next write tries again.
+    #[cold]
     pub(super) fn try_erase_torn_write(&mut self) {
         if let Err(error) = self.erase_torn_write() {
             log::debug!("cannot erase a torn write yet: {error}");
@@ -86,6 +88,7 @@ impl Tail {
     /// Zeroes what a failed write left after the end. Otherwise a whole record of a failed batch
     /// could follow a later, shorter record, and recovery would accept it. A copy-on-write file
     /// system may need free blocks for this, so it can fail and is repeated before the next write.
+    #[inline]
     fn erase_torn_write(&mut self) -> Result<()> {
         if self.torn_len > 0
             && let Some((segment, _)) = &self.open
@@ -96,6 +99,7 @@ impl Tail {
         Ok(())
     }
 
+    #[inline]
     fn write(&mut self, bytes: &[u8], is_fast: bool) -> Result<()> {
         let (segment, writer) = self.open.as_mut().expect("the tail is open");
         let base = segment.base();
@@ -152,6 +156,7 @@ impl Tail {
 
 /// Zeroes the written part of a range. That part has its blocks, so this succeeds on a full disk,
 /// except with a copy-on-write file system. It may be repeated after an error.
+#[cold]
 pub fn erase(file: &dyn File, at: u64, len: usize) -> Result<()> {
     let mut bytes = vec![0; len];
     file.read_at(at, &mut bytes)?;

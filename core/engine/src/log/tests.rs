@@ -71,7 +71,7 @@ impl World {
             stamp(bytes, &Stamp { position: position.get(), queue_offset: 0, store_ms: 7 });
         };
         let mut accepted = false;
-        let outcome = self.log.append(&mut record, false, &|_| Ok(()), set, || accepted = true);
+        let outcome = self.log.append(&mut record, false, &|_| Ok(()), set, |()| accepted = true);
         assert_eq!(accepted, outcome.is_ok());
         outcome.map(Position::get)
     }
@@ -218,7 +218,7 @@ fn batch_is_not_split_across_segments() {
     let mut batch = [record(1500), record(1500)].concat();
     let mut at = Position::ZERO;
     let outcome =
-        world.log.append(&mut batch, false, &|_| Ok(()), |_, position| at = position, || {});
+        world.log.append(&mut batch, false, &|_| Ok(()), |_, position| at = position, |()| {});
     assert_eq!((outcome.unwrap().get(), at.get()), (LEN, LEN));
 }
 

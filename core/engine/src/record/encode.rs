@@ -10,13 +10,13 @@ use super::layout::{
 };
 use super::message::{Message, sys_flag};
 use super::properties::{
-    EMPTY_RECORD_CHECKSUM, FIRST_DIGIT, NAME_END, RECORD_CHECKSUM_BYTES, VALUE_END, property,
-    record_checksum_digits, split_record_checksum,
+    EMPTY_RECORD_CHECKSUM, FIRST_DIGIT, NAME_END, RECORD_CHECKSUM_BYTES, VALUE_END, digits,
+    property, split_record_checksum,
 };
 use super::topic::check_topic;
 use super::unique_id::UniqueId;
 use crate::base::bytes::{REPEAT_BYTE, all_words, put, read_i32, read_i64};
-use crate::base::crc::checksum;
+use crate::base::crc::{CHECKSUM_MASK, checksum_around, crc};
 use crate::error::{Error, ErrorKind, Result};
 
 /// Settings that all records of a store share.
@@ -59,28 +59,36 @@ pub fn encode(
 /// [`ErrorKind::TooLarge`] if the body, the property string or the record exceeds its limit.
 pub fn record_bytes(message: &Message<'_>, encoding: &Encoding) -> Result<usize> {
     check_topic(message.topic)?;
+    checked_bytes(message, encoding)
+}
+
+/// Like [`record_bytes`], for a message whose topic was checked.
+#[inline]
+pub(crate) fn checked_bytes(message: &Message<'_>, encoding: &Encoding) -> Result<usize> {
     check_numbers(message)?;
     let body = message.body.len();
     check_size("body", body, u64::from(encoding.max_body))?;
     let properties = property_bytes(message, encoding)?;
     check_size("property string", properties, MAX_PROPERTIES_BYTES as u64)?;
     let topic = topic_width(message.topic) + message.topic.len();
-    let record = header_bytes(message, encoding) + body + topic + 2 + properties;
+    let record = header_bytes(host_flags(message, encoding)) + body + topic + 2 + properties;
     check_size("record", record, encoding.max_record.min(i32::MAX as u64))?;
     Ok(record)
 }
 
-/// Returns the length of everything before the body.
-fn header_bytes(message: &Message<'_>, encoding: &Encoding) -> usize {
-    let flags = host_flags(message, encoding);
+/// Returns the length of everything before the body of a record with these system flags.
+#[inline]
+fn header_bytes(flags: i32) -> usize {
     72 + host_bytes(flags, sys_flag::BORN_V6) + host_bytes(flags, sys_flag::STORE_V6)
 }
 
+#[inline]
 fn topic_width(topic: &str) -> usize {
     if topic.len() <= MAX_V1_TOPIC_BYTES { 1 } else { 2 }
 }
 
 /// Returns the message's system flags, with the host bits set according to the addresses.
+#[inline]
 fn host_flags(message: &Message<'_>, encoding: &Encoding) -> i32 {
     let mut flags = message.sys_flag & !(sys_flag::BORN_V6 | sys_flag::STORE_V6);
     if message.born_host.is_ipv6() {
@@ -92,6 +100,7 @@ fn host_flags(message: &Message<'_>, encoding: &Encoding) -> i32 {
     flags
 }
 
+#[inline]
 fn check_size(what: &str, len: usize, limit: u64) -> Result<()> {
     if len as u64 > limit { Err(too_large(what, len, limit)) } else { Ok(()) }
 }
@@ -107,6 +116,7 @@ fn invalid(text: String) -> Error {
     Error::new(ErrorKind::Invalid, text)
 }
 
+#[inline]
 fn check_numbers(message: &Message<'_>) -> Result<()> {
     let queue = message.queue;
     if queue > i32::MAX as u32 {
@@ -122,6 +132,7 @@ fn check_numbers(message: &Message<'_>) -> Result<()> {
 }
 
 /// Checks the keys, tags and properties, and returns the length of the property string.
+#[inline]
 fn property_bytes(message: &Message<'_>, encoding: &Encoding) -> Result<usize> {
     let mut sum = 0;
     if !message.keys.is_empty() {
@@ -149,10 +160,12 @@ fn property_bytes(message: &Message<'_>, encoding: &Encoding) -> Result<usize> {
     Ok(sum)
 }
 
+#[inline]
 fn has_unique_id(message: &Message<'_>) -> bool {
     message.properties.iter().any(|(name, _)| *name == property::UNIQ_KEY)
 }
 
+#[inline]
 fn pair_bytes(name: usize, value: usize) -> usize {
     name + 1 + value + 1
 }
@@ -160,6 +173,7 @@ fn pair_bytes(name: usize, value: usize) -> usize {
 /// Checks that a text is not empty and contains no byte up to `highest`. For keys this is 0x20,
 /// since spaces separate keys; 0x7f is rejected as well. For other texts it is 0x02: 0x01 and 0x02
 /// are separators, and NUL marks a torn write.
+#[inline(always)]
 fn check_text(what: &str, text: &str, highest: u8) -> Result<()> {
     if !text.is_empty() && all_words(text.as_bytes(), |word| is_text(word, highest)) {
         return Ok(());
@@ -168,6 +182,7 @@ fn check_text(what: &str, text: &str, highest: u8) -> Result<()> {
 }
 
 /// Returns true if all eight bytes are valid, see [`check_text`].
+#[inline(always)]
 fn is_text(word: u64, highest: u8) -> bool {
     let any_below = |word: u64, limit: u8| {
         word.wrapping_sub(REPEAT_BYTE * u64::from(limit)) & !word & (REPEAT_BYTE * 0x80) != 0
@@ -191,34 +206,42 @@ fn bad_text(what: &str, text: &str, highest: u8) -> Error {
     }
 }
 
+#[inline]
 fn check_property(name: &str, value: &str) -> Result<()> {
     let is_reserved = matches!(name, property::KEYS | property::TAGS)
         || name.ends_with(property::RECORD_CHECKSUM);
     if is_reserved {
-        return Err(invalid(format!(
-            "reserved property name: {name:?}; set keys and tags through the message's fields"
-        )));
+        return Err(reserved_name(name));
     }
     check_text("property name", name, VALUE_END)?;
     check_text("property value", value, VALUE_END)
 }
 
+#[cold]
+fn reserved_name(name: &str) -> Error {
+    let advice = "set keys and tags through the message's fields";
+    invalid(format!("reserved property name: {name:?}; {advice}"))
+}
+
 /// Overwrites all of `out` with the record of a message: the second half of [`encode`]. Requires:
-/// [`record_bytes`] returned the length of `out`.
+/// [`record_bytes`] returned the length of `out`. Returns the CRC of the body.
+#[inline]
 pub(crate) fn write_record(
     message: &Message<'_>,
     encoding: &Encoding,
     unique_id: &UniqueId,
     out: &mut [u8],
-) {
+) -> u32 {
     debug_assert!(out.len() <= i32::MAX as usize, "the length of a record fits into its field");
     let record_len = out.len() as u32;
-    let (header, mut rest) = out.split_at_mut(header_bytes(message, encoding));
-    write_header(message, encoding, record_len, header);
-    let rest = &mut rest;
+    let body_crc = crc(message.body);
+    let rest = &mut &mut *out;
+    write_header(rest, message, encoding, record_len, body_crc);
     write(rest, message.body);
-    let topic_len = (message.topic.len() as u16).to_be_bytes();
-    write_text(rest, &topic_len[2 - topic_width(message.topic)..]);
+    if topic_width(message.topic) == 2 {
+        write(rest, &[0]);
+    }
+    write(rest, &[message.topic.len() as u8]);
     write_text(rest, message.topic.as_bytes());
     debug_assert!(rest.len() - 2 <= MAX_PROPERTIES_BYTES, "the properties were checked");
     let properties_len = (rest.len() - 2) as u16;
@@ -228,27 +251,34 @@ pub(crate) fn write_record(
         write(rest, EMPTY_RECORD_CHECKSUM);
     }
     assert!(rest.is_empty(), "the encoded length differs from the computed length");
+    body_crc
 }
 
-fn write_header(message: &Message<'_>, encoding: &Encoding, record_len: u32, header: &mut [u8]) {
+#[inline(always)]
+fn write_header(
+    out: &mut &mut [u8],
+    message: &Message<'_>,
+    encoding: &Encoding,
+    record_len: u32,
+    body_crc: u32,
+) {
     let magic = if topic_width(message.topic) == 1 { MAGIC_V1 } else { MAGIC_V2 };
-    let (fixed, mut rest) = header.split_first_chunk_mut::<BORN_HOST>().expect("checked length");
+    let fixed = take(out, BORN_HOST);
     put(fixed, SIZE, &record_len.to_be_bytes());
     put(fixed, MAGIC, &magic.to_be_bytes());
-    put(fixed, BODY_CHECKSUM, &checksum(message.body).to_be_bytes());
+    put(fixed, BODY_CHECKSUM, &(body_crc & CHECKSUM_MASK).to_be_bytes());
     put(fixed, QUEUE, &message.queue.to_be_bytes());
     put(fixed, FLAG, &message.flag.to_be_bytes());
     put(fixed, QUEUE_OFFSET, &[0; SYS_FLAG - QUEUE_OFFSET]);
     put(fixed, SYS_FLAG, &host_flags(message, encoding).to_be_bytes());
     put(fixed, BORN_MS, &message.born_ms.unwrap_or(0).to_be_bytes());
-    let rest = &mut rest;
-    write_host(rest, message.born_host);
-    write(rest, &[0; 8]);
-    write_host(rest, encoding.store_host);
-    write(rest, &message.reconsume_times.to_be_bytes());
-    write(rest, &message.prepared_position.to_be_bytes());
-    write(rest, &(message.body.len() as u32).to_be_bytes());
-    debug_assert!(rest.is_empty(), "the header has the computed length");
+    write_host(out, message.born_host);
+    write(out, &[0; 8]);
+    write_host(out, encoding.store_host);
+    let last = &mut take(out, 16);
+    write(last, &message.reconsume_times.to_be_bytes());
+    write(last, &message.prepared_position.to_be_bytes());
+    write(last, &(message.body.len() as u32).to_be_bytes());
 }
 
 /// Copies `bytes` to the start of `out`, which then begins after them.
@@ -285,25 +315,23 @@ fn write_properties(out: &mut &mut [u8], message: &Message<'_>, unique_id: &Uniq
         write_keys(out, message.keys);
     }
     if !has_unique_id(message) {
-        write(out, property::UNIQ_KEY.as_bytes());
-        write(out, &[NAME_END]);
-        write(out, unique_id.as_bytes());
-        write(out, &[VALUE_END]);
+        write_pair(out, property::UNIQ_KEY, unique_id.as_bytes());
     }
     if let Some(tags) = message.tags {
-        write_pair(out, property::TAGS, tags);
+        write_pair(out, property::TAGS, tags.as_bytes());
     }
     for (name, value) in message.properties {
-        write_pair(out, name, value);
+        write_pair(out, name, value.as_bytes());
     }
 }
 
 #[inline(always)]
-fn write_pair(out: &mut &mut [u8], name: &str, value: &str) {
-    write_text(out, name.as_bytes());
-    write(out, &[NAME_END]);
-    write_text(out, value.as_bytes());
-    write(out, &[VALUE_END]);
+fn write_pair(out: &mut &mut [u8], name: &str, value: &[u8]) {
+    let pair = &mut take(out, pair_bytes(name.len(), value.len()));
+    write_text(pair, name.as_bytes());
+    write(pair, &[NAME_END]);
+    write_text(pair, value);
+    write(pair, &[VALUE_END]);
 }
 
 #[inline(always)]
@@ -318,14 +346,13 @@ fn write_keys(out: &mut &mut [u8], keys: &[&str]) {
     write(out, &[VALUE_END]);
 }
 
-/// Copies a text. Up to 32 bytes, this takes two fixed-size copies, which may overlap.
+/// Copies a text. From 4 to 32 bytes, this takes two fixed-size copies, which may overlap.
 #[inline(always)]
 fn copy_short(from: &[u8], to: &mut [u8]) {
     debug_assert_eq!(from.len(), to.len(), "the text fills its place");
     match from.len() {
-        0..4 => from.iter().zip(to).for_each(|(from, to)| *to = *from),
-        4..8 => copy_ends::<4>(from, to),
         8..=16 => copy_ends::<8>(from, to),
+        4..8 => copy_ends::<4>(from, to),
         17..=32 => copy_ends::<16>(from, to),
         _ => to.copy_from_slice(from),
     }
@@ -364,12 +391,13 @@ pub struct Stamp {
 /// If `record` is not exactly one record as built by [`encode`].
 pub fn stamp(record: &mut [u8], stamp: &Stamp) {
     stamp_fields(record, stamp);
-    stamp_checksum(record);
+    stamp_checksum(record, 0, crc(&[]));
 }
 
 /// Writes the fields of [`stamp`] without the checksum. In a batch, the fields of all records are
 /// written before the first checksum is computed, since a checksum over bytes that were just
 /// written has to wait for the stores.
+#[inline]
 pub(crate) fn stamp_fields(record: &mut [u8], stamp: &Stamp) {
     put(record, QUEUE_OFFSET, &stamp.queue_offset.to_be_bytes());
     put(record, POSITION, &stamp.position.to_be_bytes());
@@ -381,13 +409,14 @@ pub(crate) fn stamp_fields(record: &mut [u8], stamp: &Stamp) {
     put(record, stored_ms, &stamp.store_ms.to_be_bytes());
 }
 
-/// Writes the checksum of the whole record if space for it was reserved.
-pub(crate) fn stamp_checksum(record: &mut [u8]) {
-    if let Some((covered, _)) = split_record_checksum(record) {
-        let at = covered.len() + FIRST_DIGIT;
-        let digits = record_checksum_digits(covered);
-        put(record, at, &digits);
-    }
+/// Writes the checksum of the whole record if space for it was reserved. `known_crc` is the CRC of
+/// the first `known_len` bytes of the body.
+#[inline]
+pub(crate) fn stamp_checksum(record: &mut [u8], known_len: usize, known_crc: u32) {
+    let Some((covered, _)) = split_record_checksum(record) else { return };
+    let body = header_bytes(read_i32(record, SYS_FLAG).expect("a record has all fixed fields"));
+    let checksum = checksum_around(covered, body..body + known_len, known_crc);
+    put(record, covered.len() + FIRST_DIGIT, &digits(checksum));
 }
 
 /// Returns the header of a padding that fills the last `len_bytes` bytes of a segment, including

@@ -37,6 +37,23 @@ fn encode_error(message: &Message<'_>, encoding: &Encoding) -> Error {
     error
 }
 
+/// An append passes the CRC of the body on, so that a long body is read once.
+#[test]
+fn checksum_from_the_crc_of_the_body_equals_that_of_all_bytes() {
+    let body: Vec<_> = (0..5000_u32).map(|at| (at % 251) as u8).collect();
+    for (born, store) in [(V4, V4), (V6, V4), (V4, V6), (V6, V6)] {
+        for len in [0, 100, 1024, 5000] {
+            let message = Message::new("t", 0, &body[..len]).born_host(born.parse().unwrap());
+            let encoding = encoding(true, store);
+            let mut record = vec![0xFF; record_bytes(&message, &encoding).unwrap()];
+            let body_crc = write_record(&message, &encoding, &UNIQUE_ID, &mut record);
+            stamp_fields(&mut record, &STAMP);
+            stamp_checksum(&mut record, len, body_crc);
+            assert_eq!(record, stamped(&message, &encoding), "{born} {store} {len}");
+        }
+    }
+}
+
 #[test]
 fn header_offsets_depend_on_host_lengths() {
     let rows = [

@@ -58,6 +58,7 @@ pub(super) const V4_HOST_BYTES: usize = 8;
 pub(super) const V6_HOST_BYTES: usize = 20;
 
 /// Returns the length of a host, in bytes. `bit` is the system flag that marks the host as IPv6.
+#[inline]
 pub(super) const fn host_bytes(sys_flag: i32, bit: i32) -> usize {
     if sys_flag & bit == 0 { V4_HOST_BYTES } else { V6_HOST_BYTES }
 }

@@ -110,6 +110,7 @@ pub struct Message<'a> {
 impl<'a> Message<'a> {
     /// Creates a message without optional fields. The producer's address is 127.0.0.1:0.
     #[must_use]
+    #[inline]
     pub const fn new(topic: &'a str, queue: u32, body: &'a [u8]) -> Self {
         Self {
             topic,

@@ -39,7 +39,7 @@ pub use view::{Damage, MessageView, reconsume_times_of};
 pub use crate::base::crc::checksum;
 pub use crate::base::hash::java_hash;
 
-pub(crate) use encode::{padding, stamp_checksum, stamp_fields, write_record};
+pub(crate) use encode::{checked_bytes, padding, stamp_checksum, stamp_fields, write_record};
 pub(crate) use properties::split_keys;
 pub(crate) use scan::{DLEDGER_PREFIX_BYTES, is_dledger_entry};
 pub(crate) use topic::is_directory_name;

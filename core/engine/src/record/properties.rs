@@ -5,7 +5,6 @@
 //! last value counts. This matches RocketMQ's `MessageDecoder`.
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::unwrap_used))]
 
-use crate::base::bytes::REPEAT_BYTE;
 use crate::base::crc::checksum;
 
 /// Names of properties that the store uses.
@@ -109,6 +108,7 @@ pub(super) const EMPTY_RECORD_CHECKSUM: &[u8; RECORD_CHECKSUM_BYTES] =
     b"__CRC32#\x010000000000\x02";
 
 /// Splits a record that ends with a checksum into the covered bytes and the ten digits.
+#[inline]
 pub(super) fn split_record_checksum(record: &[u8]) -> Option<(&[u8], &[u8; DIGITS])> {
     let (covered, tail) = record.split_last_chunk::<RECORD_CHECKSUM_BYTES>()?;
     let digits = tail.strip_prefix(property::RECORD_CHECKSUM.as_bytes())?;
@@ -140,20 +140,25 @@ pub(super) fn record_checksum_digits(covered: &[u8]) -> [u8; DIGITS] {
     digits(checksum(covered))
 }
 
-/// Converts eight digits at a time. One digit at a time would take as long as the checksum itself.
-fn digits(number: u32) -> [u8; DIGITS] {
-    let high = u64::from(number / 100_000_000);
-    let low = u64::from(number % 100_000_000);
-    // Each step splits each part of the word in two: 1 x 8 digits, 2 x 4, 4 x 2, 8 x 1.
-    let fours = (low / 10_000) | ((low % 10_000) << 32);
-    let hundreds = ((fours * 10_486) >> 20) & 0x7F_0000_007F;
-    let twos = hundreds | ((fours - 100 * hundreds) << 16);
-    let tens = ((twos * 103) >> 10) & 0xF_000F_000F_000F;
-    let ones = tens | ((twos - 10 * tens) << 8);
+/// Returns a checksum in decimal, **lowest digit first**, padded with zeros.
+#[inline]
+#[allow(clippy::indexing_slicing, reason = "the indexes are below 100")]
+pub(super) fn digits(mut number: u32) -> [u8; DIGITS] {
+    // One digit at a time would take as long as the checksum itself.
+    const PAIRS: [[u8; 2]; 100] = {
+        let mut pairs = [[0; 2]; 100];
+        let mut pair = 0;
+        while pair < 100 {
+            pairs[pair as usize] = [b'0' + pair % 10, b'0' + pair / 10];
+            pair += 1;
+        }
+        pairs
+    };
     let mut digits = [0; DIGITS];
-    let (lowest, highest) = digits.split_at_mut(8);
-    lowest.copy_from_slice(&(ones + REPEAT_BYTE * u64::from(b'0')).to_be_bytes());
-    highest.copy_from_slice(&[b'0' + (high % 10) as u8, b'0' + (high / 10) as u8]);
+    for pair in digits.as_chunks_mut().0 {
+        *pair = PAIRS[number as usize % 100];
+        number /= 100;
+    }
     digits
 }
 

@@ -24,8 +24,13 @@ const TOPIC_BYTES: [bool; 256] = {
 /// # Errors
 /// [`ErrorKind::Invalid`], with the limit if the topic is too long, or with the offset of the first
 /// invalid character.
+#[inline]
 pub fn check_topic(topic: &str) -> Result<()> {
-    let allowed = topic.bytes().fold(true, |all, byte| all & TOPIC_BYTES[usize::from(byte)]);
+    let all =
+        |bytes: &[u8]| bytes.iter().fold(true, |all, &byte| all & TOPIC_BYTES[usize::from(byte)]);
+    // The loop over a group is unrolled.
+    let (groups, rest) = topic.as_bytes().as_chunks::<8>();
+    let allowed = groups.iter().all(|group| all(group)) && all(rest);
     if allowed && !topic.is_empty() && topic.len() <= MAX_TOPIC_BYTES {
         return Ok(());
     }

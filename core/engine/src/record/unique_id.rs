@@ -16,6 +16,7 @@ pub struct UniqueId(pub(super) [u8; 32]);
 impl UniqueId {
     /// Returns the digits as ASCII bytes.
     #[must_use]
+    #[inline]
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -80,6 +81,7 @@ impl UniqueIds {
 
     /// Returns a new id. `now_ms` is the current time in ms since 1970.
     #[must_use]
+    #[inline]
     pub fn next(&self, now_ms: i64) -> UniqueId {
         let first_serial = first_serial(now_ms);
         if self.next.load(Ordering::Relaxed) < first_serial {
@@ -97,6 +99,7 @@ impl UniqueIds {
     }
 
     /// Like the function [`month_of`], but cached for the first 28 days of a month.
+    #[inline]
     fn month_of(&self, ms: u64) -> (u32, u32) {
         let known = self.month.load(Ordering::Relaxed);
         let since = ms.wrapping_sub((known >> 32) * DAY_MS);
@@ -111,12 +114,14 @@ impl UniqueIds {
 }
 
 /// Returns the lowest serial number of a millisecond.
+#[inline]
 fn first_serial(now_ms: i64) -> u64 {
     (now_ms.clamp(0, MAX_MS) as u64) << COUNTER_BITS
 }
 
 /// Returns the number of the month (in UTC, since March of year 0) and the ms since its start.
 /// Years are counted from March, so that the leap day comes last (Hinnant's `civil_from_days`).
+#[cold]
 fn month_of(ms: u64) -> (u32, u32) {
     let days = ms / DAY_MS + 719_468;
     let era = days / 146_097;
@@ -141,6 +146,7 @@ const HEX: [[u8; 2]; 256] = {
     table
 };
 
+#[inline]
 fn put_hex<const N: usize>(digits: &mut [u8], at: usize, bytes: &[u8; N]) {
     for (i, byte) in bytes.iter().enumerate() {
         digits[at + 2 * i..at + 2 * i + 2].copy_from_slice(&HEX[usize::from(*byte)]);

@@ -176,6 +176,7 @@ pub fn file_size_limit() -> u64 {
 }
 
 /// Returns the milliseconds since 1970 as of the last kernel tick.
+#[inline]
 pub fn coarse_ms() -> i64 {
     let now = clock_gettime(COARSE_CLOCK);
     now.tv_sec * 1000 + now.tv_nsec / 1_000_000

@@ -1,0 +1,141 @@
+//! The list through which appenders pass metadata of new records to the index step.
+//!
+//! Without it the index step would read each record again and fetch its bytes from the cache of the
+//! core that has just written them, which takes a third of the time of a small append. The list is
+//! only an optimization: records of an earlier process, and records that did not fit, are read from
+//! the log.
+
+use std::mem;
+
+use crate::base::offsets::Position;
+use crate::base::sync::{CachePadded, Mutex};
+
+/// Limit on waiting records, 6 MiB in total.
+const MAX_RECORDS: usize = 1 << 17;
+
+/// Limit on waiting hashes, 2 MiB in total.
+const MAX_HASHES: usize = 1 << 19;
+
+/// Metadata of an appended record that is not indexed yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RecordInfo {
+    /// Position of its first byte.
+    pub(crate) position: Position,
+    /// Its length in bytes.
+    pub(crate) size: u32,
+    /// The store-wide number of its queue; `None` for a record without an index entry.
+    pub(crate) queue: Option<u32>,
+    /// Its queue offset.
+    pub(crate) offset: u64,
+    /// Its tag code.
+    pub(crate) tag_code: i64,
+    /// Its store time in milliseconds.
+    pub(crate) store_ms: i64,
+    /// Number of its hashes.
+    pub(crate) hashes: u32,
+}
+
+impl RecordInfo {
+    /// Returns the position after the record.
+    #[must_use]
+    #[inline]
+    pub(crate) fn end(&self) -> Position {
+        self.position + u64::from(self.size)
+    }
+}
+
+/// Appended records that were not taken yet, in log order, and the hashes of their keys. Some
+/// records may be missing. No other lock is taken while its own is held.
+#[derive(Debug)]
+pub(crate) struct Pending(CachePadded<Mutex<(Vec<RecordInfo>, Vec<u32>)>>);
+
+impl Default for Pending {
+    fn default() -> Self {
+        Self(CachePadded(Mutex::default()))
+    }
+}
+
+impl Pending {
+    /// Adds records that are about to be published, in log order, and their hashes. Adds none of
+    /// them if there is not enough room.
+    ///
+    /// Requires: the append lock is held.
+    #[inline]
+    pub(crate) fn add(&self, records: &[RecordInfo], hashes: &[u32]) {
+        let (all_records, all_hashes) = &mut *self.0.0.lock();
+        if all_records.len() + records.len() <= MAX_RECORDS
+            && all_hashes.len() + hashes.len() <= MAX_HASHES
+        {
+            all_records.extend_from_slice(records);
+            if !hashes.is_empty() {
+                all_hashes.extend_from_slice(hashes);
+            }
+        }
+    }
+
+    /// Returns how many batches of other work the index step may do before it takes records again:
+    /// none while the list is close to full.
+    pub(crate) fn spare_batches(&self) -> usize {
+        if self.0.0.lock().0.len() < MAX_RECORDS * 3 / 4 { 2 } else { 0 }
+    }
+
+    /// Replaces the content of `records` and `hashes` with all that waits. The buffers are swapped,
+    /// so an appender never waits for a copy.
+    pub(crate) fn take(&self, records: &mut Vec<RecordInfo>, hashes: &mut Vec<u32>) {
+        // The memory of a burst is released once far less of it is used.
+        if records.len() < records.capacity() / 64 && records.capacity() > MAX_RECORDS / 8 {
+            *records = Vec::new();
+            *hashes = Vec::new();
+        }
+        records.clear();
+        hashes.clear();
+        let (all_records, all_hashes) = &mut *self.0.0.lock();
+        mem::swap(records, all_records);
+        mem::swap(hashes, all_hashes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(number: u32) -> RecordInfo {
+        RecordInfo {
+            position: Position::new(u64::from(number) * 100),
+            size: 100,
+            queue: None,
+            offset: 0,
+            tag_code: 0,
+            store_ms: 0,
+            hashes: 1,
+        }
+    }
+
+    fn take(pending: &Pending) -> (Vec<RecordInfo>, Vec<u32>) {
+        let mut records = vec![record(99)];
+        let mut hashes = vec![99];
+        pending.take(&mut records, &mut hashes);
+        (records, hashes)
+    }
+
+    #[test]
+    fn records_are_taken_once_and_in_order() {
+        let pending = Pending::default();
+        pending.add(&[record(0), record(1)], &[10, 11]);
+        pending.add(&[record(2)], &[12]);
+        assert_eq!(take(&pending), ((0..3).map(record).collect(), vec![10, 11, 12]));
+        assert_eq!(take(&pending), (vec![], vec![]));
+    }
+
+    #[test]
+    fn full_list_omits_whole_batches() {
+        let pending = Pending::default();
+        pending.add(&vec![record(0); MAX_RECORDS - 1], &[]);
+        assert_eq!(pending.spare_batches(), 0);
+        pending.add(&[record(1), record(2)], &[1, 2]);
+        pending.add(&[record(3)], &vec![3; MAX_HASHES + 1]);
+        pending.add(&[record(4)], &[4]);
+        let (records, hashes) = take(&pending);
+        assert_eq!((&records[MAX_RECORDS - 1..], hashes), (&[record(4)][..], vec![4]));
+    }
+}

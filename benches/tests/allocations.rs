@@ -1,10 +1,12 @@
-//! Appends do not allocate memory after a warm-up.
+//! Appends and acknowledgements do not allocate memory after a warm-up.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::time::Duration;
 
-use spanlog::{Message, Next, Options, Queue, QueueBatch, QueueOptions, Store};
+use spanlog::{
+    CursorOptions, Message, Next, Options, Queue, QueueBatch, QueueOptions, ReadLimits, Store,
+};
 use tempfile::TempDir;
 
 /// The system allocator with a counter of calls per thread.
@@ -95,6 +97,27 @@ fn batch_appends_do_not_allocate() {
     };
     append(100);
     assert_eq!(count_calls(|| append(1_000)), 0);
+    store.close().expect("close failed");
+}
+
+/// Each append first copies the changes of the journal to the log. Only the key of a page of the
+/// cursor needs memory, once in 32 jobs.
+#[test]
+fn jobs_are_put_and_acknowledged_without_allocating() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir);
+    let cursor = store.cursor("workers", "orders", CursorOptions::default()).unwrap();
+    let process = |_| {
+        let put_calls = count_calls(|| {
+            store.append(&message(0, b"job")).expect("append failed");
+        });
+        let delivery = cursor.poll(ReadLimits::default(), Duration::MAX).expect("poll failed");
+        let lease = delivery.iter().next().expect("a job").lease();
+        put_calls + count_calls(|| cursor.ack(lease).expect("ack failed"))
+    };
+    assert!(process(0) > 0, "the first job needs memory");
+    let calls: u64 = (0..3200).map(process).sum();
+    assert!(calls < 1600, "{calls} calls");
     store.close().expect("close failed");
 }
 

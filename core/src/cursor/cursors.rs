@@ -15,12 +15,12 @@ use spanlog_engine::record::Message;
 use spanlog_engine::retention::{Holder, Reason};
 
 use crate::cursor::counters::CursorCounters;
-use crate::cursor::entry::{Entry, Key};
+use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::hold::holder;
 use crate::cursor::letters::end_of_letters;
 use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::saved::{SavedCursors, read_cursors, truncate};
+use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
 use crate::cursor::view::DelayedCounts;
@@ -39,7 +39,7 @@ pub struct Cursors {
     pub(super) journal: Arc<Journal>,
     /// The reason why the cursors cannot be used.
     failure: Mutex<Option<Error>>,
-    entries: Mutex<BTreeMap<Key, Arc<Entry>>>,
+    entries: Mutex<Entries>,
     /// Number of members that ever joined a cursor.
     joined: AtomicU32,
     /// The id of the next poll. It starts at random, because no counter survives a power failure.
@@ -120,6 +120,27 @@ impl Cursors {
         Ok(self.entries.lock().values().cloned().collect())
     }
 
+    /// Like [`Cursors::all`], for reports.
+    pub fn all_current(&self) -> Result<Vec<Arc<Entry>>> {
+        self.with_current(|entries| entries.values().cloned().collect())
+    }
+
+    /// Like [`Cursors::get`], for reports.
+    pub fn get_current(&self, topic: &str, name: &str) -> Result<Arc<Entry>> {
+        let entry = self.with_current(|entries| entries.get(&(topic.into(), name.into())).cloned());
+        entry?.ok_or_else(|| no_cursor(topic, name))
+    }
+
+    /// Calls `read` with the cursors. If another process or node changes them, these are copies as
+    /// of now, which must not be saved.
+    fn with_current<T>(&self, read: impl FnOnce(&Entries) -> T) -> Result<T> {
+        if self.journal.is_followed() {
+            return Ok(read(&load_entries(&self.engine, &self.journal)?));
+        }
+        self.journal()?;
+        Ok(read(&self.entries.lock()))
+    }
+
     /// Returns the cursor with this topic and name, if it exists.
     #[must_use]
     pub fn find(&self, topic: &str, name: &str) -> Option<Arc<Entry>> {
@@ -161,12 +182,7 @@ impl Cursors {
     }
 
     /// Returns a cursor of `entries`, or a new one that is neither saved nor in `entries`.
-    fn find_or_new(
-        &self,
-        entries: &BTreeMap<Key, Arc<Entry>>,
-        topic: &str,
-        name: &str,
-    ) -> Result<Arc<Entry>> {
+    fn find_or_new(&self, entries: &Entries, topic: &str, name: &str) -> Result<Arc<Entry>> {
         if let Some(entry) = entries.get(&(topic.into(), name.into())) {
             return Ok(Arc::clone(entry));
         }
@@ -311,7 +327,7 @@ impl Cursors {
 }
 
 /// Returns the error for a cursor that does not exist.
-pub fn no_cursor(topic: &str, name: &str) -> Error {
+fn no_cursor(topic: &str, name: &str) -> Error {
     Error::new(ErrorKind::Invalid, format!("topic {topic} has no cursor {name}"))
 }
 
@@ -322,20 +338,9 @@ impl Hold for Cursors {
         let engine = &self.engine;
         // Otherwise the cursors would not hold messages that were just appended.
         engine.index_appended();
-        let unknown = || vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
-        if self.journal.is_followed() {
-            let saved = read_cursors(engine, &self.journal);
-            let saved = saved.and_then(|saved| self.journal.flush().map(|()| saved));
-            let Ok(saved) = saved else { return unknown() };
-            let of = |((topic, name), state): (&(String, String), &CursorState)| {
-                holder(engine, topic, name, state)
-            };
-            return saved.iter().filter_map(of).collect();
-        }
-        if self.failure.lock().is_some() {
-            return unknown();
-        }
-        let mut entries: Vec<_> = self.entries.lock().values().cloned().collect();
+        let Ok(mut entries) = self.all_current() else {
+            return vec![Holder::new(Reason::KeptForUnreadableCursors, Position::ZERO)];
+        };
         entries.retain(|entry| entry.state().holds());
         let states: Vec<_> = entries.iter().map(|entry| entry.saved_state()).collect();
         let is_durable = entries.is_empty() || self.journal.flush().is_ok();

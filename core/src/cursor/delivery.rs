@@ -8,6 +8,7 @@ use spanlog_engine::error::{Error, Result};
 use spanlog_engine::read::{Batch, ReadLimits, Stored};
 
 use crate::cursor::lease::Lease;
+use crate::cursor::settings::Settings;
 
 /// Messages delivered by one poll, grouped by queue and in queue order.
 ///
@@ -23,19 +24,28 @@ pub struct Delivery {
     missed: Vec<MissedRange>,
     failures: Vec<(u32, Error)>,
     /// Limits of the poll.
+    #[serde(skip)]
     limits: ReadLimits,
     /// The values of [`Lease::cursor`] and [`Lease::delivery`] for all messages.
     cursor: u64,
     pub(super) id: u64,
+    /// The options of the handle that polls.
+    #[serde(skip)]
+    pub(super) settings: Settings,
     /// When the leases end, in the cursor's time.
+    #[serde(skip)]
     pub(super) due_ms: i64,
     /// When the time for moving the exhausted messages ends, in the cursor's time.
+    #[serde(skip)]
     pub(super) moved_ms: i64,
     /// Messages that were delivered too often, or that have expired.
-    pub(super) exhausted: Vec<Lease>,
+    #[serde(skip)]
+    pub(crate) exhausted: Vec<Lease>,
     /// No more messages may be added, because one has to be delivered without others.
+    #[serde(skip)]
     pub(super) is_closed: bool,
     /// Messages may follow those that did not match the cursor's filter.
+    #[serde(skip)]
     pub(super) is_incomplete: bool,
 }
 
@@ -83,6 +93,7 @@ impl Delivery {
             limits,
             cursor,
             id,
+            settings: Settings::default(),
             due_ms: 0,
             moved_ms: 0,
             exhausted: Vec::new(),

@@ -1,17 +1,17 @@
 //! [`Entry`]: one cursor, which all its members share, and its values in the journal.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
-use spanlog_engine::base::sync::{Mutex, MutexGuard, RwLock};
+use spanlog_engine::base::sync::{Mutex, MutexGuard};
 use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
 
 use crate::cursor::pages::{Part, encode_changes, saved_parts, set_saved, set_terse, set_unsaved};
-use crate::cursor::settings::Settings;
 use crate::cursor::state::{CursorState, encode_settings};
 use crate::cursor::tally::Tally;
 use crate::cursor::time::CursorTime;
@@ -21,8 +21,14 @@ use crate::journal::{Change, Journal};
 /// Number of pending messages from which a cursor may be the reason why the journal is full.
 const MANY_PENDING: usize = 128;
 
+/// Number of changes whose memory is kept. A delivery or an acknowledgement seldom makes more.
+const SPARE_CHANGES: usize = 4;
+
 /// Topic and name of a cursor.
 pub type Key = (Arc<str>, Arc<str>);
+
+/// Cursors by topic and name.
+pub type Entries = BTreeMap<Key, Arc<Entry>>;
 
 /// One cursor.
 #[derive(Debug)]
@@ -43,8 +49,10 @@ pub struct Entry {
     tally: Mutex<Tally>,
     journal: Arc<Journal>,
     state: Mutex<CursorState>,
-    /// A copy of the settings in `state`, for code that does not have it. Locked last.
-    settings: RwLock<Settings>,
+    /// The key of the settings, with which all other keys begin.
+    settings_key: String,
+    /// Earlier changes, whose memory the next ones use. Locked after the state.
+    spare: Mutex<Vec<Change>>,
     /// Number of open handles. Increased only under the lock of `Cursors::entries`.
     members: AtomicU32,
     /// The cursor was removed from the journal.
@@ -62,8 +70,9 @@ impl Entry {
             discarded_end: AtomicU64::new(0),
             tally: Mutex::default(),
             journal,
-            settings: RwLock::new(state.settings),
             state: Mutex::new(state),
+            settings_key: format!("{topic}/{name}"),
+            spare: Mutex::default(),
             members: AtomicU32::new(0),
             is_erased: AtomicBool::new(false),
         }
@@ -73,25 +82,28 @@ impl Entry {
         (Arc::clone(&self.topic), Arc::clone(&self.name))
     }
 
-    fn settings_key(&self) -> String {
-        format!("{}/{}", self.topic, self.name)
-    }
-
     fn time_key(&self) -> String {
-        format!("{}/time", self.settings_key())
+        format!("{}/time", self.settings_key)
     }
 
-    fn queue_key(&self, queue: u32, part: Part) -> String {
-        let head = format!("{}/{}/{queue}", self.topic, self.name);
+    /// Returns the key of a value of a queue, in the memory of `key`.
+    fn queue_key(&self, queue: u32, part: Part, mut key: String) -> String {
+        key.clone_from(&self.settings_key);
+        key.push('/');
+        push_decimal(&mut key, queue.into());
         match part {
-            Part::Head => head,
-            Part::Page(page) => format!("{head}/{page}"),
-            Part::Lost => head + "/lost",
+            Part::Head => {}
+            Part::Page(page) => {
+                key.push('/');
+                push_decimal(&mut key, page);
+            }
+            Part::Lost => key.push_str("/lost"),
         }
+        key
     }
 
     /// Writes changes of the cursor to the journal. Requires: its state is locked.
-    fn write(&self, changes: Vec<Change>) -> Result<()> {
+    fn write(&self, changes: &mut [Change]) -> Result<()> {
         // A call that is no member, such as one that purges, may have the entry for longer.
         if self.is_erased.load(Ordering::Relaxed) {
             let text = format!("cursor {} of topic {} was deleted", self.name, self.topic);
@@ -102,9 +114,11 @@ impl Entry {
 
     /// Returns the changes that remove `state` from the journal.
     fn removals(&self, state: &CursorState) -> Vec<Change> {
-        let mut keys = vec![self.settings_key(), self.time_key()];
+        let mut keys = vec![self.settings_key.clone(), self.time_key()];
         for (&queue, progress) in &state.queues {
-            keys.extend(saved_parts(progress).map(|part| self.queue_key(queue, part)));
+            keys.extend(
+                saved_parts(progress).map(|part| self.queue_key(queue, part, String::new())),
+            );
         }
         keys.into_iter().map(|key| (key, None)).collect()
     }
@@ -123,7 +137,7 @@ impl Entry {
         }
         // Also after an error, so that this process does not send the letters again.
         state.dead_from = offset;
-        self.write(vec![(self.settings_key(), Some(encode_settings(state)))])
+        self.write(&mut [(self.settings_key.clone(), Some(encode_settings(state)))])
     }
 
     /// See [`Cursor::watch`](crate::Cursor::watch).
@@ -163,26 +177,20 @@ impl Entry {
         Ok(())
     }
 
-    /// Returns the saved options, apart from the holds.
-    pub fn settings(&self) -> Settings {
-        *self.settings.read()
-    }
-
     /// Replaces the cursor's state, which `state` locks, with `new`.
     pub fn replace(&self, state: &mut CursorState, mut new: CursorState) -> Result<()> {
         new.queues.values_mut().for_each(set_unsaved);
         // A map, so that each key is changed once.
         let mut changes: BTreeMap<_, _> = self.removals(state).into_iter().collect();
-        changes.insert(self.settings_key(), Some(encode_settings(&new)));
+        changes.insert(self.settings_key.clone(), Some(encode_settings(&new)));
         changes.insert(
             self.time_key(),
             (new.time != CursorTime::default()).then(|| new.time.encode()),
         );
         changes.extend(self.changes(&new));
-        self.write(changes.into_iter().collect())?;
+        self.write(&mut Vec::from_iter(changes))?;
         new.queues.values_mut().for_each(set_saved);
         new.time.set_saved();
-        *self.settings.write() = new.settings;
         *state = new;
         Ok(())
     }
@@ -190,11 +198,10 @@ impl Entry {
     /// Gives the cursor the settings of `new`, and adds the queues of `new`.
     pub fn update(&self, state: &mut CursorState, mut new: CursorState) -> Result<()> {
         let mut changes = self.changes(&new);
-        changes.push((self.settings_key(), Some(encode_settings(&new))));
-        self.write(changes)?;
+        changes.push((self.settings_key.clone(), Some(encode_settings(&new))));
+        self.write(&mut changes)?;
         new.queues.values_mut().for_each(set_saved);
         new.queues.append(&mut state.queues);
-        *self.settings.write() = new.settings;
         *state = new;
         Ok(())
     }
@@ -202,14 +209,13 @@ impl Entry {
     /// Replaces the cursor's state with one that the journal has.
     pub fn load(&self, saved: CursorState) {
         let mut state = self.state();
-        *self.settings.write() = saved.settings;
         *state = CursorState { is_ordered: state.is_ordered, ..saved };
     }
 
     /// Removes the cursor from the journal, without flushing it.
     pub fn erase(&self) -> Result<()> {
         let mut state = self.state();
-        self.write(self.removals(&state))?;
+        self.write(&mut self.removals(&state))?;
         self.is_erased.store(true, Ordering::Relaxed);
         // A thread that still has this entry finds nothing to save.
         state.queues.clear();
@@ -235,16 +241,22 @@ impl Entry {
     }
 
     fn save_changes(&self, state: &mut CursorState) -> Result<()> {
-        let mut changes = self.changes(state);
-        let is_time_due = state.time.has_stepped() || state.time.is_stale() && !changes.is_empty();
+        let mut changes = self.spare.lock();
+        let mut count = self.encode_queues(state, &mut changes);
+        let is_time_due = state.time.has_stepped() || state.time.is_stale() && count > 0;
         let saves_time = is_time_due && has_pending(state);
         if saves_time {
-            changes.push((self.time_key(), Some(state.time.encode())));
+            changes.insert(count, (self.time_key(), Some(state.time.encode())));
+            count += 1;
         }
-        if !changes.is_empty() {
-            self.write(changes)?;
-            state.queues.values_mut().for_each(set_saved);
+        if count == 0 {
+            return Ok(());
         }
+        let outcome = self.write(&mut changes[..count]);
+        changes.truncate(SPARE_CHANGES);
+        changes.shrink_to(SPARE_CHANGES);
+        outcome?;
+        state.queues.values_mut().for_each(set_saved);
         if saves_time {
             state.time.set_saved();
         }
@@ -254,12 +266,32 @@ impl Entry {
     /// Returns the values of the queues that changed.
     fn changes(&self, state: &CursorState) -> Vec<Change> {
         let mut changes = Vec::new();
+        self.encode_queues(state, &mut changes);
+        changes
+    }
+
+    /// Like [`Entry::changes`], but overwrites the start of `changes`. Returns their number.
+    fn encode_queues(&self, state: &CursorState, changes: &mut Vec<Change>) -> usize {
+        let mut count = 0;
         for (&queue, progress) in &state.queues {
-            encode_changes(progress, |part, value| {
-                changes.push((self.queue_key(queue, part), value));
+            encode_changes(progress, |part, encode| {
+                if count == changes.len() {
+                    changes.push(Change::default());
+                }
+                let (key, value) = &mut changes[count];
+                count += 1;
+                *key = self.queue_key(queue, part, mem::take(key));
+                match encode {
+                    Some(encode) => {
+                        let value = value.get_or_insert_with(|| Vec::with_capacity(48));
+                        value.clear();
+                        encode(value);
+                    }
+                    None => *value = None,
+                }
             });
         }
-        changes
+        count
     }
 
     /// Makes everything saved so far durable, for all cursors of the store.
@@ -277,10 +309,13 @@ impl Entry {
         self.journal.commit()
     }
 
-    /// Saves the cursor, and returns its [`CursorState::floors`].
+    /// Saves the cursor, and returns its [`CursorState::floors`]. That of another process or node
+    /// is not changed.
     pub fn saved_state(&self) -> Result<CursorState> {
         let mut state = self.state();
-        self.save(&mut state)?;
+        if !self.journal.is_followed() {
+            self.save(&mut state)?;
+        }
         Ok(state.floors())
     }
 }
@@ -288,4 +323,12 @@ impl Entry {
 /// Returns true if the cursor has messages with a time, without which its own does not matter.
 fn has_pending(state: &CursorState) -> bool {
     state.queues.values().any(|progress| !progress.pending().is_empty())
+}
+
+/// Appends a number. `write!` would take ten times as long, twice for each job.
+fn push_decimal(text: &mut String, number: u64) {
+    if number >= 10 {
+        push_decimal(text, number / 10);
+    }
+    text.push(char::from(b'0' + (number % 10) as u8));
 }

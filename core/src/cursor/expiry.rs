@@ -19,7 +19,7 @@ impl Member {
         batch: &mut Batch,
         offsets: &Range<u64>,
     ) -> Vec<(QueueOffset, u32)> {
-        let mut expired = batch.remove_expired(self.engine.clock.precise_now_ms());
+        let mut expired = batch.remove_expired(&self.engine.clock);
         expired.retain(|offset| offsets.contains(&offset.get()));
         let attempts = |offset| progress.pending().get(&offset).map_or(0, |old| old.attempts);
         expired.into_iter().map(|offset| (offset, attempts(offset.get()))).collect()
@@ -36,7 +36,7 @@ impl Member {
     ) {
         for (offset, attempts) in expired {
             count(&self.cursors.counters.expired_messages, 1);
-            if self.settings().max_attempts().is_some() {
+            if delivery.settings.max_attempts().is_some() {
                 progress.expire(offset.get(), attempts, delivery.id, delivery.moved_ms);
                 delivery.exhausted.push(delivery.lease(queue, offset));
             } else {

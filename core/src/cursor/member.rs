@@ -17,7 +17,7 @@ use crate::cursor::hold::note_finished;
 use crate::cursor::lease::{Lease, cursor_id};
 use crate::cursor::letters::end_of_letters;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::progress::{Pending, Progress, Stage};
+use crate::cursor::progress::{Progress, Stage};
 use crate::cursor::report::CursorReport;
 use crate::cursor::seek::{Seek, targets};
 use crate::cursor::settings::Settings;
@@ -75,7 +75,12 @@ impl Member {
 
     /// Returns the options of this handle, and the saved ones in place of those it lacks.
     pub(crate) fn settings(&self) -> Settings {
-        self.options.settings().or(self.entry.settings())
+        self.settings_in(&self.entry.state())
+    }
+
+    /// Like [`Member::settings`], for callers that have locked the state.
+    pub(super) fn settings_in(&self, state: &CursorState) -> Settings {
+        self.options.settings().or(state.settings)
     }
 
     pub fn name(&self) -> &str {
@@ -112,9 +117,10 @@ impl Member {
     }
 
     pub fn nack(&self, lease: Lease, delay: Duration, reason: Option<&str>) -> Result<()> {
+        let settings = self.settings();
         self.change_leased(lease, &|progress, time| {
             let last = progress.last_delivery(lease);
-            if last.is_some_and(|pending| self.is_exhausted(&pending)) {
+            if last.is_some_and(|pending| settings.is_exhausted(&pending)) {
                 progress.give_back(lease, Stage::Rejected, 0, reason.and_then(clean_reason))
             } else {
                 progress.give_back(lease, Stage::Rejected, self.time_after(time, delay), None)
@@ -142,11 +148,6 @@ impl Member {
         let pending = state.queues.get(&queue).and_then(|all| all.pending().get(&offset.get()));
         let delivery = pending.map_or(0, |pending| pending.delivery);
         Lease { cursor: self.cursor_id, delivery, queue, offset }
-    }
-
-    /// Returns true if a message has no attempts left.
-    pub(super) fn is_exhausted(&self, pending: &Pending) -> bool {
-        self.settings().max_attempts().is_some_and(|most| pending.attempts >= most)
     }
 
     /// Returns the stage of a message that this handle processes until `due_ms`.
@@ -260,8 +261,9 @@ impl Member {
 
     /// Returns when the next message is due again, in the cursor's time.
     pub(super) fn next_due_in(&self, state: &CursorState) -> Option<i64> {
+        let settings = self.settings_in(state);
         let included = state.queues.iter().filter(|(queue, _)| self.options.includes(**queue));
-        let due_ms = included.filter_map(|(_, progress)| self.redelivery_ms(progress)).min();
+        let due_ms = included.filter_map(|(_, progress)| settings.redelivery_ms(progress)).min();
         due_ms.filter(|&due_ms| due_ms != NEVER)
     }
 

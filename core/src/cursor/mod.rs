@@ -46,7 +46,7 @@ mod tests;
 mod time;
 mod view;
 
-pub(crate) use cursors::{AppendDeadLetter, Cursors, no_cursor};
+pub(crate) use cursors::{AppendDeadLetter, Cursors};
 pub use delivery::{Delivered, Delivery, MissedRange};
 pub use entry::Entry;
 pub use jobs::{JobCounts, JobReport, JobState};
@@ -57,7 +57,7 @@ pub use options::CursorOptions;
 pub use progress::Progress;
 pub use purge::Appender;
 pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
-pub use saved::{SavedCursors, decode_cursors, decode_value, read_cursors};
+pub use saved::{SavedCursors, decode_cursors, decode_value};
 pub use seek::Seek;
 pub use state::CursorState;
 pub use view::CursorView;

@@ -28,23 +28,29 @@ pub enum Part {
     Lost,
 }
 
+/// Appends a value to a buffer.
+pub type Encoder<'a> = &'a dyn Fn(&mut Vec<u8>);
+
 /// Calls `write` with each value that has changed, or with `None` for one that is removed.
-pub fn encode_changes(progress: &Progress, mut write: impl FnMut(Part, Option<Vec<u8>>)) {
+pub fn encode_changes(progress: &Progress, mut write: impl FnMut(Part, Option<Encoder<'_>>)) {
     let pages = &progress.pages;
     let mut count = pages.saved.len();
     for &page in &pages.changed {
         let was_saved = pages.saved.contains(&page);
-        let value = has_value(progress, page).then(|| encode_page(progress, page, Vec::new()));
-        count = count + usize::from(value.is_some()) - usize::from(was_saved);
-        if was_saved || value.is_some() {
-            write(Part::Page(page), value);
+        if has_value(progress, page) {
+            count += usize::from(!was_saved);
+            write(Part::Page(page), Some(&|out| encode_page(progress, page, out)));
+        } else if was_saved {
+            count -= 1;
+            write(Part::Page(page), None);
         }
     }
     if pages.is_head_changed || count != pages.saved.len() {
-        write(Part::Head, Some(encode_head(progress, count)));
+        write(Part::Head, Some(&|out| encode_head(progress, count, out)));
     }
     if progress.lost.is_changed {
-        write(Part::Lost, progress.has_lost().then(|| encode_lost(&progress.lost.offsets)));
+        let encode: Encoder<'_> = &|out| encode_lost(&progress.lost.offsets, out);
+        write(Part::Lost, progress.has_lost().then_some(encode));
     }
 }
 
@@ -90,19 +96,17 @@ fn has_value(progress: &Progress, page: u64) -> bool {
     page != progress.next() / PAGE_LEN && progress.pending().range(offsets(page)).next().is_some()
 }
 
-fn encode_head(progress: &Progress, pages: usize) -> Vec<u8> {
-    let mut out = Vec::with_capacity(48);
-    put_number(&mut out, progress.next());
-    if progress.pending().is_empty() {
-        return out;
+fn encode_head(progress: &Progress, pages: usize, out: &mut Vec<u8>) {
+    put_number(out, progress.next());
+    if !progress.pending().is_empty() {
+        out.extend(PAGED);
+        put_number(out, pages as u64);
+        encode_page(progress, progress.next() / PAGE_LEN, out);
     }
-    out.extend(PAGED);
-    put_number(&mut out, pages as u64);
-    encode_page(progress, progress.next() / PAGE_LEN, out)
 }
 
 /// Appends the runs of pending messages in a page.
-fn encode_page(progress: &Progress, page: u64, mut out: Vec<u8>) -> Vec<u8> {
+fn encode_page(progress: &Progress, page: u64, out: &mut Vec<u8>) {
     let is_terse = progress.pages.is_terse;
     let has_reasons = progress.saves_reasons() && !is_terse;
     let saved = |(&offset, pending)| {
@@ -121,14 +125,13 @@ fn encode_page(progress: &Progress, page: u64, mut out: Vec<u8>) -> Vec<u8> {
         let reason = reason.unwrap_or_default();
         let due_ms = pending.due_ms.max(0).unsigned_abs();
         for number in [first - end, count, pending.attempts.into(), due_ms, stage as u64] {
-            put_number(&mut out, number);
+            put_number(out, number);
         }
         out.extend(pending.delivery.to_be_bytes());
-        put_number(&mut out, reason.len() as u64);
+        put_number(out, reason.len() as u64);
         out.extend(reason.as_bytes());
         end = first + count;
     }
-    out
 }
 
 /// Returns what is saved of a pending message. No member outlives the process, so the messages of
@@ -232,13 +235,11 @@ fn take_run(from: &mut &[u8], within: Range<u64>) -> Option<(Range<u64>, u32, i6
 }
 
 /// Encodes the offsets of the lost messages that were skipped in a queue.
-fn encode_lost(lost: &[Range<u64>]) -> Vec<u8> {
-    let mut out = Vec::new();
+fn encode_lost(lost: &[Range<u64>], out: &mut Vec<u8>) {
     for offsets in lost {
-        put_number(&mut out, offsets.start);
-        put_number(&mut out, offsets.end - offsets.start);
+        put_number(out, offsets.start);
+        put_number(out, offsets.end - offsets.start);
     }
-    out
 }
 
 /// Decodes the result of [`encode_lost`].

@@ -1,5 +1,6 @@
 //! Polling a cursor: which messages are delivered next.
 
+use std::cell::LazyCell;
 use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,11 +18,11 @@ use spanlog_engine::record::MessageView;
 use crate::cursor::dead_letter::MOVE_MS;
 use crate::cursor::delivery::Delivery;
 use crate::cursor::hold::note_finished;
-use crate::cursor::lease::Lease;
 use crate::cursor::letters::{has_message_for_another, is_for_another};
 use crate::cursor::member::Member;
 use crate::cursor::options::CursorOptions;
-use crate::cursor::progress::{Pending, Progress};
+use crate::cursor::progress::Progress;
+use crate::cursor::settings::Settings;
 
 impl Member {
     pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
@@ -29,23 +30,25 @@ impl Member {
             let error = Error::new(ErrorKind::Invalid, "max_messages is 0: it must be at least 1");
             return Err(error.with_offset(0));
         }
-        let deadline = Deadline::after(timeout);
+        // The clock is read only if nothing can be delivered at once.
+        let deadline = LazyCell::new(|| Deadline::after(timeout));
         let mut can_move = true;
         loop {
             self.engine.check_open()?;
             self.check_readable()?;
-            let seen = self.entry.queues.total(&self.engine.queues);
-            let (delivery, exhausted) = self.collect(limits);
-            let has_more = delivery.is_incomplete || !exhausted.is_empty();
-            can_move = self.move_dead_letters(&exhausted, can_move);
+            let seen = if timeout.is_zero() { 0 } else { self.events() };
+            let mut delivery = self.collect(limits);
+            let has_more = delivery.is_incomplete || !delivery.exhausted.is_empty();
+            can_move = self.move_dead_letters(&mem::take(&mut delivery.exhausted), can_move);
+            if !delivery.has_nothing() || !delivery.failures().is_empty() {
+                return delivery.or_first_failure();
+            }
+            let left = deadline.remaining();
             // A timeout of zero checks all messages.
-            let is_late = !timeout.is_zero() && deadline.remaining().is_zero();
-            if has_more && !is_late && delivery.has_nothing() && delivery.failures().is_empty() {
+            if has_more && (timeout.is_zero() || !left.is_zero()) {
                 continue;
             }
-            let delivery = delivery.or_first_failure()?;
-            let left = deadline.remaining();
-            if !delivery.has_nothing() || left.is_zero() {
+            if left.is_zero() {
                 return Ok(delivery);
             }
             self.wait_for_change(seen, left.min(self.time_until_due()));
@@ -69,25 +72,27 @@ impl Member {
         self.engine.waiting.unregister(&waiter);
     }
 
-    /// Returns what can be delivered now, and the messages that were delivered too often.
-    pub(crate) fn collect(&self, limits: ReadLimits) -> (Delivery, Vec<Lease>) {
+    /// Returns what can be delivered now, with the messages that were delivered too often.
+    pub(crate) fn collect(&self, limits: ReadLimits) -> Delivery {
         let mut queues = self.queues();
         let mut state = self.entry.state();
         let now_ms = state.time.update(&self.engine.clock);
         let id = self.cursors.next_delivery.fetch_add(1, Ordering::Relaxed);
         let mut delivery = Delivery::new(limits, self.cursor_id, id);
-        delivery.due_ms = state.time.after(&self.engine.clock, self.settings().visibility_ms());
+        let settings = self.settings_in(&state);
+        delivery.settings = settings;
+        delivery.due_ms = state.time.after(&self.engine.clock, settings.visibility_ms());
         delivery.moved_ms = now_ms.saturating_add(MOVE_MS);
         queues.retain(|queue| {
             let progress = state.queues.entry(queue.id()).or_default();
             self.engine.index_queue(queue, progress.next().saturating_add(1));
             self.skip_deleted(queue.id(), progress, &mut delivery, queue.bounds().min);
             self.requeue_restored(queue, progress);
-            self.has_messages(queue, progress, now_ms)
+            self.has_new_messages(queue, progress, settings) || settings.is_due(progress, now_ms)
         });
-        self.sort_queues(&mut queues, state.served);
+        sort_queues(&mut queues, settings, state.served);
         for (at, queue) in queues.iter().enumerate() {
-            let shares = if self.settings().by_priority() { 1 } else { queues.len() - at };
+            let shares = if settings.by_priority() { 1 } else { queues.len() - at };
             let Some(goal) = delivery.next_goal(shares) else { break };
             let progress = state.queues.entry(queue.id()).or_default();
             let before = delivery.len();
@@ -114,63 +119,30 @@ impl Member {
         {
             log::warn!("cannot save the deliveries of cursor {}: {error}", self.name());
         }
-        let exhausted = mem::take(&mut delivery.exhausted);
-        (delivery, exhausted)
+        delivery
     }
 
-    /// Sorts the queues by the order in which they are served. `served` was served last.
-    fn sort_queues(&self, queues: &mut [Arc<ConsumeQueue>], served: Option<u32>) {
-        debug_assert!(queues.is_sorted_by_key(|queue| queue.id()), "queues are listed by number");
-        if self.settings().by_priority() {
-            queues.reverse();
-        } else if let Some(served) = served {
-            // Start after it, so that the queues take turns at being first.
-            queues.rotate_left(queues.partition_point(|queue| queue.id() <= served));
-        }
-    }
-
-    /// Returns how many more messages may be delivered before one is acknowledged.
-    pub(super) fn free_slots(&self, progress: &Progress) -> usize {
-        let is_blocked = self.settings().ordered() && !progress.pending().is_empty();
-        let free = self.settings().max_pending().saturating_sub(progress.in_hand());
-        if is_blocked { 0 } else { free }
-    }
-
-    /// Returns the time of the next redelivery in a queue.
-    pub(super) fn redelivery_ms(&self, progress: &Progress) -> Option<i64> {
-        if self.settings().ordered() { progress.all_due_ms() } else { progress.next_due_ms() }
-    }
-
-    fn is_due(&self, progress: &Progress, now_ms: i64) -> bool {
-        self.redelivery_ms(progress).is_some_and(|due_ms| due_ms <= now_ms)
-    }
-
-    /// Returns up to `count` messages to redeliver.
-    fn due(&self, progress: &Progress, now_ms: i64, count: usize) -> Vec<(u64, Pending)> {
-        if !self.settings().ordered() {
-            return progress.due(now_ms).take(count).collect();
-        }
-        // Only the first, so that the others keep their attempts if it fails again.
-        let first = progress.pending().first_key_value().filter(|_| self.is_due(progress, now_ms));
-        first.map(|(&offset, &pending)| (offset, pending)).into_iter().collect()
-    }
-
-    /// Returns true if the queue has a message to deliver.
-    fn has_messages(&self, queue: &ConsumeQueue, progress: &mut Progress, now_ms: i64) -> bool {
+    /// Returns true if the queue has a new message, and room to deliver it.
+    fn has_new_messages(
+        &self,
+        queue: &ConsumeQueue,
+        progress: &mut Progress,
+        settings: Settings,
+    ) -> bool {
         let has_new = progress.next() < queue.bounds().max.get();
-        let has_room = self.free_slots(progress) > 0;
-        progress.lacks_room |= has_new && !has_room && !self.settings().ordered();
+        let has_room = settings.free_slots(progress) > 0;
+        progress.lacks_room |= has_new && !has_room && !settings.ordered();
         if progress.lacks_room && !mem::replace(&mut progress.has_warned, true) {
             log::warn!(
                 "cursor {} of topic {} has reached max_pending ({}) in queue {}: new messages wait \
                  until others are acknowledged",
                 self.name(),
                 self.topic(),
-                self.settings().max_pending(),
+                settings.max_pending(),
                 queue.id()
             );
         }
-        has_new && has_room || self.is_due(progress, now_ms)
+        has_new && has_room
     }
 
     /// Fails while reads are refused. A cursor with a hold continues, or the disks would stay full.
@@ -192,17 +164,35 @@ impl Member {
         goal: ReadLimits,
         now_ms: i64,
     ) -> Result<()> {
+        if delivery.settings.is_due(progress, now_ms)
+            && !self.redeliver(queue, progress, delivery, goal, now_ms)?
+        {
+            return Ok(());
+        }
+        self.deliver_all(queue, progress, delivery, progress.next()..u64::MAX, goal).map(drop)
+    }
+
+    /// Delivers messages that are due again. Returns true if new ones may follow.
+    fn redeliver(
+        &self,
+        queue: &ConsumeQueue,
+        progress: &mut Progress,
+        delivery: &mut Delivery,
+        goal: ReadLimits,
+        now_ms: i64,
+    ) -> Result<bool> {
+        let settings = delivery.settings;
         let count = goal.max_messages.saturating_sub(delivery.len());
-        let due = self.due(progress, now_ms, count).into_iter();
+        let due = settings.due(progress, now_ms, count).into_iter();
         let (dead, mut due): (Vec<_>, Vec<_>) =
-            due.partition(|(at, pending)| self.is_exhausted(pending) && !self.is_lost(queue, *at));
+            due.partition(|(at, old)| settings.is_exhausted(old) && !self.is_lost(queue, *at));
         for (offset, _) in dead {
             progress.exhaust(offset, delivery.id, delivery.moved_ms);
             delivery.exhausted.push(delivery.lease(queue.id(), QueueOffset::new(offset)));
         }
         // A message that may have stopped its consumer could do so again, and use up the attempts
         // of all that are delivered with it. So it comes alone, in this poll or in a later one.
-        let is_limited = self.settings().max_attempts().is_some();
+        let is_limited = settings.max_attempts().is_some();
         if let Some(at) = due.iter().position(|(_, old)| is_limited && old.stage.is_open()) {
             due.truncate(if at == 0 && delivery.is_empty() { 1 } else { at });
             delivery.is_closed = true;
@@ -211,13 +201,10 @@ impl Member {
         for run in due.chunk_by(|one, next| one.0 + 1 == next.0) {
             let offsets = run[0].0..run[0].0 + run.len() as u64;
             if self.deliver_all(queue, progress, delivery, offsets.clone(), goal)? != offsets.end {
-                return Ok(());
+                return Ok(false);
             }
         }
-        if delivery.is_closed {
-            return Ok(());
-        }
-        self.deliver_all(queue, progress, delivery, progress.next()..u64::MAX, goal).map(drop)
+        Ok(!delivery.is_closed)
     }
 
     /// Like [`Member::deliver`], but continues past lost messages.
@@ -253,7 +240,7 @@ impl Member {
         debug_assert!(offsets.start <= progress.next(), "a cursor never passes over a message");
         let is_new = offsets.start == progress.next();
         let count = if is_new {
-            self.free_slots(progress)
+            delivery.settings.free_slots(progress)
         } else {
             usize::try_from(offsets.end - offsets.start).unwrap_or(usize::MAX)
         };
@@ -352,5 +339,16 @@ impl Member {
         progress.skip(end..last);
         batch.set_attempts(attempts);
         end.max(last)
+    }
+}
+
+/// Sorts the queues by the order in which they are served. `served` was served last.
+fn sort_queues(queues: &mut [Arc<ConsumeQueue>], settings: Settings, served: Option<u32>) {
+    debug_assert!(queues.is_sorted_by_key(|queue| queue.id()), "queues are listed by number");
+    if settings.by_priority() {
+        queues.reverse();
+    } else if let Some(served) = served {
+        // Start after it, so that the queues take turns at being first.
+        queues.rotate_left(queues.partition_point(|queue| queue.id() <= served));
     }
 }

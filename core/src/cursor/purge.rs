@@ -33,6 +33,9 @@ impl Cursors {
     /// Moves the jobs whose last attempt was rejected to the dead letters. The next poll would do
     /// that, but the workers may have stopped.
     pub fn finish_failed(self: &Arc<Self>, entry: &Entry) -> Result<()> {
+        if self.journal.is_followed() {
+            return Ok(());
+        }
         let state = entry.state();
         let Some(most) = state.settings.max_attempts() else { return Ok(()) };
         let has_failed = |one: &Pending| one.stage == Stage::Rejected && one.attempts >= most;

@@ -9,7 +9,7 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::with_remedy;
 use spanlog_engine::record::check_topic;
 
-use crate::cursor::entry::{Entry, Key};
+use crate::cursor::entry::{Entries, Entry};
 use crate::cursor::name::{check_name, dead_letter_topic};
 use crate::cursor::pages::{check_pages, decode_head, decode_lost, decode_page};
 use crate::cursor::state::{CursorState, decode_settings};
@@ -26,7 +26,7 @@ pub struct SavedCursors {
     pub(super) journal: Arc<Journal>,
     /// The reason why the cursors cannot be used.
     pub(super) failure: Option<Error>,
-    pub(super) entries: BTreeMap<Key, Arc<Entry>>,
+    pub(super) entries: Entries,
 }
 
 impl SavedCursors {
@@ -39,10 +39,13 @@ impl SavedCursors {
             return Ok(Self::unusable(journal, error.at(&journal_path(&engine.root))));
         }
         // Otherwise the store can still be opened, but not its cursors.
-        let saved = Self::load(engine, journal).unwrap_or_else(|error| {
-            log::warn!("cannot load the cursors: {error}");
-            Self::unusable(journal, error)
-        });
+        let saved = match load_entries(engine, journal) {
+            Ok(entries) => Self { journal: Arc::clone(journal), failure: None, entries },
+            Err(error) => {
+                log::warn!("cannot load the cursors: {error}");
+                Self::unusable(journal, error)
+            }
+        };
         if engine.log.no_appends().is_none() {
             truncate(saved.entries.values(), journal, &engine.queues)?;
         }
@@ -52,16 +55,16 @@ impl SavedCursors {
     fn unusable(journal: &Arc<Journal>, reason: Error) -> Self {
         Self { journal: Arc::clone(journal), failure: Some(reason), entries: BTreeMap::new() }
     }
+}
 
-    fn load(engine: &Engine, journal: &Arc<Journal>) -> Result<Self> {
-        let cursors = read_cursors(engine, journal)?;
-        let mut entries = BTreeMap::new();
-        for ((topic, name), state) in cursors {
-            let entry = Entry::new(Arc::clone(journal), &topic, &name, state);
-            entries.insert(entry.key(), Arc::new(entry));
-        }
-        Ok(Self { journal: Arc::clone(journal), failure: None, entries })
+/// Like [`read_cursors`], with a new entry for each.
+pub(super) fn load_entries(engine: &Engine, journal: &Arc<Journal>) -> Result<Entries> {
+    let mut entries = BTreeMap::new();
+    for ((topic, name), state) in read_cursors(engine, journal)? {
+        let entry = Entry::new(Arc::clone(journal), &topic, &name, state);
+        entries.insert(entry.key(), Arc::new(entry));
     }
+    Ok(entries)
 }
 
 /// Truncates the progress of the cursors to the ends of their queues, durably. Offsets lost in a
@@ -100,7 +103,7 @@ pub(super) fn truncate<'a>(
 ///
 /// # Errors
 /// `Corrupt` if their values are invalid, or any error of [`Journal::read`].
-pub fn read_cursors(
+pub(super) fn read_cursors(
     engine: &Engine,
     journal: &Journal,
 ) -> Result<BTreeMap<(String, String), CursorState>> {

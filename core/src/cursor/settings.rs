@@ -2,6 +2,8 @@
 
 use spanlog_engine::base::bytes::array;
 
+use crate::cursor::progress::{Pending, Progress};
+
 /// A value is `None` unless it was given. [`CursorOptions`](crate::CursorOptions) documents them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
@@ -47,6 +49,38 @@ impl Settings {
 
     pub fn ordered(self) -> bool {
         self.ordered == Some(true)
+    }
+
+    /// Returns true if a message has no attempts left.
+    pub fn is_exhausted(self, pending: &Pending) -> bool {
+        self.max_attempts().is_some_and(|most| pending.attempts >= most)
+    }
+
+    /// Returns how many more messages may be delivered before one is acknowledged.
+    pub fn free_slots(self, progress: &Progress) -> usize {
+        let is_blocked = self.ordered() && !progress.pending().is_empty();
+        let free = self.max_pending().saturating_sub(progress.in_hand());
+        if is_blocked { 0 } else { free }
+    }
+
+    /// Returns the time of the next redelivery in a queue.
+    pub fn redelivery_ms(self, progress: &Progress) -> Option<i64> {
+        if self.ordered() { progress.all_due_ms() } else { progress.next_due_ms() }
+    }
+
+    /// Returns true if a queue has a message to redeliver.
+    pub fn is_due(self, progress: &Progress, now_ms: i64) -> bool {
+        self.redelivery_ms(progress).is_some_and(|due_ms| due_ms <= now_ms)
+    }
+
+    /// Returns up to `count` messages to redeliver.
+    pub fn due(self, progress: &Progress, now_ms: i64, count: usize) -> Vec<(u64, Pending)> {
+        if !self.ordered() {
+            return progress.due(now_ms).take(count).collect();
+        }
+        // Only the first, so that the others keep their attempts if it fails again.
+        let first = progress.pending().first_key_value().filter(|_| self.is_due(progress, now_ms));
+        first.map(|(&offset, &pending)| (offset, pending)).into_iter().collect()
     }
 
     /// Returns the bytes that follow the hold (`FORMAT.md`, section 8). Defaults need none.

@@ -42,7 +42,12 @@ type Saved = std::collections::BTreeMap<Option<u64>, Vec<u8>>;
 /// Saves the changes, and returns the number of bytes written.
 fn save(progress: &mut Progress, saved: &mut Saved) -> usize {
     let mut bytes = 0;
-    encode_changes(progress, |part, value| {
+    encode_changes(progress, |part, encode| {
+        let value = encode.map(|encode| {
+            let mut value = Vec::new();
+            encode(&mut value);
+            value
+        });
         let key = if let Part::Page(page) = part { Some(page) } else { None };
         bytes += 1 + value.as_ref().map_or(0, Vec::len);
         match value {

@@ -1,8 +1,10 @@
 //! [`Content`]: the map of the journal in memory, and which of its changes the log lacks.
 
 use std::collections::BTreeSet;
+use std::mem;
 
 use spanlog_engine::base::bytes::read_i64;
+use spanlog_engine::base::crc::crc;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
@@ -25,6 +27,8 @@ pub struct Content {
     bytes: usize,
     /// The keys whose last change the log lacks. With `EVERYTHING`, it needs the whole map.
     unlogged: BTreeSet<String>,
+    /// A former member of `unlogged`, whose memory the next one uses.
+    spare_key: String,
     /// The moment of the last change.
     pub(super) moment: Moment,
 }
@@ -48,7 +52,7 @@ impl Content {
     /// Returns a map of which the log has nothing.
     pub(super) fn of(values: Values, moment: Moment) -> Self {
         let bytes = values.iter().map(|(key, value)| change_bytes(key, value)).sum();
-        let mut content = Self { values, bytes, moment, unlogged: BTreeSet::new() };
+        let mut content = Self { values, bytes, moment, ..Self::default() };
         content.set_all_unlogged();
         content
     }
@@ -90,7 +94,7 @@ impl Content {
         halves.sort_by_key(|half| read_i64(half, 8));
         let mut content = Self::default();
         for frame in halves.into_iter().flat_map(frames).flatten() {
-            for change in decode_changes(frame.changes).unwrap_or_default() {
+            for change in &mut decode_changes(frame.changes).unwrap_or_default() {
                 content.apply(change);
             }
         }
@@ -111,34 +115,36 @@ impl Content {
         self.bytes
     }
 
-    /// Applies a change that the log has, and returns the old value.
-    pub(super) fn apply(&mut self, (key, value): Change) -> Option<Vec<u8>> {
+    /// Applies a change that the log has. It gets the old value, so applying it again undoes it.
+    pub(super) fn apply(&mut self, (key, value): &mut Change) {
         if key == EVERYTHING {
             self.values.clear();
             self.bytes = 0;
-            return None;
+            return;
         }
-        let key_bytes = change_bytes(&key, &[]);
-        self.bytes += value.as_ref().map_or(0, |value| key_bytes + value.len());
-        let old = match value {
-            Some(value) => self.values.insert(key, value),
-            None => self.values.remove(&key),
+        self.bytes += value.as_ref().map_or(0, |new| change_bytes(key, new));
+        *value = match value.take() {
+            Some(new) => match self.values.get_mut(key) {
+                Some(old) => Some(mem::replace(old, new)),
+                None => self.values.insert(key.clone(), new),
+            },
+            None => self.values.remove(key),
         };
-        self.bytes -= old.as_ref().map_or(0, |old| key_bytes + old.len());
-        old
+        self.bytes -= value.as_ref().map_or(0, |old| change_bytes(key, old));
     }
 
-    /// Applies a change that the log lacks, and returns the old value.
-    pub(super) fn apply_unlogged(&mut self, change: Change) -> Option<Vec<u8>> {
+    /// Like [`Content::apply`], for a change that the log lacks.
+    pub(super) fn apply_unlogged(&mut self, change: &mut Change) {
         // Otherwise a store without appends would remember every key that it ever had.
         let is_too_long = self.unlogged.len() > 2 * self.values.len() + MIN_REMEMBERED_KEYS;
         if is_too_long || change.0 == EVERYTHING {
             self.set_all_unlogged();
         }
-        if !self.is_all_unlogged() && !self.unlogged.contains(&change.0) {
-            self.unlogged.insert(change.0.clone());
+        if !self.unlogged.contains(&change.0) && !self.is_all_unlogged() {
+            self.spare_key.clone_from(&change.0);
+            self.unlogged.insert(mem::take(&mut self.spare_key));
         }
-        self.apply(change)
+        self.apply(change);
     }
 
     pub(super) fn has_unlogged(&self) -> bool {
@@ -156,7 +162,9 @@ impl Content {
 
     /// Records that the records before the offset `next` contain all changes.
     pub(super) fn set_logged(&mut self, next: u64) {
-        self.unlogged.clear();
+        while let Some(key) = self.unlogged.pop_first() {
+            self.spare_key = key;
+        }
         self.moment.next = next;
     }
 
@@ -177,7 +185,7 @@ impl Content {
         let header = header(number);
         let mut out = Vec::with_capacity(self.bytes + 1024);
         out.extend(header);
-        put_frame(&mut out, &header, self.moment, |out| {
+        put_frame(&mut out, crc(&header), self.moment, |out| {
             let mut logged = 0;
             for (key, value) in &self.values {
                 if !self.is_all_unlogged() && !self.unlogged.contains(key) {
@@ -213,13 +221,13 @@ impl Loaded {
         Some(loaded)
     }
 
-    fn apply_frame(&mut self, frame: Frame<'_>, changes: Vec<Change>, next: u64) {
+    fn apply_frame(&mut self, frame: Frame<'_>, mut changes: Vec<Change>, next: u64) {
         let content = &mut self.content;
         if content.moment.next < frame.moment.next && frame.moment.next <= next {
             content.set_logged(frame.moment.next);
         }
         content.moment = frame.moment;
-        for (number, change) in changes.into_iter().enumerate() {
+        for (number, change) in changes.iter_mut().enumerate() {
             if number < frame.logged {
                 content.apply(change);
             } else {

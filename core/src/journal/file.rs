@@ -39,6 +39,8 @@ pub(super) struct JournalFile {
     number: i64,
     start: u64,
     end: u64,
+    /// The CRC of its header, which the checksum of each frame covers.
+    header_crc: u32,
     /// The moment of the first frame of the current half.
     first: Moment,
     /// Number of writes so far, and how many of them are durable.
@@ -69,6 +71,7 @@ impl JournalFile {
             number: 0,
             start: 0,
             end: 0,
+            header_crc: 0,
             first: Moment::default(),
             written: 0,
             flushed: 0,
@@ -122,7 +125,7 @@ impl JournalFile {
         let Some(file) = self.file.as_ref().filter(|_| !self.is_stale) else { return Ok(false) };
         self.frame.clear();
         self.frame.shrink_to(MIN_HALF_BYTES);
-        put_frame(&mut self.frame, &header(self.number), moment, |out| {
+        put_frame(&mut self.frame, self.header_crc, moment, |out| {
             changes.iter().for_each(|(key, value)| put_change(out, key, value.as_deref()));
             logged
         });
@@ -202,6 +205,7 @@ impl JournalFile {
         self.is_compact = false;
         self.is_stale = false;
         self.number += 1;
+        self.header_crc = crc(&header(self.number));
         self.written += 1;
     }
 
@@ -293,8 +297,8 @@ pub fn repair_file(
     let mut content = Content::salvage(bytes);
     let invalid = content.values().iter().filter(|(key, value)| !is_valid(key, value));
     let removals: Vec<_> = invalid.map(|(key, _)| (key.clone(), None)).collect();
-    for removal in removals {
-        content.apply_unlogged(removal);
+    for mut removal in removals {
+        content.apply_unlogged(&mut removal);
     }
     disk.replace(path, &whole_file(content.image(1), path)?)
 }

@@ -128,23 +128,23 @@ pub(super) fn header(number: i64) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// Appends a frame for the half with the given header. `put_changes` appends its changes, and
+/// Appends a frame for the half whose header has this CRC. `put_changes` appends its changes, and
 /// returns how many of them the log has too.
 pub(super) fn put_frame(
     out: &mut Vec<u8>,
-    header: &[u8],
+    header_crc: u32,
     moment: Moment,
     put_changes: impl FnOnce(&mut Vec<u8>) -> usize,
 ) {
     let start = out.len();
-    out.resize(start + FRAME_HEADER_BYTES, 0);
+    out.extend([0; FRAME_HEADER_BYTES]);
     let logged = put_changes(out) as u32;
     let frame = &mut out[start..];
     put(frame, 8, &moment.position.get().to_be_bytes());
     put(frame, 16, &moment.next.to_be_bytes());
     put(frame, 24, &logged.to_be_bytes());
     let len = (frame.len() - PREFIX_BYTES) as u32;
-    let checksum = extend_checksum(crc(header), &frame[PREFIX_BYTES..]);
+    let checksum = extend_checksum(header_crc, &frame[PREFIX_BYTES..]);
     put(frame, 0, &len.to_be_bytes());
     put(frame, 4, &checksum.to_be_bytes());
 }

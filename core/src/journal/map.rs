@@ -148,11 +148,12 @@ impl Journal {
         if self.has_master { Ok(()) } else { self.engine.log.check_unfenced() }
     }
 
-    /// Saves changes, all or none. They survive a crash of the process when this returns.
+    /// Saves changes, all or none. They survive a crash of the process when this returns. They
+    /// get the old values, whose memory the caller can use for the next ones.
     ///
     /// # Errors
     /// `NotLeader`, `Closed`, or any error of the disk. The values have not changed then.
-    pub fn write(&self, changes: Vec<Change>) -> Result<()> {
+    pub fn write(&self, changes: &mut [Change]) -> Result<()> {
         self.with(|state| {
             self.check_leading()?;
             state.write(&self.engine, changes, true)
@@ -168,7 +169,7 @@ impl Journal {
         self.engine.check_writable()?;
         self.with(|state| {
             self.check_leading()?;
-            let changes = change(state.content.values())?;
+            let mut changes = change(state.content.values())?;
             let before = state.content.bytes();
             let after = bytes_after(&state.content, &changes);
             if after > MAX_BYTES.max(before) {
@@ -177,7 +178,7 @@ impl Journal {
                 return Err(error.with_limit(MAX_BYTES as u64));
             }
             let has_room = after <= before || state.file().has_room_for(after);
-            state.write(&self.engine, changes, has_room)
+            state.write(&self.engine, &mut changes, has_room)
         })
     }
 
@@ -392,7 +393,7 @@ impl Journal {
             state.content = exported;
             state.restart(Moment { position: engine.log.visible().end(), next });
             state.catch_up(engine)?;
-            state.content.apply((SOURCE.to_owned(), Some(source.to_be_bytes().to_vec())));
+            state.content.apply(&mut (SOURCE.to_owned(), Some(source.to_be_bytes().to_vec())));
             // The other store may have deleted records that no copy has got.
             state.content.set_all_unlogged();
             Ok(())
@@ -436,11 +437,7 @@ impl Changes for Journal {
         if let Ok(state) = guard.as_mut()
             && state.content.has_unlogged()
         {
-            if state.outgoing.changes.is_empty() {
-                state.content.put_unlogged(&mut state.outgoing.changes);
-            }
-            let next = state.outgoing.write(&self.engine)?;
-            state.outgoing.clear();
+            let next = state.outgoing.write(&self.engine, &state.content)?;
             state.content.set_logged(next);
             state.incoming = Incoming::at(next);
             state.file().set_changed();

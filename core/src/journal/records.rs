@@ -9,6 +9,7 @@ use spanlog_engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 
+use crate::journal::content::Content;
 use crate::journal::format::{Change, decode_changes};
 
 const FIRST: u8 = 1;
@@ -26,25 +27,32 @@ pub(super) fn next_offset(engine: &Engine) -> u64 {
 /// A group that is being written.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
-    /// The encoded changes. Empty if there is no group.
-    pub changes: Vec<u8>,
+    /// A byte for the flags, and the encoded changes. Empty if there is no group.
+    bytes: Vec<u8>,
     /// Length of the parts that the log has.
     written: usize,
 }
 
 impl Outgoing {
-    /// Writes the remaining parts, and returns the offset after the last one. After an error, for
-    /// example while cleaning makes room, the next call continues.
-    pub fn write(&mut self, engine: &Engine) -> Result<u64> {
+    /// Writes the changes of `content` that the log lacks, and returns the offset after their last
+    /// part. After an error, for example while cleaning makes room, the next call continues.
+    pub fn write(&mut self, engine: &Engine, content: &Content) -> Result<u64> {
+        if self.bytes.is_empty() {
+            self.bytes.push(0);
+            content.put_unlogged(&mut self.bytes);
+        }
         let part_bytes = MAX_PART_BYTES.min(engine.options.segment_size / 4) as usize;
+        let len = self.bytes.len() - 1;
         loop {
-            let end = self.changes.len().min(self.written + part_bytes);
+            let end = len.min(self.written + part_bytes);
             let first = if self.written == 0 { FIRST } else { 0 };
-            let last = if end == self.changes.len() { LAST } else { 0 };
-            let body = [&[first | last], &self.changes[self.written..end]].concat();
-            let receipt = engine.write_changes(&body)?;
+            let last = if end == len { LAST } else { 0 };
+            // The flags replace the last byte of the previous part, so that nothing is copied.
+            self.bytes[self.written] = first | last;
+            let receipt = engine.write_changes(&self.bytes[self.written..=end])?;
             self.written = end;
             if last != 0 {
+                self.clear();
                 return Ok(receipt.queue_offset.get() + 1);
             }
         }
@@ -52,8 +60,8 @@ impl Outgoing {
 
     /// Forgets the group. Readers ignore its parts, unless the last one was written.
     pub fn clear(&mut self) {
-        self.changes.clear();
-        self.changes.shrink_to(MAX_PART_BYTES as usize);
+        self.bytes.clear();
+        self.bytes.shrink_to(MAX_PART_BYTES as usize);
         self.written = 0;
     }
 }

@@ -68,8 +68,9 @@ impl State {
         Moment { position: position.max(engine.log.visible().end()), next }
     }
 
-    /// Saves and applies changes. Unless `has_room`, they need a longer file.
-    pub fn write(&mut self, engine: &Engine, changes: Vec<Change>, has_room: bool) -> Result<()> {
+    /// Saves and applies changes, which get the old values. Unless `has_room`, they need a longer
+    /// file.
+    pub fn write(&mut self, engine: &Engine, changes: &mut [Change], has_room: bool) -> Result<()> {
         if changes.is_empty() {
             return Ok(());
         }
@@ -78,21 +79,19 @@ impl State {
             self.restart(Moment { position: engine.log.appended(), next: ENDLESS.next });
         }
         let moment = self.now(engine);
-        let is_saved = has_room && self.file().append(moment, &changes, 0)?;
+        let is_saved = has_room && self.file().append(moment, changes, 0)?;
         let Self { content, file, outgoing, .. } = self;
         content.moment = moment;
         outgoing.clear();
+        changes.iter_mut().for_each(|change| content.apply_unlogged(change));
         if is_saved {
-            changes.into_iter().for_each(|change| drop(content.apply_unlogged(change)));
             return Ok(());
         }
-        let apply = |change: Change| (change.0.clone(), content.apply_unlogged(change));
-        let undoing: Vec<_> = changes.into_iter().map(apply).collect();
         let file = file.as_mut().expect("a store opened read-only changes nothing");
         let save = if has_room { JournalFile::start_half } else { JournalFile::replace };
         let outcome = save(file, content, &|position| try_flush_log(engine, position));
         if outcome.is_err() {
-            undoing.into_iter().rev().for_each(|change| drop(content.apply(change)));
+            changes.iter_mut().rev().for_each(|change| content.apply(change));
         }
         outcome
     }
@@ -107,9 +106,9 @@ impl State {
         }
         save_deletions(engine, merged)?;
         self.has_new_deletions = false;
-        let changes = changes_between(&saved, &engine.queues.deletions());
+        let mut changes = changes_between(&saved, &engine.queues.deletions());
         self.needs_flush |= !changes.is_empty();
-        match self.write(engine, changes, true) {
+        match self.write(engine, &mut changes, true) {
             // There is no room for a new file. The next open adds what the engine has saved.
             Err(error) if error.kind() == ErrorKind::Full && saved.is_empty() => Ok(()),
             outcome => outcome,
@@ -119,7 +118,7 @@ impl State {
     /// Applies the records that the map does not reflect yet.
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, file, incoming, has_new_deletions, .. } = self;
-        incoming.read(engine, |changes, next| {
+        incoming.read(engine, |mut changes, next| {
             let position = content.moment.position.max(engine.log.visible().end());
             let moment = Moment { position, next };
             *has_new_deletions |=
@@ -130,7 +129,7 @@ impl State {
             {
                 file.set_stale();
             }
-            changes.into_iter().for_each(|change| drop(content.apply(change)));
+            changes.iter_mut().for_each(|change| content.apply(change));
             content.moment.position = position;
             content.set_logged(next);
         })

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use spanlog_engine::base::crc::crc;
 use spanlog_engine::disk::{Clock, Disk, MemDisk};
 use spanlog_engine::error::{ErrorKind, Result};
 
@@ -30,7 +31,7 @@ fn kill(disk: &MemDisk, store: LocalStore) -> Arc<MemDisk> {
 
 /// The key is a table's, because the others must be those of cursors.
 fn set(store: &LocalStore, key: &str, value: &[u8]) -> Result<()> {
-    store.journal.write(vec![(format!("#{key}"), Some(value.to_vec()))])
+    store.journal.write(&mut [(format!("#{key}"), Some(value.to_vec()))])
 }
 
 fn values(store: &LocalStore) -> Values {
@@ -55,7 +56,7 @@ fn changes_survive_a_kill_and_flushed_ones_a_power_failure() {
     store.journal.flush().unwrap();
     set(&store, "one", b"2").unwrap();
     set(&store, "two", b"2").unwrap();
-    store.journal.write(vec![("#two".to_owned(), None)]).unwrap();
+    store.journal.write(&mut [("#two".to_owned(), None)]).unwrap();
     assert_eq!(read(&disk.kill()).unwrap(), values(&store));
     assert_eq!(values(&store), Values::from([("#one".to_owned(), b"2".to_vec())]));
     let after = read(&disk.crash(&mut || false)).unwrap();
@@ -71,7 +72,7 @@ fn halves_are_filled_in_turn_and_survive_any_crash() {
         let number = round.to_be_bytes();
         store
             .journal
-            .write(vec![
+            .write(&mut [
                 ("#number".to_owned(), Some(number.to_vec())),
                 (format!("#value {}", round % 3), Some(value.clone())),
             ])
@@ -196,7 +197,7 @@ fn a_corrupt_file_is_an_error_and_can_be_salvaged() {
     assert_eq!(salvaged, Values::from([("#kept".to_owned(), b"1".to_vec())]));
     let later = b"SPLJ\0\0\0\x03\0\0\0\0\0\0\0\x01";
     let mut halves = later.to_vec();
-    put_frame(&mut halves, later, Moment::default(), |_| 0);
+    put_frame(&mut halves, crc(later), Moment::default(), |_| 0);
     halves.resize(2 * halves.len(), 0);
     disk.write(Path::new(PATH), &halves);
     assert_eq!(read(&disk).unwrap_err().kind(), ErrorKind::Version);

@@ -1046,7 +1046,7 @@ fn dead_letters_are_moved_once() {
     let two = world.cursor(once);
     poll(&one, 2);
     world.clock.advance(1000);
-    let (_, exhausted) = member(&one).collect(ReadLimits::default());
+    let exhausted = member(&one).collect(ReadLimits::default()).exhausted;
     world.clock.advance(60_000);
     assert_eq!(poll(&two, 9), []);
     assert!(exhausted.len() == 2 && member(&one).move_dead_letters(&exhausted, true));

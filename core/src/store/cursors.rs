@@ -3,13 +3,11 @@
 use std::cell::LazyCell;
 
 use spanlog_engine::base::offsets::QueueOffset;
-use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::Result;
 use spanlog_engine::record::check_topic;
 
 use crate::cursor::{
-    CursorOffsets, CursorOptions, CursorReport, CursorState, CursorView, Member, Progress, Seek,
-    check_name, read_cursors,
+    CursorOffsets, CursorOptions, CursorReport, CursorState, Member, Progress, Seek, check_name,
 };
 use crate::store::LocalStore;
 
@@ -22,17 +20,8 @@ impl LocalStore {
         self.engine.check_open()?;
         let engine = &self.engine;
         let delayed = LazyCell::new(|| self.cursors.count_delayed());
-        if self.journal.is_followed() {
-            let cursors = read_cursors(engine, &self.journal)?;
-            let report = |((topic, name), state): ((String, String), CursorState)| {
-                let state = &Mutex::new(state);
-                let tally = &Mutex::default();
-                CursorView { engine, topic: &topic, name: &name, is_open: false, state, tally }
-                    .report(&delayed)
-            };
-            return cursors.into_iter().map(report).collect();
-        }
-        self.cursors.all()?.iter().map(|entry| entry.view(engine).report(&delayed)).collect()
+        let entries = self.cursors.all_current()?;
+        entries.iter().map(|entry| entry.view(engine).report(&delayed)).collect()
     }
 
     pub(crate) fn configure_cursor(

@@ -4,13 +4,10 @@
 use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::record::{Message, MessageView};
 
-use crate::cursor::{
-    Appender, CursorView, Entry, JobCounts, JobReport, JobState, no_cursor, read_cursors,
-};
+use crate::cursor::{Appender, CursorView, Entry, JobCounts, JobReport, JobState};
 use crate::delay::{ParkedMessage, TIMER};
 use crate::store::LocalStore;
 
@@ -62,15 +59,10 @@ impl LocalStore {
         name: &str,
         read: impl FnOnce(&CursorView<'_>) -> Result<T>,
     ) -> Result<T> {
-        let engine = &self.engine;
-        engine.check_open()?;
-        if !self.journal.is_followed() {
-            return read(&self.settled_cursor(topic, name)?.view(engine));
-        }
-        let mut all = read_cursors(engine, &self.journal)?;
-        let state = all.remove(&(topic.to_owned(), name.to_owned()));
-        let state = &Mutex::new(state.ok_or_else(|| no_cursor(topic, name))?);
-        read(&CursorView { engine, topic, name, is_open: false, state, tally: &Mutex::default() })
+        self.engine.check_open()?;
+        let entry = self.cursors.get_current(topic, name)?;
+        self.cursors.finish_failed(&entry)?;
+        read(&entry.view(&self.engine))
     }
 
     /// Returns a cursor, after moving the jobs that have failed for good to its dead letters.

@@ -1,6 +1,5 @@
 //! [`Batch`], records that stay mapped for as long as it exists.
 
-use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::base::bytes;
 use crate::base::offsets::{Position, QueueOffset};
 use crate::consume_queue::{Bounds, ConsumeQueue};
-use crate::disk::Slice;
+use crate::disk::{Clock, Slice};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{LogReader, Span};
@@ -79,8 +78,8 @@ pub struct Batch {
     /// The queue that was read, if it ever had a message.
     pub(super) queue: Option<Arc<ConsumeQueue>>,
     /// In a deserialized batch, the bytes of each message, its queue and position, and the
-    /// path of its segment. Otherwise empty.
-    copies: Vec<(Slice, u32, Position, OsString)>,
+    /// path of its segment, for errors. Otherwise empty.
+    copies: Vec<(Slice, u32, Position, String)>,
 }
 
 /// A message in a batch, not yet decoded.
@@ -186,14 +185,15 @@ impl Batch {
         (0..self.messages.len()).map(|at| Stored { batch: self, at })
     }
 
-    /// Removes the messages whose time to live has ended at `now_ms`, and returns their offsets.
+    /// Removes the messages whose time to live has ended, and returns their offsets.
     #[doc(hidden)]
-    pub fn remove_expired(&mut self, now_ms: i64) -> Vec<QueueOffset> {
+    pub fn remove_expired(&mut self, clock: &Clock) -> Vec<QueueOffset> {
         let Self { messages, reader, bytes, .. } = self;
         let is_expired = |(_, span): &mut (QueueOffset, Span)| {
             let Ok(view) = MessageView::parse(reader.bytes(*span)) else { return false };
             // A corrupt time must not hide a message.
-            view.expires_ms().is_some_and(|ms| ms <= now_ms) && view.verify().is_ok()
+            view.expires_ms().is_some_and(|ms| ms <= clock.precise_now_ms())
+                && view.verify().is_ok()
         };
         let mut offsets = Vec::new();
         for (offset, span) in messages.extract_if(.., is_expired) {
@@ -328,7 +328,7 @@ pub(super) fn is_light_topic(topic: &str) -> bool {
 impl Serialize for Batch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let copies = self.iter().map(|stored| {
-            (stored.slice(), stored.queue(), stored.position(), stored.path().as_os_str())
+            (stored.slice(), stored.queue(), stored.position(), stored.path().to_string_lossy())
         });
         let copies: Vec<_> = copies.collect();
         let Self { messages, attempts, bytes, status, next, kept_from, bounds, .. } = self;

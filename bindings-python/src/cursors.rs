@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::PyList;
+use spanlog::disk::{Clock, Deadline, EventFd};
 use spanlog::{Error, ErrorKind, Lease, QueueOffset, ReadLimits, Seek};
 
 use crate::arguments;
@@ -15,7 +17,7 @@ use crate::errors::{exception, into_exception};
 use crate::message::Message;
 use crate::reports;
 use crate::store::Store;
-use crate::watch::{Watch, wait_interruptibly};
+use crate::watch::{Watch, sleep_on, wait_or_sleep};
 
 /// A persistent job queue: put a job, get the next one, then ack it, or nack it for a retry.
 ///
@@ -49,6 +51,8 @@ pub struct Cursor {
     cursor: Mutex<Option<Arc<Detached<spanlog::Cursor>>>>,
     /// For threads that wait: without the interpreter lock, a fork could leave `cursor` locked.
     is_closed: AtomicBool,
+    /// Raised after that, for threads that sleep.
+    closed_event: OnceLock<EventFd>,
     /// Errors of a poll that `take` has not raised yet.
     errors: Mutex<VecDeque<PyErr>>,
 }
@@ -65,7 +69,13 @@ impl Cursor {
     /// Creates the Python object for an open cursor.
     pub fn new(store: Py<Store>, cursor: spanlog::Cursor) -> Self {
         let cursor = Mutex::new(Some(Arc::new(Detached::new(cursor))));
-        Self { store, cursor, is_closed: AtomicBool::new(false), errors: Mutex::default() }
+        Self {
+            store,
+            cursor,
+            is_closed: AtomicBool::new(false),
+            closed_event: OnceLock::new(),
+            errors: Mutex::default(),
+        }
     }
 
     /// Returns the store of the cursor.
@@ -103,7 +113,8 @@ impl Cursor {
     ) -> PyResult<Polled> {
         let cursor = self.inner()?;
         let mut polled = None;
-        wait_interruptibly(py, timeout, |slice| {
+        let mut watch = None;
+        let poll = |slice| {
             // Another thread may have closed the cursor since the last slice.
             if self.is_closed.load(Ordering::Acquire) {
                 return Err(closed_error());
@@ -112,9 +123,37 @@ impl Cursor {
             let is_ready = !delivery.is_empty() || !delivery.missed().is_empty();
             polled = Some(delivery);
             Ok(is_ready)
-        })?;
+        };
+        let store = self.store().inner()?;
+        // The times of a test clock are not those of the system.
+        let sleep = |end| {
+            if store.options().test_clock { Ok(()) } else { self.sleep(&cursor, &mut watch, end) }
+        };
+        let outcome = wait_or_sleep(py, timeout, poll, sleep);
+        drop(watch.map(Detached::new));
+        outcome?;
         let Some(delivery) = polled else { return Ok(Polled::default()) };
         Ok(py.detach(|| Polled::of(&delivery)))
+    }
+
+    /// Sleeps until the next poll may deliver something, or the cursor is closed.
+    fn sleep(
+        &self,
+        cursor: &spanlog::Cursor,
+        watch: &mut Option<spanlog::Watch>,
+        mut end: Deadline,
+    ) -> spanlog::Result<()> {
+        let Some(watch) = watch else {
+            // It covers only what happens after it was cleared, so a poll has to follow.
+            return watch.insert(cursor.watch()?).clear();
+        };
+        if let Some(due_ms) = cursor.next_due_ms()? {
+            let left_ms = due_ms.saturating_sub(Clock::system().now_ms()).max(0);
+            end = end.earlier(Deadline::after(Duration::from_millis(left_ms.unsigned_abs())));
+        }
+        let closed = EventFd::get_or_create(&self.closed_event)?;
+        sleep_on([watch.event_fd()?, closed.descriptor()], end);
+        watch.clear()
     }
 
     /// Takes one message. Returns nothing if the timeout elapsed.
@@ -372,7 +411,11 @@ impl Cursor {
         match cursor.map(Arc::try_unwrap) {
             Some(Ok(cursor)) => call(py, || cursor.into_inner().close()),
             // Another thread is polling. The cursor is closed when that call returns.
-            Some(Err(cursor)) => call(py, || cursor.commit()),
+            Some(Err(cursor)) => {
+                // Without a free descriptor, that thread has none to sleep on either.
+                drop(EventFd::get_or_create(&self.closed_event).map(EventFd::raise));
+                call(py, || cursor.commit())
+            }
             None => Ok(()),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pyo3::exceptions::PyStopIteration;
 use pyo3::prelude::*;
@@ -12,7 +13,7 @@ use crate::calls::{Detached, call};
 use crate::handle::Handle;
 use crate::message::QueueRecord;
 use crate::reports;
-use crate::watch::wait_interruptibly;
+use crate::watch::{sleep_on, wait_or_sleep};
 
 /// A named reader of a queue. It pops records in the order in which they were pushed.
 ///
@@ -28,6 +29,21 @@ impl QueueReader {
     /// Creates the Python object for a reader of `queue`.
     pub fn new(queue: Arc<Handle<spanlog::Queue>>, reader: spanlog::QueueReader) -> Self {
         Self { queue, reader: Detached::new(reader) }
+    }
+
+    /// Calls `wait` until it returns true or the timeout elapses.
+    fn wait_with(
+        &self,
+        py: Python<'_>,
+        timeout: Option<f64>,
+        wait: impl FnMut(Duration) -> spanlog::Result<bool> + Send,
+    ) -> PyResult<bool> {
+        wait_or_sleep(py, timeout, wait, |end| {
+            let records = self.reader.event_fd()?;
+            self.reader.clear_event()?;
+            sleep_on([records], end);
+            Ok(())
+        })
     }
 }
 
@@ -59,7 +75,7 @@ impl QueueReader {
     ) -> PyResult<Option<QueueRecord>> {
         self.queue.get()?;
         let mut record = None;
-        wait_interruptibly(py, timeout, |slice| {
+        self.wait_with(py, timeout, |slice| {
             record = self.reader.pop(slice)?;
             Ok(record.is_some())
         })?;
@@ -90,7 +106,7 @@ impl QueueReader {
     ) -> PyResult<Vec<QueueRecord>> {
         self.queue.get()?;
         let mut batch = spanlog::QueueBatch::new();
-        wait_interruptibly(py, timeout, |slice| {
+        self.wait_with(py, timeout, |slice| {
             batch = self.reader.pop_many(max_records, max_bytes, slice)?;
             Ok(!batch.is_empty())
         })?;

@@ -1,24 +1,63 @@
 //! Waiting for messages, with signal handling or with an event loop.
 
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use spanlog::disk::{Deadline, wait_readable};
 
 use crate::arguments;
 use crate::calls::{Detached, call};
+
+/// How long a call waits in short slices before it sleeps on descriptors.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+
+/// How often it then checks for a signal that the system gave to another thread.
+const SIGNAL_CHECK: Duration = Duration::from_secs(3);
 
 /// Calls `wait` without the interpreter lock until it returns true or `timeout` seconds have
 /// elapsed.
 pub fn wait_interruptibly(
     py: Python<'_>,
     timeout: Option<f64>,
+    wait: impl FnMut(Duration) -> spanlog::Result<bool> + Send,
+) -> PyResult<bool> {
+    wait_or_sleep(py, timeout, wait, |_| Ok(()))
+}
+
+/// Like [`wait_interruptibly`], which wakes ten times a second. Once the wait is long, it calls
+/// `sleep` before each slice, which returns by the deadline and whenever `wait` may succeed.
+pub fn wait_or_sleep(
+    py: Python<'_>,
+    timeout: Option<f64>,
     mut wait: impl FnMut(Duration) -> spanlog::Result<bool> + Send,
+    mut sleep: impl FnMut(Deadline) -> spanlog::Result<()> + Send,
 ) -> PyResult<bool> {
     let timeout = timeout.map_or(Ok(Duration::MAX), |timeout| seconds("timeout", timeout))?;
-    let found = call(py, || spanlog::wait_in_slices(timeout, |time| Ok(wait(time)?.then_some(()))));
-    Ok(found?.is_some())
+    let mut waited = Duration::ZERO;
+    let end = (timeout > IDLE_AFTER).then(|| Deadline::after(timeout));
+    let wait_once = |mut slice: Duration| {
+        if let Some(end) = end.filter(|_| waited >= IDLE_AFTER) {
+            // The slices work without descriptors, and report an error that concerns them too.
+            drop(sleep(end));
+            if spanlog::is_interrupted() {
+                return Ok(None);
+            }
+            slice = slice.min(end.remaining()).max(Duration::from_millis(1));
+        }
+        waited += slice;
+        Ok(wait(slice)?.then_some(()))
+    };
+    Ok(call(py, || spanlog::wait_in_slices(timeout, wait_once))?.is_some())
+}
+
+/// Sleeps until a descriptor is readable, a signal handler raises an exception, or `end`.
+pub fn sleep_on<const N: usize>(descriptors: [BorrowedFd<'_>; N], end: Deadline) {
+    while !end.remaining().is_zero()
+        && !wait_readable(descriptors, end.remaining().min(SIGNAL_CHECK))
+        && !spanlog::is_interrupted()
+    {}
 }
 
 /// Converts the argument `name`, a number of seconds. One that is too large for a `Duration` means

@@ -130,6 +130,6 @@ pub use replication::{FollowerReport, Replication, ReplicationState};
 pub use retention::{CleanPlan, Move, Pressure, Reason, SegmentDecision, Usage};
 pub use sharing::interruptible;
 #[doc(hidden)]
-pub use sharing::wait_in_slices;
+pub use sharing::{is_interrupted, wait_in_slices};
 pub use store::Task;
 pub use verify::{Progress, RepairAction, RepairPlan, StoreCopy, Verification};

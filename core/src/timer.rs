@@ -50,6 +50,8 @@ pub fn is_interruptible() -> bool {
 }
 
 /// Returns true if the host wants the current call to end.
+#[doc(hidden)]
+#[must_use]
 pub fn is_interrupted() -> bool {
     let Some(check) = INTERRUPTION.get() else { return false };
     with_value(&IS_NESTED, true, || with_value(&DEADLINE, None, check))

@@ -86,7 +86,7 @@ class Worker:
             dispatcher.start()
             try:
                 # The system may give a signal to another thread, which would not end this wait.
-                while wait([dispatcher.ended], timeout=1).not_done:
+                while wait([dispatcher.ended], timeout=3).not_done:
                     pass
             finally:
                 self.stop()

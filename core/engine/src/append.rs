@@ -270,6 +270,9 @@ impl Engine {
                 }
             },
         )?;
+        if queue.is_awaited() {
+            self.notifiers.index.notify_always();
+        }
         let RecordInfo { offset, store_ms, .. } = records[0];
         let queue_offset = QueueOffset::new(offset);
         let end = position + *len as u64;

@@ -38,10 +38,17 @@ impl Unlogged {
         self.is_set.store(is_set, Ordering::Release);
     }
 
+    /// Returns true if there are changes that the log lacks.
+    #[inline]
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::Acquire)
+    }
+
     /// Has the changes written, if there are any.
     #[inline]
     pub fn log(&self) -> Result<()> {
-        if self.is_set.load(Ordering::Acquire) { self.call() } else { Ok(()) }
+        if self.is_set() { self.call() } else { Ok(()) }
     }
 
     #[cold]

@@ -3,13 +3,26 @@
 //! Each one compares a total that never decreases, such as the end of a queue, with the value that
 //! the caller has seen. [`Watcher`](crate::read::Watcher) blocks until a condition is met.
 
+use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use rustc_hash::FxBuildHasher;
+
 use crate::base::sync::Mutex;
+use crate::base::waiting::Interest;
 use crate::consume_queue::{ConsumeQueue, Queues};
 use crate::disk::EventFd;
 use crate::log::Log;
+
+/// The group of the waiters for [`WaitTarget::Tail`].
+pub(crate) const TAIL_GROUP: u64 = 0;
+
+/// Returns the group of the waiters for one queue, or for all queues of a topic. A collision only
+/// causes needless checks.
+pub(crate) fn group_of(topic: &str, queue: Option<u32>) -> u64 {
+    FxBuildHasher.hash_one((topic, queue))
+}
 
 /// What a caller waits for.
 #[derive(Debug)]
@@ -20,6 +33,8 @@ pub enum WaitTarget {
     Topic(Arc<TopicQueues>),
     /// Readable records of the log.
     Tail,
+    /// Like `Tail`, but also met once the log is fenced.
+    UnfencedTail,
 }
 
 /// The queues of a topic. The list is refreshed when the topic has new queues.
@@ -52,6 +67,11 @@ impl TopicQueues {
             list: Mutex::default(),
             wakes: AtomicU64::new(0),
         }
+    }
+
+    /// Returns the group of the waiters for this topic.
+    pub(crate) fn group(&self) -> u64 {
+        group_of(&self.topic, None)
     }
 
     /// Raises the total, although there is no new message.
@@ -91,7 +111,8 @@ impl WaitTarget {
         match self {
             Self::Queue(topic, queue) => queues.find(topic, *queue).map_or(0, end),
             Self::Topic(topic) => topic.total(queues),
-            Self::Tail => log.visible().end().get(),
+            Self::UnfencedTail if log.check_unfenced().is_err() => u64::MAX,
+            Self::Tail | Self::UnfencedTail => log.visible().end().get(),
         }
     }
 }
@@ -101,6 +122,27 @@ impl WaitCondition {
     #[must_use]
     pub fn new(target: WaitTarget, seen: u64) -> Self {
         Self { target, seen: AtomicU64::new(seen), event: OnceLock::new() }
+    }
+
+    /// Returns the group of waiters that is checked when the total may have grown.
+    pub(crate) fn group(&self) -> u64 {
+        match &self.target {
+            WaitTarget::Queue(topic, queue) => group_of(topic, Some(*queue)),
+            WaitTarget::Topic(topic) => topic.group(),
+            WaitTarget::Tail | WaitTarget::UnfencedTail => TAIL_GROUP,
+        }
+    }
+
+    /// Marks the target as awaited, so that its next growth checks this condition.
+    pub(crate) fn mark_awaited(&self, queues: &Queues, tail: &Interest) {
+        let interest = match &self.target {
+            WaitTarget::Queue(topic, id) => queues.find(topic, *id).map(|queue| &queue.interest),
+            WaitTarget::Topic(topic) => topic.any(queues).map(|queue| queue.topic_interest()),
+            WaitTarget::Tail | WaitTarget::UnfencedTail => Some(tail),
+        };
+        if let Some(interest) = interest {
+            interest.mark();
+        }
     }
 
     /// Returns true if the condition is met.

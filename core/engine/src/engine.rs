@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::base::waiting::Waiters;
+use crate::base::waiting::{Interest, Waiters};
 use crate::changes::Unlogged;
 use crate::checkpoint::Checkpoints;
 use crate::condition::WaitCondition;
@@ -52,8 +52,8 @@ use crate::segment::Budget;
 /// 8. Other state: `Cleaner::deleted` before `Cleaner::in_use`, `Cleaner::to_remove`,
 ///    `Progress::state`, `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of
 ///    waiters.
-/// 9. Consume queues: `opening`, `synced_dirs`, `gap_limit`, `unpublished`, `changed`, then `state`
-///    of one queue, and `cached` of its files.
+/// 9. Consume queues: `opening`, `synced_dirs`, `gap_limit`, `unpublished`, `changed`, `grown`,
+///    then `state` of one queue, and `cached` of its files.
 /// 10. Segments: `Budget`, then `Segment::map` and `Segment::file`. `Log::segments` is always last.
 #[derive(Debug)]
 pub struct Engine {
@@ -96,6 +96,8 @@ pub struct Engine {
     pub unlogged: Unlogged,
     /// Callers that wait for new messages or records.
     pub waiting: Waiters<WaitCondition>,
+    /// Whether one of them waits for any new record.
+    pub(crate) tail_interest: Interest,
     /// Wake the background steps.
     pub notifiers: Notifiers,
     /// The store was closed.

@@ -11,13 +11,16 @@ use crate::delay::record::parked_ms;
 use crate::delay::replay::read_parked;
 use crate::delay::set::HALF;
 use crate::delay::state::{ParkingState, SAVE_BYTES, append_delivered};
+use crate::delay::times::BlockTimes;
 
-/// Blocks that one step reads.
+/// Blocks that one step reads, and messages that it delivers.
 const STEP_BLOCKS: usize = 16;
+const STEP_MESSAGES: usize = 1024;
 
-/// The longest sleep while messages are parked. It limits their lateness if the clock jumps, or if
-/// an appender did not notice that the thread was going to sleep.
-const POLL_MS: i64 = 50;
+/// The step checks the clock every [`POLL_MS`] from this long before a delivery on. It then has a
+/// thread of its own, and is punctual.
+const NEAR_MS: u64 = 20_000;
+const POLL_MS: i64 = 1000;
 
 /// Time until a message that could not be delivered is tried again.
 const RETRY_MS: i64 = 10_000;
@@ -37,7 +40,7 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
         let is_due = state.next_run(now_ms) == Next::Again;
         let before = engine.log.appended();
         if is_due {
-            let outcome = (0..STEP_BLOCKS).try_for_each(|_| state.deliver_block(now_ms));
+            let outcome = state.deliver_due(now_ms);
             engine.note_released();
             engine.publish_appended().and(outcome)?;
         }
@@ -71,29 +74,58 @@ impl ParkingState {
         match self.set.by_time().next() {
             None => Next::Idle,
             Some((due_ms, _)) if due_ms <= now_ms => Next::Again,
+            Some((due_ms, _)) if due_ms.abs_diff(now_ms) > NEAR_MS => Next::At(due_ms),
             Some((due_ms, _)) => Next::At(due_ms.min(now_ms.saturating_add(POLL_MS))),
         }
     }
 
-    /// Delivers the due messages of the earliest block, until another block has an earlier one.
-    fn deliver_block(&mut self, now_ms: i64) -> Result<()> {
+    /// Delivers a limited number of due messages, earliest first.
+    fn deliver_due(&mut self, now_ms: i64) -> Result<()> {
         debug_assert!(self.delivers, "otherwise the set would not learn of the deliveries");
-        let first = self.set.by_time().next().filter(|&(due_ms, _)| due_ms <= now_ms);
-        let Some((_, block)) = first else { return Ok(()) };
+        let mut blocks = 0;
+        let mut messages = 0;
+        while blocks < STEP_BLOCKS && messages < STEP_MESSAGES {
+            let first = self.set.by_time().next().filter(|&(due_ms, _)| due_ms <= now_ms);
+            let Some((_, block)) = first else { break };
+            let times = self.known_times.take(&self.set, block).unwrap_or_else(|| {
+                blocks += 1;
+                self.due_times(block)
+            });
+            messages += self.deliver_block(block, times, now_ms)?.max(1);
+        }
+        Ok(())
+    }
+
+    /// Delivers the due messages of the earliest block, until another block has an earlier one.
+    /// Returns their number.
+    fn deliver_block(
+        &mut self,
+        block: (u64, u64),
+        mut times: BlockTimes,
+        now_ms: i64,
+    ) -> Result<usize> {
         let second = self.set.by_time().nth(1);
-        let mut next_ms = i64::MAX;
-        for (due_ms, offset) in self.due_times(block) {
-            match due_ms {
-                Some(ms) if ms > now_ms || second.is_some_and(|other| other < (ms, block)) => {
-                    next_ms = next_ms.min(ms);
-                    break;
-                }
-                Some(_) if self.deliver((block.0, offset))? => {}
-                _ => next_ms = now_ms.saturating_add(RETRY_MS),
+        let is_next = |ms| ms <= now_ms && second.is_none_or(|other| (ms, block) < other);
+        let mut has_failed = times.has_unreadable;
+        let mut count = 0;
+        while let Some(offset) = times.pop_if(is_next) {
+            let id = (block.0, block.1 + offset);
+            // It may have been canceled or moved since the block was read.
+            if self.set.contains(id) {
+                has_failed |= !self.deliver(id)?;
+                count += 1;
             }
         }
+        let next_ms = times.next_ms();
+        if has_failed {
+            self.set.set_time(block, next_ms.min(now_ms.saturating_add(RETRY_MS)));
+            return Ok(count);
+        }
         self.set.set_time(block, next_ms);
-        Ok(())
+        if count > 0 || next_ms <= now_ms.saturating_add_unsigned(NEAR_MS) {
+            self.known_times.keep(&self.set, block, times);
+        }
+        Ok(count)
     }
 
     /// Returns false if the message cannot be delivered, though others may.
@@ -106,10 +138,9 @@ impl ParkingState {
         Ok(false)
     }
 
-    /// Returns the delivery times and offsets of a block, earliest first. The time is `None` if the
-    /// record cannot be read. Cancellations and deleted records are due at once, which removes
-    /// them.
-    fn due_times(&self, block: (u64, u64)) -> Vec<(Option<i64>, u64)> {
+    /// Reads the delivery times of a block. Cancellations and deleted records are due at once,
+    /// which removes them.
+    fn due_times(&self, block: (u64, u64)) -> BlockTimes {
         let offsets: Vec<_> = self.set.offsets(block).collect();
         let mut times = [Some(i64::MIN); 64];
         let read = |offsets: &[u64], times: &mut [_; 64]| {
@@ -127,8 +158,6 @@ impl ParkingState {
                 }
             }
         }
-        let mut due: Vec<_> = offsets.iter().map(|&at| (times[(at % 64) as usize], at)).collect();
-        due.sort_unstable();
-        due
+        BlockTimes::new(self.set.bits(block), &times)
     }
 }

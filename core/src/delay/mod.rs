@@ -24,6 +24,7 @@ mod replay;
 mod requests;
 mod set;
 mod state;
+mod times;
 mod vacate;
 
 pub use append::prepare;

@@ -149,6 +149,11 @@ impl ParkedSet {
         self.by_time.iter().copied()
     }
 
+    /// Returns the number of blocks of delayed messages.
+    pub fn delayed_blocks(&self) -> usize {
+        self.by_time.len()
+    }
+
     /// Returns the blocks of some lanes, in order.
     pub fn blocks(&self, lanes: RangeInclusive<u64>) -> impl Iterator<Item = (u64, u64)> {
         self.blocks.range((*lanes.start(), 0)..=(*lanes.end(), u64::MAX)).map(|(block, _)| *block)

@@ -17,6 +17,7 @@ use spanlog_engine::retention::{Holder, Reason};
 use crate::delay::record::{END_TOPIC, MOVES, destination, is_parked};
 use crate::delay::replay::{lanes, read_parked, read_snapshot, snapshot_path};
 use crate::delay::set::{ParkedSet, UNMARKED};
+use crate::delay::times::KnownTimes;
 
 /// Growth of the log after which an unchanged set is saved again, to shorten the next replay.
 pub(super) const SAVE_BYTES: u64 = 64 << 20;
@@ -42,6 +43,7 @@ pub struct ParkingState {
     pub(super) engine: Arc<Engine>,
     pub(super) set: ParkedSet,
     pub(super) destinations: Destinations,
+    pub(super) known_times: KnownTimes,
     /// Whether the snapshot was read and the log after it replayed.
     is_loaded: bool,
     /// Whether the store delivers messages. All records that end a parked message are then
@@ -70,6 +72,7 @@ impl ParkingState {
             engine: Arc::clone(engine),
             set: ParkedSet::default(),
             destinations: Destinations::default(),
+            known_times: KnownTimes::default(),
             is_loaded: false,
             delivers: may_deliver && !options.read_only && may_append,
             changed_to: Position::ZERO,

@@ -194,6 +194,7 @@ impl Journal {
     }
 
     fn flush_later(&self) -> Result<()> {
+        self.engine.notifiers.flush.keep_active();
         self.with(|state| {
             state.needs_flush = true;
             Ok(())
@@ -253,7 +254,7 @@ impl Journal {
         let mut outcome = Ok(());
         if self.engine.log.check_unfenced().is_err() {
             outcome = self.follow().map(drop);
-        } else if self.replicates {
+        } else if self.replicates && self.engine.unlogged.is_set() {
             outcome = self.publish().map(drop);
         }
         if needs_flush {

@@ -74,6 +74,7 @@ impl State {
         if changes.is_empty() {
             return Ok(());
         }
+        engine.notifiers.flush.keep_active();
         if engine.log.no_appends().is_some() && self.content.moment.next != ENDLESS.next {
             // The records that are offline must not undo these changes when they are back.
             self.restart(Moment { position: engine.log.appended(), next: ENDLESS.next });

@@ -210,6 +210,12 @@ impl RecordQueue {
         Ok(Next::At(next_ms.min(now_ms.saturating_add(GAUGE_PERIOD_MS))))
     }
 
+    /// Returns true if the next regular flush has nothing to write so far.
+    pub fn is_persisted(&self) -> bool {
+        let has_records = self.live.has_interval() && self.flushed.load() < self.appended.load();
+        !has_records && !self.meta.lock().needs_sync()
+    }
+
     /// Finds sick directories before their files are reused, and those that have recovered.
     fn probe_if_due(&self, now_ms: i64) {
         let elapsed_ms = now_ms.abs_diff(self.probed_ms.load(Ordering::Relaxed));

@@ -173,10 +173,12 @@ impl LocalQueue {
         let mut workers = self.workers.lock();
         let preparer = Arc::clone(queue);
         let prepare = Box::new(move |_| Ok(preparer.prepare()));
-        workers.spawn("queue-prepare", &queue.prepare_notifier, prepare)?;
+        workers.add("queue-prepare", &queue.prepare_notifier, prepare, || false);
         let flusher = Arc::clone(queue);
         let flush = Box::new(move |now_ms| flusher.maintain(now_ms));
-        workers.spawn("queue-flush", &queue.flush_notifier, flush)
+        let flushed = Arc::clone(queue);
+        workers.add("queue-flush", &queue.flush_notifier, flush, move || flushed.is_persisted());
+        workers.start()
     }
 
     pub fn close(&self) -> Result<()> {

@@ -57,7 +57,7 @@ impl RecordQueue {
             // Not a failure of this task: the push that needs the segment tries again.
             Err(error) => {
                 log::debug!("cannot preallocate the next segment yet: {error}");
-                Next::Soon
+                if self.directories.space.needed().is_some() { Next::Soon } else { Next::Idle }
             }
         }
     }
@@ -200,7 +200,7 @@ impl RecordQueue {
     }
 
     /// Returns the number of files that can be reused after a flush of the meta page.
-    fn reclaimable_files(&self) -> u64 {
+    pub fn reclaimable_files(&self) -> u64 {
         let start = self.ring.number_of(self.meta.lock().start.position);
         start.saturating_sub(self.free_below())
     }

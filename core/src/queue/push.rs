@@ -60,6 +60,8 @@ impl RecordQueue {
         }
         if pushed.number >= self.flush_at.load(Ordering::Relaxed) {
             self.flush_notifier.notify();
+        } else {
+            self.flush_notifier.keep_active();
         }
         self.throttle(start..pushed.position);
         Ok(pushed.position)
@@ -281,6 +283,12 @@ impl RecordQueue {
         max_wait: Duration,
         mut error: Error,
     ) -> Result<Pushed> {
+        while is_failed_write(&error) && !is_out_of_resources(&error) && self.remove_free_file()? {
+            match self.try_push(payloads, first_checksum) {
+                Err(again) if again.kind() == ErrorKind::Full => error = again,
+                pushed => return pushed,
+            }
+        }
         let deadline = match self.live.on_full() {
             OnFull::Refuse => return Err(error),
             OnFull::Block(timeout) => Some(Deadline::after(timeout.min(max_wait))),

@@ -132,6 +132,7 @@ impl RecordQueue {
             self.space.notify(|&end| end <= limit);
         }
         self.prepare_notifier.notify();
+        self.flush_notifier.keep_active();
     }
 
     /// Drops the records of the oldest segment. Returns false if there is none to drop.

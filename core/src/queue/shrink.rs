@@ -36,6 +36,15 @@ impl RecordQueue {
         self.remove_surplus_files(u64::MAX, usize::MAX).map(drop)
     }
 
+    /// Removes a free file, even a spare one. Returns false if there is none. Where blocks cannot be
+    /// reserved, the open segments have none yet, and a full disk has only those of free files.
+    pub fn remove_free_file(&self) -> Result<bool> {
+        if self.reclaimable_files() > 0 {
+            self.sync_meta(false)?;
+        }
+        self.ring.remove_oldest(self.free_below.load(Ordering::Acquire))
+    }
+
     /// Removes up to `max` free files of segments before `below`, and returns their number.
     fn remove_surplus_files(&self, below: u64, max: usize) -> Result<usize> {
         let spare = (SPARE_BYTES / self.options.segment_size).max(1) as usize;

@@ -1,5 +1,7 @@
 //! Finds the leader among the peers, and copies its log.
 
+use std::time::Duration;
+
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::checkpoint::OffsetTable;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -12,6 +14,9 @@ use crate::replication::membership::Epoch;
 use crate::replication::node::{Node, check_promised, superseded};
 use crate::replication::protocol::{Call, Intent, Request, Status};
 use crate::replication::report::{Replication, ReplicationState};
+
+/// The time that a fetch leaves the leader to respond after its wait for records.
+const RESPONSE_TIME: Duration = Duration::from_secs(1);
 
 /// The progress of the thread that keeps a node in contact with its peers.
 #[derive(Debug, Default)]
@@ -31,6 +36,8 @@ pub(super) struct Upstream {
     pub status: Status,
     /// Position of the next byte to fetch.
     pub next: Position,
+    /// Whether the last fetch returned nothing.
+    is_idle: bool,
 }
 
 impl Contact {
@@ -170,7 +177,7 @@ impl Node {
             member.epochs.clone_from(&other.member.epochs);
             member.min_followers = other.member.min_followers;
         })?;
-        Ok(Upstream { address: address.to_owned(), status: other, next })
+        Ok(Upstream { address: address.to_owned(), status: other, next, is_idle: false })
     }
 
     /// Reserves the queue offsets that were assigned before the start of the other log. No record
@@ -248,12 +255,17 @@ impl Node {
     /// Acknowledges the log, and appends and flushes what the leader has more.
     fn fetch(&self, mut leader: Upstream, call: &mut Call<'_>) -> Result<Upstream> {
         let epoch = leader.status.member.promised;
-        let intent = Intent::Follow(leader.next, millis(self.options.peer_timeout / 4));
+        let timeout = self.options.peer_timeout;
+        // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
+        let longest = timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4);
+        let wait = if leader.is_idle { longest } else { RESPONSE_TIME.min(timeout / 4) };
+        let intent = Intent::Follow(leader.next, millis(wait));
         let (status, bytes) = self.ask_in(epoch, &leader.address, intent, call)?;
         if !status.member.is_leader || !(status.start..=status.end).contains(&leader.next) {
             return Err(Error::new(ErrorKind::Gone, "the leader no longer continues this log"));
         }
         self.store(&mut leader, &bytes)?;
+        leader.is_idle = bytes.is_empty();
         let address = Some(leader.address.clone());
         let leader_end = Some(status.end);
         let state = ReplicationState::Following;

@@ -18,7 +18,7 @@ use crate::replication::report::FollowerReport;
 const MAX_QUEUES: usize = 4096;
 
 /// The longest wait for new records.
-const MAX_WAIT: Duration = Duration::from_secs(1);
+const MAX_WAIT: Duration = Duration::from_secs(4);
 
 impl Node {
     /// Answers a request that has arrived on the connection from `address`.
@@ -108,14 +108,17 @@ impl Node {
 
     /// Forgets the follower whose connection from `address` has ended.
     pub(super) fn disconnect(&self, address: &str) {
-        self.state.lock().followers.remove(address);
+        if self.state.lock().followers.remove(address).is_some() {
+            self.pause.notify_always();
+        }
     }
 
-    /// Waits until the log extends past `position`, at most for `timeout`, and flushes it.
+    /// Waits until the log extends past `position` or is fenced, at most for `timeout`, and flushes
+    /// it.
     pub(super) fn wait_for_records(&self, position: Position, timeout: Duration) -> Result<()> {
         let log = &self.engine.log;
         if log.visible().end() <= position {
-            let condition = WaitCondition::new(WaitTarget::Tail, position.get());
+            let condition = WaitCondition::new(WaitTarget::UnfencedTail, position.get());
             Watcher::new(&self.engine, condition, None).wait(timeout)?;
         }
         if log.flushed() <= position { log.flush_to(log.visible().end()) } else { Ok(()) }

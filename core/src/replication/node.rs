@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use spanlog_engine::Engine;
+use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -29,6 +30,9 @@ pub struct Node {
     pub(super) acks: Arc<Acks>,
     pub(super) journal: Arc<Journal>,
     set_fenced: SetFenced,
+    /// Ends a pause of the thread that asks the peers: when the role changes, a follower
+    /// disconnects or the store is closed.
+    pub(super) pause: Notifier,
     /// Held while bytes of another log are appended and flushed, so that a promise covers all that
     /// the node acknowledges. Never held during a call of another node.
     pub(super) state: Mutex<NodeState>,
@@ -62,6 +66,7 @@ impl Node {
             acks: Arc::clone(acks),
             journal: Arc::clone(journal),
             set_fenced,
+            pause: Notifier::default(),
             state: Mutex::default(),
         }
     }
@@ -127,6 +132,8 @@ impl Node {
         if is_leading != self.is_leading() {
             (self.set_fenced)(!is_leading);
             self.acks.wake();
+            self.engine.notify_waiters();
+            self.pause.notify_always();
         }
     }
 
@@ -136,10 +143,14 @@ impl Node {
 
     /// Makes the whole log durable and readable.
     pub(super) fn flush(&self) -> Result<()> {
-        self.engine.log.flush_to(self.engine.log.appended())?;
+        let engine = &self.engine;
+        let has_new_records = engine.indexed() < engine.log.appended();
+        engine.log.flush_to(engine.log.appended())?;
         // Readers index only the messages whose offsets were assigned here.
-        self.engine.index_appended();
-        self.engine.notify_appended();
+        engine.index_appended();
+        if has_new_records {
+            engine.notify_appended();
+        }
         Ok(())
     }
 

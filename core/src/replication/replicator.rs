@@ -10,7 +10,6 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use spanlog_engine::background::spawn;
-use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -40,35 +39,32 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 /// Pause between other rounds of questions, and after an obstacle.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
+/// Pause of a leader whose peers all follow it. Their requests tell it of a later epoch. It is less
+/// than [`HA_TIMEOUT`], after which they would close its connections.
+const FOLLOWED_PAUSE: Duration = Duration::from_secs(15);
+
 /// Connects a node to others.
 pub struct Replicator {
     node: Arc<Node>,
     network: Arc<Network>,
-    /// Ends a pause when the store is closed.
-    closing: Arc<Notifier>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Replicator {
     /// Starts to answer other nodes, if the store listens.
     pub fn new(node: &Arc<Node>, network: Network) -> Result<Self> {
-        let replicator = Self {
-            node: Arc::clone(node),
-            network: Arc::new(network),
-            closing: Arc::default(),
-            threads: Mutex::default(),
-        };
+        let replicator =
+            Self { node: Arc::clone(node), network: Arc::new(network), threads: Mutex::default() };
         if replicator.address().is_some() {
             replicator.spawn("listen", accept_all)?;
         }
         Ok(replicator)
     }
 
-    fn spawn(&self, name: &str, run: fn(&Arc<Node>, &Network, &Notifier)) -> Result<()> {
+    fn spawn(&self, name: &str, run: fn(&Arc<Node>, &Network)) -> Result<()> {
         let node = Arc::clone(&self.node);
         let network = Arc::clone(&self.network);
-        let closing = Arc::clone(&self.closing);
-        let thread = spawn(name, &self.node.engine.root, move || run(&node, &network, &closing))?;
+        let thread = spawn(name, &self.node.engine.root, move || run(&node, &network))?;
         self.threads.lock().push(thread);
         Ok(())
     }
@@ -110,7 +106,7 @@ impl Replicator {
     /// Ends all connections and threads. Requires: the store is closed.
     pub fn stop(&self) {
         self.network.close();
-        self.closing.notify_always();
+        self.node.pause.notify_always();
         for thread in self.threads.lock().drain(..) {
             drop(thread.join());
         }
@@ -118,7 +114,7 @@ impl Replicator {
 }
 
 /// Follows the master until a node is promoted, and then the leaders among the peers.
-fn follow(node: &Arc<Node>, network: &Network, closing: &Notifier) {
+fn follow(node: &Arc<Node>, network: &Network) {
     let options = &node.options;
     let mut contact = Contact::default();
     let call = &mut caller(network);
@@ -136,14 +132,25 @@ fn follow(node: &Arc<Node>, network: &Network, closing: &Notifier) {
         };
         if !is_busy {
             let searches = is_founded || options.master.is_none();
-            // A leader counts a follower only after it has answered at the address of a peer.
-            let searches = match node.report(None).state {
-                ReplicationState::Leading => node.state.lock().peers.len() < options.peers.len(),
-                state => searches && state == ReplicationState::Waiting,
+            let pause = match node.report(None).state {
+                ReplicationState::Leading => pause_of_leader(node),
+                ReplicationState::Waiting if searches => SEARCH_PAUSE,
+                _ => LONG_PAUSE,
             };
-            closing.wait(if searches { SEARCH_PAUSE } else { LONG_PAUSE });
+            node.pause.wait(pause);
         }
     }
+}
+
+fn pause_of_leader(node: &Node) -> Duration {
+    let state = node.state.lock();
+    // A leader counts a follower only after it has answered at the address of a peer.
+    if state.peers.len() < node.options.peers.len() {
+        return SEARCH_PAUSE;
+    }
+    let follows = |id: u64| state.followers.values().any(|(name, _)| *name == id.to_string());
+    let is_followed = state.peers.values().all(|&(id, _)| id == state.member.node || follows(id));
+    if is_followed { FOLLOWED_PAUSE } else { LONG_PAUSE }
 }
 
 /// Returns a function that calls other nodes. It keeps their connections until they fail.
@@ -189,7 +196,7 @@ fn receive(stream: &mut Stream) -> Result<Vec<u8>> {
 }
 
 /// Serves each connection in a thread of its own, until the store is closed.
-fn accept_all(node: &Arc<Node>, network: &Network, _: &Notifier) {
+fn accept_all(node: &Arc<Node>, network: &Network) {
     let mut threads: Vec<JoinHandle<()>> = Vec::new();
     let last_warning = Arc::new(Mutex::new(String::new()));
     while let Some(stream) = network.accept() {

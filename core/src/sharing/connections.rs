@@ -40,8 +40,10 @@ const SHORT_TRANSFER: Duration = Duration::from_secs(1);
 /// Delay after a connection could not be accepted, for example for lack of a descriptor.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// How often the owner checks that its socket still exists, in milliseconds.
-const SOCKET_CHECK_MS: i32 = 1000;
+/// How often the owner checks that its socket still exists, in milliseconds. The time doubles while
+/// no client connects.
+const FIRST_CHECK_MS: i32 = 500;
+const LAST_CHECK_MS: i32 = 5000;
 
 /// Connects a [`Server`] to its clients.
 pub struct Connections {
@@ -101,8 +103,12 @@ impl Connections {
 
     fn accept(self: &Arc<Self>, mut listener: Listener) {
         let mut is_reported = false;
+        let mut check_ms = FIRST_CHECK_MS;
         while !self.is_closing.load(Ordering::Acquire) {
-            let outcome = match listener.next(&self.stop, SOCKET_CHECK_MS) {
+            let next = listener.next(&self.stop, check_ms);
+            let is_idle = matches!(next, Ok(None));
+            check_ms = if is_idle { LAST_CHECK_MS.min(2 * check_ms) } else { FIRST_CHECK_MS };
+            let outcome = match next {
                 Ok(Some(socket)) => self.add(socket),
                 Ok(None) => self.restore_socket(&mut listener),
                 Err(error) => {

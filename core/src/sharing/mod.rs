@@ -28,7 +28,9 @@ mod store_service;
 mod watch;
 mod wire;
 
-pub use crate::timer::{interruptible, is_interruptible, wait_in_slices, with_long_call};
+pub use crate::timer::{
+    interruptible, is_interrupted, is_interruptible, wait_in_slices, with_long_call,
+};
 pub use changes::SentOptions;
 pub use client::{Client, Handle, ask_owner};
 pub use cursor::{CursorRequest, OpenRequest, RemoteCursor, SentCursorOptions};

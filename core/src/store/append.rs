@@ -139,7 +139,7 @@ impl LocalStore {
             },
             |()| queue.advance(taken.saturating_sub(queue.next())),
         )?;
-        engine.notifiers.index.notify();
+        engine.notify_appended();
         Ok(())
     }
 

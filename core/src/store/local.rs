@@ -156,15 +156,24 @@ impl LocalStore {
         }
     }
 
-    /// Starts a thread for each background step.
+    /// Starts to run the background steps.
     fn start_threads(&self) -> Result<()> {
         assert!(!self.options.read_only, "a read-only store has no background work");
         self.replica.start_following()?;
         let mut workers = self.workers.lock();
         for task in Task::ALL {
-            workers.spawn(task.name(), self.notifier(task), self.step(task))?;
+            let engine = Arc::clone(&self.engine);
+            let mover = Arc::clone(&self.mover);
+            let only_polls = move || match task {
+                Task::Flush => engine.log.flushed() == engine.log.appended(),
+                Task::Checkpoint => true,
+                Task::Probe => engine.has_calm_disks(),
+                Task::Move => mover.report().remaining_segments == 0,
+                Task::Index | Task::Clean | Task::Prepare | Task::Deliver => false,
+            };
+            workers.add(task.name(), self.notifier(task), self.step(task), only_polls);
         }
-        Ok(())
+        workers.start()
     }
 
     /// See [`Store::run`](crate::Store::run).
@@ -209,7 +218,7 @@ impl LocalStore {
     }
 
     /// Returns the notifier that wakes the step of `task`.
-    fn notifier(&self, task: Task) -> &Arc<Notifier> {
+    pub(super) fn notifier(&self, task: Task) -> &Arc<Notifier> {
         let notifiers = &self.engine.notifiers;
         match task {
             Task::Flush => &notifiers.flush,

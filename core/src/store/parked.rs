@@ -64,6 +64,9 @@ impl LocalStore {
         self.cursors.wake_all();
         let mut deliver = self.step(Task::Deliver);
         while deliver(clock.now_ms())? == Next::Again {}
+        for task in Task::ALL {
+            self.notifier(task).notify();
+        }
         Ok(())
     }
 

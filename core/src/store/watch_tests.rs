@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustix::event::PollFlags;
 use spanlog_engine::append::Receipt;
+use spanlog_engine::base::notifier::Urgency;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::disk::{Clock, EventFd, MemDisk, poll};
 use spanlog_engine::error::{ErrorKind, Result};
@@ -119,6 +120,26 @@ fn watch_is_ready_until_it_is_cleared() {
     assert_eq!(readiness(&watches), [true, true, false]);
     let late = self::watches(&store);
     assert_eq!(readiness(&late), [true; 3], "a new watch has seen nothing");
+}
+
+#[test]
+fn only_an_append_to_an_awaited_queue_hurries_the_index_step() {
+    let store = open(Options::new().background(false));
+    let notifier = &store.local().unwrap().engine.notifiers.index;
+    let hurries = |queue| {
+        notifier.wait(Duration::ZERO);
+        append(&store, queue);
+        store.wait_indexed().unwrap();
+        notifier.is_pending(Urgency::Awaited)
+    };
+    append(&store, 7);
+    store.wait_indexed().unwrap();
+    let _other_topic = store.watch("invoices", None).unwrap();
+    let watch = store.watch("orders", Some(7)).unwrap();
+    watch.clear().unwrap();
+    assert!(!hurries(0) && !hurries(0));
+    assert!(hurries(7) && watch.wait(Duration::ZERO).unwrap());
+    assert!(!hurries(7), "the waiter was notified already");
 }
 
 #[test]

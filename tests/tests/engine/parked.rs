@@ -347,3 +347,20 @@ fn all_messages_with_a_reused_key_are_canceled() {
         machine.delay("b", 1).unwrap();
     }
 }
+
+/// A run reads at most 16 blocks of 64 records. If each delivery read its block again, these
+/// messages would take 128 runs.
+#[test]
+fn shuffled_messages_are_delivered_in_order_without_reading_their_blocks_again() {
+    let machine = Machine::new(bare_options().segment_size(1 << 20));
+    let count = 2048;
+    for number in 0..count {
+        let delay_ms = 1 + number * 613 % count;
+        machine.delay(&format!("{delay_ms:04}"), delay_ms).unwrap();
+    }
+    machine.clock.advance(count);
+    let runs = (0..).take_while(|_| machine.store.run(Task::Deliver).unwrap() == Next::Again);
+    assert!(runs.count() <= 4);
+    let delivered = machine.after(0);
+    assert!(delivered.len() == count as usize && delivered.is_sorted());
+}

@@ -16,6 +16,7 @@ mod file_size_limit;
 mod file_systems;
 mod fork;
 mod hosting;
+mod idle;
 mod memory_limit;
 mod mount_points;
 mod multiprocess;

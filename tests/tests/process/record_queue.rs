@@ -323,9 +323,8 @@ fn a_second_process_cannot_open_the_queue() {
 }
 
 /// Fills the file system with records, reads all of them, and pushes until it is full again.
-/// Returns the number of records of both rounds. The second one repeats up to `retries` refused
-/// pushes.
-fn fill_twice(mount: &Mount, mut retries: u32) -> (u64, u64) {
+/// Returns the number of records of both rounds.
+fn fill_twice(mount: &Mount) -> (u64, u64) {
     let options = QueueOptions::new().segment_size(64 * 1024).capacity(4000 * 64 * 1024);
     let queue = Queue::open(mount.dir().join("queue"), options).unwrap();
     let mut count = 0_u64;
@@ -350,10 +349,6 @@ fn fill_twice(mount: &Mount, mut retries: u32) -> (u64, u64) {
     while refilled < count / 2 {
         match queue.push(&[1; 1000]) {
             Ok(_) => refilled += 1,
-            Err(error) if error.kind() == ErrorKind::Full && retries > 0 => {
-                retries -= 1;
-                thread::sleep(Duration::from_millis(100));
-            }
             Err(error) if error.kind() == ErrorKind::Full => break,
             Err(error) => panic!("{error}"),
         }
@@ -370,9 +365,25 @@ fn a_full_file_system_causes_an_error_and_no_signal() {
     let Some(mount) = mounted(test, Mount::tmpfs(&dir.path().join("small"), 8 << 20)) else {
         return;
     };
-    // On a busy machine, the first push was once refused although files were free.
-    let (count, refilled) = fill_twice(&mount, 100);
+    let (count, refilled) = fill_twice(&mount);
     assert_eq!(refilled, count / 2, "segment files must be reused on a full disk");
+}
+
+/// Regression: the open segment had no blocks yet, and the free files kept all of theirs.
+#[test]
+fn a_drained_queue_accepts_pushes_on_a_disk_that_others_have_filled() {
+    let dir = tempfile::tempdir().unwrap();
+    let image = Mount::image(&dir.path().join("small"), Kind::Ext2, 8 << 20);
+    let Some(mount) = mounted("a drained queue on a full ext2", image) else { return };
+    let options = QueueOptions::new().segment_size(64 * 1024).background(false);
+    let queue = Queue::open(mount.dir().join("queue"), options).unwrap();
+    let ends: Vec<_> = (0..1000).map(|_| queue.push(&[1; 1000]).unwrap()).collect();
+    drop(mount.fill());
+    while queue.pop(NO_WAIT).unwrap().is_some() {}
+    queue.commit(ends[999]).unwrap();
+    for _ in 0..200 {
+        queue.push(&[2; 1000]).unwrap();
+    }
 }
 
 /// ext2 cannot reserve blocks, and btrfs needs new blocks to overwrite reserved ones.
@@ -383,7 +394,7 @@ fn a_full_disk_without_reserved_blocks_causes_no_signal() {
         let image = Mount::image(&dir.path().join("small"), kind, bytes);
         let Some(mount) = mounted(&format!("a queue on a full {kind:?}"), image) else { continue };
         // Creating a file may need a block for its directory, so some pushes may fail with `Full`.
-        let (count, _) = fill_twice(&mount, 0);
+        let (count, _) = fill_twice(&mount);
         assert!(count > 0);
     }
 }

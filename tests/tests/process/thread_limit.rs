@@ -1,5 +1,5 @@
-//! A process that reaches its thread limit (`ulimit -u`): opening fails if not all background
-//! threads can be started.
+//! A process that reaches its thread limit (`ulimit -u`): opening fails if no background thread can
+//! be started.
 
 use std::{fs, process};
 

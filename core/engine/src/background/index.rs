@@ -42,7 +42,9 @@ impl Engine {
         let target = target.min(self.log.visible().end());
         self.indexer.indexed.wait_or_run(target, || {
             let outcome = self.index_batch();
-            self.notify_waiters();
+            self.notify_indexed();
+            self.notifiers.checkpoint.keep_active();
+            self.notifiers.probe.keep_active();
             outcome
         })
     }

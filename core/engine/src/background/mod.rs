@@ -11,7 +11,7 @@
 //! | [`clean_step`](crate::cleaner::clean_step) | advances `start` |
 //! | [`move_step`](crate::mover::move_step) | moves segments between directories |
 //!
-//! [`Workers`] runs each step on a thread of its own.
+//! [`Workers`] gives each step a thread of its own while it has work.
 
 mod checkpoint;
 mod entries;
@@ -27,7 +27,7 @@ pub use flush::{flush_step, keep_pace};
 pub use index::index_step;
 pub use prepare::{STEP_BYTES as PREPARE_STEP_BYTES, prepare_step};
 pub use space::probe_step;
-pub use threads::{Workers, spawn};
+pub use threads::{ROUND_INTERVAL, Workers, spawn};
 
 pub use crate::disk::sleep;
 

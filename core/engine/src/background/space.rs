@@ -4,20 +4,27 @@
 
 use std::sync::Arc;
 
-use crate::background::{Next, Step};
+use crate::background::{Next, ROUND_INTERVAL, Step};
 use crate::base::counters::count;
 use crate::base::offsets::Position;
 use crate::directory::Meter;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind};
 use crate::layout::private_dir;
+use crate::retention::{Directory, Pressure};
+
+/// The longest time between two probes while a writer waits for space, in milliseconds.
+const REFUSED_PROBE_MS: u64 = 1000;
 
 /// Returns the step that checks and measures the disks, and moves the end of the log off a sick
 /// one. It has a timer of its own, so that slow deletions do not delay it.
 pub fn probe_step(engine: Arc<Engine>) -> Step {
     Box::new(move |now_ms| {
         engine.adopt_returned();
-        let delay_ms = engine.probe();
+        let mut delay_ms = engine.probe();
+        if engine.directories.space.needed().is_some() {
+            delay_ms = delay_ms.min(REFUSED_PROBE_MS);
+        }
         engine.log.evacuate_last();
         engine.log.forget_removed();
         Ok(Next::At(now_ms.saturating_add_unsigned(delay_ms)))
@@ -61,6 +68,7 @@ impl Engine {
             // If the thresholds are not the reason, the append needs a new or grown segment.
             let needs_segment = self.directories.check_accepting().is_ok();
             self.directories.space.clear(self.segments_end() + u64::from(needs_segment));
+            self.notifiers.probe.keep_active();
         }
     }
 
@@ -77,6 +85,16 @@ impl Engine {
             directories.space.set();
         }
         delay_ms
+    }
+
+    /// Returns true if probes need not be frequent while nothing is appended, even near a
+    /// threshold.
+    #[must_use]
+    pub fn has_calm_disks(&self) -> bool {
+        let is_calm = |row: &Directory| row.is_online() && row.pressure < Pressure::Force;
+        self.policy().probe_interval >= ROUND_INTERVAL
+            && self.directories.space.needed().is_none()
+            && self.directories.all().iter().all(is_calm)
     }
 
     /// Accepts directories that have returned under another identity, if they match the log.

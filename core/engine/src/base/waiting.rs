@@ -3,11 +3,14 @@
 //! *Protocol.* A waiter registers first, then checks its condition; a thread that changes something
 //! notifies the list afterwards. Both take the list's lock: either the waiter sees the change, or
 //! the other thread sees the waiter, so no wakeup is lost. An appender does not even take that
-//! lock: it loads [`Waiters::has_waiters`] after it has released the append lock, and a waiter that
-//! has just registered acquires the append lock once before it checks its condition.
+//! lock: it loads a flag such as [`Waiters::has_waiters`] after it has released the append lock,
+//! and a waiter that has just set the flag acquires the append lock once before it checks.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU8;
 use std::time::Duration;
+
+use rustc_hash::FxHashMap;
 
 use crate::base::sync::{AtomicU64, Condvar, Mutex, Ordering, wait_while};
 
@@ -17,13 +20,18 @@ pub struct Waiters<T> {
     /// Number of registered waiters that have not been notified.
     unnotified: AtomicU64,
     /// `None` after [`Waiters::close`].
-    list: Mutex<Option<Vec<Arc<Waiter<T>>>>>,
+    list: Mutex<Option<Groups<T>>>,
 }
+
+/// The waiters by the number of their group. A change that concerns one group does not visit the
+/// others.
+type Groups<T> = FxHashMap<u64, Vec<Arc<Waiter<T>>>>;
 
 /// A registered waiter and its condition.
 #[derive(Debug)]
 pub struct Waiter<T> {
     condition: T,
+    group: u64,
     /// Number of changes: odd while the waiter is notified, even while it waits. It only increases,
     /// so a sleeping thread notices a notification even if another thread rearms the waiter
     /// immediately. Changes only while the list's lock is held.
@@ -33,7 +41,7 @@ pub struct Waiter<T> {
 
 impl<T> Default for Waiters<T> {
     fn default() -> Self {
-        Self { unnotified: AtomicU64::new(0), list: Mutex::new(Some(Vec::new())) }
+        Self { unnotified: AtomicU64::new(0), list: Mutex::new(Some(Groups::default())) }
     }
 }
 
@@ -46,12 +54,17 @@ impl<T> Waiters<T> {
 
     /// Registers a waiter. The caller must check the condition afterwards.
     pub fn register(&self, condition: T) -> Arc<Waiter<T>> {
+        self.register_in(0, condition)
+    }
+
+    /// Like [`Waiters::register`], for [`Waiters::notify_group`].
+    pub(crate) fn register_in(&self, group: u64, condition: T) -> Arc<Waiter<T>> {
         let mut list = self.list.lock();
         let changes = Mutex::new(u64::from(list.is_none()));
-        let waiter = Arc::new(Waiter { condition, changes, notified: Condvar::new() });
-        if let Some(waiters) = list.as_mut() {
+        let waiter = Arc::new(Waiter { condition, group, changes, notified: Condvar::new() });
+        if let Some(groups) = list.as_mut() {
             self.unnotified.fetch_add(1, Ordering::Relaxed);
-            waiters.push(Arc::clone(&waiter));
+            groups.entry(group).or_default().push(Arc::clone(&waiter));
         }
         waiter
     }
@@ -73,7 +86,14 @@ impl<T> Waiters<T> {
 
     /// Notifies all waiters whose condition `is_met`. The list's lock is held during these checks.
     pub fn notify(&self, is_met: impl Fn(&T) -> bool) {
-        for waiter in self.list.lock().iter().flatten() {
+        for waiter in self.list.lock().iter().flat_map(Groups::values).flatten() {
+            self.notify_if(waiter, &is_met);
+        }
+    }
+
+    /// Like [`Waiters::notify`], for the waiters of one group.
+    pub(crate) fn notify_group(&self, group: u64, is_met: impl Fn(&T) -> bool) {
+        for waiter in self.list.lock().iter().filter_map(|groups| groups.get(&group)).flatten() {
             self.notify_if(waiter, &is_met);
         }
     }
@@ -102,8 +122,13 @@ impl<T> Waiters<T> {
     /// Removes a waiter from the list.
     pub fn unregister(&self, waiter: &Arc<Waiter<T>>) {
         let mut list = self.list.lock();
-        if let Some(waiters) = list.as_mut() {
+        if let Some(groups) = list.as_mut()
+            && let Some(waiters) = groups.get_mut(&waiter.group)
+        {
             waiters.retain(|other| !Arc::ptr_eq(other, waiter));
+            if waiters.is_empty() {
+                groups.remove(&waiter.group);
+            }
         }
         if !is_notified(*waiter.changes.lock()) {
             self.uncount();
@@ -114,7 +139,7 @@ impl<T> Waiters<T> {
     /// Calls `each` with the conditions of the current ones.
     pub fn close(&self, each: impl Fn(&T)) {
         let mut list = self.list.lock();
-        for waiter in list.take().iter().flatten() {
+        for waiter in list.take().iter().flat_map(Groups::values).flatten() {
             each(&waiter.condition);
             self.notify_if(waiter, &|_| true);
         }
@@ -136,6 +161,33 @@ impl<T> Waiter<T> {
             return is_notified(before);
         }
         *wait_while(&self.notified, changes, timeout, |changes| *changes == before) > before
+    }
+}
+
+/// Whether a thread waits for something to grow, which is cheaper to find out than the waiters. It
+/// is unknown at first: a thread may have begun to wait before the thing existed.
+#[derive(Debug, Default)]
+pub(crate) struct Interest(AtomicU8);
+
+impl Interest {
+    const MARKED: u8 = 1;
+    const TAKEN: u8 = 2;
+
+    /// Records that a thread waits. It must check its condition afterwards.
+    pub(crate) fn mark(&self) {
+        // A swap, so that the check sees the growth before an earlier `take`.
+        self.0.swap(Self::MARKED, Ordering::AcqRel);
+    }
+
+    /// Returns true if a thread is known to wait.
+    #[inline]
+    pub(crate) fn is_marked(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == Self::MARKED
+    }
+
+    /// Called after growth. Returns true if the waiters have to be checked.
+    pub(crate) fn take(&self) -> bool {
+        self.0.swap(Self::TAKEN, Ordering::AcqRel) != Self::TAKEN
     }
 }
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::offsets::{Position, QueueOffset};
 use crate::base::sync::{CachePadded, Mutex};
+use crate::base::waiting::Interest;
 use crate::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry, visit_tagged};
 use crate::consume_queue::files::{EntryFile, EntryFiles};
 use crate::consume_queue::gap_limit::{GapLimit, MAX_EXPECTED_GAP, MAX_OFFSET};
@@ -63,6 +64,8 @@ pub struct ConsumeQueue {
     next: CachePadded<AtomicU64>,
     /// Entries below this offset are in the files.
     written: AtomicU64,
+    /// Whether a caller waits for this queue.
+    pub(crate) interest: Interest,
     state: CachePadded<Mutex<Unwritten>>,
 }
 
@@ -72,6 +75,7 @@ struct TopicTotals {
     queues: AtomicUsize,
     /// The sum of their `max`.
     messages: AtomicU64,
+    interest: Interest,
 }
 
 /// Entries that are not in files yet, and files that are not durable yet.
@@ -102,7 +106,11 @@ impl ConsumeQueue {
         let unwritten = Unwritten { first: bounds.max.get(), ..Unwritten::default() };
         Self {
             topic: topic.into(),
-            totals: Arc::new(TopicTotals { queues: 1.into(), messages: bounds.max.get().into() }),
+            totals: Arc::new(TopicTotals {
+                queues: 1.into(),
+                messages: bounds.max.get().into(),
+                interest: Interest::default(),
+            }),
             id,
             number: u32::MAX,
             files,
@@ -116,6 +124,7 @@ impl ConsumeQueue {
             reserved: AtomicU64::new(0),
             next: CachePadded(AtomicU64::new(bounds.max.get())),
             written: AtomicU64::new(bounds.max.get()),
+            interest: Interest::default(),
             state: CachePadded(Mutex::new(unwritten)),
         }
     }
@@ -136,6 +145,17 @@ impl ConsumeQueue {
     /// Returns the number of messages that the queues of the topic ever had.
     pub(crate) fn topic_messages(&self) -> u64 {
         self.totals.messages.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a caller waits for any queue of the topic.
+    pub(crate) fn topic_interest(&self) -> &Interest {
+        &self.totals.interest
+    }
+
+    /// Returns true if a caller is known to wait for new entries of this queue.
+    #[inline]
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.interest.is_marked() || self.totals.interest.is_marked()
     }
 
     /// Sets the end of the visible entries. Requires: the lock of `state` is held.

@@ -55,6 +55,8 @@ pub struct Queues {
     pub(super) unpublished: Mutex<Vec<Arc<ConsumeQueue>>>,
     /// Queues with visible entries that are not durable yet.
     pub(super) changed: Mutex<Vec<Arc<ConsumeQueue>>>,
+    /// Queues with new entries whose waiters were not notified yet.
+    pub(super) grown: Mutex<Vec<Arc<ConsumeQueue>>>,
     /// The number of queues whose entries could not be written.
     pub(super) failures: AtomicUsize,
     /// Directories whose own names are durable. Locked while queues are made durable. A directory
@@ -100,6 +102,7 @@ impl Queues {
             gap_limit: Mutex::default(),
             unpublished: Mutex::default(),
             changed: Mutex::default(),
+            grown: Mutex::default(),
             failures: AtomicUsize::new(0),
             deletions: Mutex::default(),
             synced_dirs: Mutex::default(),

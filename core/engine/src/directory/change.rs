@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 
 use crate::base::sync::MutexGuard;
 use crate::directory::configure::directory_change;
@@ -118,9 +117,8 @@ impl Directories {
         self.change(|registry| {
             update(registry, directory.id, |directory| directory.role = role);
         })?;
-        let check = |drive: Arc<Drive>| drive.start_check(Depth::Revive, role != Role::ReadOnly);
-        if let Some(check) = self.drive(directory.id).and_then(check) {
-            check.finish_check(&mut 0);
+        if let Some(drive) = self.drive(directory.id) {
+            drive.check_now(Depth::Revive, role != Role::ReadOnly);
         }
         self.probe();
         Ok(())

@@ -11,14 +11,14 @@
 //! With a manual clock, calls run in the calling thread, and the clock tells whether they hung.
 
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::base::sync::Mutex;
 use crate::directory::health::{Health, Sickness, Symptom};
 use crate::directory::registry::parse_label;
-use crate::disk::{Clock, Deadline, Disk, Pool, Space, ready};
+use crate::disk::{Clock, Deadline, Disk, Job, Pool, Space, ready};
 use crate::error::{Error, ErrorKind, Result};
 use crate::retention::Directory;
 
@@ -273,6 +273,26 @@ impl Drive {
         if self.is_separate() { self.spawn(work) } else { self.finished(work()) }
     }
 
+    /// Like [`Drive::start`], but leaves it to the caller to run `jobs` on other threads.
+    fn start_among<T: Send + 'static>(
+        self: &Arc<Self>,
+        jobs: &mut Vec<Job>,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Pending<T> {
+        if !self.is_separate() || self.machine.clock.is_manual() {
+            return self.start(work);
+        }
+        let token = Arc::new(());
+        let running = Arc::downgrade(&token);
+        let (sender, outcome) = channel();
+        jobs.push(Box::new(move || {
+            let result = work();
+            drop(token);
+            drop(sender.send(result));
+        }));
+        Pending { drive: Arc::clone(self), outcome, running, was_slow: false }
+    }
+
     fn finished<T>(self: &Arc<Self>, outcome: Result<T>) -> Pending<T> {
         let drive = Arc::clone(self);
         Pending { drive, outcome: ready(outcome), running: Weak::new(), was_slow: false }
@@ -298,18 +318,26 @@ impl Drive {
     /// Checks the directory now. Returns true if its disk hangs.
     pub(crate) fn is_found_hanging(self: &Arc<Self>) -> bool {
         let is_written = self.state.lock().is_written;
-        if let Some(check) = self.start_check(Depth::Freeze, is_written) {
-            check.finish_check(&mut 0);
-        }
+        self.check_now(Depth::Freeze, is_written);
         self.hangs()
     }
 
+    /// Like [`Drive::start_check`], but waits for the check.
+    pub(super) fn check_now(self: &Arc<Self>, depth: Depth, is_written: bool) {
+        let mut jobs = Vec::new();
+        if let Some(check) = self.start_check(depth, is_written, &mut jobs) {
+            self.machine.pool.run_all(jobs);
+            check.finish_check(&mut 0);
+        }
+    }
+
     /// Starts a check, unless an earlier one hangs. It returns the space of the disk. `is_written`
-    /// is false if the role of the directory is read-only.
+    /// is false if the role of the directory is read-only. The caller has to run `jobs`.
     pub(super) fn start_check(
         self: &Arc<Self>,
         depth: Depth,
         is_written: bool,
+        jobs: &mut Vec<Job>,
     ) -> Option<Pending<Space>> {
         let now_ms = self.machine.clock.now_ms();
         let mut state = self.state.lock();
@@ -332,7 +360,7 @@ impl Drive {
         drop(state);
         let check = Check { is_written, checks_freeze, may_recover: is_sick && may_recover };
         let drive = Arc::clone(self);
-        let pending = self.start(move || drive.check(check));
+        let pending = self.start_among(jobs, move || drive.check(check));
         // A caller that has no other directory would have waited.
         Some(Pending { was_slow: pending.was_slow && depth != Depth::Revive, ..pending })
     }

@@ -189,11 +189,13 @@ impl Directories {
 
     /// Checks all directories at the same time. Returns the space of those that answer.
     pub(super) fn check_all(&self, depth: Depth) -> BTreeMap<u64, Space> {
+        let mut jobs = Vec::new();
         let start = |row: Directory| {
-            let check = self.drive(row.id)?.start_check(depth, row.role != Role::ReadOnly)?;
-            Some((row.id, check))
+            let is_written = row.role != Role::ReadOnly;
+            Some((row.id, self.drive(row.id)?.start_check(depth, is_written, &mut jobs)?))
         };
         let checks: Vec<_> = self.registry().directories.into_iter().filter_map(start).collect();
+        self.machine.pool.run_all(jobs);
         let mut slices = 0;
         let finished = checks.into_iter().map(|(id, check)| (id, check.finish_check(&mut slices)));
         finished.filter_map(|(id, space)| Some((id, space?))).collect()

@@ -31,7 +31,7 @@ pub use mem::MemDisk;
 pub use os::{
     CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, MAX_WHOLE_FILE_BYTES, OsDisk, PRIVATE_DIR,
     descriptor_limit, give_away_by_name, is_out_of_resources, none_if_missing, open_dir, parent_of,
-    poll, process_number, random_number, without_forks,
+    poll, process_number, random_number, wait_readable, without_forks,
 };
 pub use pool::sleep;
 pub use read_only::ReadOnlyDisk;
@@ -40,7 +40,7 @@ pub use throttle::{Pace, Throttle};
 pub(crate) use access::{check_access, is_inaccessible};
 pub(crate) use map::prefetch;
 pub(crate) use os::{ReleaseOnFork, UNNAMED_PREFIX, ok_unless_exhausted, release_on_fork, timed};
-pub(crate) use pool::{Pool, ready};
+pub(crate) use pool::{Job, Pool, ready, start_thread};
 
 use std::fmt::{self, Debug};
 use std::ops::Range;

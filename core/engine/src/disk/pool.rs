@@ -3,20 +3,34 @@
 #![allow(clippy::disallowed_methods)]
 
 use std::cell::Cell;
+use std::collections::VecDeque;
+use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Weak};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
+use super::os::ForkDelay;
 use super::process_number;
 use crate::base::sync::Mutex;
 
-type Job = Box<dyn FnOnce() + Send>;
+/// Work for a thread of the pool.
+pub(crate) type Job = Box<dyn FnOnce() + Send>;
+
+/// How long the jobs of [`Pool::run_all`] may wait for each other.
+const TURN_TIME: Duration = Duration::from_millis(20);
+
+/// The most threads that are kept for later calls.
+const MAX_IDLE: usize = 2;
 
 thread_local! {
     static IS_POOLED: Cell<bool> = const { Cell::new(false) };
+    /// Set when a thread ends, and dropped after the standard library has cleaned up.
+    static ENDING: Cell<Option<ForkDelay>> = const { Cell::new(None) };
 }
 
-/// The threads of one store or record queue. They are started when they are needed, and end with
-/// the pool. Thread-safe.
+/// The threads of one store or record queue. They are started when they are needed. A few are kept
+/// until the pool ends. Thread-safe.
 #[derive(Debug)]
 pub(crate) struct Pool {
     /// The process that owns the threads. A forked child has none of them.
@@ -42,7 +56,7 @@ impl Pool {
         self: &Arc<Self>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Receiver<T> {
-        let Some(thread) = self.take_idle().or_else(start_thread) else { return ready(work()) };
+        let Some(thread) = self.take_idle().or_else(start_pooled) else { return ready(work()) };
         let (sender, receiver) = channel();
         let pool = Arc::downgrade(self);
         let idle = thread.clone();
@@ -54,6 +68,21 @@ impl Pool {
         };
         thread.send(Box::new(job)).expect("an idle thread waits for a job");
         receiver
+    }
+
+    /// Runs jobs that normally take microseconds. One thread runs them in turn, so that few threads
+    /// wake up. If it is slow, each remaining job gets another one.
+    pub(crate) fn run_all(self: &Arc<Self>, jobs: Vec<Job>) {
+        if jobs.is_empty() {
+            return;
+        }
+        let queue = Arc::new(Mutex::new(VecDeque::from(jobs)));
+        let next = move || queue.lock().pop_front();
+        let jobs = std::iter::from_fn(next);
+        let in_turn = jobs.clone();
+        if self.run(move || in_turn.for_each(|job| job())).recv_timeout(TURN_TIME).is_err() {
+            jobs.for_each(|job| drop(self.run(job)));
+        }
     }
 
     fn take_idle(&self) -> Option<Sender<Job>> {
@@ -81,12 +110,13 @@ pub(crate) fn ready<T>(value: T) -> Receiver<T> {
 fn put_back(pool: &Weak<Pool>, thread: Sender<Job>) {
     if let Some(pool) = pool.upgrade().filter(|pool| pool.process == process_number())
         && let Some(idle) = pool.idle.lock().as_mut()
+        && idle.len() < MAX_IDLE
     {
         idle.push(thread);
     }
 }
 
-fn start_thread() -> Option<Sender<Job>> {
+fn start_pooled() -> Option<Sender<Job>> {
     let (sender, jobs) = channel::<Job>();
     let work = move || {
         IS_POOLED.set(true);
@@ -94,11 +124,24 @@ fn start_thread() -> Option<Sender<Job>> {
             job();
         }
     };
-    let started = std::thread::Builder::new().name("spanlog-disk".to_owned()).spawn(work);
-    started.ok().map(|_| sender)
+    start_thread("disk", work).ok().map(|_| sender)
+}
+
+/// Starts a thread. While it starts and while it ends, the standard library may hold a global lock,
+/// which a child would inherit locked. So forks wait for both.
+pub(crate) fn start_thread(
+    name: &str,
+    run: impl FnOnce() + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    let starting = ForkDelay::begin();
+    std::thread::Builder::new().name(format!("spanlog-{name}")).spawn(move || {
+        drop(starting);
+        run();
+        ENDING.set(Some(ForkDelay::begin()));
+    })
 }
 
 /// Pauses between two checks of something that sends no notification, such as another process.
-pub fn sleep(time: std::time::Duration) {
+pub fn sleep(time: Duration) {
     std::thread::sleep(time);
 }

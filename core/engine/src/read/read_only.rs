@@ -107,7 +107,8 @@ impl ReadOnlyView {
         let mut started = Workers::new(&engine.root, &engine.clock, engine.log.poison());
         let view = Arc::clone(self);
         let poll = Box::new(move |now_ms| view.poll(now_ms));
-        started.spawn("follow", &engine.notifiers.index, poll)?;
+        started.add("follow", &engine.notifiers.index, poll, || false);
+        started.start()?;
         *worker = Some(started);
         Ok(())
     }

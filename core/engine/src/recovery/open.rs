@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
-use crate::base::waiting::Waiters;
+use crate::base::waiting::{Interest, Waiters};
 use crate::changes::Unlogged;
 use crate::checkpoint::{Checkpoints, Floors};
 use crate::directory::{SavedWatermarks, with_reserve};
@@ -233,6 +233,7 @@ impl Survey {
             losses: Losses::default(),
             unlogged: Unlogged::default(),
             waiting: Waiters::default(),
+            tail_interest: Interest::default(),
             notifiers: Notifiers { clean, prepare, ..Notifiers::default() },
             closed: AtomicBool::new(false),
             root: self.root,

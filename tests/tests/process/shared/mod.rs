@@ -20,7 +20,7 @@ const NOW: Duration = Duration::ZERO;
 const LONG: Duration = Duration::from_secs(120);
 const SOCKET: &str = ".spanlog/socket";
 
-fn wait_until(is_met: impl Fn() -> bool) {
+pub fn wait_until(is_met: impl Fn() -> bool) {
     let start = Instant::now();
     while !is_met() {
         assert!(start.elapsed() < LONG, "timed out");

@@ -189,6 +189,10 @@ impl Queues {
             if is_first_change {
                 changed.push(Arc::clone(&queue));
             }
+            // Both marks are taken.
+            if queue.interest.take() | queue.topic_interest().take() {
+                self.grown.lock().push(Arc::clone(&queue));
+            }
             if bytes >= share {
                 large.push(queue);
             }
@@ -201,6 +205,11 @@ impl Queues {
                 log::debug!("index entries stay in memory: {error}");
             }
         }
+    }
+
+    /// Returns the queues that have grown since the last call, unless no caller waits for them.
+    pub(crate) fn take_grown(&self) -> Vec<Arc<ConsumeQueue>> {
+        std::mem::take(&mut self.grown.lock())
     }
 
     /// Writes the visible entries of the records below `limit`, unless the store is read-only.

@@ -125,6 +125,13 @@ pub fn poll<const N: usize>(
     }
 }
 
+/// Waits until a descriptor is readable or has failed. Returns false after a timeout or a signal.
+#[must_use]
+pub fn wait_readable<const N: usize>(descriptors: [BorrowedFd<'_>; N], timeout: Duration) -> bool {
+    let events = poll(descriptors, PollFlags::IN, Some(timeout));
+    !events.is_ok_and(|events| events.iter().all(PollFlags::is_empty))
+}
+
 fn failed(error: io::Error) -> Error {
     Error::io("create event descriptor", Path::new("eventfd"), error)
 }

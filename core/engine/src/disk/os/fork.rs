@@ -12,10 +12,12 @@ use std::ops::Deref;
 use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use rustix::io::fcntl_dupfd_cloexec;
 
+use super::event::Deadline;
 use super::opening::above_standard_streams;
 use super::system::{OPEN_INERT, word_cleared_by_fork};
 
@@ -31,6 +33,12 @@ static INHERITED: Mutex<Inherited> =
 
 /// Points to the result of [`process_number`], which a fork resets to 0. Null before the first use.
 static PROCESS: AtomicPtr<AtomicU32> = AtomicPtr::new(std::ptr::null_mut());
+
+/// The number of [`ForkDelay`]s that exist.
+static DELAYS: AtomicU32 = AtomicU32::new(0);
+
+/// The longest wait for them. A child that ran no fork handlers may have inherited some.
+const MAX_DELAY: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// The thread that forks holds the lock meanwhile, so that the list is complete.
@@ -127,6 +135,23 @@ pub fn without_forks<T>(call: impl FnOnce() -> T) -> T {
     call()
 }
 
+/// Like [`without_forks`] until it is dropped, which another thread may do.
+#[derive(Debug)]
+pub(crate) struct ForkDelay(());
+
+impl ForkDelay {
+    pub(crate) fn begin() -> Self {
+        without_forks(|| DELAYS.fetch_add(1, Ordering::AcqRel));
+        Self(())
+    }
+}
+
+impl Drop for ForkDelay {
+    fn drop(&mut self) {
+        DELAYS.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
 fn inherited() -> MutexGuard<'static, Inherited> {
     INHERITED.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -147,6 +172,11 @@ fn install_handlers() -> io::Result<()> {
 extern "C" fn before() {
     // This fails only if the thread forks while it exits.
     let _ = FORKING.try_with(|guard| guard.set(Some(guard.take().unwrap_or_else(inherited))));
+    let end = Deadline::after(MAX_DELAY);
+    while DELAYS.load(Ordering::Acquire) > 0 && !end.remaining().is_zero() {
+        // SAFETY: `usleep` takes a plain number.
+        unsafe { libc::usleep(50) };
+    }
 }
 
 extern "C" fn in_parent() {
@@ -154,6 +184,7 @@ extern "C" fn in_parent() {
 }
 
 extern "C" fn in_child() {
+    DELAYS.store(0, Ordering::Relaxed);
     if let Some(word) = process_word() {
         word.store(0, Ordering::Relaxed);
     }

@@ -25,7 +25,7 @@ use fallbacks as system;
 use linux as system;
 
 pub use calls::{descriptor_limit, random_number};
-pub use event::{Deadline, EventFd, poll};
+pub use event::{Deadline, EventFd, poll, wait_readable};
 pub use file_system::OsDisk;
 pub use fork::{CloseOnFork, process_number, without_forks};
 pub use opening::{MAX_WHOLE_FILE_BYTES, open_dir, parent_of};
@@ -35,7 +35,7 @@ pub use resources::is_out_of_resources;
 pub use system::EVENT_DESCRIPTORS;
 
 pub(crate) use event::timed;
-pub(crate) use fork::{ReleaseOnFork, release_on_fork};
+pub(crate) use fork::{ForkDelay, ReleaseOnFork, release_on_fork};
 pub(crate) use paths::UNNAMED_PREFIX;
 pub(crate) use resources::ok_unless_exhausted;
 

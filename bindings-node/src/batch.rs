@@ -204,17 +204,9 @@ fn write_row(row: &mut [u64], item: &Item<'_>, view: &MessageView<'_>, start: us
         assert!(offset <= record.len(), "the record contains the field");
         pair((start + offset) as u32, field.len() as u32)
     };
-    let mut tags = 0;
-    let mut keys = 0;
-    let mut unique_id = 0;
-    for (name, value) in view.properties() {
-        match name {
-            property::TAGS => tags = location(value.as_bytes()),
-            property::KEYS => keys = location(value.as_bytes()),
-            property::UNIQ_KEY => unique_id = location(value.as_bytes()),
-            _ => {}
-        }
-    }
+    let values = view.property_values([property::TAGS, property::KEYS, property::UNIQ_KEY]);
+    let [tags, keys, unique_id] =
+        values.map(|value| value.map_or(0, |text| location(text.as_bytes())));
     let (offset, attempt) = match item {
         Item::Stored(stored) => (stored.queue_offset().get(), stored.attempt()),
         Item::Record(_) => (view.queue_offset(), 0),
@@ -227,7 +219,7 @@ fn write_row(row: &mut [u64], item: &Item<'_>, view: &MessageView<'_>, start: us
         pair(view.queue(), view.flag() as u32),
         location(record),
         location(view.stored_body()),
-        location(view.topic().as_bytes()),
+        pair((start + view.topic_start()) as u32, view.topic().len() as u32),
         tags,
         keys,
         unique_id,

@@ -101,32 +101,26 @@ impl Store {
             || id.is_some()
             || ttl.is_some()
             || properties.as_ref().is_some_and(|properties| !properties.is_empty());
-        let keys = keys.unwrap_or_default();
-        let properties = properties.unwrap_or_default();
-        match MessageArgument::new("body", body)? {
-            MessageArgument::Body(body) => {
-                let lists = PropertyLists::new(&keys, &properties);
-                let mut message = lists.apply_to(body.message(topic, queue, tags));
+        let argument = MessageArgument::new("body", body)?;
+        let mut message = argument.message(topic, queue, tags);
+        let lists = match argument.new_message() {
+            Some(_) if has_more => {
+                let text =
+                    "pass tags, keys, properties, delay, id and ttl to the NewMessage instead";
+                return Err(PyTypeError::new_err(text));
+            }
+            Some(new_message) => PropertyLists::of(new_message),
+            None => {
                 message.delay_ms = delay_ms(delay)?;
                 message.deliver_at_ms = deliver_at_ms.unwrap_or(0);
                 message.id = id;
                 message.ttl_ms = ttl_ms(ttl)?;
-                self.put(py, &message, durable)
+                let keys = keys.as_deref().unwrap_or_default();
+                PropertyLists::new(keys, properties.as_deref().unwrap_or_default())
             }
-            MessageArgument::NewMessage(_) if has_more => {
-                let text =
-                    "pass tags, keys, properties, delay, id and ttl to the NewMessage instead";
-                Err(PyTypeError::new_err(text))
-            }
-            MessageArgument::NewMessage(new_message) => {
-                let new_message = new_message.get();
-                self.put(
-                    py,
-                    &PropertyLists::of(new_message).apply_to(new_message.message(topic, queue)),
-                    durable,
-                )
-            }
-        }
+        };
+        lists.apply_to(&mut message);
+        self.put(py, &message, durable)
     }
 
     /// Appends messages to one queue, one after the other. Either all of them are appended or none.
@@ -162,27 +156,20 @@ impl Store {
         let expected = "a list of payloads and spanlog.NewMessage objects";
         let given =
             items("messages", expected, messages, |name, item| MessageArgument::new(name, item))?;
-        let receipt = call(py, || {
-            let lists: Vec<_> = given
-                .iter()
-                .filter_map(MessageArgument::new_message)
-                .map(PropertyLists::of)
-                .collect();
-            let mut next_lists = lists.iter();
-            let messages = given.iter().map(|argument| match argument {
-                MessageArgument::Body(body) => body.message(topic, queue, tags),
-                MessageArgument::NewMessage(new_message) => {
-                    let lists = next_lists.next().expect("one for each NewMessage");
-                    lists.apply_to(new_message.get().message(topic, queue))
-                }
-            });
-            let messages: Vec<_> = messages.collect();
-            if durable {
-                store.append_batch_durable(&messages)
-            } else {
-                store.append_batch(&messages)
-            }
-        })?;
+        let new_messages = given.iter().map(MessageArgument::new_message).enumerate();
+        let lists: Vec<_> =
+            new_messages.filter_map(|(at, given)| Some((at, PropertyLists::of(given?)))).collect();
+        let mut messages: Vec<_> =
+            given.iter().map(|argument| argument.message(topic, queue, tags)).collect();
+        for (at, lists) in &lists {
+            lists.apply_to(&mut messages[*at]);
+        }
+        let append = if durable {
+            spanlog::Store::append_batch_durable
+        } else {
+            spanlog::Store::append_batch
+        };
+        let receipt = call(py, || append(store, &messages))?;
         Ok(receipt.into())
     }
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use pyo3::exceptions::{PyAttributeError, PyOverflowError, PyTypeError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
-use pyo3::types::{PyDict, PyString};
+use pyo3::types::{PyDict, PyList, PyString};
 use spanlog::{Error, ErrorKind, Lease};
 
 use crate::errors::into_exception;
@@ -59,9 +59,12 @@ pub fn extract<'a, 'py, T>(name: &str, value: &'a Bound<'py, PyAny>) -> PyResult
 where
     T: FromPyObject<'a, 'py> + Expected,
 {
-    // The core checks the number of a queue, which has a smaller range than its type.
-    let expected = if name == "queue" { "a whole number from 0 to 2^31 - 1" } else { T::EXPECTED };
-    value.extract::<T>().map_err(|error| argument_error(name, expected, value, error.into()))
+    value.extract::<T>().map_err(|error| {
+        // The core checks the number of a queue, which has a smaller range than its type.
+        let expected =
+            if name == "queue" { "a whole number from 0 to 2^31 - 1" } else { T::EXPECTED };
+        argument_error(name, expected, value, error.into())
+    })
 }
 
 /// Returns the error for a value that has the wrong type or is out of range. Other errors are
@@ -165,7 +168,11 @@ pub fn items<'py, T>(
         return Err(argument_error(name, expected, list, PyTypeError::new_err(())));
     }
     let items = list.try_iter().map_err(|error| argument_error(name, expected, list, error))?;
-    items.enumerate().map(|(at, item)| make(format_args!("{name}[{at}]"), &item?)).collect()
+    let mut made = Vec::with_capacity(list.cast::<PyList>().map_or(0, |list| list.len()));
+    for (at, item) in items.enumerate() {
+        made.push(make(format_args!("{name}[{at}]"), &item?)?);
+    }
+    Ok(made)
 }
 
 /// Names and values of properties.

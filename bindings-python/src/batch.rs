@@ -1,16 +1,15 @@
 //! Batches of messages, and iterators over messages.
 
-use std::borrow::Cow;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pyo3::exceptions::PyIndexError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
-use spanlog::{Error, ReadStatus};
+use spanlog::{MessageView, ReadStatus, Stored};
 
 use crate::arguments;
-use crate::errors::exception;
-use crate::message::Message;
+use crate::errors::into_exception;
+use crate::message::{Message, Record};
 use crate::reports;
 
 /// The messages found by one read, in queue order; after a lookup by key or id, newest first.
@@ -20,33 +19,33 @@ use crate::reports;
 #[pyclass(frozen, module = "spanlog")]
 pub struct Batch(pub Arc<CheckedBatch>);
 
-/// A batch whose messages have been checked.
+/// A batch whose messages are checked when they are accessed. Python code then runs while the next
+/// ones arrive in the processor's cache, which a separate pass would have to wait for.
 pub struct CheckedBatch {
     batch: spanlog::Batch,
-    /// The errors of corrupt messages, by index. Almost always empty.
-    damage: Vec<(usize, Error)>,
+    verify: bool,
     copy: bool,
 }
 
 impl CheckedBatch {
-    /// Checks the structure of all messages and, with `verify`, also their checksums.
-    pub fn check(batch: spanlog::Batch, verify: bool, copy: bool) -> Self {
-        let check = |stored: spanlog::Stored<'_>| {
-            if verify { stored.decode_verified().err() } else { stored.decode().err() }
-        };
-        let checked = batch.iter().enumerate();
-        let damage = checked.filter_map(|(at, stored)| Some((at, check(stored)?))).collect();
-        Self { batch, damage, copy }
+    /// Wraps a batch. With `verify`, the checksums are checked too, not only the structure.
+    pub fn new(batch: spanlog::Batch, verify: bool, copy: bool) -> Self {
+        Self { batch, verify, copy }
+    }
+
+    fn decode<'a>(&self, stored: Stored<'a>) -> spanlog::Result<MessageView<'a>> {
+        if self.verify { stored.decode_verified() } else { stored.decode() }
     }
 
     fn message(&self, at: usize) -> PyResult<Option<Message>> {
-        if let Some((_, error)) = self.damage.iter().find(|(damaged, _)| *damaged == at) {
-            return Err(exception(error));
-        }
-        let message = |stored: spanlog::Stored<'_>| {
-            Message::new(stored.slice(), stored.queue_offset().get(), self.copy)
+        let Some(stored) = self.batch.get(at) else { return Ok(None) };
+        let view = self.decode(stored).map_err(into_exception)?;
+        let record = if self.copy {
+            Record::Copied(view.bytes().into())
+        } else {
+            Record::Mapped(stored.slice())
         };
-        Ok(self.batch.get(at).map(message))
+        Ok(Some(Message::new(record, &view, stored.queue_offset().get())))
     }
 }
 
@@ -89,22 +88,12 @@ impl Batch {
     ///     CorruptError: A message is corrupt or cannot be decompressed. The others can still be
     ///         accessed one by one.
     fn bodies<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyList>> {
-        if let Some((_, error)) = self.0.damage.first() {
-            return Err(exception(error));
+        let bodies = PyList::empty(py);
+        for stored in self.0.batch.iter() {
+            let body = self.0.decode(stored).and_then(|view| view.body());
+            bodies.append(PyBytes::new(py, &body.map_err(into_exception)?))?;
         }
-        let mut failure = None;
-        let bodies = self.0.batch.iter().map(|stored| {
-            let body = stored.decode().expect("the structure was checked").body();
-            PyBytes::new(
-                py,
-                &body.unwrap_or_else(|error| {
-                    failure.get_or_insert(error);
-                    Cow::default()
-                }),
-            )
-        });
-        let bodies = PyList::new(py, bodies)?;
-        failure.map_or(Ok(bodies), |error| Err(exception(&error)))
+        Ok(bodies)
     }
 
     fn __len__(&self) -> usize {

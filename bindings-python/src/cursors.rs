@@ -14,7 +14,7 @@ use spanlog::{Error, ErrorKind, Lease, QueueOffset, ReadLimits, Seek};
 use crate::arguments;
 use crate::calls::{Detached, call};
 use crate::errors::{exception, into_exception};
-use crate::message::Message;
+use crate::message::{Message, Record};
 use crate::reports;
 use crate::store::Store;
 use crate::watch::{Watch, sleep_on, wait_or_sleep};
@@ -182,9 +182,13 @@ impl Polled {
         let mut polled = Self { missed: delivery.missed().to_vec(), ..Self::default() };
         for stored in delivery.iter() {
             match stored.decode_verified() {
-                Ok(_) => polled.messages.push(
-                    Message::new(stored.slice(), stored.queue_offset().get(), false)
-                        .with_delivery(stored.attempt(), stored.lease()),
+                Ok(view) => polled.messages.push(
+                    Message::new(
+                        Record::Mapped(stored.slice()),
+                        &view,
+                        stored.queue_offset().get(),
+                    )
+                    .with_delivery(stored.attempt(), stored.lease()),
                 ),
                 Err(error) => polled.failures.push((stored.queue(), error)),
             }

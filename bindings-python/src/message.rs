@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::ffi::c_int;
+use std::ops::Range;
 use std::sync::OnceLock;
 
 use pyo3::exceptions::{PyBufferError, PyValueError};
@@ -28,6 +29,8 @@ use crate::errors::into_exception;
 #[pyclass(frozen, module = "spanlog")]
 pub struct Message {
     record: Record,
+    /// Where the body is in the record, unless it is compressed.
+    plain_body: Option<Range<usize>>,
     /// The decompressed body, if it was compressed and has been used.
     decompressed: OnceLock<Box<[u8]>>,
     /// Offset in the queue.
@@ -40,18 +43,24 @@ pub struct Message {
     pub lease: Option<Lease>,
 }
 
-/// The bytes of a record: in a mapped file, or copied.
-enum Record {
+/// The bytes of a record: in a mapped file, or copied. A copy keeps no file mapped.
+pub enum Record {
     Mapped(Slice),
     Copied(Box<[u8]>),
 }
 
 impl Message {
-    /// Creates a message from a record whose structure was checked. A copy keeps no file mapped.
-    pub fn new(record: Slice, queue_offset: u64, copy: bool) -> Self {
-        let record =
-            if copy { Record::Copied(record.to_vec().into()) } else { Record::Mapped(record) };
-        Self { record, decompressed: OnceLock::new(), queue_offset, attempt: 0, lease: None }
+    /// Creates a message from a record, which `view` was parsed from.
+    pub fn new(record: Record, view: &MessageView<'_>, queue_offset: u64) -> Self {
+        let plain_body = (!view.is_compressed()).then(|| view.body_range());
+        Self {
+            record,
+            plain_body,
+            decompressed: OnceLock::new(),
+            queue_offset,
+            attempt: 0,
+            lease: None,
+        }
     }
 
     /// Sets how many times a cursor has delivered the message, and the lease of this delivery.
@@ -72,14 +81,13 @@ impl Message {
 
     /// Returns the body. Its address does not change while the message exists.
     fn payload(&self, py: Python<'_>) -> PyResult<&[u8]> {
-        let view = self.view();
-        if !view.is_compressed() {
-            return Ok(view.stored_body());
+        if let Some(range) = &self.plain_body {
+            return Ok(&self.bytes()[range.clone()]);
         }
         if let Some(body) = self.decompressed.get() {
             return Ok(body);
         }
-        let body = call(py, || view.body().map(Cow::into_owned))?;
+        let body = call(py, || self.view().body().map(Cow::into_owned))?;
         Ok(self.decompressed.get_or_init(|| body.into()))
     }
 }
@@ -251,10 +259,10 @@ impl Message {
         attempt: u32,
         lease: Option<&str>,
     ) -> PyResult<Self> {
-        MessageView::parse(record).map_err(|_| PyValueError::new_err("invalid record"))?;
+        let view =
+            MessageView::parse(record).map_err(|_| PyValueError::new_err("invalid record"))?;
         let lease = lease.map(str::parse).transpose().map_err(into_exception)?;
-        let record = Record::Copied(record.into());
-        Ok(Self { record, decompressed: OnceLock::new(), queue_offset, attempt, lease })
+        Ok(Self { attempt, lease, ..Self::new(Record::Copied(record.into()), &view, queue_offset) })
     }
 
     /// True even if the body is empty.

@@ -37,11 +37,6 @@ impl Deref for Body {
 }
 
 impl Body {
-    /// Returns a message with this body.
-    pub fn message<'a>(&'a self, topic: &'a str, queue: u32, tags: Option<&'a str>) -> Message<'a> {
-        Message { tags, ..Message::new(topic, queue, self) }
-    }
-
     /// Converts the argument `name`.
     pub fn new(name: impl Display, object: &Bound<'_, PyAny>) -> PyResult<Self> {
         Self::convert(name, "bytes, a str, or a dict or list for JSON", object)
@@ -195,35 +190,46 @@ pub fn parse_host(name: &str, text: &str) -> PyResult<SocketAddr> {
 }
 
 /// An argument of `append` or an item of `append_many`.
-pub enum MessageArgument {
-    /// A payload only.
+pub enum MessageArgument<'py> {
+    /// A payload of the most common type, which needs no conversion.
+    Bytes(Bound<'py, PyBytes>),
+    /// Another payload.
     Body(Body),
     /// A message with all its fields.
-    NewMessage(Py<NewMessage>),
+    NewMessage(Bound<'py, NewMessage>),
 }
 
-impl MessageArgument {
+impl<'py> MessageArgument<'py> {
     /// Converts the argument `name`.
-    pub fn new(name: impl Display, object: &Bound<'_, PyAny>) -> PyResult<Self> {
-        // Fast path for the most common type.
-        if let Ok(bytes) = object.cast::<PyBytes>() {
-            return Ok(Self::Body(Body::Borrowed(bytes.clone().into())));
+    #[inline]
+    pub fn new(name: impl Display, object: &Bound<'py, PyAny>) -> PyResult<Self> {
+        if let Ok(bytes) = object.cast_exact::<PyBytes>() {
+            return Ok(Self::Bytes(bytes.clone()));
         }
-        match object.cast::<NewMessage>() {
-            Ok(new_message) => Ok(Self::NewMessage(new_message.clone().unbind())),
-            Err(_) => {
-                let expected = "bytes, a str, a dict or list for JSON, or a spanlog.NewMessage";
-                Body::convert(name, expected, object).map(Self::Body)
-            }
+        if let Ok(new_message) = object.cast::<NewMessage>() {
+            return Ok(Self::NewMessage(new_message.clone()));
         }
+        let expected = "bytes, a str, a dict or list for JSON, or a spanlog.NewMessage";
+        Body::convert(name, expected, object).map(Self::Body)
     }
 
     /// Returns the message, if this is not a payload only.
     pub fn new_message(&self) -> Option<&NewMessage> {
         match self {
-            Self::Body(_) => None,
             Self::NewMessage(new_message) => Some(new_message.get()),
+            _ => None,
         }
+    }
+
+    /// Returns the message, without keys and properties. `tags` are those of a payload.
+    #[inline]
+    pub fn message<'a>(&'a self, topic: &'a str, queue: u32, tags: Option<&'a str>) -> Message<'a> {
+        let body = match self {
+            Self::Bytes(bytes) => bytes.as_bytes(),
+            Self::Body(body) => body,
+            Self::NewMessage(new_message) => return new_message.get().message(topic, queue),
+        };
+        Message { tags, ..Message::new(topic, queue, body) }
     }
 }
 
@@ -235,7 +241,8 @@ pub struct PropertyLists<'a> {
 
 impl<'a> PropertyLists<'a> {
     /// Borrows these keys and properties.
-    pub fn new(keys: &'a [PyBackedStr], properties: &'a Properties) -> Self {
+    #[inline]
+    pub fn new(keys: &'a [PyBackedStr], properties: &'a [(PyBackedStr, PyBackedStr)]) -> Self {
         let keys = keys.iter().map(|key| &**key).collect();
         let properties = properties.iter().map(|(name, value)| (&**name, &**value)).collect();
         Self { keys, properties }
@@ -247,8 +254,9 @@ impl<'a> PropertyLists<'a> {
     }
 
     /// Sets the keys and properties of `message`.
-    pub fn apply_to(&'a self, message: Message<'a>) -> Message<'a> {
-        message.keys(&self.keys).properties(&self.properties)
+    pub fn apply_to(&'a self, message: &mut Message<'a>) {
+        message.keys = &self.keys;
+        message.properties = &self.properties;
     }
 }
 

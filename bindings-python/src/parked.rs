@@ -1,7 +1,6 @@
 //! Methods of `Store` for transactions.
 
 use pyo3::prelude::*;
-use spanlog::Message;
 
 use crate::arguments;
 use crate::calls::call;
@@ -40,15 +39,13 @@ impl Store {
     ) -> PyResult<String> {
         let store = self.inner()?;
         let given = MessageArgument::new("body", body)?;
-        let prepare =
-            |message: Message<'_>| store.prepare(&Message { id: id.or(message.id), ..message });
-        call(py, || match &given {
-            MessageArgument::Body(body) => prepare(body.message(topic, queue, None)),
-            MessageArgument::NewMessage(new_message) => {
-                let lists = PropertyLists::of(new_message.get());
-                prepare(lists.apply_to(new_message.get().message(topic, queue)))
-            }
-        })
+        let lists = given.new_message().map(PropertyLists::of);
+        let mut message = given.message(topic, queue, None);
+        if let Some(lists) = &lists {
+            lists.apply_to(&mut message);
+        }
+        message.id = id.or(message.id);
+        call(py, || store.prepare(&message))
     }
 
     /// Appends a prepared message to its topic.

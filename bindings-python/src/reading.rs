@@ -13,7 +13,7 @@ use crate::arguments;
 use crate::batch::{Batch, CheckedBatch, Messages};
 use crate::calls::call;
 use crate::errors::into_exception;
-use crate::message::Message;
+use crate::message::{Message, Record};
 use crate::reports;
 use crate::store::Store;
 
@@ -99,9 +99,8 @@ impl Store {
         let store = self.inner()?;
         let filter = Filter::new(tags, r#where)?;
         let read_arguments = (topic, queue, offset, ReadLimits { max_messages, max_bytes });
-        let batch = call(py, || {
-            Ok(CheckedBatch::check(filter.read(store, read_arguments)?, verify, copy))
-        })?;
+        let batch =
+            call(py, || Ok(CheckedBatch::new(filter.read(store, read_arguments)?, verify, copy)))?;
         Ok(Batch(Arc::new(batch)))
     }
 
@@ -139,7 +138,7 @@ impl Store {
         let source = move |py: Python<'_>, from: u64| {
             let store = slf.get().inner()?;
             let read_arguments = (&*topic, queue, from, ReadLimits::default());
-            call(py, || Ok(CheckedBatch::check(filter.read(store, read_arguments)?, verify, false)))
+            call(py, || Ok(CheckedBatch::new(filter.read(store, read_arguments)?, verify, false)))
         };
         Ok(Messages::from_source(Box::new(source), offset))
     }
@@ -198,7 +197,7 @@ impl Store {
         let to_ms = to_ms.unwrap_or(i64::MAX);
         let query = KeyQuery { kind, from_ms, to_ms, max_messages };
         let found =
-            call(py, || Ok(CheckedBatch::check(store.query(topic, key, &query)?, verify, false)))?;
+            call(py, || Ok(CheckedBatch::new(store.query(topic, key, &query)?, verify, false)))?;
         Ok(Batch(Arc::new(found)))
     }
 
@@ -223,8 +222,7 @@ impl Store {
         #[pyo3(from_py_with = arguments::id)] id: &str,
     ) -> PyResult<Batch> {
         let store = self.inner()?;
-        let found =
-            call(py, || Ok(CheckedBatch::check(store.find_by_id(topic, id)?, true, false)))?;
+        let found = call(py, || Ok(CheckedBatch::new(store.find_by_id(topic, id)?, true, false)))?;
         Ok(Batch(Arc::new(found)))
     }
 
@@ -291,8 +289,7 @@ impl Store {
         let store = self.inner()?;
         let record = call(py, || store.get(Position::new(position)))?;
         let view = spanlog::MessageView::parse(&record).expect("the core checked the record");
-        let queue_offset = view.queue_offset();
-        Ok(Message::new(record, queue_offset, false))
+        Ok(Message::new(Record::Mapped(record.clone()), &view, view.queue_offset()))
     }
 
     /// Returns the first offset kept and the end of a queue.

@@ -74,17 +74,10 @@ impl spanlog_message_view {
         queue_offset: u64,
         body: Result<&[u8], spanlog_status>,
     ) -> Self {
-        let mut found = [spanlog_bytes::NONE; 3];
-        for (name, value) in view.properties() {
-            let at = match name {
-                property::TAGS => 0,
-                property::KEYS => 1,
-                property::UNIQ_KEY => 2,
-                _ => continue,
-            };
-            found[at] = spanlog_bytes::new(value.as_bytes());
-        }
-        let [tags, keys, unique_id] = found;
+        let values = view.property_values([property::TAGS, property::KEYS, property::UNIQ_KEY]);
+        let [tags, keys, unique_id] = values.map(|value| {
+            value.map_or(spanlog_bytes::NONE, |value| spanlog_bytes::new(value.as_bytes()))
+        });
         Self {
             topic: spanlog_bytes::new(view.topic().as_bytes()),
             body: body.map_or(spanlog_bytes::NONE, spanlog_bytes::new),

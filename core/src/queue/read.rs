@@ -52,7 +52,8 @@ impl RecordQueue {
             return Ok(is_valid.then_some(head));
         }
         let bytes = map.bytes(payload.clone(), readable).expect("below the checked end");
-        map.prefetch(payload.end, head.len + FRAME_HEAD_BYTES as u32);
+        // The record after the next one, if they are as long as this one.
+        map.prefetch(from + 2 * head.frame_bytes(), head.len + FRAME_HEAD_BYTES as u32);
         let payload_checksum = checksum(bytes);
         let is_valid =
             head_bytes.is_some_and(|found| head.is_valid(self.seed, found, payload_checksum));

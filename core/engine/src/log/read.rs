@@ -14,7 +14,7 @@ use crate::log::Log;
 use crate::record::{MIN_RECORD_BYTES, MessageView};
 use crate::segment::{Segment, SegmentList};
 
-/// The last bytes of the log are in memory until they are flushed, so they are read without a check.
+/// The last bytes of the log are in memory until they are flushed, so they need no check.
 const FRESH_BYTES: u64 = 256 * 1024;
 
 /// The smallest unit that a device fails to read.
@@ -235,6 +235,14 @@ impl LogReader {
             && let Some(at) = position.get().checked_sub(mapped.segment.base().get())
         {
             mapped.map.prefetch(at, len);
+        }
+    }
+
+    /// Like [`LogReader::prefetch`], for at most `len` bytes of a span.
+    #[inline]
+    pub(crate) fn prefetch_span(&self, span: Span, len: u32) {
+        if let Some(mapped) = self.maps.get(span.map as usize) {
+            mapped.map.prefetch(u64::from(span.at), span.len.min(len));
         }
     }
 

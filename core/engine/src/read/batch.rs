@@ -1,5 +1,6 @@
 //! [`Batch`], records that stay mapped for as long as it exists.
 
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -214,6 +215,7 @@ impl Batch {
 }
 
 impl<'a> Stored<'a> {
+    #[inline]
     fn span(&self) -> Span {
         self.batch.messages[self.at].1
     }
@@ -252,6 +254,7 @@ impl<'a> Stored<'a> {
 
     /// Returns the bytes of the whole record.
     #[must_use]
+    #[inline]
     pub fn bytes(&self) -> &'a [u8] {
         if let Some((bytes, ..)) = self.batch.copies.get(self.at) {
             return bytes;
@@ -272,8 +275,11 @@ impl<'a> Stored<'a> {
     ///
     /// # Errors
     /// `Corrupt` if the record is malformed. The error has its path and position.
+    #[inline]
     pub fn decode(&self) -> Result<MessageView<'a>> {
-        MessageView::parse(self.bytes()).map_err(|damage| self.corrupt(&damage.to_string()))
+        let topic = self.batch.queue.as_ref().map(|queue| queue.topic());
+        let view = MessageView::parse_expecting(self.bytes(), topic);
+        view.map_err(|damage| self.corrupt(&damage))
     }
 
     /// Decodes the message and verifies all its checksums.
@@ -283,14 +289,14 @@ impl<'a> Stored<'a> {
     /// error has its path and position.
     pub fn decode_verified(&self) -> Result<MessageView<'a>> {
         // Verifying reads the whole record. Meanwhile, prefetch the next one.
-        if let Some(next) = self.batch.get(self.at + 1) {
-            self.batch.reader.prefetch(next.position(), next.span().len.min(AHEAD_BYTES));
+        if let Some(&(_, next)) = self.batch.messages.get(self.at + 1) {
+            self.batch.reader.prefetch_span(next, AHEAD_BYTES);
         }
         let view = self.decode()?;
-        view.verify().map_err(|damage| self.corrupt(&damage.to_string()))?;
-        let queue = self.batch.queue.as_ref().filter(|queue| !is_light_topic(queue.topic()));
-        if queue.is_some_and(|queue| queue.topic() != view.topic()) {
-            return Err(self.corrupt("its topic differs from that of the queue"));
+        view.verify().map_err(|damage| self.corrupt(&damage))?;
+        let topic = self.batch.queue.as_ref().map(|queue| queue.topic());
+        if topic.is_some_and(|topic| topic != view.topic() && !is_light_topic(topic)) {
+            return Err(self.corrupt(&"its topic differs from that of the queue"));
         }
         Ok(view)
     }
@@ -303,7 +309,8 @@ impl<'a> Stored<'a> {
         }
     }
 
-    fn corrupt(&self, damage: &str) -> Error {
+    #[cold]
+    fn corrupt(&self, damage: &dyn Display) -> Error {
         Error::new(ErrorKind::Corrupt, format!("the record is corrupt: {damage}"))
             .at(self.path())
             .with_offset(self.position().get())

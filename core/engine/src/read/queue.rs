@@ -272,13 +272,11 @@ impl Batch {
 
     /// Returns true if the record contains the queue and the offset at which it was found.
     fn has_offset(&self, record: &[u8], offset: QueueOffset) -> bool {
-        let Some(queue) = self.queue.as_ref().filter(|queue| !is_light_topic(queue.topic())) else {
-            return true;
-        };
+        let Some(queue) = &self.queue else { return true };
         let id = bytes::read_i32(record, QUEUE).and_then(|id| u32::try_from(id).ok());
         let number =
             bytes::read_i64(record, QUEUE_OFFSET).and_then(|number| u64::try_from(number).ok());
-        id == Some(queue.id()) && number == Some(offset.get())
+        (id == Some(queue.id()) && number == Some(offset.get())) || is_light_topic(queue.topic())
     }
 }
 

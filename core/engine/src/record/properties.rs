@@ -5,8 +5,6 @@
 //! last value counts. This matches RocketMQ's `MessageDecoder`.
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::unwrap_used))]
 
-use crate::base::crc::checksum;
-
 /// Names of properties that the store uses.
 pub mod property {
     /// The keys by which a message can be looked up, separated by spaces.
@@ -122,6 +120,10 @@ pub(super) fn split_record_checksum(record: &[u8]) -> Option<(&[u8], &[u8; DIGIT
 /// match, so that a corrupt name does not turn off verification.
 pub(super) fn has_record_checksum(properties: &[u8]) -> bool {
     let Some(tail) = properties.last_chunk::<RECORD_CHECKSUM_BYTES>() else { return false };
+    // Nearly all are intact, and counting takes ten times as long.
+    if split_record_checksum(tail).is_some() {
+        return true;
+    }
     let is_fixed = |at: usize| !(FIRST_DIGIT..FIRST_DIGIT + DIGITS).contains(&at);
     let pairs = tail.iter().zip(EMPTY_RECORD_CHECKSUM).enumerate();
     let same = pairs.filter(|(at, (byte, expected))| is_fixed(*at) && byte == expected).count();
@@ -133,11 +135,6 @@ pub(super) fn has_record_checksum(properties: &[u8]) -> bool {
 pub(super) fn has_torn_end(properties: &[u8]) -> bool {
     let open = properties.strip_suffix(&[VALUE_END]).unwrap_or(properties);
     open.rsplit(|byte| *byte == VALUE_END).next().is_some_and(|last| last.contains(&0))
-}
-
-/// Returns the checksum of `covered` in decimal, **lowest digit first**, padded with zeros.
-pub(super) fn record_checksum_digits(covered: &[u8]) -> [u8; DIGITS] {
-    digits(checksum(covered))
 }
 
 /// Returns a checksum in decimal, **lowest digit first**, padded with zeros.
@@ -165,6 +162,7 @@ pub(super) fn digits(mut number: u32) -> [u8; DIGITS] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::crc::checksum;
 
     fn pairs(text: &[u8]) -> Vec<(&str, &str)> {
         split_properties(text).collect()
@@ -256,8 +254,8 @@ mod tests {
 
     #[test]
     fn checksum_digits_are_lowest_first() {
-        assert_eq!(&record_checksum_digits(b"Hello"), b"0390220102", "2010220930 backwards");
-        assert_eq!(&record_checksum_digits(b""), b"0000000000");
+        assert_eq!(&digits(checksum(b"Hello")), b"0390220102", "2010220930 backwards");
+        assert_eq!(&digits(checksum(b"")), b"0000000000");
     }
 
     #[test]

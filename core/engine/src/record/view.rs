@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::time::Duration;
 
 use super::compression::{MAX_DECOMPRESSED_BYTES, decompress};
@@ -13,12 +14,12 @@ use super::layout::{
 };
 use super::message::{Message, sys_flag};
 use super::properties::{
-    find_properties, has_record_checksum, has_torn_end, property, record_checksum_digits,
-    split_keys, split_properties, split_record_checksum,
+    digits, find_properties, has_record_checksum, has_torn_end, property, split_keys,
+    split_properties, split_record_checksum,
 };
 use super::topic::{DELAY_TOPIC, is_directory_name};
 use crate::base::bytes::{array, read_i16, read_i32, read_i64};
-use crate::base::crc::checksum;
+use crate::base::crc::{CHECKSUM_MASK, checksum_around, crc};
 use crate::base::hash::java_hash;
 use crate::error::Result;
 
@@ -90,9 +91,23 @@ impl<'a> MessageView<'a> {
     /// The first structural [`Damage`] found. The checksums are not verified, see
     /// [`MessageView::verify`], nor is the position, see [`classify`](super::classify).
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Damage> {
+        Self::parse_expecting(bytes, None)
+    }
+
+    /// Like [`MessageView::parse`], but faster if the record has the `expected` topic, which must
+    /// be valid. Checking a topic takes longer than all the rest.
+    #[inline]
+    pub(crate) fn parse_expecting(
+        bytes: &'a [u8],
+        expected: Option<&'a str>,
+    ) -> Result<Self, Damage> {
         let (magic, record) = split_record(bytes)?;
         let (body, topic, properties) = split_fields(record, magic).ok_or(Damage::BadLengths)?;
-        let view = Self { record, body, topic: read_topic(topic)?, properties };
+        let topic = match expected {
+            Some(expected) if expected.as_bytes() == topic => expected,
+            _ => read_topic(topic)?,
+        };
+        let view = Self { record, body, topic, properties };
         if view.i32_at(QUEUE) < 0 || view.i64_at(QUEUE_OFFSET) < 0 {
             return Err(Damage::BadQueue);
         }
@@ -100,11 +115,13 @@ impl<'a> MessageView<'a> {
     }
 
     /// Reads a fixed field. Even the shortest record contains all of them.
+    #[inline]
     fn i32_at(&self, at: usize) -> i32 {
         read_i32(self.record, at).expect("parse() checked the minimum record size")
     }
 
     /// Reads a fixed field. Even the shortest record contains all of them.
+    #[inline]
     fn i64_at(&self, at: usize) -> i64 {
         read_i64(self.record, at).expect("parse() checked the minimum record size")
     }
@@ -137,6 +154,7 @@ impl<'a> MessageView<'a> {
 
     /// Returns the queue id within the topic.
     #[must_use]
+    #[inline]
     pub fn queue(&self) -> u32 {
         self.i32_at(QUEUE) as u32
     }
@@ -144,30 +162,35 @@ impl<'a> MessageView<'a> {
     /// Returns the message's offset in its queue. It has no meaning if
     /// [`MessageView::has_index_entry`] returns false.
     #[must_use]
+    #[inline]
     pub fn queue_offset(&self) -> u64 {
         self.i64_at(QUEUE_OFFSET) as u64
     }
 
     /// Returns the position in the log that is stored in the record, in bytes.
     #[must_use]
+    #[inline]
     pub fn position(&self) -> u64 {
         self.i64_at(POSITION) as u64
     }
 
     /// Returns the flag, which is defined by the application.
     #[must_use]
+    #[inline]
     pub fn flag(&self) -> i32 {
         self.i32_at(FLAG)
     }
 
     /// Returns the system flags, see [`sys_flag`].
     #[must_use]
+    #[inline]
     pub fn sys_flag(&self) -> i32 {
         self.i32_at(SYS_FLAG)
     }
 
     /// Returns the time at which the producer created the message, in ms since 1970.
     #[must_use]
+    #[inline]
     pub fn born_ms(&self) -> i64 {
         self.i64_at(BORN_MS)
     }
@@ -180,6 +203,7 @@ impl<'a> MessageView<'a> {
 
     /// Returns the time at which the store appended the message, in ms since 1970.
     #[must_use]
+    #[inline]
     pub fn store_ms(&self) -> i64 {
         self.i64_at(self.store_ms_offset())
     }
@@ -196,6 +220,7 @@ impl<'a> MessageView<'a> {
 
     /// Returns how many times the message was sent back for redelivery.
     #[must_use]
+    #[inline]
     pub fn reconsume_times(&self) -> i32 {
         self.i32_at(self.reconsume_offset())
     }
@@ -203,6 +228,7 @@ impl<'a> MessageView<'a> {
     /// Returns the position of the prepared message if this message commits a transaction,
     /// otherwise 0.
     #[must_use]
+    #[inline]
     pub fn prepared_position(&self) -> u64 {
         self.i64_at(self.reconsume_offset() + 4) as u64
     }
@@ -214,6 +240,7 @@ impl<'a> MessageView<'a> {
     /// [`Corrupt`](crate::error::ErrorKind::Corrupt), with the record's position, if the body
     /// cannot be decompressed or its decompressed length exceeds [`MAX_DECOMPRESSED_BYTES`].
     /// [`MessageView::stored_body`] still returns the compressed bytes.
+    #[inline]
     pub fn body(&self) -> Result<Cow<'a, [u8]>> {
         if !self.is_compressed() {
             return Ok(Cow::Borrowed(self.body));
@@ -229,8 +256,24 @@ impl<'a> MessageView<'a> {
         self.body
     }
 
+    /// Returns the offset of the topic in the record.
+    #[doc(hidden)]
+    #[inline]
+    pub fn topic_start(&self) -> usize {
+        self.record.len() - self.properties.len() - size_of::<i16>() - self.topic.len()
+    }
+
+    /// Returns where the stored body is in the record.
+    #[doc(hidden)]
+    #[inline]
+    pub fn body_range(&self) -> Range<usize> {
+        let start = self.body.as_ptr().addr() - self.record.as_ptr().addr();
+        start..start + self.body.len()
+    }
+
     /// Returns true if the producer compressed the body.
     #[must_use]
+    #[inline]
     pub fn is_compressed(&self) -> bool {
         self.sys_flag() & sys_flag::COMPRESSED != 0 && !self.body.is_empty()
     }
@@ -348,17 +391,17 @@ impl<'a> MessageView<'a> {
     /// # Errors
     /// [`Damage::BodyChecksum`], [`Damage::RecordChecksum`] or [`Damage::BadProperties`].
     pub fn verify(&self) -> Result<(), Damage> {
-        if !self.body.is_empty() && checksum(self.body) != self.body_checksum() {
+        let body_crc = crc(self.body);
+        if !self.body.is_empty() && body_crc & CHECKSUM_MASK != self.body_checksum() {
             return Err(Damage::BodyChecksum);
         }
         if !self.has_record_checksum() {
             let is_torn = has_torn_end(self.properties);
             return if is_torn { Err(Damage::BadProperties) } else { Ok(()) };
         }
-        match split_record_checksum(self.record) {
-            Some((covered, digits)) if record_checksum_digits(covered) == *digits => Ok(()),
-            _ => Err(Damage::RecordChecksum),
-        }
+        let (covered, stored) = split_record_checksum(self.record).ok_or(Damage::RecordChecksum)?;
+        let found = digits(checksum_around(covered, self.body_range(), body_crc));
+        if found == *stored { Ok(()) } else { Err(Damage::RecordChecksum) }
     }
 }
 
@@ -375,6 +418,7 @@ impl fmt::Debug for MessageView<'_> {
 }
 
 /// Returns the magic and the bytes of the record at the start of `bytes`.
+#[inline]
 fn split_record(bytes: &[u8]) -> Result<(i32, &[u8]), Damage> {
     let size = read_i32(bytes, SIZE).ok_or(Damage::Truncated)?;
     let magic = read_i32(bytes, MAGIC).ok_or(Damage::Truncated)?;
@@ -403,6 +447,7 @@ fn reconsume_offset(sys_flag: i32) -> usize {
 
 /// Returns the body, topic and properties, or `None` if their lengths do not add up to the record
 /// size.
+#[inline]
 fn split_fields(record: &[u8], magic: i32) -> Option<(&[u8], &[u8], &[u8])> {
     let start = reconsume_offset(read_i32(record, SYS_FLAG)?);
     let body_len = usize::try_from(read_i32(record, start + 12)?).ok()?;

@@ -223,6 +223,29 @@ fn zero_record_checksum_is_verified() {
     }
 }
 
+/// A long body is read only once for both checksums.
+#[test]
+fn every_changed_byte_of_a_long_record_is_detected() {
+    let record = record(&Message::new("Topic", 2, &[7; 2000]).tags("TagA"), true);
+    let verify = |bytes: &[u8]| MessageView::parse(bytes)?.verify();
+    assert_eq!(verify(&record), Ok(()));
+    for at in 0..record.len() {
+        let mut other = record.clone();
+        other[at] ^= 1;
+        assert!(verify(&other).is_err(), "{at}");
+    }
+}
+
+#[test]
+fn topic_is_read_from_the_record_if_another_one_was_expected() {
+    let record = plain();
+    for expected in ["Topic", "Other"] {
+        let view = MessageView::parse_expecting(&record, Some(expected)).unwrap();
+        assert_eq!(view.topic(), "Topic");
+        assert!(record[view.topic_start()..].starts_with(b"Topic"));
+    }
+}
+
 #[test]
 fn checksum_of_empty_body_is_ignored() {
     let mut record = record(&Message::new("T", 0, b""), false);

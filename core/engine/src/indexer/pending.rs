@@ -63,8 +63,11 @@ impl Pending {
     #[inline]
     pub(crate) fn add(&self, records: &[RecordInfo], hashes: &[u32]) {
         let (all_records, all_hashes) = &mut *self.0.0.lock();
-        if all_records.len() + records.len() <= MAX_RECORDS
-            && all_hashes.len() + hashes.len() <= MAX_HASHES
+        if all_records.capacity() == 0 {
+            reserve(all_records, all_hashes);
+        }
+        if all_records.len() + records.len() <= all_records.capacity()
+            && all_hashes.len() + hashes.len() <= all_hashes.capacity()
         {
             all_records.extend_from_slice(records);
             if !hashes.is_empty() {
@@ -82,16 +85,25 @@ impl Pending {
     /// Replaces the content of `records` and `hashes` with all that waits. The buffers are swapped,
     /// so an appender never waits for a copy.
     pub(crate) fn take(&self, records: &mut Vec<RecordInfo>, hashes: &mut Vec<u32>) {
-        // The memory of a burst is released once far less of it is used.
-        if records.len() < records.capacity() / 64 && records.capacity() > MAX_RECORDS / 8 {
-            *records = Vec::new();
-            *hashes = Vec::new();
-        }
         records.clear();
         hashes.clear();
+        if self.0.0.lock().0.is_empty() {
+            return;
+        }
+        reserve(records, hashes);
         let (all_records, all_hashes) = &mut *self.0.0.lock();
         mem::swap(records, all_records);
         mem::swap(hashes, all_hashes);
+    }
+}
+
+/// Gives empty buffers their full size, so that later appends do not allocate. Only the part that
+/// is used takes memory, and a store without appends needs none.
+#[inline(never)]
+fn reserve(records: &mut Vec<RecordInfo>, hashes: &mut Vec<u32>) {
+    let reserved = hashes.try_reserve_exact(MAX_HASHES);
+    if let Err(error) = reserved.and_then(|()| records.try_reserve_exact(MAX_RECORDS)) {
+        log::debug!("the index step reads new records from the log for now: {error}");
     }
 }
 
@@ -125,6 +137,16 @@ mod tests {
         pending.add(&[record(2)], &[12]);
         assert_eq!(take(&pending), ((0..3).map(record).collect(), vec![10, 11, 12]));
         assert_eq!(take(&pending), (vec![], vec![]));
+    }
+
+    #[test]
+    fn appenders_always_find_buffers_of_full_size() {
+        let pending = Pending::default();
+        for number in 0..3 {
+            pending.add(&[record(number)], &[number]);
+            let (records, hashes) = take(&pending);
+            assert!(records.capacity() >= MAX_RECORDS && hashes.capacity() >= MAX_HASHES);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::super::message::Message;
 use super::super::unique_id::UniqueId;
 use super::*;
 use crate::base::bytes::put;
+use crate::base::crc::checksum;
 
 fn record(message: &Message<'_>, record_checksum: bool) -> Vec<u8> {
     let encoding = Encoding {

@@ -204,8 +204,8 @@ pub struct TimedGuard<'a, T> {
 }
 
 impl<T> TimedMutex<T> {
-    /// Acquires the lock. Fails like [`Timer::check`].
-    pub fn lock(&self, timer: &Timer<'_>) -> Result<TimedGuard<'_, T>> {
+    /// Acquires the lock. Fails like [`Timer::check`]. The timer is used only if the lock is held.
+    pub fn lock<'a>(&self, timer: impl Deref<Target = Timer<'a>>) -> Result<TimedGuard<'_, T>> {
         let mut state = self.state.lock();
         while state.is_locked {
             // The check may call the host, which may use this lock.

@@ -142,6 +142,7 @@ class Dispatcher:
         self._process = os.getpid()
         self._attempts: list[Attempt] = []
         self._watch: Watch | None = None
+        self._has_waited = False
         self._lease = math.inf
         self._max_attempts = DEFAULT_MAX_ATTEMPTS
         self._renew_at = math.inf
@@ -250,7 +251,10 @@ class Dispatcher:
             self._max_attempts = report.max_attempts or DEFAULT_MAX_ATTEMPTS
             self._renew_at = 0
             self._watch = self._cursor.watch()
-        self._watch.clear()
+        # In a shared store, this is a call to the owner. A busy worker can do without it.
+        if self._has_waited:
+            self._watch.clear()
+            self._has_waited = False
         while self._has_room():
             delivery = self._cursor.poll(max_messages=1)
             for failure in delivery.failures:
@@ -262,6 +266,7 @@ class Dispatcher:
             if not delivery.messages and not delivery.missed:
                 if self._until_idle and not self._attempts:
                     self._is_stopping = True
+                self._has_waited = True
                 return True
         return False
 

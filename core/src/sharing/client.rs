@@ -2,6 +2,7 @@
 //! it, and restores its [`Handle`]s in each new owner.
 
 use std::any::Any;
+use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -155,7 +156,7 @@ impl Client {
 
     /// Acquires a lock that other threads hold during their calls. Fails like a call.
     pub fn lock<'a, T>(&self, mutex: &'a TimedMutex<T>) -> Result<TimedGuard<'a, T>> {
-        mutex.lock(&self.timer())
+        mutex.lock(LazyCell::new(|| self.timer()))
     }
 
     /// Calls the store or queue. If the owner ends before it answers, the request is repeated.

@@ -112,17 +112,17 @@ impl Socket {
         system::peer_process(&*self.0)
     }
 
-    /// Sends all of `bytes`, and a copy of `event`. Never raises `SIGPIPE`.
+    /// Sends all `parts`, and a copy of `event`. Never raises `SIGPIPE`.
     pub fn send(
         &self,
-        mut bytes: &[u8],
+        mut parts: &mut [IoSlice<'_>],
         mut event: Option<&EventFd>,
         keep_waiting: KeepWaiting<'_>,
     ) -> io::Result<()> {
-        while !bytes.is_empty() {
-            match self.try_send(bytes, event) {
+        while !parts.is_empty() {
+            match self.try_send(parts, event) {
                 Ok(len) => {
-                    bytes = &bytes[len..];
+                    IoSlice::advance_slices(&mut parts, len);
                     event = None;
                 }
                 Err(Errno::WOULDBLOCK) => self.wait(PollFlags::OUT, keep_waiting)?,
@@ -132,7 +132,7 @@ impl Socket {
         Ok(())
     }
 
-    fn try_send(&self, bytes: &[u8], event: Option<&EventFd>) -> Result<usize, Errno> {
+    fn try_send(&self, parts: &[IoSlice<'_>], event: Option<&EventFd>) -> Result<usize, Errno> {
         let descriptors = event.map(EventFd::descriptors);
         let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
         let mut control = SendAncillaryBuffer::new(&mut space);
@@ -140,8 +140,7 @@ impl Socket {
             let fits = control.push(SendAncillaryMessage::ScmRights(descriptors));
             assert!(fits, "the control message has room for an event");
         }
-        let data = [IoSlice::new(bytes)];
-        retry_on_intr(|| net::sendmsg(self.0.as_fd(), &data, &mut control, SEND_WITHOUT_SIGNAL))
+        retry_on_intr(|| net::sendmsg(self.0.as_fd(), parts, &mut control, SEND_WITHOUT_SIGNAL))
     }
 
     /// Waits without a limit for bytes or the end of the connection. Returns false if the peer has

@@ -7,11 +7,11 @@
 //! | 9-16 | length of the payload |
 //! | 17- | payload, encoded by postcard |
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use spanlog_engine::base::bytes::array;
+use spanlog_engine::base::bytes::{array, put};
 use spanlog_engine::disk::EventFd;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::ReadLimits;
@@ -85,10 +85,11 @@ impl Frame {
 
     pub fn send(&self, socket: &Socket, keep_waiting: KeepWaiting<'_>) -> io::Result<()> {
         debug_assert!(self.event.is_none() || self.kind == EVENT, "only `EVENT` has a descriptor");
-        let id = self.id.to_be_bytes();
-        let len = (self.payload.len() as u64).to_be_bytes();
-        let bytes = [&[self.kind][..], &id, &len, &self.payload].concat();
-        socket.send(&bytes, self.event.as_ref(), keep_waiting)
+        let mut header = [self.kind; HEADER_BYTES];
+        put(&mut header, 1, &self.id.to_be_bytes());
+        put(&mut header, 9, &(self.payload.len() as u64).to_be_bytes());
+        let mut parts = [IoSlice::new(&header), IoSlice::new(&self.payload)];
+        socket.send(&mut parts, self.event.as_ref(), keep_waiting)
     }
 
     /// Waits for the response to a request.

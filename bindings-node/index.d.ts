@@ -589,8 +589,7 @@ export class Store {
    *
    * @throws `SPANLOG_INVALID` if the name, the topic or an option is invalid, or the store was
    * opened read-only.
-   * @throws `SPANLOG_CORRUPT` if the file with the progress of all cursors is corrupt. Repair the
-   * store with the command `spanlog repair`.
+   * @throws `SPANLOG_CORRUPT` if the journal is corrupt. Repair the store with `spanlog repair`.
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the cursor cannot be saved.
    */
   cursor(name: string, topic: string, options?: CursorOptions): Promise<Cursor>;
@@ -781,7 +780,7 @@ export class Store {
    * Returns the state of all cursors, ordered by topic and name. In a store opened read-only, this
    * is the state last saved.
    *
-   * @throws `SPANLOG_CORRUPT` if the file with the progress of all cursors is corrupt.
+   * @throws `SPANLOG_CORRUPT` if the journal is corrupt.
    * @throws `SPANLOG_IO` if that file or the consume queues cannot be read.
    * @throws `SPANLOG_FULL` if messages in use hold all `maxMaps` mappings.
    */
@@ -793,7 +792,7 @@ export class Store {
    * @param name Name of the cursor.
    * @throws `SPANLOG_INVALID` if the cursor does not exist, or the store was opened read-only.
    * @throws `SPANLOG_LOCKED` if the cursor is open.
-   * @throws `SPANLOG_CORRUPT` if the file with the progress of all cursors is corrupt.
+   * @throws `SPANLOG_CORRUPT` if the journal is corrupt.
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the change cannot be saved.
    */
   deleteCursor(topic: string, name: string): Promise<void>;
@@ -1053,7 +1052,7 @@ export class Store {
    * was opened read-only.
    * @throws `SPANLOG_LOCKED` if a cursor of the topic is open, and `force` is not set.
    * @throws `SPANLOG_OFFLINE` if the end of the log may be in an offline directory.
-   * @throws `SPANLOG_CORRUPT` if the file with the progress of all cursors is corrupt.
+   * @throws `SPANLOG_CORRUPT` if the journal is corrupt.
    * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_POISONED` if the change cannot be saved.
    * Either all messages are deleted or none; call again to finish.
    */
@@ -2391,7 +2390,7 @@ export type FindingKind =
   | 'key'
   /** A file of the key index that is unusable. */
   | 'key_file'
-  /** The file with the progress of all cursors and the state of the host. */
+  /** The journal, which has the cursors and the state of the host. */
   | 'journal'
   /** The list of deleted topics. */
   | 'deletions'
@@ -2811,10 +2810,7 @@ export type Reason =
   | 'kept_read_only'
   /** Kept: a cursor with a hold has not acknowledged all of its records. */
   | 'kept_for_cursor'
-  /**
-   * Kept: the file with the progress of the cursors cannot be read, so any record may be an
-   * unfinished job.
-   */
+  /** Kept: the journal cannot be read, so any record may be an unfinished job. */
   | 'kept_for_unreadable_cursors'
   /**
    * Kept until its delayed or prepared messages have ended, or were moved to the end of the log.

@@ -1228,8 +1228,7 @@ typedef struct spanlog_cursor_options {
  * Errors:
  * - SPANLOG_STATUS_INVALID: the name, the topic or an option is invalid, or the store was opened
  *   read-only.
- * - SPANLOG_STATUS_CORRUPT: the file with the progress of all cursors is corrupt. Repair the
- *   store with the command `spanlog repair`.
+ * - SPANLOG_STATUS_CORRUPT: the journal is corrupt. Repair the store with `spanlog repair`.
  * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the cursor cannot be saved.
  */
 SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_cursor(
@@ -1537,7 +1536,7 @@ SPANLOG_API void spanlog_delivery_free(spanlog_delivery *delivery);
  * Errors:
  * - SPANLOG_STATUS_INVALID: the cursor does not exist, or the store was opened read-only.
  * - SPANLOG_STATUS_LOCKED: the cursor is open.
- * - SPANLOG_STATUS_CORRUPT: the file with the progress of all cursors is corrupt.
+ * - SPANLOG_STATUS_CORRUPT: the journal is corrupt.
  * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
  */
 SPANLOG_API spanlog_status spanlog_store_delete_cursor(
@@ -2403,7 +2402,7 @@ SPANLOG_API spanlog_status spanlog_store_trim(
  *   opened read-only.
  * - SPANLOG_STATUS_LOCKED: a cursor of the topic is open, and `force` is not set.
  * - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
- * - SPANLOG_STATUS_CORRUPT: the file with the progress of all cursors is corrupt.
+ * - SPANLOG_STATUS_CORRUPT: the journal is corrupt.
  * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the change cannot be saved.
  *   Either all messages are deleted or none; call again to finish.
  */

@@ -57,8 +57,7 @@ impl Store {
     /// Raises:
     ///     InvalidError: The name, the topic or an option is invalid, or the store was opened
     ///         read-only.
-    ///     CorruptError: The file with the progress of all cursors is corrupt. Repair the store
-    ///         with the command `spanlog repair`.
+    ///     CorruptError: The journal is corrupt. Repair the store with `spanlog repair`.
     ///     StorageError, FullError: The cursor cannot be saved.
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (

@@ -145,7 +145,7 @@ impl Store {
     ///     A list of CursorReport.
     ///
     /// Raises:
-    ///     CorruptError: The file with the progress of all cursors is corrupt.
+    ///     CorruptError: The journal is corrupt.
     ///     StorageError: That file or the consume queues cannot be read.
     ///     FullError: Messages in use hold all `max_maps` mappings.
     ///     ClosedError: The store was closed.
@@ -162,7 +162,7 @@ impl Store {
     /// Raises:
     ///     InvalidError: The cursor does not exist, or the store was opened read-only.
     ///     LockedError: The cursor is open.
-    ///     CorruptError: The file with the progress of all cursors is corrupt.
+    ///     CorruptError: The journal is corrupt.
     ///     StorageError, FullError: The change cannot be saved.
     ///     ClosedError: The store was closed.
     fn delete_cursor(
@@ -626,7 +626,7 @@ impl Store {
     ///         opened read-only.
     ///     LockedError: A cursor of the topic is open, and `force` is not set.
     ///     OfflineError: The end of the log may be in an offline directory.
-    ///     CorruptError: The file with the progress of all cursors is corrupt.
+    ///     CorruptError: The journal is corrupt.
     ///     StorageError, FullError, PoisonedError: The change cannot be saved. Either all messages
     ///         are deleted or none; call again to finish.
     ///     ClosedError: The store was closed.

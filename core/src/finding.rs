@@ -44,7 +44,7 @@ pub enum FindingKind {
     Key,
     /// A file of the key index that is unusable.
     KeyFile,
-    /// The file with the progress of all cursors and the state of the host.
+    /// The journal, which has the cursors and the state of the host.
     Journal,
     /// The list of deleted topics.
     Deletions,

@@ -168,7 +168,7 @@ table::operations! {
     /// this is the state last saved.
     ///
     /// # Errors
-    /// - `Corrupt`: the file with the progress of all cursors is corrupt.
+    /// - `Corrupt`: the journal is corrupt.
     /// - `Io`: that file or the consume queues cannot be read.
     /// - `Full`: messages in use hold all `max_maps` mappings.
     /// - `Closed`: the store was closed.
@@ -184,7 +184,7 @@ table::operations! {
     /// # Errors
     /// - `Invalid`: the cursor does not exist, or the store was opened read-only.
     /// - `Locked`: the cursor is open.
-    /// - `Corrupt`: the file with the progress of all cursors is corrupt.
+    /// - `Corrupt`: the journal is corrupt.
     /// - `Io`, `Full`: the change cannot be saved.
     /// - `Closed`: the store was closed.
     #[bindings(blocking)]
@@ -195,8 +195,8 @@ table::operations! {
     ///
     /// # Errors
     /// `Invalid` if the cursor does not exist, a value is invalid, or the store was opened
-    /// read-only; `Corrupt` if the file with the progress of all cursors is corrupt; `Io` or `Full`
-    /// if the change cannot be saved; `Closed` if the store was closed.
+    /// read-only; `Corrupt` if the journal is corrupt; `Io` or `Full` if the change cannot be
+    /// saved; `Closed` if the store was closed.
     #[bindings(rust_only)]
     fn configure_cursor(topic: &str, name: &str, options: &CursorOptions) -> ();
 
@@ -204,8 +204,8 @@ table::operations! {
     ///
     /// # Errors
     /// `Invalid` if `from` does not exist, if `to` exists or is not a valid name, or if the store
-    /// was opened read-only; `Corrupt` if the file with the progress of all cursors is corrupt;
-    /// `Io` or `Full` if `to` cannot be saved; `Closed` if the store was closed.
+    /// was opened read-only; `Corrupt` if the journal is corrupt; `Io` or `Full` if `to` cannot be
+    /// saved; `Closed` if the store was closed.
     #[bindings(rust_only)]
     fn copy_cursor(topic: &str, from: &str, to: &str) -> ();
 
@@ -213,8 +213,8 @@ table::operations! {
     ///
     /// # Errors
     /// `Invalid` if the cursor does not exist or the store was opened read-only; `Locked` if it is
-    /// open: use [`Cursor::seek`]; `Corrupt` if the file with the progress of all cursors is
-    /// corrupt; `Io` or `Full` if the change cannot be saved. Also the errors of [`Cursor::seek`].
+    /// open: use [`Cursor::seek`]; `Corrupt` if the journal is corrupt; `Io` or `Full` if the
+    /// change cannot be saved. Also the errors of [`Cursor::seek`].
     ///
     /// [`Cursor::seek`]: crate::Cursor::seek
     #[bindings(rust_only)]
@@ -228,7 +228,7 @@ table::operations! {
     /// - `Invalid`: a topic or name is invalid, or the store was opened read-only. Nothing was
     ///   changed.
     /// - `Locked`: a cursor is open.
-    /// - `Corrupt`: the file with the progress of all cursors is corrupt.
+    /// - `Corrupt`: the journal is corrupt.
     /// - `Io`, `Full`: a cursor cannot be saved.
     /// - `Closed`: the store was closed.
     ///
@@ -670,7 +670,7 @@ table::operations! {
     ///   read-only.
     /// - `Locked`: a cursor of the topic is open, and `force` is not set.
     /// - `Offline`: the end of the log may be in an offline directory.
-    /// - `Corrupt`: the file with the progress of all cursors is corrupt.
+    /// - `Corrupt`: the journal is corrupt.
     /// - `Io`, `Full`, `Poisoned`: the change cannot be saved. Either all messages are deleted or
     ///   none; call again to finish.
     /// - `Closed`: the store was closed.

@@ -119,8 +119,7 @@ fn options(given: In<'_, spanlog_cursor_options<'_>>) -> Result<CursorOptions> {
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the name, the topic or an option is invalid, or the store was opened
 ///   read-only.
-/// - SPANLOG_STATUS_CORRUPT: the file with the progress of all cursors is corrupt. Repair the
-///   store with the command `spanlog repair`.
+/// - SPANLOG_STATUS_CORRUPT: the journal is corrupt. Repair the store with `spanlog repair`.
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the cursor cannot be saved.
 #[must_use]
 #[unsafe(no_mangle)]

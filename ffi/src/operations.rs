@@ -171,7 +171,7 @@ pub extern "C" fn spanlog_store_advance_clock(
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the cursor does not exist, or the store was opened read-only.
 /// - SPANLOG_STATUS_LOCKED: the cursor is open.
-/// - SPANLOG_STATUS_CORRUPT: the file with the progress of all cursors is corrupt.
+/// - SPANLOG_STATUS_CORRUPT: the journal is corrupt.
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the change cannot be saved.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_delete_cursor(
@@ -577,7 +577,7 @@ pub extern "C" fn spanlog_store_trim(
 ///   opened read-only.
 /// - SPANLOG_STATUS_LOCKED: a cursor of the topic is open, and `force` is not set.
 /// - SPANLOG_STATUS_OFFLINE: the end of the log may be in an offline directory.
-/// - SPANLOG_STATUS_CORRUPT: the file with the progress of all cursors is corrupt.
+/// - SPANLOG_STATUS_CORRUPT: the journal is corrupt.
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the change cannot be saved.
 ///   Either all messages are deleted or none; call again to finish.
 #[unsafe(no_mangle)]

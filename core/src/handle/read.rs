@@ -253,7 +253,7 @@ impl Store {
     ///
     /// # Errors
     /// - `Invalid`: the name, the topic or an option is invalid, or the store was opened read-only.
-    /// - `Corrupt`: the file with the progress of all cursors is corrupt. Repair the store.
+    /// - `Corrupt`: the journal is corrupt. Repair the store.
     /// - `Io`, `Full`: the cursor cannot be saved.
     /// - `Closed`: the store was closed.
     pub fn cursor(&self, name: &str, topic: &str, options: CursorOptions) -> Result<Cursor> {

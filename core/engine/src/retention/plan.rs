@@ -53,8 +53,7 @@ pub enum Reason {
         /// The cursor's name.
         cursor: Arc<str>,
     },
-    /// Kept: the file with the progress of the cursors cannot be read, so any record may be an
-    /// unfinished job.
+    /// Kept: the journal cannot be read, so any record may be an unfinished job.
     KeptForUnreadableCursors,
     /// Kept until its delayed or prepared messages have ended, or were moved to the end of the log.
     KeptForParked,

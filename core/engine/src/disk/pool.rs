@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::os::ForkDelay;
-use super::process_number;
+use super::{Deadline, process_number};
 use crate::base::sync::Mutex;
 
 /// Work for a thread of the pool.
@@ -20,8 +20,11 @@ pub(crate) type Job = Box<dyn FnOnce() + Send>;
 /// How long the jobs of [`Pool::run_all`] may wait for each other.
 const TURN_TIME: Duration = Duration::from_millis(20);
 
-/// The most threads that are kept for later calls.
-const MAX_IDLE: usize = 2;
+/// A thread that has had no job for this long ends when another one gets the next job.
+const KEEP_TIME: Duration = Duration::from_secs(2);
+
+/// A thread that waits for a job, and until when it is kept.
+type Idle = (Sender<Job>, Deadline);
 
 thread_local! {
     static IS_POOLED: Cell<bool> = const { Cell::new(false) };
@@ -29,14 +32,14 @@ thread_local! {
     static ENDING: Cell<Option<ForkDelay>> = const { Cell::new(None) };
 }
 
-/// The threads of one store or record queue. They are started when they are needed. A few are kept
-/// until the pool ends. Thread-safe.
+/// The threads of one store or record queue. They are started when they are needed, and the last
+/// one ends with the pool. Thread-safe.
 #[derive(Debug)]
 pub(crate) struct Pool {
     /// The process that owns the threads. A forked child has none of them.
     process: u32,
     /// The threads that wait for a job. `None` once the pool is closed.
-    idle: Mutex<Option<Vec<Sender<Job>>>>,
+    idle: Mutex<Option<Vec<Idle>>>,
 }
 
 impl Pool {
@@ -89,7 +92,11 @@ impl Pool {
         if self.process != process_number() {
             return None;
         }
-        self.idle.lock().as_mut()?.pop()
+        let mut idle = self.idle.lock();
+        let idle = idle.as_mut()?;
+        let (thread, _) = idle.pop()?;
+        idle.retain(|(_, kept)| !kept.remaining().is_zero());
+        Some(thread)
     }
 
     /// Lets each thread end once it is idle.
@@ -110,9 +117,8 @@ pub(crate) fn ready<T>(value: T) -> Receiver<T> {
 fn put_back(pool: &Weak<Pool>, thread: Sender<Job>) {
     if let Some(pool) = pool.upgrade().filter(|pool| pool.process == process_number())
         && let Some(idle) = pool.idle.lock().as_mut()
-        && idle.len() < MAX_IDLE
     {
-        idle.push(thread);
+        idle.push((thread, Deadline::after(KEEP_TIME)));
     }
 }
 

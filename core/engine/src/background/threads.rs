@@ -21,8 +21,9 @@ use crate::disk::{Clock, Deadline, start_thread};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Poison;
 
-/// Time between two rounds. A resting step runs this often, even if the clock jumps.
-pub const ROUND_INTERVAL: Duration = Duration::from_secs(5);
+/// Time between two rounds. A resting step runs this often, even if the clock jumps. It is
+/// slightly more than half of the default `clean_interval`, so that cleaning is due in a round.
+pub const ROUND_INTERVAL: Duration = Duration::from_millis(5050);
 
 /// The longest sleep of a step that has a thread.
 const MAX_SLEEP: Duration = Duration::from_secs(1);

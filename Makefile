@@ -1,5 +1,5 @@
 # The targets that use xtask install missing dependencies on a Debian-like machine.
-.PHONY: help demo demo-replication test test-system stress lint fmt bench bench-peers bench-brokers
+.PHONY: help demo demo-replication test test-system stress lint fmt bench bench-brokers
 .PHONY: release install clean
 
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
@@ -13,8 +13,7 @@ help:
 	@echo "make stress             repeat randomized and concurrent tests while the machine is busy"
 	@echo "make lint               check dependencies, lints and documentation"
 	@echo "make fmt                format the source"
-	@echo "make bench              run the benchmarks"
-	@echo "make bench-peers        compare spanlog with other stores"
+	@echo "make bench              run the benchmarks, and update the figures in the documents"
 	@echo "make bench-brokers      compare the brokers with RocketMQ, mosquitto and Redis"
 	@echo "make release            build, check and list the packages of all platforms"
 	@echo "make install PREFIX=/usr/local [SLIM=1]   install the command and the C and C++ library"
@@ -37,9 +36,6 @@ lint:
 fmt:
 	@cargo fmt --all
 	@cargo fmt --manifest-path brokers/rocketmq/Cargo.toml
-
-bench-peers:
-	@$(XTASK) bench peers
 
 bench-brokers:
 	@$(XTASK) bench rocketmq mqtt celery

@@ -2,18 +2,17 @@
 //! the controller `blkio` of cgroup v1.
 
 use std::fs::{self, File};
-use std::os::linux::fs::MetadataExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
+use std::time::Instant;
 
+use rustix::fs::{major, minor};
 use spanlog::{Durability, Store};
 
-use crate::device::device_number;
-use crate::harness::{Figure, Outcome, Setup, per_second};
-use crate::load::{body, message};
-
-/// The rows.
-pub const NAMES: [&str; 2] = ["disks_4_async", "disks_4_group"];
+use crate::harness::{publish, run, size};
+use crate::load::{message, options};
+use crate::protocol::{Outcome, random_body};
 
 const DISKS: usize = 4;
 
@@ -55,7 +54,8 @@ impl SlowDisks {
         run(Command::new("mkfs.ext4").arg("-q").arg(&image))?;
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir))?;
         self.mounts.push(dir.to_owned());
-        let limit = format!("{} {DISK_RATE}", device_number(fs::metadata(dir)?.st_dev()));
+        let device = fs::metadata(dir)?.dev();
+        let limit = format!("{}:{} {DISK_RATE}", major(device), minor(device));
         Ok(fs::write(self.group.join("blkio.throttle.write_bps_device"), limit)?)
     }
 }
@@ -70,49 +70,46 @@ impl Drop for SlowDisks {
     }
 }
 
-fn run(command: &mut Command) -> Outcome<()> {
-    if command.status()?.success() { Ok(()) } else { Err(format!("{command:?} failed").into()) }
-}
-
-/// Measures four disks, with one as the baseline. Returns nothing if the machine cannot limit them.
-pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let disks = match SlowDisks::new(&setup.dir) {
-        Ok(disks) => disks,
-        Err(error) => {
-            eprintln!("  not measured: cannot create slow disks: {error}");
-            return Ok(Vec::new());
-        }
-    };
-    let mut figures = Vec::new();
-    for (name, durability) in NAMES.into_iter().zip([Durability::default(), Durability::Group]) {
-        let one = durable_rate(setup, &disks.mounts[..1], durability)?;
-        let value = durable_rate(setup, &disks.mounts, durability)?;
-        figures.push(Figure { name, value, baseline: Some(one) });
+/// Measures one, two and four disks.
+pub fn measure(dir: &Path) -> Outcome<()> {
+    let disks = SlowDisks::new(dir).map_err(|error| format!("cannot limit disks: {error}"))?;
+    for count in [1, 2, DISKS] {
+        let mounts = &disks.mounts[..count];
+        let row = count.to_string();
+        let segments = size(4, 1) * count as u64;
+        let asynchronous = seconds_per_byte(dir, mounts, Durability::default(), segments)?;
+        publish(&row, "async, s per GB", asynchronous * 1e9);
+        let group = seconds_per_byte(dir, mounts, Durability::Group, size(3, 1))?;
+        publish(&row, "group, s per GB", group * 1e9);
     }
-    Ok(figures)
+    Ok(())
 }
 
-/// Fills some segments on each disk. Returns the bytes per second until all are durable.
-fn durable_rate(setup: &Setup, mounts: &[PathBuf], durability: Durability) -> Outcome<f64> {
-    let segment_bytes = setup.sizes.segment_bytes.min(16 << 20);
-    let turns = if durability == Durability::Group { 1 } else { setup.sizes.rounds as u64 };
+/// Fills some segments, and measures the time until they are durable.
+fn seconds_per_byte(
+    dir: &Path,
+    mounts: &[PathBuf],
+    durability: Durability,
+    segments: u64,
+) -> Outcome<f64> {
+    let segment_bytes = size(16 << 20, 4 << 20);
     // The last segment stays a little short, so that no further one begins.
-    let bytes = turns * mounts.len() as u64 * segment_bytes - (2 << 20);
-    let root = setup.dir.join("root");
+    let bytes = segments * segment_bytes - (2 << 20);
+    let root = dir.join("root");
     let dirs: Vec<_> = mounts.iter().map(|mount| mount.join("log")).collect();
-    let options = setup.sizes.options_without_keys().segment_size(segment_bytes).max_body(1 << 20);
+    let options = options().key_index(false).segment_size(segment_bytes).max_body(1 << 20);
     let options = dirs.iter().fold(options, |options, dir| options.directory(dir));
     let store = Store::open(&root, options.durability(durability))?;
-    let body = body(BODY_BYTES);
-    let batch: Vec<_> = (0..16).map(|_| message(0, &body)).collect();
-    let mut written = 0;
-    let runs_per_second = per_second(1, || {
-        while store.append_batch(&batch)?.end.get() < bytes {
-            written += 1;
-        }
-        Ok(store.flush()?)
-    })?;
+    let body = random_body(BODY_BYTES);
+    let batch = vec![message(0, &body, &[]); 16];
+    let start = Instant::now();
+    let mut batches = 1;
+    while store.append_batch(&batch)?.end.get() < bytes {
+        batches += 1;
+    }
+    store.flush()?;
+    let elapsed = start.elapsed();
     store.close()?;
     dirs.iter().chain([&root]).try_for_each(fs::remove_dir_all)?;
-    Ok(runs_per_second * ((written + 1) * batch.len() * BODY_BYTES) as f64)
+    Ok(elapsed.as_secs_f64() / (batches * batch.len() * BODY_BYTES) as f64)
 }

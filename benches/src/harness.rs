@@ -1,182 +1,97 @@
-//! Alternating measurements, medians, and the output as a table and a JSON file.
+//! Samples, medians and the output.
 
-use std::error::Error;
-use std::fmt::Write as _;
-use std::fs::{self, File};
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
 
-use crate::sizes::Sizes;
+use memmap2::{Advice, MmapMut};
+use rustix::time::{ClockId, clock_gettime};
 
-/// More than a store preallocates for its writers.
-const PREALLOCATED_BYTES: u64 = 128 << 20;
+use crate::protocol::{Outcome, repeat};
 
-/// The result of a measurement. An error ends the whole run.
-pub type Outcome<T> = Result<T, Box<dyn Error>>;
-
-/// A row of the table.
-pub struct Row {
-    /// The name of the benchmark.
-    pub name: &'static str,
-    /// The unit of its values.
-    pub unit: &'static str,
+/// Returns `full`, or `quick` in a run that only checks that the benchmarks work.
+pub fn size<T>(full: T, quick: T) -> T {
+    if std::env::var("BENCH_QUICK").is_ok_and(|text| text == "1") { quick } else { full }
 }
 
-/// The result of a benchmark: the medians of all rounds.
-pub struct Figure {
-    /// The name of its row.
-    pub name: &'static str,
-    /// The median.
-    pub value: f64,
-    /// The median of the baseline in the same run.
-    pub baseline: Option<f64>,
+/// Returns the time that one sample measures.
+pub fn sample_time() -> Duration {
+    Duration::from_millis(size(1500, 10))
 }
 
-impl Figure {
-    /// Returns the value divided by the baseline.
-    fn ratio(&self) -> Option<f64> {
-        self.baseline.map(|baseline| self.value / baseline)
-    }
+/// Prints a figure.
+pub fn publish(row: &str, column: &str, value: f64) {
+    println!("{row}\t{column}\t{value}");
 }
 
-/// The location and the sizes of the data.
-pub struct Setup {
-    /// The directory of all data.
-    pub dir: PathBuf,
-    /// The amount of work.
-    pub sizes: Sizes,
-}
-
-impl Setup {
-    /// Reads `BENCH_DIR` and `BENCH_QUICK`, and deletes old data.
-    pub fn from_environment() -> Outcome<Self> {
-        let dir = std::env::var_os("BENCH_DIR").map_or("target/bench".into(), PathBuf::from);
-        let setup = Self { dir, sizes: Sizes::from_environment() };
-        setup.clear()?;
-        Ok(setup)
-    }
-
-    /// Deletes all data.
-    pub fn clear(&self) -> Outcome<()> {
-        if self.dir.exists() {
-            fs::remove_dir_all(&self.dir)?;
+/// Takes a sample of each variant in each of three rounds, in reverse order in the second one.
+/// Returns the medians of each variant.
+pub fn alternate<T, const N: usize>(
+    variants: &mut [T],
+    mut sample: impl FnMut(&mut T) -> Outcome<[f64; N]>,
+) -> Outcome<Vec<[f64; N]>> {
+    let mut samples = vec![Vec::new(); variants.len()];
+    for round in 0..size(3, 1) {
+        for turn in 0..variants.len() {
+            let at = if round % 2 == 0 { turn } else { variants.len() - 1 - turn };
+            samples[at].push(sample(&mut variants[at])?);
         }
-        Ok(fs::create_dir_all(&self.dir)?)
+        let latest: Vec<f64> = samples.iter().map(|rounds| rounds[round][0]).collect();
+        eprintln!("round {}: {latest:.2?}", round + 1);
     }
-
-    /// Writes and deletes a file of `bytes` bytes. In a virtual machine, the first access to memory
-    /// that was not used recently is several times slower, and would distort the result.
-    pub fn warm(&self, bytes: u64) -> Outcome<()> {
-        let path = self.dir.join("warm");
-        let mut file = File::create(&path)?;
-        let chunk = vec![1_u8; 1 << 20];
-        for _ in 0..bytes.div_ceil(chunk.len() as u64) {
-            file.write_all(&chunk)?;
-        }
-        Ok(fs::remove_file(path)?)
-    }
-
-    /// Runs all variants in every round, in reverse order in every second one. Returns the median
-    /// of each variant. `bytes` is the amount of data that a run writes.
-    ///
-    /// Each sample follows immediately after an unmeasured run of the same variant, because the
-    /// huge pages of mapped files come from other memory than the file that [`Setup::warm`] writes.
-    /// Runs are short, because a virtual machine may return free memory to its host every two
-    /// seconds.
-    pub fn measure_alternately(
-        &self,
-        bytes: u64,
-        variants: &mut [Variant<'_>],
-    ) -> Outcome<Vec<f64>> {
-        let mut samples = vec![Vec::new(); variants.len()];
-        for round in 0..self.sizes.rounds {
-            for turn in 0..variants.len() {
-                let at = if round % 2 == 0 { turn } else { variants.len() - 1 - turn };
-                self.warm(bytes + PREALLOCATED_BYTES)?;
-                variants[at]()?;
-                samples[at].push(variants[at]()?);
-            }
-            let latest: Vec<_> = samples.iter().map(|all| short(all[round])).collect();
-            eprintln!("  round {}: {}", round + 1, latest.join(" | "));
-        }
-        Ok(samples.iter_mut().map(|samples| median(samples)).collect())
-    }
+    let median = |rounds: &[[f64; N]], column: usize| {
+        percentile(&mut rounds.iter().map(|sample| sample[column]).collect::<Vec<_>>(), 0.5)
+    };
+    Ok(samples.iter().map(|rounds| std::array::from_fn(|column| median(rounds, column))).collect())
 }
 
-/// A function that returns one sample.
-pub type Variant<'a> = Box<dyn FnMut() -> Outcome<f64> + 'a>;
-
-/// Returns the median of some samples.
-pub fn median(samples: &mut [f64]) -> f64 {
-    samples.sort_by(f64::total_cmp);
-    samples[samples.len() / 2]
+/// Returns the value that `share` of the values do not exceed.
+pub fn percentile(values: &mut [f64], share: f64) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[((values.len() as f64 * share) as usize).min(values.len() - 1)]
 }
 
-/// Returns the rate of `work`, which processes `count` items.
-pub fn per_second(count: u64, work: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
+/// Uses and frees the memory that the next sample needs. A virtual machine returns free memory to
+/// its host, and the next access to it is several times slower.
+pub fn warm_memory() -> Outcome<()> {
+    let mut memory = MmapMut::map_anon(size(1 << 30, 1 << 20))?;
+    // This fails only on a kernel without huge pages.
+    let _ = memory.advise(Advice::HugePage);
+    memory.chunks_mut(4096).for_each(|page| page[0] = 1);
+    Ok(())
+}
+
+/// Repeats `step` for one sample. It returns how many operations it did; this returns their rate.
+pub fn rate(step: impl FnMut() -> Outcome<u64>) -> Outcome<f64> {
     let start = Instant::now();
-    work()?;
+    let count = repeat(sample_time(), u64::MAX, step)?;
     Ok(count as f64 / start.elapsed().as_secs_f64())
 }
 
-/// Formats a number with few digits.
-fn short(value: f64) -> String {
-    match value {
-        v if v >= 1e6 => format!("{:.2} M", v / 1e6),
-        v if v >= 1e4 => format!("{:.1} k", v / 1e3),
-        v if v >= 100.0 => format!("{v:.0}"),
-        v => format!("{v:.3}"),
-    }
+/// Returns the processor time of all threads in microseconds, for each of the operations whose
+/// number `work` returns.
+pub fn cost(work: impl FnOnce() -> Outcome<u64>) -> Outcome<f64> {
+    let used = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
+    let before = used()?;
+    let count = work()?;
+    Ok(microseconds(used()? - before) / count as f64)
 }
 
-/// Prints the table.
-pub fn report(rows: &[Row], figures: &[Figure]) {
-    println!("{:<29} {:>10} {:<9} {:>10} {:>7}", "benchmark", "value", "unit", "baseline", "ratio");
-    for (row, figure) in pairs(rows, figures) {
-        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
-        println!(
-            "{:<29} {:>10} {:<9} {:>10} {:>7}",
-            row.name,
-            short(figure.value),
-            row.unit,
-            or_dash(figure.baseline.map(short)),
-            or_dash(figure.ratio().map(|ratio| format!("{ratio:.2}"))),
-        );
-    }
+/// Converts a duration.
+pub fn microseconds(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e6
 }
 
-/// Returns the rows that were measured, in the order of the table.
-fn pairs<'a>(
-    rows: &'a [Row],
-    figures: &'a [Figure],
-) -> impl Iterator<Item = (&'a Row, &'a Figure)> {
-    rows.iter().filter_map(|row| {
-        let figure = figures.iter().find(|figure| figure.name == row.name)?;
-        Some((row, figure))
-    })
+/// Returns the number after `label` in a file of /proc.
+pub fn proc_number(path: impl AsRef<Path>, label: &str) -> Outcome<f64> {
+    let text = std::fs::read_to_string(path)?;
+    let line = text.lines().find_map(|line| line.strip_prefix(label));
+    let number = line.and_then(|line| line.split_whitespace().next());
+    Ok(number.ok_or_else(|| format!("no line begins with {label}"))?.parse()?)
 }
 
-/// Writes the results as a JSON array.
-pub fn write_json(path: &Path, rows: &[Row], figures: &[Figure]) -> Outcome<()> {
-    let number = |value: Option<f64>| value.map_or("null".into(), |value| format!("{value:.6}"));
-    let mut text = String::from("[\n");
-    for (at, (row, figure)) in pairs(rows, figures).enumerate() {
-        let separator = if at == 0 { "" } else { ",\n" };
-        write!(
-            text,
-            "{separator}  {{\"name\": \"{}\", \"unit\": \"{}\", \"value\": {}, \"baseline\": {}, \
-             \"ratio\": {}}}",
-            row.name,
-            row.unit,
-            number(Some(figure.value)),
-            number(figure.baseline),
-            number(figure.ratio()),
-        )?;
-    }
-    text.push_str("\n]\n");
-    if let Some(dir) = path.parent() {
-        fs::create_dir_all(dir)?;
-    }
-    Ok(fs::write(path, text)?)
+/// Runs a command, and fails if it fails.
+pub fn run(command: &mut Command) -> Outcome<()> {
+    let status = command.status().map_err(|error| format!("cannot start {command:?}: {error}"))?;
+    if status.success() { Ok(()) } else { Err(format!("{command:?} failed: {status}").into()) }
 }

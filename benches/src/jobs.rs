@@ -1,96 +1,123 @@
-//! Jobs: messages that a cursor delivers one by one and that are acknowledged one by one, and
-//! thousands of cursors.
+//! Jobs: messages that are put, taken, verified and acknowledged.
 
-use std::time::{Duration, Instant};
+use std::fs;
+use std::hint::black_box;
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::Duration;
 
+use memmap2::MmapMut;
+use spanlog::record::checksum;
 use spanlog::{Cursor, CursorOptions, Message, Options, ReadLimits, Store};
 
-use crate::harness::{Figure, Outcome, Setup, median, per_second};
+use crate::harness::size;
+use crate::load::{ONE, prefaulted_mapping, record, wait_indexed};
+use crate::protocol::{Outcome, Peer, STEP};
 
 const TOPIC: &str = "jobs";
-const ROUNDS: usize = 5;
 
-/// Processes `count` jobs with a body of 128 bytes, and returns how many per second.
-fn process(store: &Store, cursor: &Cursor, count: u64, batch: usize) -> Outcome<f64> {
-    for _ in 0..count {
-        store.append(&Message::new(TOPIC, 0, &[7; 128]))?;
+/// The length of a job's body.
+pub const BODY_BYTES: usize = 128;
+
+/// A store with a cursor.
+pub struct Jobs {
+    cursor: Cursor,
+    store: Store,
+    /// The jobs that are put and taken at a time. They are acknowledged singly.
+    batch: usize,
+}
+
+impl Jobs {
+    /// Opens the store and its cursor.
+    pub fn open(dir: &Path, options: Options, batch: usize) -> Outcome<Self> {
+        let store = Store::open(dir, options)?;
+        let cursor = store.cursor("workers", TOPIC, CursorOptions::default())?;
+        Ok(Self { cursor, store, batch })
     }
-    let limits = ReadLimits { max_messages: batch, ..ReadLimits::default() };
-    per_second(count, || {
+
+    /// Processes at least `count` jobs, and returns their number.
+    pub fn process(&self, body: &[u8], count: u64) -> Outcome<u64> {
+        let jobs = vec![Message::new(TOPIC, 0, body); self.batch];
+        let limits = ReadLimits { max_messages: self.batch, ..ReadLimits::default() };
         let mut done = 0;
         while done < count {
-            let delivery = cursor.poll(limits, Duration::ZERO)?;
-            for job in delivery.iter() {
+            match &jobs[..] {
+                [job] => self.store.append(job)?,
+                jobs => self.store.append_batch(jobs)?,
+            };
+            for job in self.cursor.poll(limits, Duration::MAX)?.iter() {
                 job.decode_verified()?;
-                cursor.ack(job.lease())?;
+                self.cursor.ack(job.lease())?;
                 done += 1;
             }
         }
-        Ok(())
-    })
-}
+        Ok(done)
+    }
 
-/// Jobs per second: taken one by one, and in batches.
-pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let store = Store::open(setup.dir.join("jobs"), Options::new())?;
-    let cursor = store.cursor("workers", TOPIC, CursorOptions::default())?;
-    let count = setup.sizes.small;
-    let figure = |name, batch| -> Outcome<Figure> {
-        process(&store, &cursor, count, batch)?;
-        let run = |_| process(&store, &cursor, count, batch);
-        let mut rates = (0..ROUNDS).map(run).collect::<Outcome<Vec<_>>>()?;
-        Ok(Figure { name, value: median(&mut rates), baseline: None })
-    };
-    Ok(vec![figure("job", 1)?, figure("job_batches_of_256", 256)?])
-}
-
-/// Jobs per second beside more than a million that wait for a retry. The baseline has none.
-pub fn beside_pending(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let open = |name| -> Outcome<(Store, Cursor)> {
-        let store = Store::open(setup.dir.join(name), Options::new())?;
-        let cursor = store.cursor("workers", TOPIC, CursorOptions::default())?;
-        Ok((store, cursor))
-    };
-    let (calm_store, calm) = open("calm")?;
-    let (store, cursor) = open("outage")?;
-    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
-    for number in 0..setup.sizes.small {
-        store.append(&Message::new(TOPIC, 0, &[7; 128]))?;
-        // With jitter, no two neighbors are saved as one run.
-        let delay = Duration::from_secs(3600 + number * 37 % 600);
-        for job in cursor.poll(one, Duration::MAX)?.iter() {
-            cursor.nack(job.lease(), delay, None)?;
+    /// Adds `count` jobs that wait for a retry in about an hour.
+    pub fn add_pending(&self, count: u64) -> Outcome<()> {
+        for number in 0..count {
+            self.store.append(&Message::new(TOPIC, 0, &[7; BODY_BYTES]))?;
+            // With jitter, no two neighbors are saved as one run.
+            let delay = Duration::from_secs(3600 + number * 37 % 600);
+            for job in self.cursor.poll(ONE, Duration::MAX)?.iter() {
+                self.cursor.nack(job.lease(), delay, None)?;
+            }
         }
+        wait_indexed(&self.store)
     }
-    let mut rates = Vec::new();
-    let mut calm_rates = Vec::new();
-    for _ in 0..ROUNDS {
-        rates.push(process(&store, &cursor, setup.sizes.small, 1)?);
-        calm_rates.push(process(&calm_store, &calm, setup.sizes.small, 1)?);
-    }
-    let baseline = Some(median(&mut calm_rates));
-    Ok(vec![Figure { name: "job_beside_a_million_pending", value: median(&mut rates), baseline }])
 }
 
-/// The time to open 2,000 cursors, and to commit an acknowledgement of each.
-pub fn many(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let store = Store::open(setup.dir.join("groups"), Options::new())?;
-    store.append(&Message::new(TOPIC, 0, b"job"))?;
-    let start = Instant::now();
-    let open = |number| store.cursor(&format!("group {number}"), TOPIC, CursorOptions::default());
-    let cursors: Vec<_> = (0..2000).map(open).collect::<Result<_, _>>()?;
-    let opened = start.elapsed();
-    for cursor in &cursors {
-        for job in cursor.poll(ReadLimits::default(), Duration::ZERO)?.iter() {
-            cursor.ack(job.lease())?;
-        }
+impl Peer for Jobs {
+    fn write(&mut self, body: &[u8]) -> Outcome<u64> {
+        self.process(body, 64)
     }
-    let start = Instant::now();
-    cursors.iter().try_for_each(Cursor::commit)?;
-    let committed = start.elapsed();
-    let figure = |name, time: Duration| {
-        let value = time.as_secs_f64() * 1000.0;
-        Figure { name, value, baseline: None }
-    };
-    Ok(vec![figure("open_2000_cursors", opened), figure("commit_2000_cursors", committed)])
+
+    fn wait_indexed(&mut self) -> Outcome<()> {
+        wait_indexed(&self.store)
+    }
+}
+
+/// The least that a job costs: the copies, checksums and locks, in a prefaulted mapping.
+pub struct Floor {
+    file: Mutex<MmapMut>,
+    record: Vec<u8>,
+    end: usize,
+}
+
+impl Floor {
+    /// Creates the file in a new directory.
+    pub fn create(dir: &Path) -> Outcome<Self> {
+        fs::create_dir_all(dir)?;
+        let file = Mutex::new(prefaulted_mapping(&dir.join("log"), size(64 << 20, 1 << 20))?);
+        Ok(Self { file, record: record(&Message::new(TOPIC, 0, &[7; BODY_BYTES]))?, end: 0 })
+    }
+
+    /// Writes `bytes` and their checksum under the lock, and returns their position.
+    fn save(file: &Mutex<MmapMut>, end: &mut usize, bytes: &[u8]) -> usize {
+        let sum = checksum(bytes).to_be_bytes();
+        let mut file = file.lock().expect("no thread has panicked");
+        let len = bytes.len() + sum.len();
+        let start = if *end + len > file.len() { 0 } else { *end };
+        *end = start + len;
+        file[start..][..bytes.len()].copy_from_slice(bytes);
+        file[start + bytes.len()..*end].copy_from_slice(&sum);
+        start
+    }
+}
+
+impl Peer for Floor {
+    fn write(&mut self, body: &[u8]) -> Outcome<u64> {
+        let Self { file, record, end } = self;
+        let change = [0; 12];
+        for _ in 0..STEP {
+            black_box(checksum(black_box(body)));
+            let start = Self::save(file, end, record);
+            Self::save(file, end, black_box(&change));
+            let log = file.get_mut().expect("no thread has panicked");
+            black_box(checksum(&log[start..][..record.len()]));
+            Self::save(file, end, black_box(&change));
+        }
+        Ok(STEP)
+    }
 }

@@ -1,109 +1,59 @@
-//! Reopening a store of 4 GiB after a kill and after a clean close, and its memory usage.
+//! Opening, verifying and rebuilding a store of 2 GiB that is in the page cache.
 
 use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use spanlog::{Options, Store, Stored};
+use spanlog::{Options, Store, Verification};
 
-use crate::child::{first_line, start_child};
-use crate::harness::{Figure, Outcome, Setup, median};
-use crate::load::{QUEUES, append, body, store};
-use crate::read::read_queue;
-use crate::sizes::Sizes;
+use crate::harness::{proc_number, publish, size};
+use crate::load::{QUEUES, wait_indexed};
+use crate::protocol::Outcome;
+use crate::worker::Program;
 
-/// Messages that are appended between two checks of the log's size.
-const CHUNK: u64 = 10_000;
+/// The derived files below a store's root.
+const DERIVED_FILES: [&str; 4] = ["consumequeue", "index", ".spanlog/queues", ".spanlog/keys"];
 
-/// In each round, a child process builds a store and is killed while it appends. The store is
-/// opened, closed and opened again. All files are in the page cache.
-pub fn measure(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let root = setup.dir.join("store");
-    let mut killed = Vec::new();
-    let mut clean = Vec::new();
-    let mut anonymous = 0.0;
-    for round in 0..setup.sizes.rounds {
-        if root.exists() {
-            fs::remove_dir_all(&root)?;
-        }
-        setup.warm(setup.sizes.store_bytes)?;
-        build_and_kill(&root)?;
-        killed.push(seconds_to_open(&root, false)?);
-        clean.push(seconds_to_open(&root, true)?);
-        eprintln!("  round {}: {:.3} | {:.4}", round + 1, killed[round], clean[round]);
-    }
-    anonymous += read_in_child(&root)?;
-    Ok(vec![
-        Figure { name: "reopen_killed_4g", value: median(&mut killed), baseline: None },
-        Figure { name: "reopen_clean_4g", value: median(&mut clean), baseline: None },
-        Figure { name: "anonymous_mib", value: anonymous, baseline: None },
-    ])
-}
+/// Measures each step once.
+pub fn measure(dir: &Path) -> Outcome<()> {
+    let root = dir.join("store");
+    let mut writer = Program::Spanlog.start()?;
+    let count = size(1_730_000, 1000);
+    writer.ask(&format!("open store-default 1024 {QUEUES} {count} {}", root.display()))?;
+    writer.ask("write 600000")?;
+    drop(writer);
 
-/// Returns the seconds until the store is open. Then the log was scanned, the queues are complete,
-/// and appends are possible.
-fn seconds_to_open(root: &Path, clean: bool) -> Outcome<f64> {
-    let start = Instant::now();
-    let store = Store::open(root, Options::new())?;
-    let seconds = start.elapsed().as_secs_f64();
-    assert_eq!(store.recovery().was_clean, clean, "unexpected shutdown state");
-    if !clean {
-        eprintln!("  {} records were scanned", store.recovery().records);
-    }
+    let open = || Ok(Store::open(&root, Options::new())?);
+    let store = timed("open after a kill, ms", open)?;
+    assert!(!store.recovery().was_clean, "the writer closed the store");
     store.close()?;
-    Ok(seconds)
-}
+    let store = timed("open after a clean close, ms", open)?;
+    let anonymous_kib = proc_number("/proc/self/status", "RssAnon:")?;
+    publish("anonymous memory of the process, MiB", "result", anonymous_kib / 1024.0);
+    store.close()?;
 
-fn build_and_kill(root: &Path) -> Outcome<()> {
-    let mut child = start_child("build", root)?;
-    let line = first_line(&mut child)?;
-    child.kill()?;
-    child.wait()?;
-    if line == "built" { Ok(()) } else { Err("cannot build the store".into()) }
-}
+    timed("verify, ms", || {
+        let mut verification = Verification::new(&root, &Options::new())?;
+        verification.run()?;
+        assert!(verification.is_sound(), "{:?}", verification.findings());
+        Ok(())
+    })?;
 
-fn read_in_child(root: &Path) -> Outcome<f64> {
-    let mut child = start_child("read", root)?;
-    let line = first_line(&mut child)?;
-    child.wait()?;
-    Ok(line.parse()?)
-}
-
-/// Appends until the log is large enough, prints a line, and continues until the process is killed.
-pub fn build(root: &Path) -> Outcome<()> {
-    let sizes = Sizes::from_environment();
-    let store = store(root, sizes.options())?;
-    let body = body(1024);
-    while store.watermarks()?.appended.get() < sizes.store_bytes {
-        append(&store, CHUNK, &body)?;
+    for path in DERIVED_FILES.map(|name| root.join(name)) {
+        if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
     }
-    println!("built");
-    loop {
-        append(&store, 1, &body)?;
-    }
+    let store = timed("rebuild the consume queues and the key index, ms", || {
+        let store = open()?;
+        wait_indexed(&store)?;
+        Ok(store)
+    })?;
+    assert!(store.recovery().rebuilt_queues, "the queues were not rebuilt");
+    Ok(store.close()?)
 }
 
-/// Reads every message, and prints the highest usage of anonymous memory in MiB.
-pub fn read(root: &Path) -> Outcome<()> {
-    let store = Store::open(root, Options::new())?;
-    let mut peak = anonymous_mib()?;
-    for queue in 0..QUEUES {
-        read_queue(&store, queue, verify)?;
-        peak = peak.max(anonymous_mib()?);
-    }
-    println!("{peak}");
-    Ok(())
-}
-
-fn verify(stored: Stored<'_>) -> Outcome<()> {
-    stored.decode_verified()?;
-    Ok(())
-}
-
-/// Returns the anonymous memory of this process.
-fn anonymous_mib() -> Outcome<f64> {
-    let status = fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-    let number = line.and_then(|rest| rest.trim().strip_suffix(" kB")).ok_or("no RssAnon line")?;
-    Ok(number.trim().parse::<f64>()? / 1024.0)
+fn timed<T>(row: &str, work: impl FnOnce() -> Outcome<T>) -> Outcome<T> {
+    let start = Instant::now();
+    let result = work()?;
+    publish(row, "result", start.elapsed().as_secs_f64() * 1e3);
+    Ok(result)
 }

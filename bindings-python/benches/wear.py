@@ -5,14 +5,15 @@ so that a commit allocates no blocks, and its table has an index only if there a
 Where spanlog delivers a message, SQLite updates a row in a second commit.
 
 As root, each measurement gets a file system of its own on a loop device: ext4, and XFS if it is
-installed. Otherwise they use the device of `BENCH_DIR` one by one, and other programs' writes
+installed. Otherwise they use the device of the folder one by one, and other programs' writes
 count too. A measurement lasts as long as Linux keeps dirty pages, and ends with `sync`.
+
+Usage: wear.py FOLDER. The output is that of benches/src/main.rs.
 """
 
 from __future__ import annotations
 
 import itertools
-import json
 import multiprocessing
 import os
 import shutil
@@ -31,8 +32,7 @@ from typing import Any
 import spanlog
 
 QUICK = os.environ.get("BENCH_QUICK") == "1"
-FOLDER = Path(os.environ.get("BENCH_DIR", "target/bench")) / "wear"
-RESULTS = Path(os.environ.get("BENCH_JSON", "target/bench.json"))
+FOLDER = Path(sys.argv[1])
 SECONDS = 1 if QUICK else 30
 BURST_BYTES = 1 << 20 if QUICK else 32 << 20
 RATES = [20] if QUICK else [1, 20, 200]
@@ -142,29 +142,26 @@ def sqlite(folder: Path, stack: ExitStack, consumes: bool = False, queues: int =
     return step
 
 
-BASELINES: dict[str, Workload] = {
-    "insert": sqlite,
-    "indexed": partial(sqlite, queues=8),
-    "consumed": partial(sqlite, consumes=True),
-}
-
-# Each with the name of its baseline.
-WORKLOADS: dict[str, tuple[Workload, str]] = {
-    "append": (appends, "insert"),
-    "durable": (partial(appends, durable=True), "insert"),
-    "group": (partial(appends, durability="group"), "insert"),
-    "keys": (keyed, "insert"),
-    "8_queues": (partial(keyed, queues=8), "indexed"),
-    "100_queues": (partial(keyed, queues=100), "indexed"),
-    "after_burst": (after_burst, "insert"),
-    "after_reopen": (partial(after_burst, reopen=True), "insert"),
-    "follower": (follower, "insert"),
-    "state": (state, "insert"),
-    "delayed": (delayed, "consumed"),
-    "job": (jobs, "consumed"),
-    "push": (pushes, "insert"),
-    "push_each": (partial(pushes, durability="each"), "insert"),
-    "push_pop": (pops, "consumed"),
+# Each row of SQLite is the peer of the rows before it.
+WORKLOADS: dict[str, Workload] = {
+    "append, default options": appends,
+    "durable append": partial(appends, durable=True),
+    "group durability": partial(appends, durability="group"),
+    "append with a key": keyed,
+    "append, ten seconds after a burst": after_burst,
+    "the same after reopening and reading": partial(after_burst, reopen=True),
+    "a follower": follower,
+    "durable `set_state`": state,
+    "push to a record queue": pushes,
+    "the same with the durability `each`": partial(pushes, durability="each"),
+    "*SQLite: insert*": sqlite,
+    "append with a key to 8 queues": partial(keyed, queues=8),
+    "append with a key to 100 queues": partial(keyed, queues=100),
+    "*SQLite: insert with an index*": partial(sqlite, queues=8),
+    "delayed append and its delivery": delayed,
+    "durable put, acknowledgement and commit": jobs,
+    "push, pop and commit": pops,
+    "*SQLite: insert, and a second commit*": partial(sqlite, consumes=True),
 }
 
 
@@ -174,12 +171,6 @@ class Case:
     rate: int
     file_system: str
 
-    def name(self) -> str:
-        return f"wear_{self.workload}_{self.rate}_{self.file_system}"
-
-    def baseline(self) -> Case:
-        return Case(WORKLOADS[self.workload][1], self.rate, self.file_system)
-
 
 def run(*command: str | Path) -> None:
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
@@ -187,7 +178,7 @@ def run(*command: str | Path) -> None:
 
 @contextmanager
 def folder_of(case: Case) -> Iterator[Path]:
-    folder = FOLDER / case.name()
+    folder = FOLDER / str(os.getpid())
     image = folder.with_suffix(".image")
     with ExitStack() as stack:
         folder.mkdir(parents=True)
@@ -219,8 +210,7 @@ def stream(step: Step, numbers: range, rate: int) -> None:
 def measure(case: Case) -> float:
     """Returns the bytes per message, without those that create the files."""
     with folder_of(case) as folder, ExitStack() as stack:
-        workload = BASELINES.get(case.workload) or WORKLOADS[case.workload][0]
-        step = workload(folder, stack)
+        step = WORKLOADS[case.workload](folder, stack)
         first = case.rate * max(1, SECONDS // 10)
         count = case.rate * SECONDS
         stream(step, range(first), case.rate)
@@ -233,35 +223,15 @@ def measure(case: Case) -> float:
         return (written(folder) - before) / count
 
 
-def select(names: list[str], file_systems: list[str]) -> list[Case]:
-    """Returns the cases whose names begin with one of `names`."""
-    cases = [Case(*row) for row in itertools.product(WORKLOADS, RATES, file_systems)]
-    for name in names:
-        if not any(case.name().startswith(name) for case in cases):
-            sys.exit(f"bench: unknown benchmark: {name}")
-    return [case for case in cases if case.name().startswith(tuple(names) or "")]
-
-
 def main() -> None:
     can_mount = os.geteuid() == 0 and Path("/dev/loop-control").exists()
     file_systems = [name for name in MKFS if can_mount and shutil.which(MKFS[name][0])]
-    cases = select(sys.argv[1:], file_systems or ["disk"])
-    measured = list(dict.fromkeys([*cases, *(case.baseline() for case in cases)]))
+    rows = itertools.product(WORKLOADS, file_systems or ["disk"], RATES)
+    cases = [Case(workload, rate, file_system) for workload, file_system, rate in rows]
     with multiprocessing.Pool(len(WORKLOADS) * 2 if file_systems else 1) as pool:
-        values = dict(zip(measured, pool.map(measure, measured, chunksize=1), strict=True))
-    results = json.loads(RESULTS.read_text()) if RESULTS.exists() else []
-    for case in cases:
-        value = values[case]
-        baseline = values[case.baseline()]
-        ratio = value / baseline
-        figures = f"{value:8,.0f} bytes, SQLite {baseline:8,.0f}, ratio {ratio:.2f}"
-        print(f"{case.name():<32} {figures}; target <= 1 x {'met' if ratio <= 1 else 'MISSED'}")
-        results = [result for result in results if result["name"] != case.name()]
-        row = {"unit": "bytes", "value": value, "baseline": baseline, "ratio": ratio}
-        results.append({"name": case.name(), **row})
-    RESULTS.parent.mkdir(parents=True, exist_ok=True)
-    RESULTS.write_text(json.dumps(results, indent=2) + "\n")
-    print(f"results added to {RESULTS}")
+        values = pool.map(measure, cases, chunksize=1)
+    for case, value in zip(cases, values, strict=True):
+        print(case.workload, f"{case.file_system}, {case.rate}/s", value / 1000, sep="\t")
 
 
 if __name__ == "__main__":

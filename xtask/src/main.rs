@@ -32,7 +32,8 @@ usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
   stress [SUITE...]     repeats randomized and concurrent tests while the machine is busy
   gen [--check]         updates the generated files: header, types, options and reports
   demo [replication]    shows spanlog at work
-  bench [NAME...]       the benchmarks of docs/performance.md, or peers, rocketmq, mqtt, celery
+  bench [NAME...]       measures and updates docs/performance.md; NAME is a prefix, and those
+                        after --except are left out; or rocketmq, mqtt, celery
   pack node|mqtt DIR    creates the npm packages for this machine in DIR
 
 --profile applies to the command and the packages; Rust tests always use dev.
@@ -102,7 +103,7 @@ fn run(invocation: &Invocation) -> Result<ExitCode> {
         ("demo", ["replication"]) => {
             demo::replication(&invocation.session("draft", packages::SHIPPED))?;
         }
-        ("bench", _) => bench::run(&invocation.session("release", &bench::build(&names)), &names)?,
+        ("bench", _) => bench::run(&invocation.session("release", bench::BUILD), &names)?,
         ("pack", [package @ ("node" | "mqtt"), directory]) => {
             let session = invocation.session("release", &["--package=spanlog-node"]);
             packages::pack_for_user(&session, *package == "mqtt", directory)?;
@@ -115,6 +116,9 @@ fn run(invocation: &Invocation) -> Result<ExitCode> {
 
 /// Does not build the bindings, which may not compile until their generated parts are updated.
 fn generate(session: &Session, flags: &[&str]) -> Result<()> {
+    if flags.is_empty() {
+        bench::generate()?;
+    }
     session.step("gen", |step| {
         step.run_in_terminal(cmd!(
             step.sh,

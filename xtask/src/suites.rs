@@ -51,6 +51,7 @@ const SUITES: &[Suite] = &{
         row(System, "mqtt", mqtt, "brokers/mqtt, and the tests of aedes"),
         row(System, "celery", celery, "kombu's integration suite, and Celery around kills"),
         row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
+        row(System, "counts", counts, "the instructions of an append, a read, a push and a job"),
         row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),
         row(System, "lints", lints, "clippy, rustdoc, cargo-deny and ruff"),
         row(System, "monitoring", monitoring, "the live page in Chromium, alert rules, the unit"),
@@ -239,6 +240,11 @@ fn interop(step: &Step) -> Result<()> {
     tools::maven(step, "tests/interop", "v49")?;
     tools::maven(step, "tests/interop", "v55")?;
     nextest(step, "interop", &[])
+}
+
+fn counts(step: &Step) -> Result<()> {
+    tools::system(step, &[tools::VALGRIND])?;
+    nextest(step, "counts", &[])
 }
 
 /// Compiles the core a second time, with the feature `_fallbacks`.

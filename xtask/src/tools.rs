@@ -75,6 +75,7 @@ pub const PYTHON: Tool = tool(
 pub const RDKAFKA: Tool =
     tool("librdkafka", "test -e /usr/include/librdkafka/rdkafka_mock.h", "librdkafka-dev");
 pub const REDIS: Tool = tool("Redis", "command -v redis-check-rdb", "redis-tools");
+pub const STRACE: Tool = tool("strace", "command -v strace", "strace");
 pub const SYSTEMD: Tool = tool("systemd-analyze", "command -v systemd-analyze", "systemd");
 pub const UWSGI: Tool =
     tool("uWSGI for Python", "command -v uwsgi_python3", "uwsgi-core uwsgi-plugin-python3");

@@ -7,5 +7,4 @@ mod imports;
 mod isolation;
 mod languages;
 mod source;
-mod speed;
 mod tidy;

@@ -1,0 +1,93 @@
+//! The stores of spanlog's worker.
+
+use std::path::Path;
+use std::time::Duration;
+
+use spanlog::{OnFull, Queue, QueueBatch, QueueDurability, QueueOptions, Store};
+
+use crate::harness::size;
+use crate::jobs::{Floor, Jobs};
+use crate::load::{Producer, burst_options, options, read_all, wait_indexed};
+use crate::protocol::{Outcome, Peer, STEP};
+
+/// Opens a store. Only those named `default` flush while they are measured.
+pub fn open(name: &str, queues: u32, dir: &Path) -> Outcome<Box<dyn Peer>> {
+    let messages = |options, in_batches| -> Outcome<Box<dyn Peer>> {
+        let store = Store::open(dir, options)?;
+        Ok(Box::new(Messages { store, producer: Producer::new(queues), queues, in_batches }))
+    };
+    let growing = QueueOptions::new().capacity(0);
+    Ok(match name {
+        "store" => messages(burst_options(), false)?,
+        "store-without-keys" => messages(burst_options().key_index(false), false)?,
+        "store-batches-without-keys" => messages(burst_options().key_index(false), true)?,
+        "store-default" => messages(options(), false)?,
+        "queue" => Box::new(Queue::open(dir, growing.durability(QueueDurability::None))?),
+        "queue-reused" => Box::new(full_queue(dir)?),
+        "queue-default" => Box::new(Queue::open(dir, growing)?),
+        "jobs" => Box::new(Jobs::open(dir, burst_options(), 1)?),
+        "jobs-shared" => Box::new(Jobs::open(dir, burst_options().shared(true), 1)?),
+        "jobs-shared-16" => Box::new(Jobs::open(dir, burst_options().shared(true), 16)?),
+        "jobs-floor" => Box::new(Floor::create(dir)?),
+        _ => return Err(format!("unknown store {name}").into()),
+    })
+}
+
+struct Messages {
+    store: Store,
+    producer: Producer,
+    queues: u32,
+    in_batches: bool,
+}
+
+impl Peer for Messages {
+    fn write(&mut self, body: &[u8]) -> Outcome<u64> {
+        if self.in_batches {
+            self.producer.append_batch(&self.store, body)
+        } else {
+            self.producer.append_many(&self.store, body, STEP)
+        }
+    }
+
+    fn wait_indexed(&mut self) -> Outcome<()> {
+        wait_indexed(&self.store)
+    }
+
+    fn read(&mut self, copy: &mut [u8]) -> Outcome<u64> {
+        read_all(&self.store, self.queues, |stored| {
+            copy.copy_from_slice(&stored.decode_verified()?.body()?);
+            Ok(())
+        })
+    }
+}
+
+/// Returns a queue that has wrapped around, and so reuses its files.
+fn full_queue(dir: &Path) -> Outcome<Queue> {
+    let capacity = size(64 << 20, 8 << 20);
+    let options = QueueOptions::new().capacity(capacity).on_full(OnFull::DropOldest);
+    let queue = Queue::open(dir, options.durability(QueueDurability::None))?;
+    while queue.push(&[0; 8192])?.get() < capacity {}
+    Ok(queue)
+}
+
+impl Peer for Queue {
+    fn write(&mut self, body: &[u8]) -> Outcome<u64> {
+        for _ in 0..STEP {
+            self.push(body)?;
+        }
+        Ok(STEP)
+    }
+
+    fn read(&mut self, copy: &mut [u8]) -> Outcome<u64> {
+        // A new reader starts at the oldest record.
+        let reader = self.reader("bench")?;
+        let mut batch = QueueBatch::new();
+        let mut count = 0;
+        while reader.pop_into(&mut batch, STEP as usize, u64::MAX, Duration::ZERO)? > 0 {
+            batch.iter().for_each(|record| copy.copy_from_slice(record.payload));
+            count += batch.len() as u64;
+        }
+        self.remove_reader("bench")?;
+        Ok(count)
+    }
+}

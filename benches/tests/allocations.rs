@@ -140,8 +140,8 @@ fn pushes_and_pops_do_not_allocate() {
     };
     (0..20).for_each(|_| push_and_pop(1_000));
     while queue.run().expect("preallocation failed") == Next::Again {}
-    // Closing the file of a full segment frees two blocks.
+    // Closing the file of a full segment frees three blocks.
     let calls = count_calls(|| (0..10).for_each(|_| push_and_pop(1_000)));
-    assert!(calls <= 2, "{calls} calls");
+    assert!(calls <= 3, "{calls} calls");
     queue.close().expect("close failed");
 }

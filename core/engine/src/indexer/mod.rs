@@ -1,8 +1,8 @@
 //! The state of indexing: how far the log is indexed, and the records that are next.
 //!
-//! Appenders pass the metadata of their records through a list (`pending.rs`). The index step takes it
-//! from there and adds it to the consume queues (`indexing.rs`). The keys then wait in a backlog
-//! (`backlog.rs`) until there is time to add them to the key index. Both are bounded:
+//! Appenders pass the metadata of their records through a list (`pending.rs`). The index step takes
+//! it from there and adds it to the consume queues (`indexing.rs`). The keys then wait in a backlog
+//! (`backlog.rs`) until there is time to add them to the key index. List and backlog are bounded:
 //! what does not fit is read from the log.
 
 mod backlog;

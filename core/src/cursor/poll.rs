@@ -49,6 +49,10 @@ impl Member {
                 continue;
             }
             if left.is_zero() {
+                if has_more {
+                    // The caller may now sleep on a watch, and no append has to follow.
+                    self.engine.wake_topic(&self.entry.queues);
+                }
                 return Ok(delivery);
             }
             self.wait_for_change(seen, left.min(self.time_until_due()));

@@ -82,6 +82,8 @@ struct State {
     next: Next,
     /// The error of the last run. The same error is not logged again.
     failure: Option<String>,
+    /// When it may run again after an error.
+    retry: Deadline,
 }
 
 impl Workers {
@@ -107,6 +109,7 @@ impl Workers {
         only_polls: impl Fn() -> bool + Send + Sync + 'static,
     ) {
         assert!(self.timer.is_none(), "steps are added before they start");
+        let retry = Deadline::after(Duration::ZERO);
         self.added.push(Arc::new(Worker {
             name,
             shared: Arc::clone(&self.shared),
@@ -114,7 +117,7 @@ impl Workers {
             only_polls: Box::new(only_polls),
             has_thread: AtomicBool::new(false),
             may_rest: AtomicBool::new(false),
-            state: Mutex::new(State { step, next: Next::Again, failure: None }),
+            state: Mutex::new(State { step, next: Next::Again, failure: None, retry }),
         }));
     }
 
@@ -208,7 +211,8 @@ impl Worker {
         self.has_thread.store(false, Ordering::Release);
         let mut state = self.state.try_lock()?;
         let (least, timeout) = self.pause(&state);
-        if timeout <= GATHER_DELAY || state.failure.is_some() || self.notifier.is_pending(least) {
+        let is_retry_due = state.failure.is_some() && state.retry.remaining().is_zero();
+        if timeout <= GATHER_DELAY || is_retry_due || self.notifier.is_pending(least) {
             self.notifier.take();
             self.run(&mut state);
         }
@@ -270,6 +274,9 @@ impl Worker {
         let failure = outcome.as_ref().err().map(Error::to_string);
         if let Some(text) = failure.as_ref().filter(|_| failure != state.failure) {
             log::warn!("background step {}: {text}", self.name);
+        }
+        if failure.is_some() {
+            state.retry = Deadline::after(RETRY_DELAY);
         }
         state.failure = failure;
         state.next = outcome.unwrap_or(Next::Again);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::directory::Directories;
-use crate::directory::drive::{Depth, Drive};
+use crate::directory::drive::{CALL_LIMIT, Depth, Drive};
 use crate::disk::{Access, Disk, File, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::options::Placement;
@@ -81,7 +81,7 @@ impl Directories {
     /// `active` is the directory of the active segment.
     ///
     /// # Errors
-    /// Those of [`Segment::map`], or `Offline` if the disk is too slow.
+    /// Those of [`Segment::map`], or `Offline` if the disk hangs.
     pub(crate) fn populate_preallocated(&self, bytes: u64, active: u64) -> Result<()> {
         let Some(segment) = self.preallocated.lock().clone() else { return Ok(()) };
         let Some(drive) = self.drive(segment.directory()) else { return Ok(()) };
@@ -98,7 +98,7 @@ impl Directories {
             map.prefer_huge_pages();
             map.populate(0..bytes, access)
         });
-        populating.wait_briefly(|| true).unwrap_or_else(|| Err(self.give_up(&drive)))
+        populating.wait(CALL_LIMIT, || true).unwrap_or_else(|| Err(drive.offline_error()))
     }
 
     /// Discards the preallocated segment.

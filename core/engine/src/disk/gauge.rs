@@ -12,6 +12,9 @@ pub const HUGE_PAGE_BYTES: u64 = 2 << 20;
 /// What a flush costs a writer that uses its mapping.
 const FLUSH_BYTES: u64 = 2 * HUGE_PAGE_BYTES;
 
+/// Enough for a fast writer to keep its mapping if a flush and the end of a period coincide.
+const MAX_CREDIT: u64 = 3 * FLUSH_BYTES;
+
 /// What each write earns besides its length: half of the block that it would cost on its own.
 const WRITE_BYTES: u64 = 2 << 10;
 
@@ -32,8 +35,7 @@ impl WriteGauge {
     /// Counts a write of `len` bytes. Returns true if it may use the mapping.
     #[inline]
     pub fn count_write(&self, len: u64) -> bool {
-        // Enough for a fast writer to keep its mapping after a flush, and no more.
-        if self.credit.load(Ordering::Relaxed) < 2 * FLUSH_BYTES {
+        if self.credit.load(Ordering::Relaxed) < MAX_CREDIT {
             self.credit.fetch_add(len + WRITE_BYTES, Ordering::Relaxed);
         }
         self.is_fast()
@@ -41,7 +43,7 @@ impl WriteGauge {
 
     /// Counts a flush.
     pub fn count_flush(&self) {
-        let spend = |credit: u64| Some(credit.min(2 * FLUSH_BYTES).saturating_sub(FLUSH_BYTES));
+        let spend = |credit: u64| Some(credit.min(MAX_CREDIT).saturating_sub(FLUSH_BYTES));
         let spent = self.credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);
         spent.expect("`spend` always returns a value");
     }
@@ -97,6 +99,7 @@ mod tests {
     fn a_writer_that_flushes_often_loses_its_mapping() {
         let gauge = WriteGauge::default();
         assert!(gauge.count_write(1 << 30));
+        gauge.count_flush();
         gauge.count_flush();
         for _ in 0..100 {
             gauge.count_flush();

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::os::ForkDelay;
+use super::os::{ForkDelay, check_room_for_thread};
 use super::{Deadline, process_number};
 use crate::base::sync::Mutex;
 
@@ -139,6 +139,7 @@ pub(crate) fn start_thread(
     name: &str,
     run: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
+    check_room_for_thread()?;
     let starting = ForkDelay::begin();
     std::thread::Builder::new().name(format!("spanlog-{name}")).spawn(move || {
         drop(starting);

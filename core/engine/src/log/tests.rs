@@ -306,8 +306,7 @@ fn staged_records_are_readable_once_flushed() {
 fn a_flush_can_end_before_the_last_record() {
     let world = World::new(WritePath::Mapped);
     let appended = world.fill(10, 900);
-    let middle = Position::new(world.append(300).unwrap());
-    world.append(300).unwrap();
+    let middle = Position::new(appended[6].0);
     world.log.flush_only_to(middle).unwrap();
     assert_eq!(world.log.flushed(), middle);
     world.log.flush_only_to(Position::new(900)).unwrap();

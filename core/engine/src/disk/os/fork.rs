@@ -37,7 +37,11 @@ static PROCESS: AtomicPtr<AtomicU32> = AtomicPtr::new(std::ptr::null_mut());
 /// The number of [`ForkDelay`]s that exist.
 static DELAYS: AtomicU32 = AtomicU32::new(0);
 
-/// The longest wait for them. A child that ran no fork handlers may have inherited some.
+/// True while a fork waits for them, or is under way.
+static IS_FORKING: AtomicBool = AtomicBool::new(false);
+
+/// The longest wait for them, and for a fork. A child that ran no fork handlers may have inherited
+/// either.
 const MAX_DELAY: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -135,14 +139,25 @@ pub fn without_forks<T>(call: impl FnOnce() -> T) -> T {
     call()
 }
 
-/// Like [`without_forks`] until it is dropped, which another thread may do.
+/// Like [`without_forks`] until it is dropped, which another thread may do. It does not take the
+/// same lock, whose holder may be waiting for a disk that hangs.
 #[derive(Debug)]
 pub(crate) struct ForkDelay(());
 
 impl ForkDelay {
     pub(crate) fn begin() -> Self {
-        without_forks(|| DELAYS.fetch_add(1, Ordering::AcqRel));
-        Self(())
+        // This fails only for lack of memory, and the next call tries again.
+        drop(install_handlers());
+        let end = Deadline::after(MAX_DELAY);
+        loop {
+            DELAYS.fetch_add(1, Ordering::SeqCst);
+            let delay = Self(());
+            if !IS_FORKING.load(Ordering::SeqCst) || end.remaining().is_zero() {
+                return delay;
+            }
+            drop(delay);
+            pause();
+        }
     }
 }
 
@@ -172,18 +187,25 @@ fn install_handlers() -> io::Result<()> {
 extern "C" fn before() {
     // This fails only if the thread forks while it exits.
     let _ = FORKING.try_with(|guard| guard.set(Some(guard.take().unwrap_or_else(inherited))));
+    IS_FORKING.store(true, Ordering::SeqCst);
     let end = Deadline::after(MAX_DELAY);
-    while DELAYS.load(Ordering::Acquire) > 0 && !end.remaining().is_zero() {
-        // SAFETY: `usleep` takes a plain number.
-        unsafe { libc::usleep(50) };
+    while DELAYS.load(Ordering::SeqCst) > 0 && !end.remaining().is_zero() {
+        pause();
     }
 }
 
+fn pause() {
+    // SAFETY: `usleep` takes a plain number.
+    unsafe { libc::usleep(50) };
+}
+
 extern "C" fn in_parent() {
+    IS_FORKING.store(false, Ordering::SeqCst);
     drop(FORKING.try_with(Cell::take));
 }
 
 extern "C" fn in_child() {
+    IS_FORKING.store(false, Ordering::Relaxed);
     DELAYS.store(0, Ordering::Relaxed);
     if let Some(word) = process_word() {
         word.store(0, Ordering::Relaxed);

@@ -1,6 +1,13 @@
 //! Distinguishes a lack of process resources from errors of the disk.
 
+use std::io;
+
+use memmap2::MmapMut;
+
 use crate::error::{Error, Result};
+
+/// More than the signal stack of a thread takes.
+const SIGNAL_STACK_BYTES: usize = 64 << 10;
 
 /// Error numbers for a lack of file descriptors, memory, address space or threads, and for a file
 /// that exceeds the process's size limit.
@@ -29,4 +36,12 @@ pub(crate) fn ok_unless_exhausted<T>(found: Result<T>) -> Result<Option<T>> {
 
 pub(super) fn is_resource_error(code: i32) -> bool {
     RESOURCE_ERRORS.contains(&code)
+}
+
+/// Fails if the process has no room for the signal stack of a new thread, which takes two mappings.
+/// In a Rust program, the standard library would abort the process then.
+pub(crate) fn check_room_for_thread() -> io::Result<()> {
+    let _stack = MmapMut::map_anon(SIGNAL_STACK_BYTES)?;
+    let _guard = MmapMut::map_anon(SIGNAL_STACK_BYTES)?.make_read_only()?;
+    Ok(())
 }

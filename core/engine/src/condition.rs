@@ -83,8 +83,21 @@ impl TopicQueues {
     /// decreases.
     #[must_use]
     pub fn total(&self, queues: &Queues) -> u64 {
-        let messages = self.any(queues).map_or(0, |queue| queue.topic_messages());
+        let messages = self.any(queues).map_or(0, |queue| queue.totals.messages());
         messages + self.wakes.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the topic has so many queues that [`TopicQueues::grown_since`] pays off.
+    #[must_use]
+    pub fn are_many(&self, queues: &Queues) -> bool {
+        self.any(queues).is_some_and(|queue| queue.totals.lists_grown())
+    }
+
+    /// Returns the ids of the queues that may have grown since the call that set `seen`, and
+    /// updates it. Requires: [`TopicQueues::are_many`].
+    pub fn grown_since(&self, queues: &Queues, seen: &mut Option<u64>) -> Vec<u32> {
+        let grown = self.any(queues).and_then(|queue| queue.totals.grown_since(seen));
+        grown.unwrap_or_else(|| self.with(queues, |all| all.iter().map(|one| one.id()).collect()))
     }
 
     fn any(&self, queues: &Queues) -> Option<&Arc<ConsumeQueue>> {
@@ -97,7 +110,7 @@ impl TopicQueues {
     /// Calls `visit` with the queues, ordered by number.
     pub fn with<T>(&self, queues: &Queues, visit: impl FnOnce(&[Arc<ConsumeQueue>]) -> T) -> T {
         let mut list = self.list.lock();
-        if self.any(queues).is_some_and(|queue| queue.topic_queues() != list.len()) {
+        if self.any(queues).is_some_and(|queue| queue.totals.queues() != list.len()) {
             *list = queues.of_topic(&self.topic);
         }
         visit(&list)

@@ -1,6 +1,5 @@
 //! [`Cursors`]: creates, finds, copies and deletes the cursors of an open store.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -20,6 +19,7 @@ use crate::cursor::hold::holder;
 use crate::cursor::letters::end_of_letters;
 use crate::cursor::name::check_name;
 use crate::cursor::options::CursorOptions;
+use crate::cursor::progress_map::ProgressMap;
 use crate::cursor::saved::{SavedCursors, load_entries, read_cursors, truncate};
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{self, MIN_STEP_MS};
@@ -266,7 +266,7 @@ impl Cursors {
             hold_age_ms: options.hold_age_ms.or(state.hold_age_ms).filter(is_limit),
             hold_bytes: options.hold_bytes.or(state.hold_bytes).filter(is_limit),
             settings: options.settings().or(state.settings),
-            queues: BTreeMap::new(),
+            queues: ProgressMap::default(),
             ..*state
         };
         let old_options = state.describe_options();
@@ -348,7 +348,7 @@ impl Hold for Cursors {
             // If the progress cannot be saved, all messages are kept.
             let state = state.ok().filter(|_| is_durable).unwrap_or_else(|| {
                 let state = entry.state();
-                CursorState { queues: BTreeMap::new(), fixed_queues: false, ..*state }
+                CursorState { queues: ProgressMap::default(), fixed_queues: false, ..*state }
             });
             holder(engine, &entry.topic, &entry.name, &state)
         };

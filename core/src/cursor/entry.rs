@@ -11,7 +11,7 @@ use spanlog_engine::condition::{TopicQueues, WaitCondition, WaitTarget};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
 
-use crate::cursor::pages::{Part, encode_changes, saved_parts, set_saved, set_terse, set_unsaved};
+use crate::cursor::pages::{Part, encode_changes, saved_parts, set_terse, set_unsaved};
 use crate::cursor::state::{CursorState, encode_settings};
 use crate::cursor::tally::Tally;
 use crate::cursor::time::CursorTime;
@@ -115,7 +115,7 @@ impl Entry {
     /// Returns the changes that remove `state` from the journal.
     fn removals(&self, state: &CursorState) -> Vec<Change> {
         let mut keys = vec![self.settings_key.clone(), self.time_key()];
-        for (&queue, progress) in &state.queues {
+        for (&queue, progress) in state.queues.iter() {
             keys.extend(
                 saved_parts(progress).map(|part| self.queue_key(queue, part, String::new())),
             );
@@ -189,7 +189,7 @@ impl Entry {
         );
         changes.extend(self.changes(&new));
         self.write(&mut Vec::from_iter(changes))?;
-        new.queues.values_mut().for_each(set_saved);
+        new.queues.set_saved();
         new.time.set_saved();
         *state = new;
         Ok(())
@@ -200,7 +200,7 @@ impl Entry {
         let mut changes = self.changes(&new);
         changes.push((self.settings_key.clone(), Some(encode_settings(&new))));
         self.write(&mut changes)?;
-        new.queues.values_mut().for_each(set_saved);
+        new.queues.set_saved();
         new.queues.append(&mut state.queues);
         *state = new;
         Ok(())
@@ -250,13 +250,14 @@ impl Entry {
             count += 1;
         }
         if count == 0 {
+            state.queues.set_saved();
             return Ok(());
         }
         let outcome = self.write(&mut changes[..count]);
         changes.truncate(SPARE_CHANGES);
         changes.shrink_to(SPARE_CHANGES);
         outcome?;
-        state.queues.values_mut().for_each(set_saved);
+        state.queues.set_saved();
         if saves_time {
             state.time.set_saved();
         }
@@ -273,7 +274,7 @@ impl Entry {
     /// Like [`Entry::changes`], but overwrites the start of `changes`. Returns their number.
     fn encode_queues(&self, state: &CursorState, changes: &mut Vec<Change>) -> usize {
         let mut count = 0;
-        for (&queue, progress) in &state.queues {
+        for (&queue, progress) in state.queues.unsaved() {
             encode_changes(progress, |part, encode| {
                 if count == changes.len() {
                     changes.push(Change::default());
@@ -322,7 +323,7 @@ impl Entry {
 
 /// Returns true if the cursor has messages with a time, without which its own does not matter.
 fn has_pending(state: &CursorState) -> bool {
-    state.queues.values().any(|progress| !progress.pending().is_empty())
+    state.queues.active().any(|(_, progress)| !progress.pending().is_empty())
 }
 
 /// Appends a number. `write!` would take ten times as long, twice for each job.

@@ -93,9 +93,15 @@ impl Member {
 
     /// Returns the cursor's queues as of now.
     pub(super) fn queues(&self) -> Vec<Arc<ConsumeQueue>> {
-        let is_included = |queue: &&Arc<ConsumeQueue>| self.options.includes(queue.id());
-        let queues = &self.entry.queues;
-        queues.with(&self.engine.queues, |all| all.iter().filter(is_included).cloned().collect())
+        let all = &self.engine.queues;
+        let Some(ids) = &self.options.queues else {
+            return self.entry.queues.with(all, <[_]>::to_vec);
+        };
+        let mut queues: Vec<_> =
+            ids.iter().filter_map(|&id| all.find(self.topic(), id)).cloned().collect();
+        queues.sort_unstable_by_key(|queue| queue.id());
+        queues.dedup_by_key(|queue| queue.id());
+        queues
     }
 
     pub fn ack(&self, lease: Lease) -> Result<()> {
@@ -262,7 +268,7 @@ impl Member {
     /// Returns when the next message is due again, in the cursor's time.
     pub(super) fn next_due_in(&self, state: &CursorState) -> Option<i64> {
         let settings = self.settings_in(state);
-        let included = state.queues.iter().filter(|(queue, _)| self.options.includes(**queue));
+        let included = state.queues.active().filter(|(queue, _)| self.options.includes(**queue));
         let due_ms = included.filter_map(|(_, progress)| settings.redelivery_ms(progress)).min();
         due_ms.filter(|&due_ms| due_ms != NEVER)
     }

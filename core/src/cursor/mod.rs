@@ -33,6 +33,7 @@ mod options;
 mod pages;
 mod poll;
 mod progress;
+mod progress_map;
 mod purge;
 mod reclaim;
 mod report;

@@ -23,6 +23,10 @@ use crate::cursor::member::Member;
 use crate::cursor::options::CursorOptions;
 use crate::cursor::progress::Progress;
 use crate::cursor::settings::Settings;
+use crate::cursor::state::CursorState;
+
+/// Number of queues with messages that a poll of a topic with many queues finds at least.
+const MIN_READY_QUEUES: usize = 4;
 
 impl Member {
     pub fn poll(&self, limits: ReadLimits, timeout: Duration) -> Result<Delivery> {
@@ -78,7 +82,6 @@ impl Member {
 
     /// Returns what can be delivered now, with the messages that were delivered too often.
     pub(crate) fn collect(&self, limits: ReadLimits) -> Delivery {
-        let mut queues = self.queues();
         let mut state = self.entry.state();
         let now_ms = state.time.update(&self.engine.clock);
         let id = self.cursors.next_delivery.fetch_add(1, Ordering::Relaxed);
@@ -87,14 +90,8 @@ impl Member {
         delivery.settings = settings;
         delivery.due_ms = state.time.after(&self.engine.clock, settings.visibility_ms());
         delivery.moved_ms = now_ms.saturating_add(MOVE_MS);
-        queues.retain(|queue| {
-            let progress = state.queues.entry(queue.id()).or_default();
-            self.engine.index_queue(queue, progress.next().saturating_add(1));
-            self.skip_deleted(queue.id(), progress, &mut delivery, queue.bounds().min);
-            self.requeue_restored(queue, progress);
-            self.has_new_messages(queue, progress, settings) || settings.is_due(progress, now_ms)
-        });
-        sort_queues(&mut queues, settings, state.served);
+        let (queues, has_more) =
+            self.ready_queues(&mut state, &mut delivery, limits.max_messages, now_ms);
         for (at, queue) in queues.iter().enumerate() {
             let shares = if settings.by_priority() { 1 } else { queues.len() - at };
             let Some(goal) = delivery.next_goal(shares) else { break };
@@ -117,6 +114,11 @@ impl Member {
                 state.served = Some(queue.id());
             }
         }
+        if has_more && delivery.is_empty() {
+            // These queues must not keep the others waiting.
+            state.served = queues.last().map(|queue| queue.id());
+            delivery.is_incomplete = true;
+        }
         // The next acknowledgement saves the deliveries as well.
         if let Err(error) = self.entry.save(&mut state)
             && error.kind() != ErrorKind::Closed
@@ -124,6 +126,56 @@ impl Member {
             log::warn!("cannot save the deliveries of cursor {}: {error}", self.name());
         }
         delivery
+    }
+
+    /// Returns the queues with messages to deliver, in the order in which they are served, and
+    /// whether there may be more: of many queues, only enough for `count` messages are returned.
+    fn ready_queues(
+        &self,
+        state: &mut CursorState,
+        delivery: &mut Delivery,
+        count: usize,
+        now_ms: i64,
+    ) -> (Vec<Arc<ConsumeQueue>>, bool) {
+        let settings = delivery.settings;
+        let mut is_ready = |state: &mut CursorState, queue: &ConsumeQueue| {
+            let progress = state.queues.entry(queue.id()).or_default();
+            self.engine.index_queue(queue, progress.next().saturating_add(1));
+            self.skip_deleted(queue.id(), progress, delivery, queue.bounds().min);
+            self.requeue_restored(queue, progress);
+            self.has_new_messages(queue, progress, settings) || settings.is_due(progress, now_ms)
+        };
+        let all = &self.engine.queues;
+        if self.options.queues.is_some() || !self.entry.queues.are_many(all) {
+            let mut queues = self.queues();
+            queues.retain(|queue| is_ready(state, queue));
+            sort_queues(&mut queues, settings, state.served);
+            return (queues, false);
+        }
+        self.engine.index_appended();
+        state.queues.activate(|seen| self.entry.queues.grown_since(all, seen));
+        let served = state.served.filter(|_| !settings.by_priority()).unwrap_or(u32::MAX);
+        let later = served.checked_add(1).map(|first| first..=u32::MAX);
+        let mut queues = Vec::new();
+        for mut ids in later.into_iter().chain([0..=served]) {
+            while let Some(id) = state.queues.first_active(ids.clone()) {
+                if queues.len() >= count.max(MIN_READY_QUEUES) && !settings.by_priority() {
+                    return (queues, true);
+                }
+                let queue = all.find(self.topic(), id);
+                queues.extend(queue.filter(|queue| is_ready(state, queue)).cloned());
+                let end = queue.map_or(0, |queue| queue.bounds().max.get());
+                state.queues.deactivate_if_finished(id, end);
+                if id == *ids.end() {
+                    break;
+                }
+                ids = id + 1..=*ids.end();
+            }
+        }
+        if settings.by_priority() {
+            queues.reverse();
+        }
+        (queues, false)
     }
 
     /// Returns true if the queue has a new message, and room to deliver it.

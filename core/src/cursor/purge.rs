@@ -40,7 +40,7 @@ impl Cursors {
         let Some(most) = state.settings.max_attempts() else { return Ok(()) };
         let has_failed = |one: &Pending| one.stage == Stage::Rejected && one.attempts >= most;
         let mut failed = Vec::new();
-        for (&queue, progress) in &state.queues {
+        for (&queue, progress) in state.queues.iter() {
             // Such a job is due at the time 0.
             let pending = progress.due(0).filter(|(_, one)| has_failed(one));
             failed.extend(pending.map(|(at, one)| (queue, QueueOffset::new(at), one.delivery)));

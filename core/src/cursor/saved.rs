@@ -77,7 +77,7 @@ pub(super) fn truncate<'a>(
     let mut is_changed = false;
     for entry in entries {
         let mut state = entry.state();
-        for (&id, progress) in &mut state.queues {
+        for (&id, progress) in state.queues.iter_mut() {
             let end = queues.find(&entry.topic, id).map_or(0, |queue| queue.bounds().max.get());
             if progress.truncate(end) {
                 is_changed = true;

@@ -1,11 +1,10 @@
 //! The state of a cursor, and the encoding of its settings. `FORMAT.md`, section 8, describes the
 //! bytes.
 
-use std::collections::BTreeMap;
-
 use spanlog_engine::base::bytes::{array, put};
 
 use crate::cursor::progress::Progress;
+use crate::cursor::progress_map::ProgressMap;
 use crate::cursor::settings::Settings;
 use crate::cursor::time::CursorTime;
 
@@ -28,7 +27,7 @@ pub struct CursorState {
     /// True if the cursor has a fixed list of queues. False if it also covers queues created later.
     pub fixed_queues: bool,
     /// Progress by queue id.
-    pub queues: BTreeMap<u32, Progress>,
+    pub queues: ProgressMap,
     /// The offset of the dead-letter topic before which its letters were sent back or purged.
     pub dead_from: u64,
     /// True while dead letters are sent back. Not saved.

@@ -2,9 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::disk::{Disk, MemDisk};
-use spanlog::{Message, Options, QueueOffset, ReadLimits, Store, Task, Verification};
+use spanlog::{
+    CursorOptions, Message, Options, QueueOffset, ReadLimits, Store, Task, Verification,
+};
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::small_store::{self, ROOT};
 
@@ -155,6 +158,37 @@ fn deleted_queues_are_rebuilt_when_the_store_is_opened() {
     let (store, _) = open(mem);
     assert!(store.recovery().rebuilt_queues);
     assert_eq!(read(&store, 7), 2);
+}
+
+/// A cursor only visits the queues that have grown, or that have pending messages.
+#[test]
+fn a_cursor_serves_many_queues_in_turn() {
+    let mem = Arc::new(closed_store());
+    let store = small_store::open(&mem, options()).unwrap();
+    let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let poll = |max_messages| {
+        let limits = ReadLimits { max_messages, ..ReadLimits::default() };
+        let delivery = cursor.poll(limits, Duration::ZERO).unwrap();
+        delivery.iter().map(|message| message.lease()).collect::<Vec<_>>()
+    };
+    let finish = |max_messages| {
+        let leases = poll(max_messages);
+        leases.iter().for_each(|&lease| cursor.ack(lease).unwrap());
+        leases.iter().map(|lease| lease.queue).collect::<Vec<_>>()
+    };
+    let served: Vec<_> = (0..QUEUES / 5).flat_map(|_| finish(10)).collect();
+    assert_eq!(served, Vec::from_iter((0..QUEUES).chain(0..QUEUES)));
+    assert!(finish(10).is_empty());
+    append(&store, [QUEUES, 7, 200]);
+    let first = poll(1)[0];
+    assert_eq!(finish(10), [7, 200]);
+    assert!(finish(10).is_empty());
+    cursor.release(first).unwrap();
+    assert_eq!(finish(10), [QUEUES]);
+    append(&store, [9]);
+    let killed = small_store::open(&Arc::new(mem.kill()), options()).unwrap();
+    let cursor = killed.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);
 }
 
 /// Recovery would not remove such an entry.

@@ -16,6 +16,7 @@ mod tags;
 #[cfg(test)]
 mod tests;
 mod times;
+mod topic;
 
 pub use entry::{INDEX_ENTRY_BYTES, IndexEntry};
 pub use files::EntryFiles;

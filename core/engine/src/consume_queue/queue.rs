@@ -8,7 +8,7 @@ mod restore;
 mod write;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,7 @@ use crate::base::waiting::Interest;
 use crate::consume_queue::entry::{INDEX_ENTRY_BYTES, IndexEntry, visit_tagged};
 use crate::consume_queue::files::{EntryFile, EntryFiles};
 use crate::consume_queue::gap_limit::{GapLimit, MAX_EXPECTED_GAP, MAX_OFFSET};
+use crate::consume_queue::topic::TopicTotals;
 use crate::error::Result;
 use crate::record::DELAY_TOPIC;
 use crate::segment::Segment;
@@ -40,7 +41,7 @@ const COPIED_ENTRIES: u64 = 32;
 #[derive(Debug)]
 pub struct ConsumeQueue {
     pub(super) topic: Arc<str>,
-    totals: Arc<TopicTotals>,
+    pub(crate) totals: Arc<TopicTotals>,
     id: u32,
     /// The queue's number within the store, assigned by the table.
     pub(super) number: u32,
@@ -67,15 +68,6 @@ pub struct ConsumeQueue {
     /// Whether a caller waits for this queue.
     pub(crate) interest: Interest,
     state: CachePadded<Mutex<Unwritten>>,
-}
-
-/// What the queues of a topic have together.
-#[derive(Debug)]
-struct TopicTotals {
-    queues: AtomicUsize,
-    /// The sum of their `max`.
-    messages: AtomicU64,
-    interest: Interest,
 }
 
 /// Entries that are not in files yet, and files that are not durable yet.
@@ -106,11 +98,7 @@ impl ConsumeQueue {
         let unwritten = Unwritten { first: bounds.max.get(), ..Unwritten::default() };
         Self {
             topic: topic.into(),
-            totals: Arc::new(TopicTotals {
-                queues: 1.into(),
-                messages: bounds.max.get().into(),
-                interest: Interest::default(),
-            }),
+            totals: Arc::new(TopicTotals::new(bounds.max.get())),
             id,
             number: u32::MAX,
             files,
@@ -133,18 +121,7 @@ impl ConsumeQueue {
     pub(super) fn join_topic_of(&mut self, sibling: &Self) {
         self.topic = Arc::clone(&sibling.topic);
         self.totals = Arc::clone(&sibling.totals);
-        self.totals.queues.fetch_add(1, Ordering::AcqRel);
-        self.totals.messages.fetch_add(*self.max.get_mut(), Ordering::AcqRel);
-    }
-
-    /// Returns the number of queues of the topic.
-    pub(crate) fn topic_queues(&self) -> usize {
-        self.totals.queues.load(Ordering::Acquire)
-    }
-
-    /// Returns the number of messages that the queues of the topic ever had.
-    pub(crate) fn topic_messages(&self) -> u64 {
-        self.totals.messages.load(Ordering::Acquire)
+        self.totals.add_queue(*self.max.get_mut());
     }
 
     /// Returns whether a caller waits for any queue of the topic.
@@ -162,7 +139,7 @@ impl ConsumeQueue {
     fn set_max(&self, max: u64) {
         let before = self.max.load(Ordering::Relaxed);
         self.max.store(max, Ordering::Release);
-        self.totals.messages.fetch_add(max.wrapping_sub(before), Ordering::AcqRel);
+        self.totals.add_messages(self.id, max.wrapping_sub(before));
     }
 
     /// Returns the queue's number within the store. It is stable while the store is open.

@@ -415,8 +415,8 @@ impl ConsumeQueue {
         Ok(first.map_or(bounds.max.get(), |(offset, _)| offset))
     }
 
-    /// Returns the entry at `offset` if it is in a mapped file. `file` caches the file that was used last,
-    /// for callers that read many single entries.
+    /// Returns the entry at `offset` if it is in a mapped file. `file` caches the file that was
+    /// used last, for callers that read many single entries.
     pub(crate) fn entry_in(
         &self,
         file: &mut Option<EntryFile>,

@@ -68,15 +68,20 @@ impl Survey {
         queue.next() >= end.get() && has_last_record
     }
 
-    /// Returns the highest offsets in the saved tables.
+    /// Returns the highest offsets in the saved tables, unless they follow from the log.
     fn saved_ends(&self, end: Position) -> Result<NextOffsets> {
         let deletions = self.disk.read(&private_dir(&self.root).join(DELETIONS))?;
         let deletions = deletions.and_then(|bytes| OffsetTable::decode(&bytes));
         let mut ends = NextOffsets::new();
+        let mut reserve = |key: &(String, u32), end| {
+            if !self.follows_from_log(&key.0, key.1, end) {
+                raise(&mut ends, key, end);
+            }
+        };
         let tables = self.offset_table.iter().chain(&self.floors).chain(&deletions);
         for table in tables.filter(|table| self.applies(table, end)) {
             for (key, bounds) in &table.queues {
-                raise(&mut ends, key, bounds.max);
+                reserve(key, bounds.max);
             }
         }
         // Not even a truncation releases the offsets of expired messages.
@@ -84,7 +89,7 @@ impl Survey {
             && let Some(table) = &self.offset_table
         {
             for (key, bounds) in &table.queues {
-                raise(&mut ends, key, bounds.min);
+                reserve(key, bounds.min);
             }
         }
         Ok(ends)

@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
+use rusty_fork::rusty_fork_test;
 use spanlog::{ErrorKind, OnFull, Queue, QueueBatch, QueueDurability, QueueOptions, QueueReader};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
 use spanlog_tests::pusher::{options, payload, push_len};
@@ -369,20 +370,23 @@ fn a_full_file_system_causes_an_error_and_no_signal() {
     assert_eq!(refilled, count / 2, "segment files must be reused on a full disk");
 }
 
-/// Regression: the open segment had no blocks yet, and the free files kept all of theirs.
-#[test]
-fn a_drained_queue_accepts_pushes_on_a_disk_that_others_have_filled() {
-    let dir = tempfile::tempdir().unwrap();
-    let image = Mount::image(&dir.path().join("small"), Kind::Ext2, 8 << 20);
-    let Some(mount) = mounted("a drained queue on a full ext2", image) else { return };
-    let options = QueueOptions::new().segment_size(64 * 1024).background(false);
-    let queue = Queue::open(mount.dir().join("queue"), options).unwrap();
-    let ends: Vec<_> = (0..1000).map(|_| queue.push(&[1; 1000]).unwrap()).collect();
-    drop(mount.fill());
-    while queue.pop(NO_WAIT).unwrap().is_some() {}
-    queue.commit(ends[999]).unwrap();
-    for _ in 0..200 {
-        queue.push(&[2; 1000]).unwrap();
+rusty_fork_test! {
+    /// Regression: the open segment had no blocks yet, and the free files kept all of theirs.
+    /// In its own process, because the child of another test would keep the removed files open.
+    #[test]
+    fn a_drained_queue_accepts_pushes_on_a_disk_that_others_have_filled() {
+        let dir = tempfile::tempdir().unwrap();
+        let image = Mount::image(&dir.path().join("small"), Kind::Ext2, 8 << 20);
+        let Some(mount) = mounted("a drained queue on a full ext2", image) else { return };
+        let options = QueueOptions::new().segment_size(64 * 1024).background(false);
+        let queue = Queue::open(mount.dir().join("queue"), options).unwrap();
+        let ends: Vec<_> = (0..1000).map(|_| queue.push(&[1; 1000]).unwrap()).collect();
+        drop(mount.fill());
+        while queue.pop(NO_WAIT).unwrap().is_some() {}
+        queue.commit(ends[999]).unwrap();
+        for _ in 0..200 {
+            queue.push(&[2; 1000]).unwrap();
+        }
     }
 }
 

@@ -36,7 +36,7 @@ impl RecordQueue {
         self.remove_surplus_files(u64::MAX, usize::MAX).map(drop)
     }
 
-    /// Removes a free file, even a spare one. Returns false if there is none. Where blocks cannot be
+    /// Removes a free file, even a spare one. Returns false if none exists. Where blocks cannot be
     /// reserved, the open segments have none yet, and a full disk has only those of free files.
     pub fn remove_free_file(&self) -> Result<bool> {
         if self.reclaimable_files() > 0 {

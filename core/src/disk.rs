@@ -3,8 +3,8 @@
 //! [`Disk`] states what an implementation must guarantee, and which faults a store survives.
 
 pub use spanlog_engine::disk::{
-    Access, Clock, Disk, Entry, EntryKind, File, Lock, Map, MemDisk, OsDisk, Slice, Space, Stat,
-    is_out_of_resources, slots,
+    Access, Clock, Disk, Entry, EntryKind, File, FileSystem, Lock, Map, MemDisk, OsDisk, Slice,
+    Space, Stat, is_out_of_resources, slots,
 };
 #[doc(hidden)]
 pub use spanlog_engine::disk::{Deadline, EventFd, process_number, wait_readable};

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier, Mutex, MutexGuard};
 
-use spanlog::disk::{Access, Clock, Disk, Entry, File, Lock, Map, Space, Stat};
+use spanlog::disk::{Access, Clock, Disk, Entry, File, FileSystem, Lock, Map, Space, Stat};
 use spanlog::{Error, ErrorKind, Result};
 
 /// Every operation of [`Disk`] and [`File`] that can fail.
@@ -23,7 +23,7 @@ pub enum Operation {
     Stat,
     /// [`Disk::list`].
     List,
-    /// [`Disk::sync_dir`] and [`Disk::sync_file_system`].
+    /// [`Disk::sync_dir`] and [`FileSystem::sync`].
     SyncDir,
     /// [`Disk::space`].
     Space,
@@ -495,8 +495,12 @@ impl Disk for FaultDisk {
         }
     }
 
-    fn sync_file_system(&self, dir: &Path) -> bool {
-        self.enter_path(Operation::SyncDir, dir).is_ok() && self.inner().sync_file_system(dir)
+    fn open_file_system(&self, dir: &Path) -> Option<FileSystem> {
+        let inner = self.inner().open_file_system(dir)?;
+        let disk = self.clone();
+        let dir = dir.to_owned();
+        let sync = move || disk.enter_path(Operation::SyncDir, &dir).is_ok() && inner.sync();
+        Some(FileSystem::new(sync))
     }
 
     fn space(&self, path: &Path) -> Result<Space> {

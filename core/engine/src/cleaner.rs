@@ -409,6 +409,10 @@ impl Cleaner {
         // Saved before any file is removed: a reader in another process learns from the watermarks
         // that a missing segment was deleted.
         let saved = engine.log.save_watermarks(false);
+        if saved.is_ok() && engine.queues.is_deferred() {
+            // Trimming may have to open all queues. Writers must not wait that long for space.
+            self.try_remove_files();
+        }
         let trimmed = match &saved {
             Ok(()) => trim_derived(engine),
             Err(_) => engine.queues.raise_min(engine.log.start()),

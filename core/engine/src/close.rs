@@ -44,6 +44,7 @@ impl Engine {
             self.write_entries(false);
         }
         self.log.close_files();
+        self.queues.close_file_system();
         self.keys.close_files();
         self.budget.close();
         outcome

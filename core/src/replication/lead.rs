@@ -46,13 +46,16 @@ impl Node {
         self.engine.index_to(position)?;
         let mut queues = Vec::new();
         for queue in self.engine.queues.all() {
-            let first = QueueOffset::new(queue.first_at(position)?);
+            let first = QueueOffset::new(self.engine.queues.first_at(&queue, position)?);
             if first > QueueOffset::ZERO {
                 let key = (queue.topic().to_owned(), queue.id());
                 queues.push((key, Bounds { min: first, max: first }));
             }
+            if queues.len() == known.saturating_add(MAX_QUEUES) {
+                break;
+            }
         }
-        let queues = queues.into_iter().skip(known).take(MAX_QUEUES).collect();
+        let queues = queues.into_iter().skip(known).collect();
         Ok(OffsetTable::of_bounds(position, queues).encode())
     }
 

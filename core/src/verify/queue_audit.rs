@@ -24,6 +24,9 @@ use crate::verify::report::Report;
 /// Number of entries read at once.
 const BUFFER_ENTRIES: u64 = 256;
 
+/// Number of queues that begin with a full buffer. The buffers of all others grow with use.
+const BUFFERED_QUEUES: usize = 1024;
+
 /// Bytes of an entry that was never written.
 const UNWRITTEN: [u8; 20] = [0; 20];
 
@@ -38,8 +41,8 @@ const LEFTOVER: &str = "unused bytes after the end of the queue";
 #[derive(Debug)]
 pub(super) struct QueueAudit {
     queues: Vec<QueueScan>,
-    /// The number of each queue of a topic, and its index in `queues`.
-    by_topic: HashMap<Box<str>, Vec<(u32, usize)>, FxBuildHasher>,
+    /// The index in `queues` of each queue, by topic and number.
+    by_topic: HashMap<Box<str>, HashMap<u32, usize, FxBuildHasher>, FxBuildHasher>,
     gap_limit: GapLimit,
     finished: usize,
 }
@@ -60,6 +63,8 @@ struct QueueScan {
     /// The bytes of the entries from `buffer_start` on.
     buffer: Vec<u8>,
     buffer_start: u64,
+    /// Number of entries of the next read.
+    read_entries: u64,
 }
 
 impl QueueAudit {
@@ -80,10 +85,13 @@ impl QueueAudit {
         Ok(audit)
     }
 
-    fn add(&mut self, topic: &str, id: u32, scan: QueueScan) -> usize {
+    fn add(&mut self, topic: &str, id: u32, mut scan: QueueScan) -> usize {
+        if self.queues.len() >= BUFFERED_QUEUES {
+            scan.read_entries = BUFFER_ENTRIES / 16;
+        }
         self.queues.push(scan);
         let at = self.queues.len() - 1;
-        self.by_topic.entry(topic.into()).or_default().push((id, at));
+        self.by_topic.entry(topic.into()).or_default().insert(id, at);
         at
     }
 
@@ -104,9 +112,8 @@ impl QueueAudit {
             return Ok(());
         }
         let known = self.by_topic.get(view.topic());
-        let known = known.and_then(|ids| ids.iter().find(|(id, _)| *id == view.queue()));
-        let at = match known {
-            Some(&(_, at)) => at,
+        let at = match known.and_then(|ids| ids.get(&view.queue())) {
+            Some(&at) => at,
             None => {
                 let dir = queues.queue_dir(view.topic(), view.queue());
                 let mut scan = QueueScan::new(dir, view.topic());
@@ -125,6 +132,7 @@ impl QueueAudit {
     pub(super) fn finish_one(&mut self, end: Position, report: &mut Report) -> Result<bool> {
         let Some(queue) = self.queues.get_mut(self.finished) else { return Ok(false) };
         self.finished += 1;
+        queue.read_entries = BUFFER_ENTRIES;
         queue.finish(end, report)?;
         queue.buffer = Vec::new();
         Ok(true)
@@ -147,6 +155,7 @@ impl QueueScan {
             next: None,
             buffer: Vec::new(),
             buffer_start: 0,
+            read_entries: BUFFER_ENTRIES,
         }
     }
 
@@ -318,9 +327,10 @@ impl QueueScan {
         };
         self.buffer.clear();
         self.buffer_start = offset;
-        if let Err(error) = files.read(offset, BUFFER_ENTRIES, &mut self.buffer) {
+        if let Err(error) = files.read(offset, self.read_entries, &mut self.buffer) {
             self.fail_to_read(error, report)?;
         }
+        self.read_entries = BUFFER_ENTRIES.min(2 * self.read_entries);
         Ok(self.buffered(offset))
     }
 

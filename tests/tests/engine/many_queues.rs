@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::disk::{Disk, MemDisk};
+use spanlog::disk::{Clock, Disk, MemDisk};
 use spanlog::{
     CursorOptions, Message, Options, QueueOffset, ReadLimits, Store, Task, Verification,
 };
-use spanlog_tests::fault_disk::{FaultDisk, Operation};
+use spanlog_tests::fault_disk::{Failure, FaultDisk, Operation};
 use spanlog_tests::small_store::{self, ROOT};
 
 /// Enough for a store to open its queues on first use.
@@ -204,4 +204,94 @@ fn no_entry_is_written_before_its_record_is_durable() {
     store.flush().unwrap();
     store.wait_indexed().unwrap();
     assert_ne!(entries(), before);
+}
+
+/// A second flush of the file system would not report the error again.
+#[test]
+fn each_file_is_flushed_after_a_flush_of_the_file_system_has_failed() {
+    let (store, disk) = open(closed_store());
+    let checkpoint = |fails| {
+        append(&store, 0..QUEUES);
+        store.flush().unwrap();
+        store.wait_indexed().unwrap();
+        if fails {
+            disk.fail_nth(Operation::SyncDir, 1, Failure::Io);
+        }
+        let before = disk.count(Operation::Sync);
+        store.run(Task::Checkpoint).unwrap();
+        disk.count(Operation::Sync) - before
+    };
+    assert!(checkpoint(true) >= QUEUES.into());
+    assert!(checkpoint(false) >= QUEUES.into());
+}
+
+/// Fills the last segment, and deletes all but the new one.
+fn delete_old_messages(store: &Store) {
+    while store.segments().unwrap().len() < 2 {
+        store.append(&Message::new("large", 0, &[0; 30_000])).unwrap();
+    }
+    append(store, [1]);
+    store.trim(store.segments().unwrap()[1].base).unwrap();
+}
+
+#[test]
+fn a_rebuild_omits_deleted_messages() {
+    let mem = Arc::new(closed_store());
+    [1, 2].into_iter().for_each(|queue| mem.truncate(&file(queue), 30).unwrap());
+    let store = small_store::open(&mem, options()).unwrap();
+    delete_old_messages(&store);
+    let min = |queue| store.bounds(TOPIC, queue).unwrap().unwrap().min.get();
+    assert_eq!([1, 2, 3].map(min), [2; 3]);
+    store.close().unwrap();
+    assert_sound(&mem);
+}
+
+#[test]
+fn a_failed_rebuild_stops_nothing_else_and_is_repeated_later() {
+    let mem = Arc::new(closed_store());
+    mem.truncate(&file(1), 30).unwrap();
+    let segment = open(mem.kill()).0.segments().unwrap()[0].path.clone();
+    mem.corrupt(&segment, 200, &[0xFF; 200]).unwrap();
+    let clock = Arc::new(Clock::manual(small_store::NOW_MS));
+    let store = Store::open_on(mem, Arc::clone(&clock), ROOT, options()).unwrap();
+    let try_read = || store.read(TOPIC, 1, QueueOffset::ZERO, ReadLimits::default());
+    assert!(try_read().is_err());
+    // This also deletes the corrupt record.
+    delete_old_messages(&store);
+    let min = |queue| store.bounds(TOPIC, queue).unwrap().unwrap().min.get();
+    assert_eq!([1, 7].map(min), [0, 2]);
+    clock.advance(60_000);
+    try_read().unwrap();
+    assert_eq!(min(1), 2);
+    store.close().unwrap();
+}
+
+#[test]
+fn rocketmq_gets_complete_queues() {
+    let mem = Arc::new(closed_store());
+    let entries = mem.read(&file(1)).unwrap();
+    mem.lose(file(1).parent().unwrap());
+    let store = small_store::open(&mem, options()).unwrap();
+    store.hand_over().unwrap();
+    store.close().unwrap();
+    assert_eq!(mem.read(&file(1)).unwrap(), entries);
+    mem.lose(&Path::new(ROOT).join("consumequeue"));
+    let _store = small_store::open(&mem, options()).unwrap();
+    assert_eq!(mem.read(&file(1)).unwrap(), entries);
+}
+
+#[test]
+fn written_queues_do_not_delay_the_entries_of_others() {
+    let mem = Arc::new(closed_store());
+    let options = options().checkpoint_bytes(1 << 20);
+    let store = small_store::open(&mem, options).unwrap();
+    store.run(Task::Checkpoint).unwrap();
+    for queues in [0..200, 200..QUEUES, 7..8] {
+        let before = mem.read(&file(queues.start)).unwrap();
+        append(&store, queues.clone());
+        store.flush().unwrap();
+        store.wait_indexed().unwrap();
+        store.run(Task::Checkpoint).unwrap();
+        assert_ne!(mem.read(&file(queues.start)).unwrap(), before, "{queues:?}");
+    }
 }

@@ -196,8 +196,11 @@ impl Engine {
     }
 
     /// Writes fillers for reserved offsets, so that a RocketMQ broker does not assign them: it
-    /// only reads the consume queues.
+    /// only reads the consume queues. For that reason, also rebuilds those with bad files.
     pub fn fill_reserved_offsets(&self) -> Result<()> {
+        if !self.options.read_only {
+            self.queues.all().iter().try_for_each(|queue| queue.open())?;
+        }
         let is_complete = self.log.no_appends().is_none() && !self.checkpoints.built_with_gaps();
         if self.options.read_only || !is_complete || !self.queues.lack_last_entries() {
             return Ok(());
@@ -253,9 +256,11 @@ pub fn checkpoint_step(engine: Arc<Engine>) -> Step {
         let retries = engine.may_retry_queues();
         // The files tell which messages were lost if a disk is missing after a crash.
         let seconds = entries_ms.get_or_insert(now_ms).abs_diff(now_ms) / 1000;
-        if retries || engine.queues.changed() as u64 <= FEW_QUEUES as u64 * seconds.max(1) {
+        if are_entries_due(&engine, seconds) {
             engine.write_entries(retries);
             entries_ms = Some(now_ms);
+        } else if retries {
+            engine.queues.write_failed(engine.entry_limit());
         }
         if retries && !engine.queues.has_failures() {
             written = None;
@@ -291,6 +296,17 @@ impl Progress {
             jump: engine.queues.times().jump,
         }
     }
+}
+
+/// Returns true if the entries in memory may be written, `seconds` after the last time.
+fn are_entries_due(engine: &Engine, seconds: u64) -> bool {
+    let allowed = FEW_QUEUES as u64 * seconds.max(1);
+    if engine.queues.changed() as u64 <= allowed {
+        return true;
+    }
+    // Counting visits all changed queues, which an idle store does not need.
+    let is_behind = engine.checkpoints.written.load(Ordering::Acquire) < engine.indexed().get();
+    is_behind && engine.queues.unwritten() as u64 <= allowed
 }
 
 fn is_checkpoint_due(engine: &Engine, written: Progress, now: Progress) -> bool {

@@ -47,7 +47,7 @@ pub struct ConsumeQueue {
     pub(super) number: u32,
     pub(super) files: EntryFiles,
     /// The files were listed and checked: see [`ConsumeQueue::open`].
-    pub(super) is_open: AtomicBool,
+    is_open: AtomicBool,
     min: AtomicU64,
     /// `min` is correct while the log starts below this position.
     pub(super) min_until: AtomicU64,
@@ -83,6 +83,8 @@ struct Unwritten {
     /// The offset at which the queue is known to continue after lost messages.
     gap_end: u64,
     dirty: Vec<Arc<Segment>>,
+    /// A flush of the file system might not report the errors of these files.
+    needs_own_flush: bool,
     /// The queue is listed for the next [`Queues::publish`](super::Queues::publish).
     is_listed: bool,
     /// The queue is listed for the next [`Queues::sync`](super::Queues::sync).
@@ -93,7 +95,13 @@ struct Unwritten {
 
 impl ConsumeQueue {
     /// Creates a queue whose files contain the entries below `max`. Later entries are replayed.
-    pub(super) fn new(topic: &str, id: u32, files: EntryFiles, bounds: Bounds) -> Self {
+    pub(super) fn new(
+        topic: &str,
+        id: u32,
+        files: EntryFiles,
+        bounds: Bounds,
+        is_open: bool,
+    ) -> Self {
         assert!(bounds.min <= bounds.max, "the bounds of a queue are in order");
         let unwritten = Unwritten { first: bounds.max.get(), ..Unwritten::default() };
         Self {
@@ -102,7 +110,7 @@ impl ConsumeQueue {
             id,
             number: u32::MAX,
             files,
-            is_open: AtomicBool::new(true),
+            is_open: AtomicBool::new(is_open),
             min: AtomicU64::new(bounds.min.get()),
             min_until: AtomicU64::new(0),
             max: AtomicU64::new(bounds.max.get()),
@@ -399,10 +407,9 @@ impl ConsumeQueue {
         if start.get() < self.min_until.load(Ordering::Acquire) {
             return Ok(());
         }
-        let bounds = self.entry_bounds();
-        let (_, first) = self.bracket(start, bounds.min.get())?;
-        self.min.fetch_max(first.map_or(bounds.max.get(), |(offset, _)| offset), Ordering::AcqRel);
-        let until = first.map_or(0, |(_, entry)| entry.position.get() + 1);
+        let (min, entry) = self.search(start)?;
+        self.min.fetch_max(min, Ordering::AcqRel);
+        let until = entry.map_or(0, |entry| entry.position.get() + 1);
         self.min_until.store(until, Ordering::Release);
         Ok(())
     }
@@ -410,9 +417,14 @@ impl ConsumeQueue {
     /// Returns the first offset whose record is at or after `start`. Uses a binary search that
     /// skips fillers.
     pub fn first_at(&self, start: Position) -> Result<u64> {
+        Ok(self.search(start)?.0)
+    }
+
+    /// Like [`ConsumeQueue::first_at`], with the entry at that offset unless the queue ends there.
+    fn search(&self, start: Position) -> Result<(u64, Option<IndexEntry>)> {
         let bounds = self.entry_bounds();
         let (_, first) = self.bracket(start, bounds.min.get())?;
-        Ok(first.map_or(bounds.max.get(), |(offset, _)| offset))
+        Ok(first.map_or((bounds.max.get(), None), |(offset, entry)| (offset, Some(entry))))
     }
 
     /// Returns the entry at `offset` if it is in a mapped file. `file` caches the file that was
@@ -481,7 +493,7 @@ mod tests {
         let disk = Arc::new(MemDisk::new());
         let storage = QueueStorage::new(disk, Budget::new(2), 400, 4096, Access::Read);
         let files = EntryFiles::empty(&storage, "/queue".into());
-        let queue = ConsumeQueue::new("orders", 0, files, Bounds::default());
+        let queue = ConsumeQueue::new("orders", 0, files, Bounds::default(), true);
         let ready = Barrier::new(2);
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {

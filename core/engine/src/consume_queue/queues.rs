@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use crate::base::offsets::{Position, QueueOffset};
@@ -14,7 +14,7 @@ use crate::consume_queue::gap_limit::{GapLimit, MAX_OFFSET};
 use crate::consume_queue::queue::{Bounds, ConsumeQueue};
 use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::times::Times;
-use crate::disk::{Access, EntryKind, is_inaccessible};
+use crate::disk::{Access, EntryKind, FileSystem, is_inaccessible};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::is_unreadable;
 use crate::record::{MessageView, is_directory_name};
@@ -43,8 +43,9 @@ pub struct Queues {
     table: QueueTable,
     /// Recovery has not looked for files, so a queue that is new to the table may have some.
     is_deferred: AtomicBool,
-    /// Held while the files of a queue are opened on first use.
-    pub(super) opening: Mutex<()>,
+    /// Held while the files of a queue are opened on first use. Has the time and the error of the
+    /// last rebuild that failed.
+    pub(super) opening: Mutex<Option<(i64, Error)>>,
     /// The start of the log to which the minimum offsets of all queues were raised.
     start: AtomicU64,
     times: Mutex<Times>,
@@ -62,6 +63,10 @@ pub struct Queues {
     /// Directories whose own names are durable. Locked while queues are made durable. A directory
     /// that already existed is synced once, too: the process that created it may have been killed.
     pub(super) synced_dirs: Mutex<BTreeSet<PathBuf>>,
+    /// Opens `file_system`, when the first of many queues is written.
+    pub(super) watching: Once,
+    /// The file system of `dir`, until a flush of it fails.
+    pub(super) file_system: Mutex<Option<FileSystem>>,
     /// A flush failed, and it is not known which entries are durable.
     pub(super) has_flush_failed: AtomicBool,
     /// A file has become inaccessible, and may lack entries.
@@ -106,6 +111,8 @@ impl Queues {
             failures: AtomicUsize::new(0),
             deletions: Mutex::default(),
             synced_dirs: Mutex::default(),
+            watching: Once::new(),
+            file_system: Mutex::default(),
             has_flush_failed: AtomicBool::new(false),
             has_lost_file: AtomicBool::new(false),
         }
@@ -173,17 +180,15 @@ impl Queues {
     #[must_use]
     pub(crate) fn find_or_create(&self, topic: &str, id: u32) -> &Arc<ConsumeQueue> {
         self.find(topic, id).unwrap_or_else(|| {
-            let mut queue = self.unopened(topic, id, Bounds::default());
-            queue.is_open = AtomicBool::new(!self.is_deferred());
+            let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
+            let queue = ConsumeQueue::new(topic, id, files, Bounds::default(), !self.is_deferred());
             self.table.insert(queue)
         })
     }
 
     fn unopened(&self, topic: &str, id: u32, bounds: Bounds) -> ConsumeQueue {
         let files = EntryFiles::empty(&self.storage, self.queue_dir(topic, id));
-        let mut queue = ConsumeQueue::new(topic, id, files, bounds);
-        queue.is_open = AtomicBool::new(false);
-        queue
+        ConsumeQueue::new(topic, id, files, bounds, false)
     }
 
     /// Returns the queues of a topic, ordered by number.
@@ -248,8 +253,12 @@ impl Queues {
         outcome.or_else(|error| self.lose_file_if(is_inaccessible(&error), error))
     }
 
-    /// Likewise for a file that cannot be read for any lasting reason.
-    fn isolate_unreadable(&self, outcome: Result<()>) -> Result<()> {
+    /// Likewise for a file that cannot be read for any lasting reason, or that `queue` could not
+    /// rebuild.
+    fn isolate_unreadable(&self, queue: &ConsumeQueue, outcome: Result<()>) -> Result<()> {
+        if !queue.is_open() && self.has_lost_file() {
+            return Ok(());
+        }
         outcome.or_else(|error| {
             let disk = self.storage.disk.as_ref();
             let is_unreadable = error.path().is_some_and(|path| is_unreadable(disk, path));
@@ -342,7 +351,7 @@ impl Queues {
     /// all their messages are replayed, and none of their entries are known to be durable.
     pub(crate) fn resume_unlisted(&self) -> Result<()> {
         let bounds = Bounds { min: QueueOffset::ZERO, max: QueueOffset::ZERO };
-        self.open_found(&|topic, id, files| Ok(ConsumeQueue::new(topic, id, files, bounds)))
+        self.open_found(&|topic, id, files| Ok(ConsumeQueue::new(topic, id, files, bounds, true)))
     }
 
     fn open_found(
@@ -387,9 +396,20 @@ impl Queues {
 
     /// Raises the minimum offsets to the first messages at or after `start`. Deletes no files.
     pub(crate) fn raise_min(&self, start: Position) -> Result<()> {
-        self.all().iter().try_for_each(|queue| self.isolate_unreadable(queue.raise_min(start)))?;
+        for queue in self.all() {
+            self.isolate_unreadable(&queue, queue.raise_min(start))?;
+        }
         self.set_start(start);
         Ok(())
+    }
+
+    /// Like [`ConsumeQueue::first_at`], for callers that ask all queues. If there are many, only
+    /// those are searched that may have earlier messages.
+    pub fn first_at(&self, queue: &ConsumeQueue, start: Position) -> Result<u64> {
+        if self.count() > FEW_QUEUES && start.get() < queue.min_until.load(Ordering::Acquire) {
+            return Ok(queue.entry_bounds().min.get());
+        }
+        queue.first_at(start)
     }
 
     /// Records that no minimum offset is that of a message below `start`.
@@ -410,7 +430,7 @@ impl Queues {
         for queue in self.all() {
             match queue.remove_before(start) {
                 Ok(count) => removed += count,
-                Err(error) => self.isolate_unreadable(Err(error))?,
+                Err(error) => self.isolate_unreadable(&queue, Err(error))?,
             }
         }
         self.set_start(start);
@@ -512,7 +532,7 @@ fn expired_part(topic: &str, id: u32, files: EntryFiles, start: Position) -> Res
     // Without deleted messages, the files contain nothing that the log does not.
     let known = if is_live && expired == first { 0 } else { expired };
     let max = QueueOffset::new(if is_live { known } else { written });
-    Ok(ConsumeQueue::new(topic, id, files, Bounds { min: max, max }))
+    Ok(ConsumeQueue::new(topic, id, files, Bounds { min: max, max }, true))
 }
 
 /// Returns the end of the last record that the entries point to.

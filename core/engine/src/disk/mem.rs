@@ -18,7 +18,7 @@ use self::inode::Inode;
 use self::names::canonical;
 use self::state::DiskState;
 use super::access::failed;
-use super::{Access, Disk, Entry, File, Lock, Space, Stat};
+use super::{Access, Disk, Entry, File, FileSystem, Lock, Space, Stat};
 use crate::base::sync::Mutex;
 use crate::error::{Error, ErrorKind, Result};
 
@@ -133,8 +133,10 @@ impl Disk for MemDisk {
         self.state.lock().sync_dir(&canonical(dir)).map_err(failed("sync directory", dir))
     }
 
-    fn sync_file_system(&self, dir: &Path) -> bool {
-        self.state.lock().sync_below(&canonical(dir)).is_ok()
+    fn open_file_system(&self, dir: &Path) -> Option<FileSystem> {
+        let state = Arc::clone(&self.state);
+        let dir = canonical(dir);
+        Some(FileSystem::new(move || state.lock().sync_below(&dir).is_ok()))
     }
 
     fn space(&self, path: &Path) -> Result<Space> {

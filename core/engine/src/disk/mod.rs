@@ -105,6 +105,32 @@ pub enum Access {
     Write,
 }
 
+/// A file system that is open for flushes.
+pub struct FileSystem {
+    sync: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl FileSystem {
+    /// Creates a file system that is flushed by `sync`.
+    pub fn new(sync: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { sync: Box::new(sync) }
+    }
+
+    /// Makes everything durable that was written since it was opened. Returns false if that has
+    /// failed, **which is final**: an error is reported only once. The flush of each file still
+    /// reports its own errors.
+    #[must_use]
+    pub fn sync(&self) -> bool {
+        (self.sync)()
+    }
+}
+
+impl Debug for FileSystem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileSystem").finish_non_exhaustive()
+    }
+}
+
 /// A lock on a store. Dropping it releases the lock.
 pub struct Lock {
     release: Box<dyn Fn() + Send + Sync>,
@@ -179,11 +205,10 @@ pub trait Disk: Send + Sync + Debug {
     /// Makes the entries of a directory durable (directory fsync).
     fn sync_dir(&self, dir: &Path) -> Result<()>;
 
-    /// Tries to make all files and names below `dir` durable with one flush of its file system.
-    /// Returns false if that is not supported or has failed. The flush of each file then still
-    /// reports its own errors.
-    fn sync_file_system(&self, _dir: &Path) -> bool {
-        false
+    /// Opens the file system of `dir`, to flush all files and names below `dir` at once. Returns
+    /// `None` if that is not supported or has failed.
+    fn open_file_system(&self, _dir: &Path) -> Option<FileSystem> {
+        None
     }
 
     /// Returns the space of the file system that contains `path`.

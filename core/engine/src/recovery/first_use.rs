@@ -30,14 +30,14 @@ impl Opener for Engine {
     fn open_queue(&self, topic: &str, id: u32) -> Result<()> {
         let queue = self.queues.find(topic, id).expect("no queue is ever removed");
         let start = self.log.start();
-        self.queues.open_queue(queue, start, &|visit| {
+        self.queues.open_queue(queue, start, &self.clock, &|visit| {
             let end = self.indexed();
             let mut skipped = self.log.walk(start..end, visit)?.into_iter();
             let is_lost = |kind| match kind {
                 ErrorKind::Corrupt => self.options.on_damage == OnDamage::Skip,
                 _ => kind == ErrorKind::Gone,
             };
-            skipped.find(|error| !is_lost(error.kind())).map_or(Ok(end), Err)
+            skipped.find(|error| !is_lost(error.kind())).map_or(Ok(self.log.start()..end), Err)
         })
     }
 }

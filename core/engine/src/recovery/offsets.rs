@@ -63,7 +63,9 @@ impl Survey {
     fn follows_from_log(&self, topic: &str, id: u32, end: QueueOffset) -> bool {
         let Some(queue) = self.queues.find(topic, id) else { return end == QueueOffset::ZERO };
         let is_lost = |last: Position| self.lost.iter().any(|range| range.contains(&last.get()));
+        // Queues are only opened on first use if all losses are below the start of the log.
         let has_last_record = self.lost.is_empty()
+            || self.queues.is_deferred()
             || queue.last_position().is_ok_and(|last| !last.is_some_and(is_lost));
         queue.next() >= end.get() && has_last_record
     }

@@ -168,7 +168,8 @@ impl Survey {
             scan.continue_at(next);
         };
         self.queues.publish(limit);
-        if self.queues.changed() <= FEW_QUEUES {
+        // RocketMQ would not recover rebuilt entries, which may be of any age.
+        if !is_restored || self.queues.changed() <= FEW_QUEUES {
             self.queues.write(limit, false);
         }
         report.end = scan.position();

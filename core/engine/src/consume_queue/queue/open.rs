@@ -2,16 +2,21 @@
 //! leaves this for later if a store has many queues.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use crate::base::offsets::Position;
 use crate::consume_queue::{ConsumeQueue, GapLimit, IndexEntry, Queues, needs_rebuild};
+use crate::disk::{Access, Clock, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::record::MessageView;
 
-/// Calls its argument for each record of the log, and returns the end of the log.
-type Walk<'a> = &'a dyn Fn(&mut dyn FnMut(&MessageView<'_>)) -> Result<Position>;
+/// Calls its argument for each record of the log, and returns the range of the log after that.
+type Walk<'a> = &'a dyn Fn(&mut dyn FnMut(&MessageView<'_>)) -> Result<Range<Position>>;
+
+/// Time after a failed rebuild in which the log is not read for another one, in milliseconds.
+const REBUILD_PAUSE_MS: u64 = 60_000;
 
 impl ConsumeQueue {
     /// Returns true if the list of files is known.
@@ -55,12 +60,21 @@ impl ConsumeQueue {
         Ok(())
     }
 
-    /// Replaces the entries of the files by those that were `found` in a log that ends at `end`.
-    /// They stay in memory until they are written. Returns true if the queue has to be added to the
-    /// changed ones.
-    fn rebuild(&self, found: &BTreeMap<u64, IndexEntry>, end: Position) -> Result<bool> {
+    /// Returns true if all entries of the queue are in memory.
+    fn needs_no_files(&self) -> bool {
+        self.min.load(Ordering::Acquire) >= self.written.load(Ordering::Acquire)
+    }
+
+    /// Replaces the entries of the files by those that were `found` in the range `log`. They stay
+    /// in memory until they are written. Returns true if the queue has to be added to the changed
+    /// ones.
+    fn rebuild(&self, found: &BTreeMap<u64, IndexEntry>, log: &Range<Position>) -> Result<bool> {
         let mut state = self.state.0.lock();
-        let offsets = self.min.load(Ordering::Acquire).min(state.first)..state.first;
+        let mut offsets = self.min.load(Ordering::Acquire).min(state.first)..state.first;
+        if log.start.get() >= self.min_until.load(Ordering::Acquire) {
+            // Cleaning has deleted messages, and `min` was not raised yet.
+            offsets.start = found.range(offsets.clone()).next().map_or(offsets.end, |(&at, _)| at);
+        }
         let missing = offsets.end - offsets.start - found.range(offsets.clone()).count() as u64;
         if !GapLimit::default().allows(1, missing, true) {
             let text = "the log lacks the messages of the queue: reopen the store";
@@ -69,7 +83,7 @@ impl ConsumeQueue {
         let entry = |offset| match found.range(offset..).next() {
             Some((&at, &entry)) if at == offset => entry,
             next => {
-                let last = IndexEntry { position: end, ..IndexEntry::FILLER };
+                let last = IndexEntry { position: log.end, ..IndexEntry::FILLER };
                 let next = next.map_or(last, |(_, &entry)| entry);
                 IndexEntry::filler_before(next, self.files.segment_len())
             }
@@ -78,6 +92,13 @@ impl ConsumeQueue {
         state.first = offsets.start;
         state.rebuilt_end = Some(offsets.end);
         self.files.forget();
+        if state.entries.is_empty()
+            && self.files.storage.access == Access::Write
+            && let Err(error) = self.files.discard()
+        {
+            log::debug!("bad files remain until the queue is written: {error}");
+        }
+        self.min.fetch_max(state.first, Ordering::AcqRel);
         self.written.store(state.first, Ordering::Release);
         self.is_open.store(true, Ordering::Release);
         Ok(!std::mem::replace(&mut state.is_changed, true))
@@ -91,38 +112,72 @@ impl Queues {
         &self,
         queue: &Arc<ConsumeQueue>,
         start: Position,
+        clock: &Clock,
         walk: Walk<'_>,
     ) -> Result<()> {
-        let _opening = self.opening.lock();
+        let mut failed = self.opening.lock();
         let open = |queue: &ConsumeQueue| {
             if queue.is_open() { Ok(()) } else { queue.open_files(start) }
         };
-        match open(queue) {
-            Err(error) if needs_rebuild(&error) => log::warn!("rebuilding the queue: {error}"),
+        let damage = match open(queue) {
+            Err(error) if needs_rebuild(&error) => error,
             outcome => return outcome,
+        };
+        if queue.needs_no_files() {
+            log::warn!("discarding the files of the queue: {damage}");
+            return self.replace_files(queue, &BTreeMap::new(), &(start..start));
         }
+        let refusal = |error: &Error| {
+            let text = format!("cannot rebuild the queue: {error}");
+            Error::new(error.kind(), text).at(&queue.files.dir)
+        };
+        if let Some((failed_ms, error)) = &*failed
+            && failed_ms.abs_diff(clock.steady_ms()) < REBUILD_PAUSE_MS
+        {
+            return Err(refusal(error));
+        }
+        log::warn!("rebuilding the queue: {damage}");
         let mut bad = self.all();
         bad.retain(|other| {
             Arc::ptr_eq(other, queue) || open(other).is_err_and(|error| needs_rebuild(&error))
         });
-        let outcome = self.rebuild(&bad, walk);
-        outcome.inspect_err(|_| self.has_lost_file.store(true, Ordering::Release))
+        let error = match self.rebuild(&bad, walk) {
+            Err(error) if !is_out_of_resources(&error) => error,
+            outcome => return outcome,
+        };
+        self.has_lost_file.store(true, Ordering::Release);
+        let outcome = if queue.is_open() { Ok(()) } else { Err(refusal(&error)) };
+        *failed = Some((clock.steady_ms(), error));
+        outcome
     }
 
+    /// Rebuilds as many of the queues as possible, and returns the first error.
     fn rebuild(&self, queues: &[Arc<ConsumeQueue>], walk: Walk<'_>) -> Result<()> {
         let mut found: BTreeMap<_, _> =
             queues.iter().map(|queue| (queue.number, BTreeMap::new())).collect();
-        let end = walk(&mut |view| {
+        let log = walk(&mut |view| {
             let queue = self.find(view.topic(), view.queue()).filter(|_| view.has_index_entry());
             if let Some(entries) = queue.and_then(|queue| found.get_mut(&queue.number)) {
                 let entry = IndexEntry::of(view, &self.delay_levels);
                 entries.entry(view.queue_offset()).or_insert(entry);
             }
         })?;
+        let mut outcome = Ok(());
         for queue in queues {
-            if queue.rebuild(&found[&queue.number], end)? {
-                self.changed.lock().push(Arc::clone(queue));
-            }
+            let entries = found.remove(&queue.number).unwrap_or_default();
+            outcome = outcome.and(self.replace_files(queue, &entries, &log));
+        }
+        outcome
+    }
+
+    fn replace_files(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        found: &BTreeMap<u64, IndexEntry>,
+        log: &Range<Position>,
+    ) -> Result<()> {
+        if queue.rebuild(found, log)? {
+            self.changed.lock().push(Arc::clone(queue));
         }
         Ok(())
     }

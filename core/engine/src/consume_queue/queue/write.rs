@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use super::Unwritten;
 use crate::base::offsets::Position;
 use crate::consume_queue::{ConsumeQueue, INDEX_ENTRY_BYTES, IndexEntry, Queues};
-use crate::disk::Access;
+use crate::disk::{Access, FileSystem};
 use crate::error::{Error, ErrorKind, Result};
 use crate::segment::Segment;
 
@@ -45,8 +45,9 @@ impl ConsumeQueue {
     }
 
     /// Writes the entries of the records below `limit`; after a failure, only if `retry` is true.
-    /// `failures` counts the queues whose last attempt has failed.
-    fn write(&self, limit: Position, retry: bool, failures: &AtomicUsize) {
+    /// `failures` counts the queues whose last attempt has failed. `is_watched` is true if the
+    /// file system of the queue was opened before.
+    fn write(&self, limit: Position, retry: bool, failures: &AtomicUsize, is_watched: bool) {
         let state = self.state.0.lock();
         if state.entries.is_empty() || state.failure.is_some() && !retry {
             return;
@@ -54,6 +55,11 @@ impl ConsumeQueue {
         drop(state);
         let opened = self.open();
         let mut state = self.state.0.lock();
+        if state.entries.is_empty() {
+            // Another thread has written them, so nothing would clear a failure.
+            return;
+        }
+        state.needs_own_flush |= !is_watched;
         let outcome = opened.and_then(|()| self.write_below(&mut state, limit));
         let failure = outcome.err().map(|error| error.to_string());
         if let Some(why) = failure.as_ref().filter(|_| failure != state.failure) {
@@ -135,6 +141,12 @@ impl ConsumeQueue {
         std::mem::take(&mut self.state.0.lock().dirty)
     }
 
+    /// Takes the files for which a flush of the file system is enough.
+    fn take_watched(&self) -> Option<Vec<Arc<Segment>>> {
+        let mut state = self.state.0.lock();
+        (!state.needs_own_flush).then(|| std::mem::take(&mut state.dirty))
+    }
+
     /// Makes the written entries durable, but not the names of new files.
     ///
     /// After an error the call can be repeated, unless it has set `failed`.
@@ -167,6 +179,7 @@ impl ConsumeQueue {
         state.is_changed = !is_written || !self.files.unnamed().is_empty();
         if !state.is_changed {
             state.entries = Vec::new();
+            state.needs_own_flush = false;
         }
         state.is_changed
     }
@@ -182,7 +195,9 @@ impl Queues {
         let mut unpublished = self.unpublished.lock();
         // A checkpoint that sees the new end of a queue has to find it in this list.
         let mut changed = self.changed.lock();
-        let share = (SHARED_BYTES / changed.len().max(1)).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES);
+        // A reader can only evict what the writer has written, and its list never shrinks.
+        let sharing = if self.storage.access == Access::Write { changed.len().max(1) } else { 1 };
+        let share = (SHARED_BYTES / sharing).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES);
         let mut large = Vec::new();
         for queue in unpublished.drain(..) {
             let (bytes, is_first_change) = queue.publish();
@@ -200,7 +215,7 @@ impl Queues {
         drop((changed, unpublished));
         for queue in large {
             if self.storage.access == Access::Write {
-                queue.write(limit, false, &self.failures);
+                self.write_queue(&queue, limit, false);
             } else if let Err(error) = queue.evict_persisted() {
                 log::debug!("index entries stay in memory: {error}");
             }
@@ -217,8 +232,42 @@ impl Queues {
     pub(crate) fn write(&self, limit: Position, retry: bool) {
         if self.storage.access == Access::Write {
             let changed = self.changed.lock().clone();
-            changed.iter().for_each(|queue| queue.write(limit, retry, &self.failures));
+            changed.iter().for_each(|queue| self.write_queue(queue, limit, retry));
         }
+    }
+
+    /// Like [`Queues::write`], but only for the queues whose files could not be written before.
+    pub(crate) fn write_failed(&self, limit: Position) {
+        let changed = self.changed.lock().clone();
+        for queue in changed.iter().filter(|queue| queue.failure().is_some()) {
+            self.write_queue(queue, limit, true);
+        }
+    }
+
+    fn write_queue(&self, queue: &ConsumeQueue, limit: Position, retry: bool) {
+        // The directory of batch topics may be on another disk.
+        let is_watched = self.count() > MAX_FLUSHED_QUEUES && !self.is_batch_topic(queue.topic());
+        if is_watched {
+            // A flush of the file system only reports the errors since it was opened.
+            self.watching.call_once(|| *self.file_system.lock() = self.open_file_system());
+        }
+        queue.write(limit, retry, &self.failures, is_watched);
+    }
+
+    fn open_file_system(&self) -> Option<FileSystem> {
+        self.storage.disk.make_dir_unsynced(&self.dir).ok()?;
+        self.storage.disk.open_file_system(&self.dir)
+    }
+
+    /// Closes the file system. Each file is flushed from then on.
+    pub(crate) fn close_file_system(&self) {
+        *self.file_system.lock() = None;
+    }
+
+    /// Returns the number of queues with entries that are only in memory.
+    pub(crate) fn unwritten(&self) -> usize {
+        let changed = self.changed.lock().clone();
+        changed.iter().filter(|queue| queue.in_memory() > 0).count()
     }
 
     /// Returns the number of queues with entries that are not durable.
@@ -250,34 +299,37 @@ impl Queues {
     pub(crate) fn sync(&self) -> Result<()> {
         self.check_flushable()?;
         let mut synced_dirs = self.synced_dirs.lock();
-        let changed = self.changed.lock().clone();
-        let unnamed: Vec<_> = changed.iter().flat_map(|queue| queue.files.unnamed()).collect();
-        if changed.len() <= MAX_FLUSHED_QUEUES || !self.sync_file_system(&changed) {
-            for queue in &changed {
-                self.isolate_inaccessible(queue.sync(&self.has_flush_failed))?;
-            }
-            self.sync_names(&unnamed, &mut synced_dirs)?;
+        let mut changed = self.changed.lock().clone();
+        let unnamed = unnamed_files(&changed);
+        if changed.len() > MAX_FLUSHED_QUEUES {
+            changed = self.sync_file_system(changed);
         }
+        for queue in &changed {
+            self.isolate_inaccessible(queue.sync(&self.has_flush_failed))?;
+        }
+        self.sync_names(&unnamed_files(&changed), &mut synced_dirs)?;
         unnamed.iter().for_each(|file| file.set_name_durable());
         self.changed.lock().retain(|queue| queue.stays_changed());
         Ok(())
     }
 
-    /// Tries to make the files of these queues and their names durable with one call.
-    fn sync_file_system(&self, queues: &[Arc<ConsumeQueue>]) -> bool {
-        let dirty: Vec<_> = queues.iter().map(|queue| queue.take_dirty()).collect();
-        let dirs: BTreeSet<_> = queues.iter().map(|queue| self.topics_dir(queue.topic())).collect();
-        let disk = &self.storage.disk;
-        // A directory may be a link to another disk, and its own name may be new.
-        let is_synced =
-            |dir: &Path| disk.sync_file_system(dir) && disk.sync_dir(parent(dir)).is_ok();
-        if dirs.into_iter().all(is_synced) {
-            return true;
+    /// Tries to make the files of these queues and their names durable with one call. Returns the
+    /// queues that still have to be flushed.
+    fn sync_file_system(&self, queues: Vec<Arc<ConsumeQueue>>) -> Vec<Arc<ConsumeQueue>> {
+        let mut file_system = self.file_system.lock();
+        let Some(opened) = file_system.as_ref() else { return queues };
+        let taken: Vec<_> = queues.iter().map(|queue| queue.take_watched()).collect();
+        // The directory may be a link to another disk, and its own name may be new.
+        if opened.sync() && self.storage.disk.sync_dir(parent(&self.dir)).is_ok() {
+            let others = queues.into_iter().zip(taken).filter(|(_, dirty)| dirty.is_none());
+            return others.map(|(queue, _)| queue).collect();
         }
-        for (queue, dirty) in queues.iter().zip(dirty) {
-            queue.state.0.lock().dirty.extend(dirty);
+        // A second flush could succeed although entries are lost.
+        *file_system = None;
+        for (queue, dirty) in queues.iter().zip(taken) {
+            queue.state.0.lock().dirty.extend(dirty.unwrap_or_default());
         }
-        false
+        queues
     }
 
     /// Makes the names of these files durable, and those of the directories above them. Creating a
@@ -293,6 +345,10 @@ impl Queues {
         synced.extend(new.into_iter().map(Path::to_owned));
         Ok(())
     }
+}
+
+fn unnamed_files(queues: &[Arc<ConsumeQueue>]) -> Vec<Arc<Segment>> {
+    queues.iter().flat_map(|queue| queue.files.unnamed()).collect()
 }
 
 fn parent(path: &Path) -> &Path {

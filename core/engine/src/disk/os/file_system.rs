@@ -14,7 +14,7 @@ use super::paths::{
 };
 use super::{calls, label, owner, system};
 use crate::disk::access::failed;
-use crate::disk::{Access, Disk, Entry, EntryKind, File, Lock, Space, Stat};
+use crate::disk::{Access, Disk, Entry, EntryKind, File, FileSystem, Lock, Space, Stat};
 use crate::error::{Error, ErrorKind, Result};
 
 /// The content of RocketMQ's lock file.
@@ -59,8 +59,9 @@ impl Disk for OsDisk {
         sync_dir(dir).map_err(failed("sync directory", dir))
     }
 
-    fn sync_file_system(&self, dir: &Path) -> bool {
-        open_dir(dir).is_ok_and(|dir| system::sync_file_system(&dir))
+    fn open_file_system(&self, dir: &Path) -> Option<FileSystem> {
+        let dir = open_dir(dir).ok()?;
+        Some(FileSystem::new(move || system::sync_file_system(&dir)))
     }
 
     fn space(&self, path: &Path) -> Result<Space> {

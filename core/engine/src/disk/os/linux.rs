@@ -68,14 +68,14 @@ pub fn drop_cache(file: &File, from: u64, to: u64) {
     let _ = fadvise(file, from, NonZeroU64::new(to - from), rustix::fs::Advice::DontNeed);
 }
 
-/// Flushes the file system of `dir`, and returns true if everything on it is durable.
+/// Flushes the file system of `dir`, and returns true if no write has failed since `dir` was
+/// opened or last flushed.
 ///
-/// `syncfs` reports all errors only since Linux 5.17, and some file systems ignore it, such as most
-/// of those in user space. It does not consume the error that an fsync of a file would report.
+/// `syncfs` reports all errors only since Linux 5.17. Most file systems in user space ignore it,
+/// and overlayfs loses errors. It does not consume the error that an fsync of a file would report.
 pub fn sync_file_system(dir: &File) -> bool {
-    // ext4, XFS, Btrfs, F2FS, overlayfs and tmpfs.
-    const TYPES: [u32; 6] =
-        [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, 0x794C_7630, 0x0102_1994];
+    // ext4, XFS, Btrfs, F2FS and tmpfs.
+    const TYPES: [u32; 5] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010, 0x0102_1994];
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let version = release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok());
     version.ge([5, 17])

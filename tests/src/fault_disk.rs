@@ -204,6 +204,13 @@ impl Conditions {
     }
 }
 
+impl Fault {
+    /// Returns true for the fault of [`FaultDisk::fail_from`].
+    fn ends_process(&self) -> bool {
+        self.operation.is_none() && self.persistent
+    }
+}
+
 #[derive(Debug, Default)]
 struct Plan {
     faults: Vec<Fault>,
@@ -614,7 +621,11 @@ impl File for FaultFile {
     /// An injected fault leaves the first half of the bytes written, like a disk that becomes full.
     fn write_at(&self, at: u64, bytes: &[u8]) -> Result<()> {
         if let Err(error) = self.enter(Operation::WriteAt) {
-            self.inner.write_at(at, &bytes[..bytes.len() / 2])?;
+            let is_killed = self.disk.plan().faults.iter().any(Fault::ends_process);
+            // The kernel notices that a process was killed only between two pages.
+            let middle = at + bytes.len() as u64 / 2;
+            let end = if is_killed { at.max(middle / 4096 * 4096) } else { middle };
+            self.inner.write_at(at, &bytes[..(end - at) as usize])?;
             return Err(error);
         }
         self.inner.write_at(at, bytes)

@@ -57,7 +57,10 @@ fn create_store(root: &Path) -> Result<()> {
     Store::truncate_to(root, &options(), end)?;
     let mut replicated = options().background(true).shared(true);
     replicated.set("peer_listen", "127.0.0.1:0")?;
-    Store::open(root, replicated)?.close()
+    let store = Store::open(root, replicated)?;
+    // The parked messages are saved again only if they were loaded.
+    store.delayed(None, 1)?;
+    store.close()
 }
 
 fn create_queue(root: &Path) -> Result<()> {

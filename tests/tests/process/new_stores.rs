@@ -366,8 +366,8 @@ fn key_index_is_mapped_only_for_many_entries() {
         let clock = Arc::new(Clock::manual(NOW_MS));
         let store = Store::open_on(disk.clone(), clock, mount.dir(), defaults()).unwrap();
         append_with_keys(&store, numbers.clone());
-        // Each message has two entries, and takes six writes unless the file is mapped.
-        let is_mapped = disk.count(Operation::WriteAt) < 6 * numbers.clone().count() as u64;
+        // Each message has two entries, and takes four writes unless the file is mapped.
+        let is_mapped = disk.count(Operation::WriteAt) < 4 * numbers.clone().count() as u64;
         assert_eq!(is_mapped, numbers.start == 100);
         for number in 0..numbers.end {
             assert_eq!(store.query(TOPIC, &key(number), &Default::default()).unwrap().len(), 1);

@@ -21,7 +21,16 @@ const RETRY_MS: u64 = 1000;
 
 /// Returns the step that adds records to their consume queues and to the key index.
 pub fn index_step(engine: Arc<Engine>) -> Step {
-    Box::new(move |now_ms| engine.run_index_step(now_ms))
+    // The end of the log at the last run.
+    let mut seen = engine.log.visible().end();
+    Box::new(move |now_ms| {
+        let visible = engine.log.visible().end();
+        let has_grown = std::mem::replace(&mut seen, visible) != visible;
+        let next = engine.run_index_step(visible, now_ms)?;
+        // While the log grows, records gather and share the cost of a step. If the step became
+        // idle, each append would have to wake it, even if readers do all the indexing.
+        Ok(if has_grown && next == Next::Idle { Next::Soon } else { next })
+    })
 }
 
 impl Engine {
@@ -115,30 +124,22 @@ impl Engine {
         !self.log.gauge.is_fast() && self.key_lag() < self.keys.shape().dirty_bytes() / 2
     }
 
-    /// Runs the index step: adds visible records to their consume queues and to the key index.
+    /// Adds some of the records below `visible` to their consume queues and to the key index.
     ///
     /// # Errors
     /// Those of [`Engine::index_to`].
-    fn run_index_step(&self, now_ms: i64) -> Result<Next> {
-        let visible = self.log.visible().end();
-        if self.indexed() >= visible {
-            // Readers that keep up index the messages themselves. If this step became idle then,
-            // each append would have to wake it.
-            return Ok(match self.index_keys(now_ms, STEP_BATCHES) {
-                Next::Again if self.keys.indexed() >= visible => Next::Soon,
-                other => other,
-            });
-        }
+    fn run_index_step(&self, visible: Position, now_ms: i64) -> Result<Next> {
         // `index_to` lets only one thread index at a time, so this step never runs beside a caller
         // that waits for the index.
-        self.index_to(self.indexed() + 1)?;
+        if self.indexed() < visible {
+            self.index_to(self.indexed() + 1)?;
+        }
         if self.indexed() < visible {
             self.index_keys(now_ms, self.indexer.pending.spare_batches());
             return Ok(Next::Again);
         }
-        // Newer records wait until more have gathered, which share the cost of a step.
         Ok(match self.index_keys(now_ms, STEP_BATCHES) {
-            Next::Idle => Next::Soon,
+            Next::Again if self.keys.indexed() >= visible => Next::Soon,
             other => other,
         })
     }

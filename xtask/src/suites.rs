@@ -244,7 +244,7 @@ fn interop(step: &Step) -> Result<()> {
 
 fn counts(step: &Step) -> Result<()> {
     tools::system(step, &[tools::VALGRIND])?;
-    nextest(step, "counts", &[])
+    nextest(step, "counts", &["--test=smoke"])
 }
 
 /// Compiles the core a second time, with the feature `_fallbacks`.

@@ -323,7 +323,7 @@ impl Entry {
 
 /// Returns true if the cursor has messages with a time, without which its own does not matter.
 fn has_pending(state: &CursorState) -> bool {
-    state.queues.active().any(|(_, progress)| !progress.pending().is_empty())
+    state.queues.unfinished().any(|(_, progress)| !progress.pending().is_empty())
 }
 
 /// Appends a number. `write!` would take ten times as long, twice for each job.

@@ -268,7 +268,8 @@ impl Member {
     /// Returns when the next message is due again, in the cursor's time.
     pub(super) fn next_due_in(&self, state: &CursorState) -> Option<i64> {
         let settings = self.settings_in(state);
-        let included = state.queues.active().filter(|(queue, _)| self.options.includes(**queue));
+        let included =
+            state.queues.unfinished().filter(|(queue, _)| self.options.includes(**queue));
         let due_ms = included.filter_map(|(_, progress)| settings.redelivery_ms(progress)).min();
         due_ms.filter(|&due_ms| due_ms != NEVER)
     }

@@ -153,7 +153,7 @@ impl Member {
             return (queues, false);
         }
         self.engine.index_appended();
-        state.queues.activate(|seen| self.entry.queues.grown_since(all, seen));
+        state.queues.activate(now_ms, |seen| self.entry.queues.grown_since(all, seen));
         let served = state.served.filter(|_| !settings.by_priority()).unwrap_or(u32::MAX);
         let later = served.checked_add(1).map(|first| first..=u32::MAX);
         let mut queues = Vec::new();
@@ -165,7 +165,7 @@ impl Member {
                 let queue = all.find(self.topic(), id);
                 queues.extend(queue.filter(|queue| is_ready(state, queue)).cloned());
                 let end = queue.map_or(0, |queue| queue.bounds().max.get());
-                state.queues.deactivate_if_finished(id, end);
+                state.queues.deactivate_if_served(id, end, now_ms);
                 if id == *ids.end() {
                     break;
                 }

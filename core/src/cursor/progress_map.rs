@@ -16,14 +16,27 @@ pub struct ProgressMap {
     tracked: Option<Tracked>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Tracked {
-    /// The queues that may have new, pending or lost messages.
+    /// The queues that may have new, due or lost messages.
     active: BTreeSet<u32>,
+    /// The other queues with pending messages, and when the first one is due.
+    waiting: BTreeMap<u32, i64>,
+    /// The same, by time.
+    by_time: BTreeSet<(i64, u32)>,
     /// The queues that may have changed since the last save.
     unsaved: BTreeSet<u32>,
     /// Up to where the growth of queues is reflected in `active`.
     seen: Option<u64>,
+}
+
+impl Tracked {
+    fn activate(&mut self, id: u32) {
+        self.active.insert(id);
+        if let Some(due_ms) = self.waiting.remove(&id) {
+            self.by_time.remove(&(due_ms, id));
+        }
+    }
 }
 
 impl ProgressMap {
@@ -41,20 +54,30 @@ impl ProgressMap {
 
     fn touch(&mut self, id: u32) {
         if let Some(tracked) = &mut self.tracked {
-            tracked.active.insert(id);
+            tracked.activate(id);
             tracked.unsaved.insert(id);
         }
     }
 
-    /// Begins to track the queues, if necessary, and makes those active that `grown` returns.
-    pub(super) fn activate(&mut self, grown: impl FnOnce(&mut Option<u64>) -> Vec<u32>) {
+    /// Begins to track the queues, if necessary. Makes those active that have a message due at
+    /// `now_ms`, or that `grown` returns.
+    pub(super) fn activate(
+        &mut self,
+        now_ms: i64,
+        grown: impl FnOnce(&mut Option<u64>) -> Vec<u32>,
+    ) {
         let ids = || self.all.keys().copied().collect();
         let tracked = self.tracked.get_or_insert_with(|| Tracked {
             active: ids(),
             unsaved: ids(),
-            seen: None,
+            ..Tracked::default()
         });
-        tracked.active.extend(grown(&mut tracked.seen));
+        for id in grown(&mut tracked.seen) {
+            tracked.activate(id);
+        }
+        while let Some(&(_, id)) = tracked.by_time.first().filter(|(due_ms, _)| *due_ms <= now_ms) {
+            tracked.activate(id);
+        }
     }
 
     /// Returns the first of the `ids` whose queue is active. Requires: the queues are tracked.
@@ -62,19 +85,28 @@ impl ProgressMap {
         self.tracked.as_ref()?.active.range(ids).next().copied()
     }
 
-    /// Makes a queue inactive if the cursor has finished all messages below `end`.
-    pub(super) fn deactivate_if_finished(&mut self, id: u32, end: u64) {
-        let is_finished = |progress: &Progress| progress.floor() >= end && !progress.has_lost();
-        if let Some(tracked) = &mut self.tracked
-            && self.all.get(&id).is_none_or(|one| one.pending().is_empty() && is_finished(one))
+    /// Makes a queue inactive if all messages below `end` were delivered, and none is due.
+    pub(super) fn deactivate_if_served(&mut self, id: u32, end: u64, now_ms: i64) {
+        let Some(tracked) = &mut self.tracked else { return };
+        let progress = self.all.get(&id);
+        let due_ms = progress.and_then(Progress::next_due_ms);
+        let has_work = progress.is_some_and(|one| one.next() < end || one.has_lost());
+        if has_work || due_ms.is_some_and(|due_ms| due_ms <= now_ms) {
+            return;
+        }
+        if tracked.active.remove(&id)
+            && let Some(due_ms) = due_ms
         {
-            tracked.active.remove(&id);
+            tracked.waiting.insert(id, due_ms);
+            tracked.by_time.insert((due_ms, id));
         }
     }
 
     /// Returns at least the queues with pending messages.
-    pub(super) fn active(&self) -> impl Iterator<Item = (&u32, &Progress)> {
-        self.select(self.tracked.as_ref().map(|tracked| &tracked.active))
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = (&u32, &Progress)> {
+        let waiting = self.tracked.iter().flat_map(|tracked| tracked.waiting.keys());
+        let active = self.select(self.tracked.as_ref().map(|tracked| &tracked.active));
+        waiting.filter_map(|id| self.all.get_key_value(id)).chain(active)
     }
 
     /// Returns at least the queues that have changed since [`ProgressMap::set_saved`].

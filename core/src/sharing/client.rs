@@ -349,8 +349,9 @@ impl Client {
                 drop(socket.wait_idle());
             }
             drop(socket);
-            // These have probably ended too.
-            self.idle.lock().clear();
+            // A call may have reached the next owner already. If its connection were closed, that
+            // owner would give the messages of this client to others.
+            self.idle.lock().retain(|socket| !socket.has_ended());
             next = self.reconnect();
             for handle in self.open_handles() {
                 handle.resume();

@@ -20,6 +20,7 @@ use rustix::net::{
 };
 use spanlog_engine::disk::{
     CloseOnFork, EVENT_DESCRIPTORS, EventFd, give_away_by_name, none_if_missing, parent_of, poll,
+    wait_readable,
 };
 
 use self::system::{RECEIVE_CLOSE_ON_EXEC, SEND_WITHOUT_SIGNAL, SOCKET_CLOSE_ON_EXEC};
@@ -105,6 +106,11 @@ impl Socket {
             Err(error) if matches!(error.kind(), ConnectionRefused | WouldBlock) => Ok(None),
             outcome => none_if_missing(outcome),
         }
+    }
+
+    /// Returns true if the other side has closed the connection. Requires: no call is under way.
+    pub fn has_ended(&self) -> bool {
+        wait_readable([self.0.as_fd()], Duration::ZERO)
     }
 
     /// Returns the id of the process at the other end, if the system reports it.

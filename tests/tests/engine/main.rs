@@ -36,3 +36,4 @@ mod slow_disks;
 mod space;
 mod unexpected_files;
 mod verify;
+mod wake_ups;

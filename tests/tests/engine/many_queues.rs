@@ -160,7 +160,7 @@ fn deleted_queues_are_rebuilt_when_the_store_is_opened() {
     assert_eq!(read(&store, 7), 2);
 }
 
-/// A cursor only visits the queues that have grown, or that have pending messages.
+/// A cursor only visits the queues that have grown, or that have a message due.
 #[test]
 fn a_cursor_serves_many_queues_in_turn() {
     let mem = Arc::new(closed_store());
@@ -189,6 +189,31 @@ fn a_cursor_serves_many_queues_in_turn() {
     let killed = small_store::open(&Arc::new(mem.kill()), options()).unwrap();
     let cursor = killed.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
     assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);
+}
+
+/// Polls pass over such a queue until then.
+#[test]
+fn a_retry_among_many_queues_is_delivered_when_it_is_due() {
+    let clock = Arc::new(Clock::manual(small_store::NOW_MS));
+    let store = Store::open_on(Arc::new(MemDisk::new()), clock.clone(), ROOT, options()).unwrap();
+    append(&store, 0..QUEUES);
+    let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let poll = || {
+        let limits = ReadLimits { max_messages: QUEUES as usize, ..ReadLimits::default() };
+        let delivery = cursor.poll(limits, Duration::ZERO).unwrap();
+        delivery.iter().map(|message| message.lease()).collect::<Vec<_>>()
+    };
+    let leases = poll();
+    assert_eq!(leases.len(), QUEUES as usize);
+    for &lease in &leases {
+        cursor.nack(lease, Duration::from_secs(u64::from(QUEUES - lease.queue)), None).unwrap();
+    }
+    assert!(poll().is_empty());
+    assert_eq!(cursor.next_due_ms().unwrap(), Some(small_store::NOW_MS + 1000));
+    for queue in (QUEUES - 3..QUEUES).rev() {
+        clock.advance(1000);
+        assert_eq!(Vec::from_iter(poll().iter().map(|lease| lease.queue)), [queue]);
+    }
 }
 
 /// Recovery would not remove such an entry.

@@ -220,15 +220,18 @@ impl Log {
     /// because a failed flush must not be repeated on the same file. A lack of process resources,
     /// such as file descriptors, does not poison the log: the call may be repeated.
     pub fn flush_to(&self, position: Position) -> Result<()> {
-        let flushed = self.flushed.wait_or_run(position, || self.flush(None));
-        flushed.inspect_err(|_| self.save_poison())
+        self.wait_flushed(position, None)
     }
 
     /// Like [`Log::flush_to`], but flushes nothing after `position`. Requires: a record ends there,
     /// and records are not staged.
     pub(crate) fn flush_only_to(&self, position: Position) -> Result<()> {
         debug_assert_eq!(self.write_path(), WritePath::Mapped, "staged bytes are flushed together");
-        let flushed = self.flushed.wait_or_run(position, || self.flush(Some(position)));
+        self.wait_flushed(position, Some(position))
+    }
+
+    fn wait_flushed(&self, position: Position, limit: Option<Position>) -> Result<()> {
+        let flushed = self.flushed.wait_or_run(position, || self.flush(limit));
         flushed.inspect_err(|_| self.save_poison())
     }
 }

@@ -10,13 +10,13 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_spanlog-benches");
 ///
 /// `cargo xtask test counts -- --no-capture`
 const LIMITS: [(&str, f64); 7] = [
-    ("append from C", 25_000.0),
-    ("append from C, no key index", 25_000.0),
-    ("append, without indexing", 25_000.0),
-    ("index a message and its keys", 25_000.0),
-    ("read and verify a message", 25_000.0),
-    ("push to a record queue", 25_000.0),
-    ("put, take and acknowledge a job", 150_000.0),
+    ("append from C", 16_300.0),
+    ("append from C, no key index", 15_600.0),
+    ("append, without indexing", 7_400.0),
+    ("index a message and its keys", 1_560.0),
+    ("read and verify a message", 2_300.0),
+    ("push to a record queue", 2_400.0),
+    ("put, take and acknowledge a job", 38_000.0),
 ];
 
 /// These need root, strace or the packages for other languages, or have a test of their own.

@@ -28,7 +28,8 @@ def find_obstacle():
 class Namespace:
     """A network namespace. A command runs in it if it begins with `launcher`."""
 
-    def __init__(self, stack):
+    def __init__(self, stack, address=None):
+        self.address = address
         command = ["unshare", "--net", "sh", "-c", "echo && exec cat"]
         holder = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert stack.enter_context(holder).stdout.readline()
@@ -42,7 +43,8 @@ class Network:
     """A bridge with a host at 10.0.0.N for each of `numbers`. It exists until `stack` is closed."""
 
     def __init__(self, stack, numbers):
-        self._switch, self.hosts = Namespace(stack), {n: Namespace(stack) for n in numbers}
+        self._switch = Namespace(stack)
+        self.hosts = {number: Namespace(stack, f"10.0.0.{number}") for number in numbers}
         self._switch.ip("link add bridge0 up type bridge")
         hardware = "02:00:00:00:00:{:02x}".format
         for number, host in self.hosts.items():
@@ -69,9 +71,9 @@ def create_certificate(directory, name, extension, *signer):
 
 
 def certify(directory, ip):
-    """Returns the TLS options of a node. All nodes of a directory have the same authority."""
+    """Returns the paths of cert, key and ca. All hosts of a directory have the same authority."""
     if not (directory / "ca.pem").exists():
         create_certificate(directory, "ca", "basicConstraints=critical,CA:true")
     create_certificate(directory, ip, f"subjectAltName=IP:{ip}", "-CA=ca.pem", "-CAkey=ca.key")
     files = {"cert": f"{ip}.pem", "key": f"{ip}.key", "ca": "ca.pem"}
-    return [f"--peer-{option}={directory / name}" for option, name in files.items()]
+    return {option: directory / name for option, name in files.items()}

@@ -282,6 +282,7 @@ fn rocketmq(step: &Step) -> Result<()> {
 
 fn cluster(step: &Step) -> Result<()> {
     tools::system(step, &[tools::IP, tools::OPENSSL])?;
+    tools::etcd(step)?;
     tools::maven(step, "tests/cluster/java", "4.9.7")?;
     tools::maven(step, "tests/cluster/java", "5.5.0")?;
     step.sh.set_var("SPANLOG", packages::command(step)?);
@@ -291,8 +292,7 @@ fn cluster(step: &Step) -> Result<()> {
 
 fn monitoring(step: &Step) -> Result<()> {
     tools::system(step, &[tools::CHROMIUM, tools::FILE_SYSTEMS, tools::SYSTEMD])?;
-    let path = format!("{}:{}", tools::promtool(step)?.display(), step.sh.var("PATH")?);
-    step.sh.set_var("PATH", path);
+    tools::promtool(step)?;
     step.sh.set_var("SPANLOG", packages::command(step)?);
     step.sh.set_var("SPANLOG_SCREENSHOTS", environment::results().join("screenshots"));
     step.sh.change_dir("tests/monitoring");

@@ -126,25 +126,38 @@ fn apt_get_install(step: &Step, packages: &[&str]) -> Result<()> {
     ))
 }
 
-/// Returns a directory with promtool. Debian 12 has it only in the package of the server, which
-/// would start when it is installed, so the package is unpacked instead.
-pub fn promtool(step: &Step) -> Result<PathBuf> {
+/// Puts promtool on the step's `PATH`. Debian 12 has it only in the package of the server.
+pub fn promtool(step: &Step) -> Result<()> {
+    unpack(step, "promtool", "apt-get download promtool || apt-get download prometheus")
+}
+
+/// Puts etcd and etcdctl on the step's `PATH`.
+pub fn etcd(step: &Step) -> Result<()> {
+    unpack(step, "etcd", "apt-get download etcd-server")?;
+    unpack(step, "etcdctl", "apt-get download etcd-client")
+}
+
+/// Puts a program on the step's `PATH`, unless it is there. Installing its Debian package, which
+/// the shell command `download` fetches, would start a service, so the package is only unpacked.
+fn unpack(step: &Step, program: &str, download: &str) -> Result<()> {
     let sh = &step.sh;
-    if let Ok(installed) = cmd!(sh, "sh -c 'command -v promtool'").quiet().read() {
-        return Ok(Path::new(&installed).with_file_name(""));
+    let probe = format!("command -v {program}");
+    if cmd!(sh, "sh -c {probe}").quiet().read().is_ok() {
+        return Ok(());
     }
-    let home = environment::python_tools().with_file_name("promtool");
+    let home = environment::target().join(program);
     let directory = home.join("usr/bin");
-    if !directory.join("promtool").exists() {
-        let _installing = INSTALLING.lock().unwrap();
+    let _installing = INSTALLING.lock().unwrap();
+    if !directory.join(program).exists() {
         let sudo: &[&str] = if is_root(step)? { &[] } else { &["sudo", "-n"] };
-        step.run(cmd!(sh, "env {sudo...} apt-get update"))?;
+        step.run(cmd!(sh, "env {sudo...} apt-get update"))
+            .with_context(|| format!("needs {program} on the PATH"))?;
         let _directory = sh.push_dir(sh.create_dir(&home)?);
-        // Later releases of Debian have a package of its own.
-        step.run(cmd!(sh, "sh -c 'apt-get download promtool || apt-get download prometheus'"))?;
-        step.run(cmd!(sh, "sh -c 'dpkg-deb --extract prom*.deb . && rm prom*.deb'"))?;
+        step.run(cmd!(sh, "sh -c {download}"))?;
+        step.run(cmd!(sh, "sh -c 'dpkg-deb --extract *.deb . && rm *.deb'"))?;
     }
-    Ok(directory)
+    sh.set_var("PATH", format!("{}:{}", directory.display(), sh.var("PATH")?));
+    Ok(())
 }
 
 /// Installs the packages of `xtask/requirements/LIST.txt` in [`environment::python_tools`].

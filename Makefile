@@ -7,7 +7,7 @@ XTASK = scripts/setup.sh && cargo xtask
 
 help:
 	@echo "make demo               build spanlog and demonstrate it"
-	@echo "make demo-replication   demonstrate a failover, with a slave of RocketMQ"
+	@echo "make demo-replication   demonstrate automatic failover and repair in a group on etcd"
 	@echo "make test               test the engine, the command and the packages"
 	@echo "make test-system        lints, RocketMQ, clusters, brokers, sanitizers and bundlers"
 	@echo "make stress             repeat randomized and concurrent tests while the machine is busy"

@@ -1,7 +1,10 @@
+from contextlib import closing
+
 import pytest
 
-pytest.register_assert_rewrite("node", "rocketmq", "server")
+pytest.register_assert_rewrite("group", "node", "rocketmq", "server")
 
+from etcd import Etcd  # noqa: E402
 from node import Node  # noqa: E402
 from rocketmq import VERSIONS, Broker, Client, NameServer  # noqa: E402
 
@@ -43,6 +46,13 @@ def name_server(create_jvm):
 @pytest.fixture
 def client(create_jvm):
     return create_jvm(Client)
+
+
+@pytest.fixture
+def group_options(tmp_path):
+    """Starts etcd. Returns the options of a node, whose lease outlasts a busy machine."""
+    with closing(Etcd(tmp_path / "etcd")) as etcd:
+        yield [*etcd.start().options, "--group=orders", "--lease=60s"]
 
 
 @pytest.fixture

@@ -1,137 +1,104 @@
-"""Demonstrates replication. `make demo-replication` builds what it needs and runs it."""
+"""Demonstrates a group on etcd. `make demo-replication` builds what it needs and runs it."""
 
-import json
 import os
-import subprocess
 import sys
 import tempfile
-from contextlib import ExitStack, closing
+import time
+from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
 
-from node import Node, assert_equal_logs, read_log
-from rocketmq import SLAVE, VERSIONS, Broker, Client
-from server import HANG_TIMEOUT, spanlog, wait_until
+import history
+from faults import flip_bit, kill, list_records
+from group import LEASE, Group
+from server import spanlog
 
 HAS_COLOR = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
 BOLD, GOOD, BAD, OFF = ("\033[1m", "\033[32m", "\033[31m", "\033[0m") if HAS_COLOR else ("",) * 4
 STEPS = count(1)
-APPEND = ("--shared", "--topic", "orders", "--queues", "4", "--lines")
 
 
 def say(text):
+    """Begins a step. Returns the time."""
     print(f"\n{BOLD}{next(STEPS)}. {text}{OFF}")
+    return time.monotonic()
 
 
-def check(condition, text):
-    if not condition:
-        sys.exit(f"   {BAD}FAILED{OFF} expected: {text}")
+def confirm(text):
     print(f"   {GOOD}ok{OFF} {text}")
 
 
-def echo(command, node, *options):
-    print("   $ spanlog", command, "--root", node.root.name, *options)
-
-
-def show(command, node, *options):
-    echo(command, node, *options)
-    for line in spanlog(command, "--root", node.root.name, *options).splitlines():
+def show_leader(group):
+    print(f"   $ spanlog replication --root {group.leader.name}")
+    for line in spanlog("replication", "--root", group.leader.root).splitlines():
         print(f"     {line}".rstrip())
 
 
-def serve(node, options):
-    echo("serve", node, "--peer-listen", node.address, "$GROUP &")
-    node.serve("--peer-listen", node.address, *options)
+def confirm_appends(group, start):
+    group.wait_for_append()
+    outage = history.measure_outage(group.events, start)
+    confirm(f"{group.leader.name} leads; appends paused for {outage:.2f} s")
 
 
-def write_orders(path, numbers):
-    orders = [f"order-{number} ".ljust(2000, ".") for number in numbers]
-    path.write_text("".join(f"{order}\n" for order in orders))
-    return orders
+def confirm_healing(group, text):
+    start = time.monotonic()
+    group.wait_until_healthy()
+    confirm(f"{text} after {time.monotonic() - start:.2f} s; the three logs are identical")
 
 
-def wait_for_followers(leader):
-    """Waits until two nodes and the slave have the whole log."""
-    wait_until(lambda: [row["lag_bytes"] for row in leader.report()["followers"]] == [0, 0, 0])
+def demonstrate(group):
+    say("Start three members of etcd and three nodes")
+    print(f"   $ ETCD={group.etcd.urls}")
+    for machine in group.machines:
+        options = f"--etcd $ETCD --group orders --peer-listen {machine.address} $TLS"
+        print(f"   $ spanlog serve --root {machine.name} {options} &")
+    print("   Beside each node, a Python program appends, consumes jobs and updates the state,")
+    print("   and another one reads. They record all that they see.")
+    group.start()
+    show_leader(group)
 
+    old = group.leader
+    start = say(f"Kill the leader {old.name} and its programs; its lease lasts {LEASE} s")
+    with kill([old]):
+        confirm_appends(group, start)
+    confirm_healing(group, f"{old.name} is restarted, and follows")
 
-def kill_while_appending(leader):
-    """Returns the acknowledged messages."""
-    orders, acks = write_orders(Path("orders"), range(10_000)), Path("acks")
-    echo("append", leader, *APPEND, "--json <orders >acks &")
-    command = [os.environ["SPANLOG"], "append", "--root", leader.root, *APPEND, "--json"]
-    with ExitStack() as stack:
-        streams = {"stdin": stack.enter_context(open("orders")), "stderr": subprocess.PIPE}
-        writer = subprocess.Popen(command, stdout=stack.enter_context(acks.open("w")), **streams)
-        stack.callback(writer.kill)
-        wait_until(lambda: acks.read_text().count("\n") >= 600 or writer.poll() is not None)
-        print(f"   $ kill -9 {leader.process.pid}")
-        leader.kill()
-        for line in writer.communicate(timeout=HANG_TIMEOUT)[1].splitlines():
-            if error := json.loads(line).get("error"):
-                print(f"     the writer ends: {error['message']}")
-    acknowledged = orders[: acks.read_text().count("\n")]
-    check(len(acknowledged) >= 600, f"{len(acknowledged)} messages were acknowledged")
-    return acknowledged
+    old = group.leader
+    start = say(f"Kill the leader {old.name}, erase its disk, and restart it at once")
+    with kill([old]):
+        old.erase()
+    confirm_appends(group, start)
+    confirm_healing(group, f"{old.name} has copied the log")
 
+    follower = group.followers[0]
+    say(f"Flip a bit in the oldest message of {follower.name}")
+    path, offset, record = next(row for row in list_records(follower) if b"\x06orders" in row[2])
+    flip_bit(path, offset + record.index(b"\x06orders") - 1)
+    confirm_healing(group, f"{follower.name} has fetched the record from a peer")
 
-def start_group(nodes, slave):
-    """Returns the options that all nodes have in common."""
-    peers = ",".join(node.address for node in nodes)
-    options = ["--peers", peers, "--min-followers", "1", "--segment-size", "1MiB"]
-    options += ["--name-server", slave.name_server, "--broker-name", "broker-a"]
-    print(f"   $ GROUP='{' '.join(options)}'")
-    for node in nodes:
-        serve(node, options)
-    show("promote", nodes[0])
-    print("   starting RocketMQ's name server, and a broker with brokerRole=SLAVE")
-    slave.start()
-    # A new slave begins at the leader's last segment, so it must connect before the first is full.
-    wait_for_followers(nodes[0])
-    show("replication", nodes[0])
-    return options
+    start = say(f"Switch over to {follower.name}, as `spanlog promote` does")
+    group.promote(follower)
+    confirm_appends(group, start)
+    group.wait_until_healthy()
+    show_leader(group)
 
+    start = say("Kill all members of etcd, and wait for longer than the lease")
+    group.etcd.kill()
+    time.sleep(LEASE + 1)
+    confirm_appends(group, start)
+    group.etcd.start()
 
-def demonstrate(nodes, slave, client):
-    old, new, _ = nodes
-    say(f"Replication: three spanlog processes and a slave of RocketMQ {slave.version}")
-    options = start_group(nodes, slave)
-
-    say("Kill the leader while messages are appended")
-    acknowledged = kill_while_appending(old)
-
-    say("Promote a follower and continue")
-    show("promote", new)
-    check(new.bodies()[: len(acknowledged)] == acknowledged, "it has all of them, in order")
-    acknowledged += write_orders(Path("more"), range(10_000, 10_200))
-    show("append", new, *APPEND, "more")
-
-    say("The old leader returns as a follower, and the slave finds the new leader")
-    serve(old, options)
-    wait_for_followers(new)
-    show("replication", new)
-    for copy in (*nodes, slave):
-        assert_equal_logs(new, copy, segments=2)
-    size = sum(map(len, read_log(slave.root, new.report()["flushed"]).values()))
-    check(size > 0, f"the logs of a, b, c and the slave are identical: {size} bytes")
-    show("verify", old)
-
-    say("RocketMQ's Java client consumes from the slave")
-    stored = new.bodies()
-    received = client.consume(slave.name_server, "orders", "demo", len(stored))
-    bodies = {message["body"] for message in received}
-    check(bodies == set(stored), f"it received all {len(stored)} messages of the log")
-    check(bodies >= set(acknowledged), f"none of the {len(acknowledged)} acknowledged is lost")
+    say("Compare what the programs have seen with what each node has")
+    if broken := group.finish():
+        sys.exit(f"   {BAD}FAILED{OFF} {broken}")
+    print(f"   {history.summarize(group.events)}")
+    confirm("nothing acknowledged is lost, nothing read is removed, no committed job has returned")
 
 
 def main():
     with ExitStack() as stack:
         work = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="spanlog-demo.")))
-        os.chdir(work)
-        nodes = [stack.enter_context(closing(Node(work / name))) for name in "abc"]
-        slave = stack.enter_context(closing(Broker(VERSIONS[-1], work / "slave", SLAVE)))
-        client = stack.enter_context(closing(Client(VERSIONS[-1], work / "client")))
-        demonstrate(nodes, slave, client)
+        demonstrate(Group(stack, work, size=3, is_isolated=False))
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@ cannot collide with those of another test, and disappear even if the test is kil
 
 import shutil
 import subprocess
+from contextlib import contextmanager
 
 
 def run(*command, **options):
@@ -43,24 +44,34 @@ class Network:
     """A bridge with a host at 10.0.0.N for each of `numbers`. It exists until `stack` is closed."""
 
     def __init__(self, stack, numbers):
-        self._switch = Namespace(stack)
+        switch, self._cuts = Namespace(stack), []
         self.hosts = {number: Namespace(stack, f"10.0.0.{number}") for number in numbers}
-        self._switch.ip("link add bridge0 up type bridge")
-        hardware = "02:00:00:00:00:{:02x}".format
+        switch.ip("link add bridge0 up type bridge")
         for number, host in self.hosts.items():
-            peer = f"peer name eth0 address {hardware(number)} netns {host.pid}"
-            self._switch.ip(f"link add port{number} up master bridge0 type veth {peer}")
-            # Otherwise ARP would fail during a partition, and senders would get an error.
-            neighbors = [f"neighbor add 10.0.0.{n} lladdr {hardware(n)} dev eth0" for n in numbers]
-            address = f"address add 10.0.0.{number}/24 dev eth0"
-            host.ip("link set lo up", "link set eth0 up", address, *neighbors)
+            peer = f"peer name eth0 address 02:00:00:00:00:{number:02x} netns {host.pid}"
+            switch.ip(f"link add port{number} up master bridge0 type veth {peer}")
+            host.ip("link set lo up", "link set eth0 up", f"address add {host.address}/24 dev eth0")
+        self._route(self.hosts.values())
 
-    def isolate(self, number):
-        """Silently drops all packets from and to a host. Its link stays up."""
-        self._switch.ip(f"link set port{number} nomaster")
+    def _route(self, senders):
+        """Across a cut, packets go to a hardware address that no host has."""
+        for sender in senders:
+            commands = []
+            for number, host in self.hosts.items():
+                is_cut = any((sender, host) in cut for cut in self._cuts)
+                hardware = f"02:00:00:00:{is_cut:02x}:{number:02x}"
+                commands.append(f"neighbor replace {host.address} lladdr {hardware} dev eth0")
+            sender.ip(*commands)
 
-    def heal(self, number):
-        self._switch.ip(f"link set port{number} master bridge0")
+    @contextmanager
+    def cut(self, pairs):
+        """Silently drops the packets from the first host of each pair to the second."""
+        senders = {sender for sender, _ in pairs}
+        self._cuts.append(pairs)
+        self._route(senders)
+        yield
+        self._cuts.remove(pairs)
+        self._route(senders)
 
 
 def create_certificate(directory, name, extension, *signer):

@@ -10,6 +10,8 @@ from node import assert_equal_logs
 from rocketmq import SLAVE
 from server import HANG_TIMEOUT, wait_until
 
+PLAIN = "--peer-allow-plain=127.0.0.1"
+
 
 def numbered(numbers, size):
     return [f"{number:03}".ljust(size, ".") for number in numbers]
@@ -26,9 +28,9 @@ def assert_consumed(client, slave, group, written):
     assert sorted(received) == written
 
 
-def test_slave_follows_one_leader_after_another(create_broker, create_node, client):
+def test_slave_follows_one_leader_after_another(create_broker, create_node, client, group_options):
     slave, first, second = create_broker(SLAVE), create_node("first"), create_node("second")
-    options = ["--segment-size=1MiB", "--min-followers=1"]
+    options = ["--segment-size=1MiB", "--min-followers=1", PLAIN]
     options += ["--name-server", slave.name_server, "--broker-name=broker-a"]
     first.serve(*options, "--peer-listen", first.address)
     # The longer records exceed a frame.
@@ -36,24 +38,24 @@ def test_slave_follows_one_leader_after_another(create_broker, create_node, clie
     with ThreadPoolExecutor() as pool:
         try:
             appending = pool.submit(first.append, written, "--shared")
-            wait_until(lambda: first.report()["flushed"] > 0)
-            assert first.report()["acknowledged"] == 0 and not appending.done()
+            # Nothing is written before the slave is there, so it gets the whole log.
             slave.start()
             appending.result(HANG_TIMEOUT)
         finally:
             first.kill()
     assert_equal_logs(first, slave, segments=3)
 
-    options += ["--peers", f"{first.address},{second.address}"]
+    options += group_options
     for node in (first, second):
         node.serve(*options, "--peer-listen", node.address)
+    first.wait_for("leading")
     written += numbered(range(40, 50), 60_000)
     first.append(written[40:], "--shared")
     assert_consumed(client, slave, "before", written)
 
     first.kill()
-    second.run("promote")
     first.serve(*options, "--peer-listen", first.address)
+    second.wait_for("leading")
     written += numbered(range(50, 60), 60_000)
     second.append(written[50:], "--shared")
     assert_consumed(client, slave, "after", written)
@@ -63,7 +65,7 @@ def test_slave_follows_one_leader_after_another(create_broker, create_node, clie
         second.run("append", "--shared", "--topic=invoices", "tea")
         assert client.consume(slave.name_server, "invoices", "after", 1)[0]["body"] == "tea"
     followers = second.report()["followers"]
-    assert {(row["is_rocketmq"], row["is_counted"]) for row in followers} == {
+    assert {(row["is_rocketmq"], row["is_in_sync"]) for row in followers} == {
         (True, False),
         (False, True),
     }
@@ -92,15 +94,16 @@ def ask_topics_port(node, request, source="127.0.0.1"):
             return receive(connection)
 
 
-def test_leader_is_registered_until_it_steps_down(create_node):
+def test_leader_is_registered_until_it_steps_down(create_node, group_options):
     leader, follower, unused = (create_node(name) for name in ("leader", "follower", "unused"))
-    leader.serve("--segment-size=64KiB", "--peer-listen", leader.address)
+    member = [*group_options, "--min-followers=0", "--segment-size=64KiB", PLAIN]
+    leader.serve(*member, "--peer-listen", leader.address).wait_for("leading")
     # A second process, as beside a leader that is written in another language.
     observer = create_node("observer")
     observer.root = leader.root
     with socket.create_server(("127.0.0.1", unused.port)) as name_server:
         name_server.settimeout(HANG_TIMEOUT)
-        options = ["--name-server", unused.address, "--broker-name=a", "--peer-allow=127.0.0.1"]
+        options = ["--name-server", unused.address, "--broker-name=a", PLAIN]
         observer.serve("--read-only", *options)
         registration = name_server.accept()[0]
         assert receive(registration)[0]["extFields"]["haServerAddr"] == leader.address
@@ -113,7 +116,7 @@ def test_leader_is_registered_until_it_steps_down(create_node):
     assert ask_topics_port(leader, request, source="127.0.0.2") is None
     assert ask_topics_port(leader, struct.pack(">ii", 1 << 30, 2)) is None
 
-    follower.serve("--peers", leader.address, "--segment-size=64KiB").wait_for("following")
+    follower.serve(*member, "--peer-listen", follower.address).wait_for("following")
     follower.run("promote")
     with registration:
         assert receive(registration) is None

@@ -46,17 +46,24 @@ pub fn store(session: &Session) -> Result<()> {
         println!("\nInstalling the packages for C, Python and Node.js in the target directory.");
         use_packages(step)?;
         step.run_in_terminal(cmd!(sh, "scripts/demo/languages.sh"))?;
-        println!("\nEnd of the demo. `make demo-replication` shows a failover (it needs Java).");
+        println!("\nEnd of the demo. `make demo-replication` shows automatic failover.");
         Ok(())
     })
 }
 
-/// Shows a failover between three processes, with a slave and a client of RocketMQ.
+/// Provides what `tests/cluster/group.py` needs.
+pub fn use_group(step: &Step) -> Result<()> {
+    tools::system(step, &[tools::OPENSSL])?;
+    tools::etcd(step)?;
+    step.sh.set_var("SPANLOG", packages::command(step)?);
+    step.sh.set_var("SPANLOG_PYTHON", packages::python(step)?);
+    Ok(())
+}
+
+/// Shows how a group on etcd survives a kill and bad disks.
 pub fn replication(session: &Session) -> Result<()> {
     session.step("demo", |step| {
-        tools::system(step, &[tools::PYTHON])?;
-        tools::maven(step, "tests/cluster/java", "5.5.0")?;
-        use_command(step)?;
+        use_group(step)?;
         let modules = environment::root().join("brokers/rocketmq/tests");
         step.run_in_terminal(
             cmd!(step.sh, "python3 tests/cluster/demo.py").env("PYTHONPATH", modules),

@@ -47,7 +47,8 @@ const SUITES: &[Suite] = &{
         row(Test, "source", source, "format, generated files and examples in doc comments"),
         row(System, "rocketmq", rocketmq, "brokers/rocketmq with the official clients"),
         row(System, "interop", interop, "RocketMQ's store and spanlog on the same files"),
-        row(System, "cluster", cluster, "replication in namespaces, and with RocketMQ's brokers"),
+        row(System, "chaos", chaos, "groups on etcd in namespaces, with faults of all kinds"),
+        row(System, "cluster", cluster, "replication with RocketMQ's masters and slaves"),
         row(System, "mqtt", mqtt, "brokers/mqtt, and the tests of aedes"),
         row(System, "celery", celery, "kombu's integration suite, and Celery around kills"),
         row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
@@ -66,7 +67,7 @@ const SUITES: &[Suite] = &{
 };
 
 /// The suites that repeat their tests if `SPANLOG_ROUNDS` is set.
-const RANDOMIZED: &[&str] = &["rust", "interop", "node", "python", "c", "c-system"];
+const RANDOMIZED: &[&str] = &["chaos", "rust", "interop", "node", "python", "c", "c-system"];
 
 /// The number of suites that run at the same time. One of them often waits for other programs.
 const PARALLEL_SUITES: usize = 2;
@@ -131,6 +132,10 @@ pub fn run(session: &Session, tier: Tier, names: &[&str]) -> Result<ExitCode> {
 /// Runs suites while four threads compute and write to the disk.
 pub fn stress(session: &Session, names: &[&str]) -> Result<ExitCode> {
     let names = if names.is_empty() { RANDOMIZED } else { names };
+    // It limits the time of a failover, so it runs before the machine is busy.
+    if names.contains(&"chaos") {
+        let _ = session.step("chaos", chaos);
+    }
     let directory = Shell::new()?.create_temp_dir()?;
     for number in 0..4 {
         let file = directory.path().join(number.to_string());
@@ -280,14 +285,21 @@ fn rocketmq(step: &Step) -> Result<()> {
     parallel_pytest(step, "6", &[])
 }
 
+fn chaos(step: &Step) -> Result<()> {
+    tools::system(step, &[tools::IP])?;
+    demo::use_group(step)?;
+    step.sh.change_dir("tests/cluster");
+    // With -rP, the log shows the measured times.
+    parallel_pytest(step, "3", &["-rP", "test_chaos.py", "test_history.py"])
+}
+
 fn cluster(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::IP, tools::OPENSSL])?;
     tools::etcd(step)?;
     tools::maven(step, "tests/cluster/java", "4.9.7")?;
     tools::maven(step, "tests/cluster/java", "5.5.0")?;
     step.sh.set_var("SPANLOG", packages::command(step)?);
     step.sh.change_dir("tests/cluster");
-    parallel_pytest(step, "4", &[])
+    parallel_pytest(step, "4", &["--ignore=test_chaos.py", "--ignore=test_history.py"])
 }
 
 fn monitoring(step: &Step) -> Result<()> {

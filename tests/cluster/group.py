@@ -1,0 +1,232 @@
+"""A replication group on etcd, with the programs of workload.py beside each node."""
+
+import itertools
+import json
+import os
+import shutil
+import signal
+import subprocess
+import threading
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import history
+from etcd import Etcd
+from hosts import Network, certify, run
+from node import Node, read_log
+from server import HANG_TIMEOUT, wait_until
+
+# The default of `spanlog serve`, in seconds.
+LEASE = 3
+SEGMENT_SIZE = 32 << 10
+ROLES = ("serve", "worker", "reader")
+SAVED_OPTIONS = (
+    f"--segment-size={SEGMENT_SIZE}",
+    "--queue-file-size=20kB",
+    "--retention=unlimited",
+    "--probe-interval=200ms",
+)
+
+
+class Machine(Node):
+    """A node with its worker and its reader. Their events are added to `events`."""
+
+    timeouts = ("--replication-timeout=2s",)
+
+    def __init__(self, root, host, options, events):
+        super().__init__(root)
+        self.name, self.host, self.processes, self._events = root.name, host, {}, events
+        self._numbers, self.snapshot = itertools.count(), root.with_suffix(".snapshot")
+        if host:
+            self.launcher, self.address = host.launcher, f"{host.address}:7000"
+        files = certify(root.parent, self.address.split(":")[0])
+        self.options = [*options, f"--peer-listen={self.address}"]
+        self.options += [f"--peer-{name}={path}" for name, path in files.items()]
+
+    def start(self):
+        """Starts the processes that are not running. Does not wait for them."""
+        if not any(self.root.iterdir()):
+            self.run("init", *SAVED_OPTIONS)
+        if "serve" not in self.processes:
+            self.processes["serve"] = self.process = self.spawn("--verbose", *self.options)
+        for role in ROLES[1:]:
+            if role not in self.processes:
+                self.processes[role] = self._spawn_workload(role)
+
+    def _spawn_workload(self, role):
+        program = (os.environ["SPANLOG_PYTHON"], Path(__file__).with_name("workload.py"))
+        with self.log.open("a") as log:
+            streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
+            process = subprocess.Popen([*self.launcher, *program, role, self.root], **streams)
+        threading.Thread(target=self._collect, args=(process.stdout,), daemon=True).start()
+        return process
+
+    def _collect(self, lines):
+        with lines:
+            for line in lines:
+                # A kill can interrupt the last line.
+                if line.endswith(b"\n"):
+                    self._events.append(json.loads(line) | {"node": self.name})
+
+    def ask(self, role, *command):
+        """Sends a command to a program. Returns a function that tells whether it has answered."""
+        number, known = f"{self.name}-{next(self._numbers)}", len(self._events)
+        line = json.dumps([number, *command]) + "\n"
+        os.write(self.processes[role].stdin.fileno(), line.encode())
+        return lambda: any(event.get("number") == number for event in self._events[known:])
+
+    def send_signal(self, number):
+        for process in self.processes.values():
+            process.send_signal(number)
+
+    def kill(self, roles=ROLES):
+        killed = [self.processes.pop(role) for role in roles if role in self.processes]
+        # Otherwise the worker could take the store over before it is killed too.
+        for number in (signal.SIGSTOP, signal.SIGKILL):
+            for process in killed:
+                process.send_signal(number)
+        for process in killed:
+            process.wait()
+            if process.stdin:
+                process.stdin.close()
+
+    def stop(self):
+        """Shuts the machine down, beginning with `spanlog serve`."""
+        super().stop()
+        self.kill()
+
+    def erase(self):
+        run("find", self.root, "-mindepth", "1", "-delete")
+
+    def take_snapshot(self):
+        """Copies the disk as a kill would leave it."""
+        shutil.rmtree(self.snapshot, ignore_errors=True)
+        self.send_signal(signal.SIGSTOP)
+        for process in self.processes.values():
+            os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        run("cp", "-a", self.root, self.snapshot)
+        self.send_signal(signal.SIGCONT)
+
+
+class Group:
+    """`size` machines and three members of etcd, which exist until `stack` is closed.
+
+    If it `is_isolated`, each has a network namespace, and each machine a file system of its own.
+    That needs root.
+    """
+
+    def __init__(self, stack, directory, size, is_isolated=True):
+        self.directory, self.events, self.minority = directory, [], size // 2
+        self.network = Network(stack, range(1, size + 4)) if is_isolated else None
+        hosts = list(self.network.hosts.values()) if is_isolated else [None] * size
+        self.etcd_hosts = hosts[size:]
+        self.etcd = Etcd(directory / "etcd", size=3, hosts=self.etcd_hosts)
+        stack.callback(self.etcd.close)
+        stack.callback(self._save_history)
+        options = [*self.etcd.options, "--group=orders", f"--min-followers={self.minority}"]
+        self.machines = []
+        for name, host in zip("abcde"[:size], hosts, strict=False):
+            root = directory / name
+            root.mkdir()
+            if is_isolated:
+                run("mount", "-t", "tmpfs", "-o", "size=128m", "spanlog-test", root)
+                stack.callback(run, "umount", "--lazy", root)
+            self.machines.append(Machine(root, host, options, self.events))
+            stack.callback(self.machines[-1].close)
+
+    def _save_history(self):
+        with (self.directory / "history.jsonl").open("w") as file:
+            file.writelines(f"{json.dumps(event)}\n" for event in self.events)
+
+    def start(self):
+        self.etcd.start()
+        for machine in self.machines:
+            machine.start()
+        self.wait_until_healthy()
+
+    def note(self, kind, **fields):
+        self.events.append({"kind": kind, "time": time.monotonic(), **fields})
+
+    def find_last(self, kind):
+        return next((event for event in reversed(self.events) if event["kind"] == kind), None)
+
+    @property
+    def leader(self):
+        """The machine that has acknowledged the last append."""
+        name = self.find_last("appended")["node"]
+        return next(machine for machine in self.machines if machine.name == name)
+
+    @property
+    def followers(self):
+        leader = self.leader
+        return [machine for machine in self.machines if machine is not leader]
+
+    def wait_until(self, condition, goal):
+        """Fails at once if a process has ended by itself, because it would need an operator."""
+
+        def is_reached():
+            for machine in self.machines:
+                for role, process in machine.processes.items():
+                    assert process.poll() is None, f"{role} ended:\n{machine.output[-3000:]}"
+            return condition()
+
+        def describe():
+            logs = (f"== {machine.name}\n{machine.output[-3000:]}" for machine in self.machines)
+            return "\n".join([f"waited {HANG_TIMEOUT} s for {goal}", *logs])
+
+        return wait_until(is_reached, describe)
+
+    def wait_for_append(self):
+        """Waits for the acknowledgement of an append that has not begun yet. Returns its event."""
+        now = time.monotonic()
+        return self.wait_until(
+            lambda: (event := self.find_last("appended")) and event["began"] > now and event,
+            "an append",
+        )
+
+    def wait_until_healthy(self):
+        """Waits until appends succeed, all followers are in sync, and all logs are the same."""
+
+        def is_in_sync():
+            followers = self.leader.report()["followers"]
+            flags = ("is_connected", "is_in_sync", "is_complete")
+            return sum(all(map(row.get, flags)) for row in followers) == len(self.machines) - 1
+
+        self.wait_for_append()
+        self.wait_until(is_in_sync, "all followers to be in sync")
+        end = self.wait_for_append()["position"]
+        self.wait_until(lambda: self._has_equal_logs(end), f"equal logs before position {end}")
+
+    def _has_equal_logs(self, end):
+        with suppress(FileNotFoundError):
+            logs = [read_log(machine.root, end) for machine in self.machines]
+            return all(log == logs[0] for log in logs)
+        return False
+
+    def call(self, machine, role, *command):
+        self.wait_until(machine.ask(role, *command), f"{command} at the {role} of {machine.name}")
+
+    def promote(self, machine, force=False):
+        """On a busy machine, a promotion can time out. It is then repeated."""
+
+        def has_succeeded():
+            self.call(machine, "worker", "promote", force)
+            return machine.report()["state"] == "leading"
+
+        self.wait_until(has_succeeded, f"the promotion of {machine.name}")
+
+    def finish(self):
+        """Reads all that each node has, and stops the group. Returns the broken rules."""
+        self.note("ended")
+        self.wait_until_healthy()
+        ((last, _),) = self.wait_for_append()["messages"]
+        for machine in self.machines:
+            for role in ROLES[1:]:
+                self.call(machine, role, "dump", last)
+        self.wait_until(lambda: not history.find_skipped_jobs(self.events), "the last jobs")
+        for machine in self.machines:
+            machine.stop()
+        for machine in self.machines:
+            assert machine.run("verify")[0]["is_sound"]
+        return history.check(self.events)

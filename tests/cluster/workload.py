@@ -1,0 +1,168 @@
+"""The programs beside each node of a group: `workload.py worker|reader ROOT`.
+
+A worker shares the store with `spanlog serve`. It appends, consumes jobs and counts in the state,
+also while its node does not lead. A reader has the store open read-only. Both print what they
+observe as events for history.py, execute the commands on their standard input, and end with it.
+"""
+
+import functools
+import json
+import logging
+import os
+import random
+import sys
+import threading
+import time
+import traceback
+import uuid
+
+import spanlog
+
+TOPIC = "orders"
+# These errors promise that nothing was written.
+REFUSALS = (spanlog.NotLeaderError, spanlog.OfflineError, spanlog.FullError)
+PRINTING = threading.Lock()
+
+
+def note(kind, **fields):
+    with PRINTING:
+        print(json.dumps({"kind": kind, "time": time.monotonic(), **fields}), flush=True)
+
+
+def describe(body):
+    """Returns a short text that differs for different bodies."""
+    return f"{body.rstrip(b'.').decode('latin-1')}/{len(body)}"
+
+
+def list_messages(messages):
+    return [(message.queue_offset, describe(message.body)) for message in messages]
+
+
+def persist(action):
+    """Returns the result of the first call that succeeds."""
+    while True:
+        try:
+            return action()
+        except spanlog.SpanlogError as error:
+            if not isinstance(error, spanlog.NotLeaderError):
+                note("error", name=type(error).__name__, text=str(error))
+            time.sleep(0.1)
+
+
+def repeat(action, interval):
+    def loop():
+        while True:
+            persist(action)
+            time.sleep(interval)
+
+    threading.Thread(target=loop, daemon=True).start()
+
+
+class Reader:
+    def __init__(self, store):
+        self.store, self._next = store, {}
+
+    def start(self):
+        repeat(lambda: self.read("new"), 0.1)
+
+    def read_at(self, offset):
+        self.store.refresh()
+        return self.store.read(TOPIC, offset=offset)
+
+    def read(self, scan):
+        """Continues a scan of the queue. Returns false at its end."""
+        offset = self._next.get(scan, 0)
+        batch = self.read_at(offset)
+        # Past the end, `next` would lead back.
+        self._next[scan] = max(offset, batch.next)
+        if len(batch):
+            note("read", messages=list_messages(batch))
+        return self._next[scan] > offset
+
+    def dump(self, last):
+        """Reports all that the store has, as soon as it has the offset `last`."""
+        while not persist(lambda: len(self.read_at(last))):
+            time.sleep(0.05)
+        first = persist(lambda: self.store.bounds(TOPIC).min)
+        messages = persist(lambda: list_messages(self.store.messages(TOPIC, offset=first)))
+        note("final", first=first, messages=messages, count=persist(self.get_count)[0])
+
+    def get_count(self):
+        value = self.store.state("count")
+        return int(value.split()[0]) if value else 0, value
+
+
+class Worker(Reader):
+    def start(self):
+        # A new store would accept appends on its own until `spanlog serve` has made it a member.
+        while not persist(self.store.replication).group:
+            time.sleep(0.05)
+        for action in (self.append, self.append, self.consume, self.count):
+            repeat(action, 0.04)
+        repeat(self.reread, 0.2)
+
+    def append(self):
+        body = uuid.uuid4().hex[:12].encode().ljust(random.choice((0, 100, 500, 4000)), b".")
+        began = time.monotonic()
+        try:
+            receipt = self.store.append(TOPIC, body)
+        except REFUSALS:
+            note("refused", body=describe(body))
+            raise
+        messages = [(receipt.queue_offset, describe(body))]
+        note("appended", began=began, messages=messages, position=receipt.position)
+
+    @functools.cached_property
+    def cursor(self):
+        return self.store.cursor("billing", TOPIC, visibility_ms=2000)
+
+    def consume(self):
+        began, epoch = time.monotonic(), self.store.replication().epoch
+        if jobs := list(self.cursor.poll(max_messages=16)):
+            note("delivered", began=began, epoch=epoch, messages=list_messages(jobs))
+            for job in jobs:
+                self.cursor.ack(job)
+            self.cursor.commit()
+            note("committed", epoch=self.store.replication().epoch, messages=list_messages(jobs))
+
+    def count(self):
+        count, value = self.get_count()
+        changed = f"{count + 1} {uuid.uuid4().hex}"
+        if self.store.compare_and_set_state("count", value, changed, durable=True):
+            note("counted", count=count + 1)
+
+    def reread(self):
+        """Reads the queue again and again, so that the owner finds corrupt records."""
+        if not self.read("old"):
+            del self._next["old"]
+
+    def promote(self, force):
+        self.store.promote(force=force)
+
+    def trim(self, position):
+        self.store.trim(position)
+
+
+def exit_on_failure(failure):
+    traceback.print_exception(failure.exc_value)
+    os._exit(1)
+
+
+def main(role, root):
+    threading.excepthook = exit_on_failure
+    logging.basicConfig(level=logging.INFO, format=f"%(asctime)s {role}: %(message)s")
+    store = persist(lambda: spanlog.open(root, read_only=role == "reader", create=False))
+    program = Reader(store) if role == "reader" else Worker(store)
+    program.start()
+    for line in sys.stdin:
+        number, command, *arguments = json.loads(line)
+        try:
+            getattr(program, command)(*arguments)
+        except spanlog.SpanlogError as error:
+            note("error", name=type(error).__name__, text=f"{command}: {error}")
+        note("answered", number=number)
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

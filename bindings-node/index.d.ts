@@ -1058,28 +1058,22 @@ export class Store {
    */
   deleteTopic(topic: string, options?: { force?: boolean }): Promise<void>;
   /**
-   * Makes this store the leader of its group, and returns when it accepts appends. Does nothing if
-   * it is the leader already and no peer knows a later one.
+   * Makes this store the leader. Does nothing if it is the leader already.
    *
-   * All reachable `peers` first promise to ignore earlier leaders, and this store copies the
-   * records that it lacks from them. It then has every message whose append has returned with
-   * `minFollowers`. Each unreachable peer takes `peerTimeout`. After an error the group may have no
-   * leader until a promotion succeeds.
+   * In a `group`, this is a planned switchover: the leader completes its appends and hands over,
+   * and the call returns when this store leads. Outside a group, nothing can stop the old leader,
+   * so `force` is required.
    *
    * A store opened with `readOnly` and `shared` asks the owner, and never becomes it.
    *
-   * @param options.force Whether to succeed although too many peers are unreachable, `minFollowers`
-   * is lower than before, or a peer has another log. Acknowledged messages can then be lost, and an
-   * old leader can continue on the other side of a partition. Default: false.
-   * @throws `SPANLOG_OFFLINE` if more than `minFollowers` nodes are unreachable or have an
-   * incomplete log. The first promotion of a group needs all nodes.
-   * @throws `SPANLOG_NOT_LEADER` if another node is being promoted.
-   * @throws `SPANLOG_INVALID` if this log has diverged from the most advanced one, whose node the
-   * message names; `minFollowers` is lower than in the group; or the store is read-only and has no
-   * owner.
-   * @throws `SPANLOG_GONE` if this log ends before the most advanced one begins.
-   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_POISONED` if a connection or a write failed,
-   * as in {@link Store.append}.
+   * @param options.force Whether to lead without the consent of other nodes. Acknowledged messages
+   * that this store lacks are then lost, and nodes that have them report `diverged`. Default:
+   * false.
+   * @throws `SPANLOG_OFFLINE` if the group has not made the store its leader within
+   * `replicationTimeout`, for example because it is not in sync; or the end of its log is offline.
+   * @throws `SPANLOG_INVALID` if `force` is required, or the store is read-only and has no owner.
+   * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_POISONED` if a write failed, as in
+   * {@link Store.append}.
    */
   promote(options?: { force?: boolean }): Promise<void>;
   /**
@@ -1869,13 +1863,18 @@ export interface Options {
    */
   testClock?: boolean;
   /**
-   * The `peerListen` addresses of all nodes of a replication group, separated by commas. The store
-   * follows the leader among them, until it is promoted itself. Default: `none`.
+   * Name of the replication group of which the store is a member. It refuses appends until the
+   * group makes it the leader. `spanlog serve --etcd` connects it with the group. Default: `none`.
    */
-  peers?: readonly string[] | string;
+  group?: string;
   /**
-   * Address of the HA port of a RocketMQ master, which the store follows until a node of its group
-   * is promoted. Default: `none`.
+   * Address of a leader without a group, which the store follows until it is promoted. Default:
+   * `none`.
+   */
+  leader?: string;
+  /**
+   * Address of the HA port of a RocketMQ master, which the store follows until it is promoted.
+   * Default: `none`.
    */
   master?: string;
   /**
@@ -1899,11 +1898,6 @@ export interface Options {
    */
   peerTimeout?: Duration;
   /**
-   * IP addresses and networks from which `peerListen` accepts connections, separated by commas.
-   * Default: `127.0.0.0/8,::1`.
-   */
-  peerAllow?: string;
-  /**
    * PEM file with the certificate chain of this node, valid for the host name or IP address by
    * which others reach it. With `peerKey` and `peerCa`, it enables mutual TLS between nodes.
    * Default: `none`.
@@ -1919,8 +1913,9 @@ export interface Options {
    */
   peerCa?: string;
   /**
-   * Those addresses of `peerAllow` from which a node with TLS also accepts plain connections, for
-   * RocketMQ slaves. Default: `none`.
+   * IP addresses and networks, separated by commas, that `peerListen` serves without TLS and
+   * without authentication: nodes and RocketMQ slaves. Every user there can read the whole log.
+   * Default: `none`.
    */
   peerAllowPlain?: string;
   /**
@@ -2200,6 +2195,20 @@ export type Offset = bigint | number;
 
 // Generated from the reports (interfaces):
 
+/** The role that a coordinator gives to a member of a group, with `Store.assign`. */
+export interface Assignment {
+  /** The [incarnation](Replication.incarnation) for which it is meant. */
+  incarnation: number;
+  /** A number from 1 to 2^53 - 1 that identifies the group. */
+  groupId: number;
+  /** The epoch. Only one incarnation may ever lead it. */
+  epoch: number;
+  /** What the store does in the epoch. */
+  role: NodeRole;
+  /** The addresses of the other nodes, from which corrupt records are fetched. */
+  peers: string[];
+}
+
 /** The range of offsets of a queue. */
 export interface Bounds {
   /** Offset of the first message that still exists; equal to `max` if there is none. */
@@ -2401,14 +2410,22 @@ export type FindingKind =
 
 /** A follower, as its leader sees it. */
 export interface FollowerReport {
-  /** The address from which it has connected. */
+  /** The address from which it has connected, or an empty text. */
   address: string;
+  /** Its incarnation; 0 for a RocketMQ slave. */
+  incarnation: number;
   /** The position that it has acknowledged. */
   position: bigint;
   /** True if it is a RocketMQ slave, which acknowledges before it flushes. */
   isRocketmq: boolean;
-  /** True if it counts toward `minFollowers`. */
-  isCounted: boolean;
+  /** True if it is connected. */
+  isConnected: boolean;
+  /** In a group, true if appends wait for it. Otherwise true if it counts toward `minFollowers`. */
+  isInSync: boolean;
+  /** True if it has all records that any leader has acknowledged. */
+  isComplete: boolean;
+  /** Time since it last had the leader's whole log, in milliseconds. */
+  lagMs: number;
 }
 
 /** Complete state of a store. */
@@ -2621,6 +2638,8 @@ export interface Metrics {
   cursors: CursorReport[];
   /** The directories with their disk usage. */
   directories: DirectoryReport[];
+  /** The role and the progress of a store that is replicated. */
+  replication?: Replication;
 }
 
 /**
@@ -2663,6 +2682,18 @@ export interface MoveReport {
   /** Why segments that should move cannot, if that is the case. The store keeps trying. */
   blocked?: string;
 }
+
+/** What a member of a group does. */
+export type NodeRole =
+  /** It accepts appends, once its followers have its whole log. */
+  | 'leader'
+  /** It copies the leader's log, and removes its own records that the leader lacks. */
+  | 'follower'
+  /**
+   * It does neither. A leader first waits up to a second for running appends. It may lead the same
+   * epoch again, unless it has followed since.
+   */
+  | 'waiting';
 
 /** A change of a saved option, or of a directory. */
 export interface OptionChange {
@@ -2712,6 +2743,15 @@ export interface Progress {
   /** The total amount, as far as it is known. */
   total: number;
 }
+
+/** Whether a caller waits for a member of a group to become its leader. */
+export type Promotion =
+  /** No caller does. */
+  | 'none'
+  /** The leader is to hand over, once the store is in sync. */
+  | 'planned'
+  /** The store is to lead even if acknowledged messages are lost. */
+  | 'forced';
 
 /** The result of recovery by `Queue.open`. */
 export interface QueueRecovery {
@@ -2887,10 +2927,29 @@ export interface Recovery {
 export interface Replication {
   /** What the store does. */
   state: ReplicationState;
-  /** Why the store neither leads nor follows, for people. */
+  /** Why the store neither leads nor follows, or lacks followers, for people. */
   problem?: string;
-  /** Number of the latest epoch that the store knows. Each promotion starts a new one. */
+  /** The option `group`. */
+  group?: string;
+  /** The id of the group whose log the store has, or 0. */
+  groupId: number;
+  /** A random number that changes whenever the store is opened for writing. */
+  incarnation: number;
+  /** The latest epoch that the store knows. Each change of the leader starts a new one. */
   epoch: number;
+  /**
+   * The latest epoch that its log has reached. The log with the highest one, and then with the
+   * highest `flushed`, is the most advanced.
+   */
+  logEpoch: number;
+  /** The option `minFollowers`. */
+  minFollowers: number;
+  /** False if the store lacks records, cursors or state that a leader needs, or cannot write. */
+  canLead: boolean;
+  /** True if the store has no space for appends. */
+  isFull: boolean;
+  /** Whether a caller of `promote` waits. */
+  promotion: Promotion;
   /** The address on which the store accepts connections. */
   address?: string;
   /** The address of the leader or master that the store follows. */
@@ -2899,11 +2958,11 @@ export interface Replication {
   leaderEnd?: bigint;
   /** End of the durable part of this store's log. */
   flushed: bigint;
-  /** At a leader, the position below which `minFollowers` followers have the log. */
+  /** The position up to which readers see the log, if records have to be acknowledged first. */
   acknowledged?: bigint;
-  /** With the states `diverged` and `reopen`, the position at which the log must be truncated. */
+  /** With the state `diverged`, the position at which the logs differ. */
   divergedAt?: bigint;
-  /** At a leader, the connected followers. */
+  /** At a leader, the followers that are connected or in sync. */
   followers: FollowerReport[];
 }
 
@@ -2913,20 +2972,13 @@ export type ReplicationState =
   | 'leading'
   /** It copies the log of a leader or of a RocketMQ master. */
   | 'following'
-  /** It finds no leader, or cannot store its records, and keeps trying. */
+  /**
+   * It has no role yet, cannot reach its leader or store its records, or waits for followers before
+   * it leads. It keeps trying.
+   */
   | 'waiting'
-  /**
-   * It must be closed and reopened, which truncates records of an old leader or adopts the leader's
-   * segment length.
-   */
-  | 'reopen'
-  /** Its log differs from the leader's or is longer, and an operator must truncate it. */
-  | 'diverged'
-  /**
-   * The leader has deleted the records that it needs next, and an operator must replace it with a
-   * new store.
-   */
-  | 'behind';
+  /** It has acknowledged records that the leader lacks. An operator must decide which log stays. */
+  | 'diverged';
 
 /** The result of a restore. */
 export interface Restoration {
@@ -2943,26 +2995,14 @@ export interface Restoration {
   missing: Loss[];
 }
 
-/** How a directory is used. */
+/**  */
 export type Role =
-  /** Receives new segments. */
-  | 'read-write'
-  /**
-   * Receives no new segments, and the store moves its segments to the other directories. Once
-   * empty, the directory can be removed from the store.
-   */
-  | 'draining'
-  /**
-   * The directory is never changed; for file systems that are mounted read-only. Its segments are
-   * never deleted, and neither are any later ones, so use `Role.Draining` if the directory is
-   * writable.
-   */
-  | 'read-only'
-  /**
-   * For large, slow disks: receives the segments of read-write directories after `coldAfter`, or
-   * earlier if their disk is above `clean`. Receives new segments only if those cannot.
-   */
-  | 'cold';
+  /**  */
+  | 'waiting'
+  /**  */
+  | 'leader'
+  /**  */
+  | 'follower';
 
 /** The decision about one segment. */
 export interface SegmentDecision {

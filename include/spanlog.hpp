@@ -1151,8 +1151,8 @@ public:
                                               error);
         });
     }
-    /// Makes this store the leader of its group, and returns when it accepts appends. Does nothing
-    /// if it is the leader already and no peer knows a later one. See spanlog_store_promote().
+    /// Makes this store the leader. Does nothing if it is the leader already. See
+    /// spanlog_store_promote().
     void promote(bool force = false) {
         call([&](auto error) {
             return spanlog_store_promote(store_.get(), force, error);

@@ -51,10 +51,11 @@ fn spanlog(dir: &Path, min_followers: u32) -> Outcome<Pair> {
     let dir = dir.join(format!("spanlog-{min_followers}"));
     let mut options = options().min_followers(min_followers);
     options.set("peer_listen", "0")?;
+    options.set("peer_allow_plain", "127.0.0.1")?;
     options.set("peer_timeout", "60s")?;
     options.set("replication_timeout", "10m")?;
     let leader = Store::open(dir.join("leader"), options.clone())?;
-    options.set("peers", &leader.replication()?.address.ok_or("the leader has no address")?)?;
+    options.set("leader", &leader.replication()?.address.ok_or("the leader has no address")?)?;
     let follower = Store::open(dir.join("follower"), options)?;
     let numbers = AtomicU64::new(0);
     let sample = move |writers| {

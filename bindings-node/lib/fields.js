@@ -28,8 +28,8 @@ const STORE = [
   'forceOn', 'refuseOn', 'refuseReads', 'retention', 'deleteHours', 'forcedClean', 'idWindow',
   'coldAfter', 'moveRate', 'recordChecksum', 'maxBody', 'storeHost', 'onDamage', 'allowOffline',
   'adopt', 'readOnly', 'create', 'background', 'delayLevels', 'shared', 'ownerTimeout', 'deliver',
-  'testClock', 'peers', 'master', 'minFollowers', 'replicationTimeout', 'peerListen', 'peerTimeout',
-  'peerAllow', 'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots',
+  'testClock', 'group', 'leader', 'master', 'minFollowers', 'replicationTimeout', 'peerListen',
+  'peerTimeout', 'peerCert', 'peerKey', 'peerCa', 'peerAllowPlain', 'queueFileSize', 'indexSlots',
   'indexEntries', 'maxMaps', 'prefault', 'checkpointInterval', 'checkpointBytes', 'probeInterval',
   'cleanInterval', 'maxForcedPerRound',
   // End of the generated lines.

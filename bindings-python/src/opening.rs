@@ -96,10 +96,13 @@ use crate::store::Store;
 ///         parked, and retention keeps the log from the first parked message on. Default: True.
 ///     test_clock: Whether `advance_clock` is allowed, with which tests skip delays. Default:
 ///         False.
-///     peers: The `peer_listen` addresses of all nodes of a replication group, separated by commas.
-///         The store follows the leader among them, until it is promoted itself. Default: "none".
-///     master: Address of the HA port of a RocketMQ master, which the store follows until a node of
-///         its group is promoted. Default: "none".
+///     group: Name of the replication group of which the store is a member. It refuses appends
+///         until the group makes it the leader. `spanlog serve --etcd` connects it with the group.
+///         Default: "none".
+///     leader: Address of a leader without a group, which the store follows until it is promoted.
+///         Default: "none".
+///     master: Address of the HA port of a RocketMQ master, which the store follows until it is
+///         promoted. Default: "none".
 ///     min_followers: Number of followers that must have a message before its append returns; more
 ///         than 0 implies group durability. Default: 0; range: 0 to 64.
 ///     replication_timeout: Time after which an append that waits for followers fails with the
@@ -108,16 +111,15 @@ use crate::store::Store;
 ///         port, or only a port on 127.0.0.1. Port 0 selects a free port. Default: "none".
 ///     peer_timeout: Time after which connecting to another node, the TLS handshake, a read or a
 ///         write fails. Default: "5s"; range: "10ms" to "1d".
-///     peer_allow: IP addresses and networks from which `peer_listen` accepts connections,
-///         separated by commas. Default: "127.0.0.0/8,::1".
 ///     peer_cert: PEM file with the certificate chain of this node, valid for the host name or IP
 ///         address by which others reach it. With `peer_key` and `peer_ca`, it enables mutual TLS
 ///         between nodes. Default: "none".
 ///     peer_key: PEM file with the private key of `peer_cert`. Default: "none".
 ///     peer_ca: PEM file with the certificate authorities that sign the certificates of all nodes.
 ///         Default: "none".
-///     peer_allow_plain: Those addresses of `peer_allow` from which a node with TLS also accepts
-///         plain connections, for RocketMQ slaves. Default: "none".
+///     peer_allow_plain: IP addresses and networks, separated by commas, that `peer_listen` serves
+///         without TLS and without authentication: nodes and RocketMQ slaves. Every user there can
+///         read the whole log. Default: "none".
 ///     queue_file_size: Length of the consume queue files of a new store, a multiple of 20 bytes
 ///         (the length of an index entry); an existing store keeps its length. A `capacity` below
 ///         12 GB reduces the default. Default: "6MB"; range: "20B" to "2147483647".
@@ -168,10 +170,10 @@ use crate::store::Store;
         forced_clean=None, id_window=None, cold_after=None, move_rate=None, record_checksum=None, \
         max_body=None, store_host=None, on_damage=None, allow_offline=None, adopt=None, \
         read_only=None, create=None, background=None, delay_levels=None, shared=None, \
-        owner_timeout=None, deliver=None, test_clock=None, peers=None, master=None, \
+        owner_timeout=None, deliver=None, test_clock=None, group=None, leader=None, master=None, \
         min_followers=None, replication_timeout=None, peer_listen=None, peer_timeout=None, \
-        peer_allow=None, peer_cert=None, peer_key=None, peer_ca=None, peer_allow_plain=None, \
-        queue_file_size=None, index_slots=None, index_entries=None, max_maps=None, prefault=None, \
+        peer_cert=None, peer_key=None, peer_ca=None, peer_allow_plain=None, queue_file_size=None, \
+        index_slots=None, index_entries=None, max_maps=None, prefault=None, \
         checkpoint_interval=None, checkpoint_bytes=None, probe_interval=None, clean_interval=None, \
         max_forced_per_round=None)"
     // End of the generated lines.

@@ -640,31 +640,24 @@ impl Store {
         self.detached(py, |store| store.delete_topic(topic, force))
     }
 
-    /// Makes this store the leader of its group, and returns when it accepts appends. Does nothing
-    /// if it is the leader already and no peer knows a later one.
+    /// Makes this store the leader. Does nothing if it is the leader already.
     ///
-    /// All reachable `peers` first promise to ignore earlier leaders, and this store copies the
-    /// records that it lacks from them. It then has every message whose append has returned with
-    /// `min_followers`. Each unreachable peer takes `peer_timeout`. After an error the group may
-    /// have no leader until a promotion succeeds.
+    /// In a `group`, this is a planned switchover: the leader completes its appends and hands over,
+    /// and the call returns when this store leads. Outside a group, nothing can stop the old
+    /// leader, so `force` is required.
     ///
     /// A store opened with `read_only` and `shared` asks the owner, and never becomes it.
     ///
     /// Args:
-    ///     force: Whether to succeed although too many peers are unreachable, `min_followers` is
-    ///         lower than before, or a peer has another log. Acknowledged messages can then be
-    ///         lost, and an old leader can continue on the other side of a partition. Default:
+    ///     force: Whether to lead without the consent of other nodes. Acknowledged messages that
+    ///         this store lacks are then lost, and nodes that have them report `diverged`. Default:
     ///         False.
     ///
     /// Raises:
-    ///     OfflineError: More than `min_followers` nodes are unreachable or have an incomplete log.
-    ///         The first promotion of a group needs all nodes.
-    ///     NotLeaderError: Another node is being promoted.
-    ///     InvalidError: This log has diverged from the most advanced one, whose node the message
-    ///         names; `min_followers` is lower than in the group; or the store is read-only and has
-    ///         no owner.
-    ///     GoneError: This log ends before the most advanced one begins.
-    ///     StorageError, FullError, PoisonedError: A connection or a write failed, as in append.
+    ///     OfflineError: The group has not made the store its leader within `replication_timeout`,
+    ///         for example because it is not in sync; or the end of its log is offline.
+    ///     InvalidError: `force` is required, or the store is read-only and has no owner.
+    ///     StorageError, FullError, PoisonedError: A write failed, as in append.
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (*, force=false))]
     fn promote(

@@ -69,7 +69,7 @@ pub fn run(args: &ReplicationArgs, output: &mut Output) -> Outcome<()> {
 pub fn promote(args: &PromoteArgs, output: &mut Output) -> Outcome<()> {
     let mut target = args.store.target()?;
     // An owner without the peers would fence no leader.
-    target.options.read_only |= !args.force && target.options.peers.is_empty();
+    target.options.read_only |= !args.force;
     target.options.shared = true;
     let store = target.open_existing(output)?;
     store.promote(args.force).map_err(|error| Failure::from(error).without_hint())?;
@@ -129,9 +129,9 @@ fn print(report: &Replication, output: &mut Output) -> Outcome<()> {
     }
     output.heading("\nFollowers")?;
     let mut table = Table::new(&["address", "kind", "counted", ">position", ">lag in bytes"]);
-    for FollowerReport { address, position, is_rocketmq, is_counted } in &report.followers {
+    for FollowerReport { address, position, is_rocketmq, is_in_sync, .. } in &report.followers {
         let kind = if *is_rocketmq { "RocketMQ" } else { "spanlog" };
-        let counts = if *is_counted { "yes" } else { "no" };
+        let counts = if *is_in_sync { "yes" } else { "no" };
         let lag = report.flushed.since(*position);
         table.row([address.into(), kind.into(), counts.into(), position.into(), lag.into()]);
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
-use spanlog::{ErrorKind, Options, Replication, ReplicationState, Store};
+use spanlog::{ErrorKind, Options, Replication, Store};
 
 use crate::failure::{Cause, Outcome};
 use crate::interrupt::Interrupt;
@@ -114,7 +114,7 @@ pub fn run(args: &ServeArgs, output: &mut Output) -> Outcome<()> {
 }
 
 fn is_replicated(options: &Options) -> bool {
-    options.peer_listen.is_some() || options.master.is_some() || !options.peers.is_empty()
+    options.peer_listen.is_some() || options.master.is_some() || options.leader.is_some()
 }
 
 /// Prints an object or a line at once.
@@ -139,9 +139,6 @@ impl Server<'_> {
             _ => {}
         }
         self.print(&report)?;
-        if report.state == ReplicationState::Reopen {
-            sleep(RETRY);
-        }
         Ok(store)
     }
 
@@ -164,9 +161,6 @@ impl Server<'_> {
         while !self.interrupt.is_set() {
             let report = store.replication()?;
             self.print(&report)?;
-            if report.state == ReplicationState::Reopen {
-                break;
-            }
             sleep(POLL);
         }
         Ok(())

@@ -126,7 +126,9 @@ pub use queue::{
     QueueRecord, QueueRecovery, QueueStat, ReaderStat,
 };
 pub use record::{Message, MessageView, PropertyFilter, escape_topic, unescape_topic};
-pub use replication::{FollowerReport, Replication, ReplicationState};
+pub use replication::{
+    Assignment, FollowerReport, NodeRole, Promotion, Replication, ReplicationState,
+};
 pub use retention::{CleanPlan, Move, Pressure, Reason, SegmentDecision, Usage};
 pub use sharing::interruptible;
 #[doc(hidden)]

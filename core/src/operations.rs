@@ -29,7 +29,7 @@ use crate::delay::ParkedMessage;
 use crate::handle::Store;
 use crate::host::{DirectoryReport, Inspection, Metrics, QueueReport, SegmentReport, Watermarks};
 use crate::options::Options;
-use crate::replication::Replication;
+use crate::replication::{Assignment, Replication};
 
 table::operations! {
     // Durability
@@ -679,29 +679,23 @@ table::operations! {
 
     // Replication
 
-    /// Makes this store the leader of its group, and returns when it accepts appends. Does nothing
-    /// if it is the leader already and no peer knows a later one.
+    /// Makes this store the leader. Does nothing if it is the leader already.
     ///
-    /// All reachable [`peers`](crate::Options::peers) first promise to ignore earlier leaders, and
-    /// this store copies the records that it lacks from them. It then has every message whose
-    /// append has returned with `min_followers`. Each unreachable peer takes `peer_timeout`. After
-    /// an error the group may have no leader until a promotion succeeds.
+    /// In a [`group`](crate::Options::group), this is a planned switchover: the leader completes its
+    /// appends and hands over, and the call returns when this store leads. Outside a group, nothing
+    /// can stop the old leader, so `force` is required.
     ///
     /// A store opened with `read_only` and `shared` asks the owner, and never becomes it.
     ///
     /// # Arguments
-    /// - `force`: whether to succeed although too many peers are unreachable, `min_followers` is
-    ///   lower than before, or a peer has another log. Acknowledged messages can then be lost, and
-    ///   an old leader can continue on the other side of a partition.
+    /// - `force`: whether to lead without the consent of other nodes. Acknowledged messages that
+    ///   this store lacks are then lost, and nodes that have them report `diverged`.
     ///
     /// # Errors
-    /// - `Offline`: more than `min_followers` nodes are unreachable or have an incomplete log. The
-    ///   first promotion of a group needs all nodes.
-    /// - `NotLeader`: another node is being promoted.
-    /// - `Invalid`: this log has diverged from the most advanced one, whose node the message names;
-    ///   `min_followers` is lower than in the group; or the store is read-only and has no owner.
-    /// - `Gone`: this log ends before the most advanced one begins.
-    /// - `Io`, `Full`, `Poisoned`: a connection or a write failed, as in [`Store::append`].
+    /// - `Offline`: the group has not made the store its leader within `replication_timeout`, for
+    ///   example because it is not in sync; or the end of its log is offline.
+    /// - `Invalid`: `force` is required, or the store is read-only and has no owner.
+    /// - `Io`, `Full`, `Poisoned`: a write failed, as in [`Store::append`].
     /// - `Closed`: the store was closed.
     #[sharing(long, asks_owner)]
     #[bindings(blocking, must_use)]
@@ -716,6 +710,28 @@ table::operations! {
     #[sharing(asks_owner)]
     #[bindings(in_c_report)]
     fn replication() -> Replication;
+
+    /// Makes the store a member of the [`group`](crate::Options::group) of `options`, as if it had
+    /// been opened with their values of that option, `min_followers`, `replication_timeout` and
+    /// those that begin with `peer_`. Does nothing if it was. A coordinator calls this when another
+    /// process has become the owner of a shared store. Paths must be absolute.
+    ///
+    /// # Errors
+    /// `Invalid` if the options are, or the store is replicated in another way; `Io` or `Closed`.
+    #[bindings(rust_only)]
+    fn join_group(options: &Options) -> ();
+
+    /// Gives a member of a group its role. This is for a coordinator, such as the crate
+    /// `spanlog-etcd`, which has to follow the rules of `docs/replication.md`. Repeating an
+    /// assignment is cheap.
+    ///
+    /// # Errors
+    /// - `Invalid`: the store is in no group or is another incarnation; it knows a later epoch; or
+    ///   it is to lead an epoch that has begun before.
+    /// - `Foreign`: the store has the log of another group.
+    /// - `Io`, `Full`, `Offline`, `Poisoned`, `Closed`: the store cannot lead.
+    #[bindings(rust_only)]
+    fn assign(assignment: &Assignment) -> ();
 
     /// Returns up to `max_bytes` of the log from `position` on, as they are in its files: records
     /// and paddings, cut anywhere. The result ends with its segment at the latest, has at most 64

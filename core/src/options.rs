@@ -52,11 +52,12 @@ store_options! {
     deliver: bool = "true" in Opening;
     /// Whether `advance_clock` is allowed, with which tests skip delays.
     test_clock: bool = "false" in Opening;
-    /// The `peer_listen` addresses of all nodes of a replication group, separated by commas. The
-    /// store follows the leader among them, until it is promoted itself.
-    peers: Vec<String> = "none" in Opening;
-    /// Address of the HA port of a RocketMQ master, which the store follows until a node of its
-    /// group is promoted.
+    /// Name of the replication group of which the store is a member. It refuses appends until the
+    /// group makes it the leader. `spanlog serve --etcd` connects it with the group.
+    group: Option<String> = "none" in Opening;
+    /// Address of a leader without a group, which the store follows until it is promoted.
+    leader: Option<String> = "none" in Opening;
+    /// Address of the HA port of a RocketMQ master, which the store follows until it is promoted.
     master: Option<String> = "none" in Opening;
     /// Number of followers that must have a message before its append returns; more than 0 implies
     /// group durability.
@@ -68,8 +69,6 @@ store_options! {
     peer_listen: Option<SocketAddr> = "none" in Opening;
     /// Time after which connecting to another node, the TLS handshake, a read or a write fails.
     peer_timeout: Duration = "5s" from "10ms" to "1d" in Opening;
-    /// IP addresses and networks from which `peer_listen` accepts connections, separated by commas.
-    peer_allow: AddressSet = "127.0.0.0/8,::1" in Opening;
     /// PEM file with the certificate chain of this node, valid for the host name or IP address by
     /// which others reach it. With `peer_key` and `peer_ca`, it enables mutual TLS between nodes.
     peer_cert: Option<PathBuf> = "none" in Opening;
@@ -77,8 +76,8 @@ store_options! {
     peer_key: Option<PathBuf> = "none" in Opening;
     /// PEM file with the certificate authorities that sign the certificates of all nodes.
     peer_ca: Option<PathBuf> = "none" in Opening;
-    /// Those addresses of `peer_allow` from which a node with TLS also accepts plain connections,
-    /// for RocketMQ slaves.
+    /// IP addresses and networks, separated by commas, that `peer_listen` serves without TLS and
+    /// without authentication: nodes and RocketMQ slaves. Every user there can read the whole log.
     peer_allow_plain: AddressSet = "none" in Opening;
 }
 
@@ -86,10 +85,8 @@ values! {
     for Options;
     Option<SocketAddr>: OptionKind::Text("a port, an IP address and a port, or none"),
         address_or_none, |address: &Self| or_none(address.as_ref());
-    Option<String>: OptionKind::Text("HOST:PORT, or none"), host_or_none,
-        |host: &Self| or_none(host.as_ref());
-    Vec<String>: OptionKind::Text("HOST:PORT separated by ',', or none"), hosts_or_none,
-        |hosts: &Self| or_none((!hosts.is_empty()).then(|| hosts.join(",")));
+    Option<String>: OptionKind::Text("a name or HOST:PORT, or none"), name_or_none,
+        |name: &Self| or_none(name.as_ref());
     Option<PathBuf>: OptionKind::Text("a path, or none"), path_or_none,
         |path: &Self| or_none(path.as_deref().map(Path::display));
     AddressSet: OptionKind::Text(addresses::FORM), parsed, Self::to_string;
@@ -154,12 +151,40 @@ impl Options {
     pub fn validate(&self) -> Result<()> {
         self.for_engine().validate()?;
         self.check_ranges()?;
-        self.tls_files()?;
-        if self.min_followers > 0 && self.peer_listen.is_none() && !self.read_only {
-            let text = "option min_followers is set: it needs the option peer_listen";
-            return Err(Error::new(ErrorKind::Invalid, text));
+        self.check_replication()
+    }
+
+    fn check_replication(&self) -> Result<()> {
+        let invalid = |text: &str| Err(Error::new(ErrorKind::Invalid, text));
+        let has_tls = self.tls_files()?.is_some();
+        if [&self.group, &self.leader, &self.master].into_iter().flatten().count() > 1 {
+            return invalid("options group, leader and master exclude each other");
+        }
+        if let Some(text) = self.leader.as_ref().or(self.master.as_ref())
+            && host_and_port(text).is_none()
+        {
+            return invalid(&format!("option leader or master is {text:?}: it must be HOST:PORT"));
+        }
+        if self.read_only {
+            return Ok(());
+        }
+        if (self.min_followers > 0 || self.group.is_some()) && self.peer_listen.is_none() {
+            return invalid("options min_followers and group need the option peer_listen");
+        }
+        if self.peer_listen.is_some() && !has_tls && self.peer_allow_plain == AddressSet::default()
+        {
+            return invalid(
+                "option peer_listen needs peer_cert, peer_key and peer_ca; or peer_allow_plain, \
+                 to serve the log without authentication",
+            );
         }
         Ok(())
+    }
+
+    /// Returns the address of the leader or master that the options name.
+    #[cfg(feature = "replication")]
+    pub(crate) fn source(&self) -> Option<String> {
+        host_and_port(self.leader.as_ref().or(self.master.as_ref())?)
     }
 
     /// Returns the options that are saved with the store at `root`, without opening it. Returns
@@ -197,12 +222,8 @@ impl Options {
 
     /// Returns true if the store connects to other nodes or accepts their connections.
     pub(crate) fn replicates(&self) -> bool {
-        !self.read_only && (self.peer_listen.is_some() || self.has_source())
-    }
-
-    /// Returns true if the options name a node that the store may follow.
-    pub(crate) fn has_source(&self) -> bool {
-        !self.peers.is_empty() || self.master.is_some()
+        let has_source = self.leader.is_some() || self.master.is_some();
+        !self.read_only && (self.peer_listen.is_some() || has_source)
     }
 
     /// Returns the certificate, the key and the authorities for TLS. Fails if only some are set.
@@ -268,17 +289,18 @@ fn path_or_none(text: &str) -> Option<Option<PathBuf>> {
 /// Parses `HOST:PORT`, or a port on 127.0.0.1. Names are resolved for each connection.
 fn host_and_port(text: &str) -> Option<String> {
     let (host, port) = text.trim().rsplit_once(':').unwrap_or(("127.0.0.1", text.trim()));
-    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]%".contains(&byte);
-    let port = parsed::<u16>(port).filter(|_| !host.is_empty() && host.bytes().all(is_valid))?;
+    let port =
+        parsed::<u16>(port).filter(|_| !host.is_empty() && host.bytes().all(is_name_byte))?;
     Some(format!("{host}:{port}"))
 }
 
-fn host_or_none(text: &str) -> Option<Option<String>> {
-    if text == "none" { Some(None) } else { host_and_port(text).map(Some) }
+fn name_or_none(text: &str) -> Option<Option<String>> {
+    let is_valid = (1..=255).contains(&text.len()) && text.bytes().all(is_name_byte);
+    is_valid.then(|| (text != "none").then(|| text.to_owned()))
 }
 
-fn hosts_or_none(text: &str) -> Option<Vec<String>> {
-    if text == "none" { Some(Vec::new()) } else { text.split(',').map(host_and_port).collect() }
+fn is_name_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b".-_:[]%".contains(&byte)
 }
 
 #[cfg(test)]

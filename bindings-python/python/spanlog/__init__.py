@@ -91,6 +91,7 @@ from .errors import (
     VersionError,
 )
 from .reports import (
+    Assignment,
     Bounds,
     CleanPlan,
     CursorQueue,
@@ -132,6 +133,7 @@ from .worker import Worker
 
 # `cargo xtask gen` updates this list, and the imports of the reports.
 __all__ = [
+    "Assignment",
     "Batch",
     "Bounds",
     "CleanPlan",

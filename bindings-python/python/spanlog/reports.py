@@ -101,6 +101,25 @@ class Delivery:
 
 
 @dataclass(frozen=True, slots=True)
+class Assignment:
+    """The role that a coordinator gives to a member of a group, with `Store.assign`.
+
+    Attributes:
+        incarnation: The [incarnation](Replication.incarnation) for which it is meant.
+        group_id: A number from 1 to 2^53 - 1 that identifies the group.
+        epoch: The epoch. Only one incarnation may ever lead it.
+        role: What the store does in the epoch.
+        peers: The addresses of the other nodes, from which corrupt records are fetched.
+    """
+
+    incarnation: int
+    group_id: int
+    epoch: int
+    role: NodeRole
+    peers: list[str]
+
+
+@dataclass(frozen=True, slots=True)
 class Bounds:
     """The range of offsets of a queue.
 
@@ -315,16 +334,25 @@ class FollowerReport:
     """A follower, as its leader sees it.
 
     Attributes:
-        address: The address from which it has connected.
+        address: The address from which it has connected, or an empty text.
+        incarnation: Its incarnation; 0 for a RocketMQ slave.
         position: The position that it has acknowledged.
         is_rocketmq: True if it is a RocketMQ slave, which acknowledges before it flushes.
-        is_counted: True if it counts toward `min_followers`.
+        is_connected: True if it is connected.
+        is_in_sync: In a group, true if appends wait for it. Otherwise true if it counts toward
+            `min_followers`.
+        is_complete: True if it has all records that any leader has acknowledged.
+        lag_ms: Time since it last had the leader's whole log, in milliseconds.
     """
 
     address: str
+    incarnation: int
     position: int
     is_rocketmq: bool
-    is_counted: bool
+    is_connected: bool
+    is_in_sync: bool
+    is_complete: bool
+    lag_ms: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -530,6 +558,7 @@ class Metrics:
         moves: The moves of segments between directories.
         cursors: The cursors with their lag.
         directories: The directories with their disk usage.
+        replication: The role and the progress of a store that is replicated.
     """
 
     is_writer: bool
@@ -558,6 +587,7 @@ class Metrics:
     moves: MoveReport
     cursors: list[CursorReport]
     directories: list[DirectoryReport]
+    replication: Replication | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -614,6 +644,14 @@ class MoveReport:
     blocked: str | None
 
 
+# What a member of a group does.
+NodeRole = Literal[
+    "leader",
+    "follower",
+    "waiting",
+]
+
+
 @dataclass(frozen=True, slots=True)
 class OptionChange:
     """A change of a saved option, or of a directory.
@@ -660,6 +698,14 @@ Pressure = Literal[
     "clean",
     "force",
     "refuse",
+]
+
+
+# Whether a caller waits for a member of a group to become its leader.
+Promotion = Literal[
+    "none",
+    "planned",
+    "forced",
 ]
 
 
@@ -819,22 +865,40 @@ class Replication:
 
     Attributes:
         state: What the store does.
-        problem: Why the store neither leads nor follows, for people.
-        epoch: Number of the latest epoch that the store knows. Each promotion starts a new one.
+        problem: Why the store neither leads nor follows, or lacks followers, for people.
+        group: The option `group`.
+        group_id: The id of the group whose log the store has, or 0.
+        incarnation: A random number that changes whenever the store is opened for writing.
+        epoch: The latest epoch that the store knows. Each change of the leader starts a new one.
+        log_epoch: The latest epoch that its log has reached. The log with the highest one, and then
+            with the highest `flushed`, is the most advanced.
+        min_followers: The option `min_followers`.
+        can_lead: False if the store lacks records, cursors or state that a leader needs, or cannot
+            write.
+        is_full: True if the store has no space for appends.
+        promotion: Whether a caller of `promote` waits.
         address: The address on which the store accepts connections.
         leader: The address of the leader or master that the store follows.
         leader_end: End of the leader's log when it last answered. A RocketMQ master does not report
             it.
         flushed: End of the durable part of this store's log.
-        acknowledged: At a leader, the position below which `min_followers` followers have the log.
-        diverged_at: With the states `diverged` and `reopen`, the position at which the log must be
-            truncated.
-        followers: At a leader, the connected followers.
+        acknowledged: The position up to which readers see the log, if records have to be
+            acknowledged first.
+        diverged_at: With the state `diverged`, the position at which the logs differ.
+        followers: At a leader, the followers that are connected or in sync.
     """
 
     state: ReplicationState
     problem: str | None
+    group: str | None
+    group_id: int
+    incarnation: int
     epoch: int
+    log_epoch: int
+    min_followers: int
+    can_lead: bool
+    is_full: bool
+    promotion: Promotion
     address: str | None
     leader: str | None
     leader_end: int | None
@@ -849,9 +913,7 @@ ReplicationState = Literal[
     "leading",
     "following",
     "waiting",
-    "reopen",
     "diverged",
-    "behind",
 ]
 
 
@@ -873,12 +935,11 @@ class Restoration:
     missing: list[Loss]
 
 
-# How a directory is used.
+# 
 Role = Literal[
-    "read-write",
-    "draining",
-    "read-only",
-    "cold",
+    "waiting",
+    "leader",
+    "follower",
 ]
 
 

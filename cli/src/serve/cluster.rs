@@ -249,6 +249,5 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 fn allows_plain(options: &Options, address: IpAddr) -> bool {
-    options.peer_allow.contains(address)
-        && (options.peer_cert.is_none() || options.peer_allow_plain.contains(address))
+    options.peer_allow_plain.contains(address)
 }

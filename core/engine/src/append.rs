@@ -21,6 +21,7 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::indexer::RecordInfo;
 use crate::key_index::{hash_message, hash_topic};
+use crate::log::Term;
 use crate::record::{
     DELAY_TOPIC, Encoding, Message, MessageView, Stamp, UniqueId, check_topic, checked_bytes,
     stamp_checksum, stamp_fields, sys_flag, write_record,
@@ -87,8 +88,9 @@ impl Engine {
     /// returns if `durable` is true, or with group durability. Delays, ids and times to live
     /// are ignored: the caller has to express them as topics and properties.
     pub fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let term = self.log.term();
         let receipt = self.write(messages, durable)?;
-        self.complete(receipt.position..receipt.end, durable)?;
+        self.complete(term, receipt.position..receipt.end, durable)?;
         Ok(receipt)
     }
 
@@ -140,10 +142,12 @@ impl Engine {
     }
 
     /// The second half of [`Engine::append`], for the records in `written`: flushes them if they
-    /// must be durable, wakes readers and background steps, and throttles the caller.
+    /// must be durable, waits for followers, wakes readers and background steps, and throttles the
+    /// caller. `term` was taken before they were written.
     #[inline]
-    pub fn complete(&self, written: Range<Position>, durable: bool) -> Result<()> {
-        debug_assert!(written.end <= self.log.appended(), "only written records are completed");
+    pub fn complete(&self, term: Term, written: Range<Position>, durable: bool) -> Result<()> {
+        let acknowledged = self.log.wait_acknowledged(term, written.end);
+        acknowledged.map_err(|error| error.with_range(written.start.get()..written.end.get()))?;
         let bytes = self.flush_bytes.load(Ordering::Acquire);
         let flush_bytes = (bytes > 0 && !durable).then_some(bytes);
         match flush_bytes {
@@ -168,6 +172,13 @@ impl Engine {
         }
         self.notify_appended();
         Ok(())
+    }
+
+    /// Like [`Engine::publish_appended`], and waits until followers have the records. `term` was
+    /// taken before they were written.
+    pub fn confirm_appended(&self, term: Term) -> Result<()> {
+        self.log.wait_acknowledged(term, self.log.appended())?;
+        self.publish_appended()
     }
 
     /// Writes a record of the caller's [`Changes`](crate::changes::Changes). The append before
@@ -277,6 +288,12 @@ impl Engine {
         let queue_offset = QueueOffset::new(offset);
         let end = position + *len as u64;
         Ok(Receipt { position, queue_offset, end, store_ms, is_duplicate: false })
+    }
+
+    /// Returns true if appends are refused for lack of space.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.directories.check_accepting().is_err() || self.directories.space.needed().is_some()
     }
 
     /// Fails if appends are refused, for whatever reason but a fence.

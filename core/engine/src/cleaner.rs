@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::offsets::Position;
+use crate::base::offsets::{NextOffsets, Position};
 use crate::base::report::path_text;
 use crate::base::sync::Mutex;
 use crate::cleaner::state::{Progress, Schedule};
@@ -212,6 +212,35 @@ impl Cleaner {
         Ok(())
     }
 
+    /// Deletes the whole log, which continues at `base`, and each queue at its offset in `offsets`.
+    /// For a follower that lacks records which its leader has deleted. Requires: the log is fenced
+    /// and acknowledged, and no other thread copies records.
+    pub fn restart_at(&self, base: Position, offsets: &NextOffsets) -> Result<()> {
+        let _schedule = self.deleting.lock();
+        let engine = &self.engine;
+        engine.check_writable()?;
+        engine.index_to(base)?;
+        // First, because no record shows the offsets of queues whose messages have all expired.
+        engine.reserve_offsets(offsets)?;
+        let indexing = engine.indexer.lock();
+        let removed = engine.log.restart_at(base)?;
+        drop(indexing);
+        self.to_remove.lock().extend(removed);
+        self.remove_files()?;
+        engine.index_to(base)?;
+        // A queue with entries in memory would need fillers up to its new offset.
+        engine.write_entries(true);
+        trim_derived(engine)?;
+        for ((topic, id), &offset) in offsets {
+            let queue = engine.queues.find_or_create(topic, *id);
+            queue.trim(offset, base)?;
+            queue.expect_gap(offset);
+            queue.reserve_below(offset);
+        }
+        engine.probe();
+        engine.write_checkpoint(false)
+    }
+
     /// Blocks until a deletion that began before the call has ended.
     pub fn wait_for_deletion(&self) {
         drop(self.deleting.lock());
@@ -383,7 +412,7 @@ impl Cleaner {
     fn delete_first(&self, decision: &SegmentDecision, now_ms: i64) -> Result<()> {
         let engine = &self.engine;
         let start = end_of(decision);
-        if start > engine.log.appended() {
+        if start > engine.log.acknowledged().unwrap_or(engine.log.appended()) {
             return Ok(());
         }
         let persisted = engine.persist_below(start);

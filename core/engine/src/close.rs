@@ -17,6 +17,7 @@ impl Engine {
         if is_first {
             self.waiting.close(WaitCondition::raise);
             self.directories.space.close();
+            self.log.end_term();
         }
         is_first
     }

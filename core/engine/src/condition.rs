@@ -33,8 +33,6 @@ pub enum WaitTarget {
     Topic(Arc<TopicQueues>),
     /// Readable records of the log.
     Tail,
-    /// Like `Tail`, but also met once the log is fenced.
-    UnfencedTail,
 }
 
 /// The queues of a topic. The list is refreshed when the topic has new queues.
@@ -124,8 +122,7 @@ impl WaitTarget {
         match self {
             Self::Queue(topic, queue) => queues.find(topic, *queue).map_or(0, end),
             Self::Topic(topic) => topic.total(queues),
-            Self::UnfencedTail if log.check_unfenced().is_err() => u64::MAX,
-            Self::Tail | Self::UnfencedTail => log.visible().end().get(),
+            Self::Tail => log.visible().end().get(),
         }
     }
 }
@@ -142,7 +139,7 @@ impl WaitCondition {
         match &self.target {
             WaitTarget::Queue(topic, queue) => group_of(topic, Some(*queue)),
             WaitTarget::Topic(topic) => topic.group(),
-            WaitTarget::Tail | WaitTarget::UnfencedTail => TAIL_GROUP,
+            WaitTarget::Tail => TAIL_GROUP,
         }
     }
 
@@ -151,7 +148,7 @@ impl WaitCondition {
         let interest = match &self.target {
             WaitTarget::Queue(topic, id) => queues.find(topic, *id).map(|queue| &queue.interest),
             WaitTarget::Topic(topic) => topic.any(queues).map(|queue| queue.topic_interest()),
-            WaitTarget::Tail | WaitTarget::UnfencedTail => Some(tail),
+            WaitTarget::Tail => Some(tail),
         };
         if let Some(interest) = interest {
             interest.mark();

@@ -45,7 +45,7 @@ use crate::segment::Budget;
 ///    Checkpoints: `Checkpoints::floors`.
 /// 4. Indexing: turn of `indexed`, `Indexer::state`, `KeyIndex::active`, `IndexFile::storing`.
 /// 5. Flushing: turn of `flushed`, `Log::flushing`, `Log::stranded`, `Log::tail` (the append lock),
-///    `Log::started`. Never flush while you hold `tail`.
+///    `Log::started`, `Acks::state`. Never flush while you hold `tail`.
 /// 6. Saved watermarks: `Log::watermarks_file`, `Log::saved`.
 /// 7. Directories: `policy_file`, `probing`, `preallocated`, `state`. They come after 5 because
 ///    appends create segments and flushes move them.

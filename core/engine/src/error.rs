@@ -153,7 +153,7 @@ impl Error {
     }
 
     /// Adds what to do about the error to its message.
-    pub(crate) fn with_advice(mut self, advice: &str) -> Self {
+    pub fn with_advice(mut self, advice: &str) -> Self {
         self.0.message = format!("{} ({advice})", self.0.message);
         self
     }

@@ -349,7 +349,9 @@ impl Mover {
     /// Returns the segments that no append or flush changes any more.
     fn finished<'a>(&self, snapshot: &'a SegmentList) -> &'a [Arc<Segment>] {
         let last = snapshot.last().map_or(Position::ZERO, |last| last.base());
-        let end = self.engine.log.flushed().min(last);
+        // Records that are not acknowledged may still be truncated.
+        let log = &self.engine.log;
+        let end = log.acknowledged().unwrap_or(log.flushed()).min(last);
         let segments = snapshot.segments();
         &segments[..segments.partition_point(|segment| segment.end() <= end)]
     }

@@ -50,7 +50,10 @@ pub fn deliver_step(engine: Arc<Engine>, state: Arc<Mutex<ParkingState>>) -> Ste
             saved_ms = now_ms;
             state.save()?;
         }
-        let next = state.next_run(now_ms);
+        let next = match state.next_run(now_ms) {
+            Next::At(_) | Next::Idle if state.awaits_acks() => Next::Soon,
+            next => next,
+        };
         drop(state);
         engine.throttle(delivered);
         Ok(match next {

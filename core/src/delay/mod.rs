@@ -10,7 +10,7 @@
 //!
 //! # Lock order
 //!
-//! There is one lock, that of [`Parking`]. It is taken after `Node::state` of replication and
+//! There is one lock, that of [`Parking`]. It is taken after `Node::changing` of replication and
 //! before all locks of the engine. Appends do not take it.
 
 mod append;

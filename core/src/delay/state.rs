@@ -8,6 +8,7 @@ use std::time::Duration;
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::cleaner::VacateRequest;
+use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::Result;
 use spanlog_engine::layout::rebuilding_bad_files;
 use spanlog_engine::options::OnDamage;
@@ -100,12 +101,21 @@ impl ParkingState {
         }
         for (lane, queue) in lanes(&self.engine) {
             if self.set.next(lane) < queue.next() {
-                self.engine.flush_and_index_to(self.engine.log.appended())?;
+                let log = &self.engine.log;
+                // Reports must not wait for followers. The step that delivers looks again.
+                self.engine.flush_and_index_to(log.acknowledged().unwrap_or(log.appended()))?;
                 let bounds = queue.bounds();
                 self.set.extend(lane, bounds.min.get()..bounds.max.get());
             }
         }
         Ok(())
+    }
+
+    /// Returns true if messages were parked that are not acknowledged yet.
+    pub(super) fn awaits_acks(&self) -> bool {
+        let is_behind =
+            |(lane, queue): (u64, &Arc<ConsumeQueue>)| self.set.next(lane) < queue.next();
+        self.engine.log.acknowledged().is_some() && lanes(&self.engine).any(is_behind)
     }
 
     fn replay(&mut self) -> Result<()> {
@@ -149,6 +159,7 @@ impl ParkingState {
     pub(super) fn save(&mut self) -> Result<()> {
         assert!(self.delivers, "only a store that delivers knows its set without a replay");
         let position = self.engine.log.appended();
+        self.wait_acknowledged(position)?;
         self.refresh()?;
         self.engine.log.flush_to(self.engine.log.appended())?;
         self.set.position = position;
@@ -171,12 +182,23 @@ impl ParkingState {
         Some(Holder::new(Reason::KeptForParked, from))
     }
 
+    /// Fails unless the records below `end` can no longer be truncated.
+    fn wait_acknowledged(&self, end: Position) -> Result<()> {
+        let log = &self.engine.log;
+        if log.acknowledged().is_none_or(|acknowledged| end <= acknowledged) {
+            return Ok(());
+        }
+        self.engine.flush_and_index_to(end)?;
+        log.check_unfenced()
+    }
+
     fn first_needed(&mut self) -> Result<Option<Position>> {
         self.refresh()?;
         // A record that parked a message is needed until the one that ended it is durable.
         if !self.engine.options.read_only && self.engine.log.flushed() < self.changed_to {
             self.engine.log.flush_to(self.changed_to)?;
         }
+        self.wait_acknowledged(self.changed_to)?;
         Ok(self.set.oldest(&self.engine)?.map(|(position, _)| position))
     }
 

@@ -12,6 +12,7 @@ use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{Access, Disk};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::FileKind;
+use spanlog_engine::log::read_acknowledged;
 
 use crate::cursor::{CursorState, decode_value};
 use crate::delay::{HALF, ParkedSet};
@@ -82,6 +83,11 @@ pub fn describe_file(
         FileKind::Parked => vec![decode(whole("parked set"), path, &read()?, parked_set)],
         FileKind::Journal => vec![journal(whole("journal"), disk, path)?],
         FileKind::Replication => vec![membership(whole("replication"), disk, path)?],
+        FileKind::Acknowledged => {
+            let mut element = whole("acknowledged");
+            element.add("position", read_acknowledged(disk, path)?.unwrap_or_default().get());
+            vec![element]
+        }
         FileKind::Policy => {
             let checked =
                 |element, bytes: &[u8]| Policy::is_intact(bytes).then(|| lines(element, bytes));
@@ -293,16 +299,18 @@ fn membership(mut element: Element, disk: &dyn Disk, path: &Path) -> Result<Elem
         Err(error) if is_damage(&error) => {
             return Ok(element.damaged(error, &disk.read(path)?.unwrap_or_default()));
         }
-        member => member?,
+        member => member?.unwrap_or_default(),
     };
-    element.add("node", member.node);
-    element.add("group", member.group);
-    element.add("promised", member.promised);
+    element.add("group_id", member.group_id);
     element.add("is_leader", member.is_leader);
-    element.add("is_complete", member.is_complete);
     element.add("min_followers", member.min_followers);
-    for (epoch, position) in &member.epochs {
-        element.add("epoch", format!("{epoch}: from position {position}"));
+    element.add("former_leader", member.former_leader.unwrap_or_default());
+    element.add("lacks_journal", member.lacks_journal);
+    for epoch in &member.epochs {
+        element.add(
+            "epoch",
+            format!("{}: from position {}, id {}", epoch.number, epoch.start, epoch.id),
+        );
     }
     Ok(element)
 }

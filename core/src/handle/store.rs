@@ -282,7 +282,8 @@ impl Store {
     ) -> Result<()> {
         let options = options.clone().create(false).read_only(false).deliver(false);
         // Without them, the role of the store stays as it is.
-        let options = options.peer_listen(None).peers(Vec::new()).master(None).min_followers(0);
+        let options =
+            options.peer_listen(None).group(None).leader(None).master(None).min_followers(0);
         let clock = Arc::new(Clock::system());
         let rewind = Some(Rewind::Truncate(position));
         LocalStore::recover(&disk, &clock, root.as_ref(), &options, rewind)?.close()

@@ -12,6 +12,7 @@ use spanlog_engine::mover::MoveReport;
 use crate::cursor::{JobState, Lag};
 use crate::host::report::{DirectoryReport, Metrics, Watermarks};
 use crate::queue::QueueStat;
+use crate::replication::{Replication, ReplicationState};
 
 impl Metrics {
     /// Returns the metrics as OpenMetrics 1.0 text, which Prometheus can scrape. It omits the
@@ -57,6 +58,7 @@ impl Collector for Report {
                     write_counters(out, metrics)?;
                     write_flushes(out, metrics)?;
                     write_moves(out, &metrics.moves)?;
+                    metrics.replication.iter().try_for_each(|one| write_replication(out, one))?;
                 }
                 write_lags(out, metrics)?;
                 write_jobs(out, metrics)?;
@@ -117,6 +119,27 @@ fn write_moves(out: &mut Output<'_>, moves: &MoveReport) -> fmt::Result {
     out.counter("moved_bytes", "Bytes moved between directories.", moves.moved_bytes)?;
     out.gauge("move_remaining_bytes", "Bytes that wait to be moved.", moves.remaining_bytes)?;
     out.gauge("move_blocked", "1 if segments cannot be moved.", moves.blocked.is_some().into())
+}
+
+fn write_replication(out: &mut Output<'_>, report: &Replication) -> fmt::Result {
+    use ReplicationState::{Diverged, Following, Leading, Waiting};
+    let states = [Leading, Following, Waiting, Diverged].map(|state| Sample {
+        labels: vec![("state", state.to_string())],
+        value: u64::from(state == report.state),
+    });
+    out.gauges("replication_state", "1 for the state of the node.", states.into())?;
+    out.gauge("replication_epoch", "The latest epoch that the node knows.", report.epoch)?;
+    let connected = || report.followers.iter().filter(|follower| follower.is_connected);
+    let lags = connected().map(|follower| report.flushed.since(follower.position));
+    let lag = lags.chain(report.leader_end.map(|end| end.since(report.flushed))).max();
+    let help = "Bytes that the node lacks, or at a leader its slowest follower.";
+    out.gauge("replication_lag_bytes", help, lag.unwrap_or(0))?;
+    let counts = [true, false].map(|is_in_sync| Sample {
+        labels: vec![("in_sync", is_in_sync.to_string())],
+        value: connected().filter(|follower| follower.is_in_sync == is_in_sync).count() as u64,
+    });
+    out.gauges("replication_followers", "Connected followers.", counts.into())?;
+    out.gauge("replication_min_followers", "The option min_followers.", report.min_followers.into())
 }
 
 fn write_lags(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {

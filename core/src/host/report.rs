@@ -13,6 +13,7 @@ use spanlog_engine::options::{Role, Thresholds};
 use spanlog_engine::retention::Pressure;
 
 use crate::cursor::CursorReport;
+use crate::replication::Replication;
 
 /// The positions that describe the progress of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,4 +186,6 @@ pub struct Metrics {
     pub cursors: Vec<CursorReport>,
     /// The directories with their disk usage.
     pub directories: Vec<DirectoryReport>,
+    /// The role and the progress of a store that is replicated.
+    pub replication: Option<Replication>,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
@@ -34,16 +35,11 @@ pub const CURSORS: &str = "%";
 /// Maximum total length of the entries up to which the table may grow.
 const MAX_BYTES: usize = 256 << 20;
 
-/// Waits until enough followers have the log up to a position.
-pub type Confirm = Box<dyn Fn(Position) -> Result<()> + Send + Sync>;
-
 /// The journal of an open store. Thread-safe.
 pub struct Journal {
     engine: Arc<Engine>,
-    /// `None` if changes do not wait for followers.
-    confirm: Option<Confirm>,
     /// Followers get the changes even if nothing is appended.
-    replicates: bool,
+    replicates: AtomicBool,
     /// The store copies a RocketMQ master, which has no changes to send.
     has_master: bool,
     /// The state, or the reason why the journal cannot be used.
@@ -60,7 +56,7 @@ pub fn source_of(values: &Values) -> Option<u64> {
 impl Journal {
     /// Opens the journal, and makes it agree with the log. If its file is bad, the store can still
     /// be opened, and the calls of the journal fail. Requires: nothing was appended yet.
-    pub fn open(engine: &Arc<Engine>, options: &Options, confirm: Confirm) -> Result<Arc<Self>> {
+    pub fn open(engine: &Arc<Engine>, options: &Options) -> Result<Arc<Self>> {
         let path = journal_path(&engine.root);
         let state = match State::open(engine) {
             Err(error)
@@ -75,8 +71,7 @@ impl Journal {
         let is_usable = state.is_ok() && !engine.options.read_only;
         let journal = Arc::new(Self {
             engine: Arc::clone(engine),
-            confirm: (options.min_followers > 0).then_some(confirm),
-            replicates: options.replicates(),
+            replicates: AtomicBool::new(false),
             has_master: options.master.is_some(),
             state: Mutex::new(state),
             flushing: Mutex::default(),
@@ -167,6 +162,7 @@ impl Journal {
     /// Also `TooLarge` if the map would grow beyond its limit, and the errors of `change`.
     pub fn update(&self, change: impl FnOnce(&Values) -> Result<Vec<Change>>) -> Result<()> {
         self.engine.check_writable()?;
+        self.engine.log.wait_for_followers()?;
         self.with(|state| {
             self.check_leading()?;
             let mut changes = change(state.content.values())?;
@@ -206,10 +202,15 @@ impl Journal {
     /// # Errors
     /// As [`Journal::flush`] and [`Store::append`](crate::Store::append).
     pub fn commit(&self) -> Result<()> {
+        let engine = &self.engine;
+        let term = engine.log.term();
         self.flush()?;
-        let Some(confirm) = &self.confirm else { return Ok(()) };
+        if engine.log.acknowledged().is_none() {
+            return Ok(());
+        }
         self.check_leading()?;
-        if self.engine.log.check_unfenced().is_ok() { confirm(self.publish()?) } else { Ok(()) }
+        engine.unlogged.log()?;
+        engine.confirm_appended(term)
     }
 
     /// Copies the changes to the log for followers, and returns its end.
@@ -254,7 +255,7 @@ impl Journal {
         let mut outcome = Ok(());
         if self.engine.log.check_unfenced().is_err() {
             outcome = self.follow().map(drop);
-        } else if self.replicates && self.engine.unlogged.is_set() {
+        } else if self.replicates.load(Ordering::Relaxed) && self.engine.unlogged.is_set() {
             outcome = self.publish().map(drop);
         }
         if needs_flush {
@@ -297,44 +298,58 @@ impl Journal {
         self.with(|state| state.merge_deletions(&self.engine, Deletions::new()))
     }
 
-    /// Prepares for following a leader. If the log has no record of changes, the entries of the map
-    /// are changes that the group never got, and no record would remove them.
+    /// Has the changes copied to the log even if nothing is appended, for followers.
+    #[cfg(feature = "replication")]
+    pub fn start_replicating(&self) {
+        self.replicates.store(true, Ordering::Relaxed);
+    }
+
+    /// Prepares for following a leader, durably. The log may have been truncated: other records of
+    /// changes will take those offsets, and the first of them replace the whole map. If the log has
+    /// no such record, the entries of the map are changes that the group never got.
     #[cfg(feature = "replication")]
     pub fn start_following(&self) -> Result<()> {
         if !self.is_usable() {
             return Ok(());
         }
+        self.engine.index_appended();
+        let next = next_offset(&self.engine);
         self.with(|state| {
-            if next_offset(&self.engine) == 0 && !state.content.values().is_empty() {
+            let moment = state.content.moment;
+            if next == 0 && !state.content.values().is_empty() {
                 state.content = Content::default();
                 state.restart(Moment::default());
                 state.has_new_deletions = true;
-                state.needs_flush = true;
+            } else if moment.next > next {
+                state.restart(Moment { next, ..moment });
             }
             Ok(())
-        })
+        })?;
+        self.flush()
     }
 
-    /// Prepares for the first append of a new leader. It writes the whole map to the log, because
-    /// other nodes may have changes that it never got.
+    /// Prepares for the first append of a leader. After a change of the leader, the whole map goes
+    /// to the log, because other nodes may have changes that this one never got.
     #[cfg(feature = "replication")]
-    pub fn take_over(&self) -> Result<()> {
+    pub fn take_over(&self, is_new_leader: bool) -> Result<()> {
         if !self.is_usable() {
             return Ok(());
         }
         self.follow()?;
-        self.set_all_unlogged()?;
-        self.flush()
+        if is_new_leader {
+            self.set_all_unlogged()?;
+        }
+        Ok(())
     }
 
-    /// Writes the whole map to the log, for a follower that lacks its start.
+    /// Writes the whole map to the log, for a follower that lacks its start. Returns the end of the
+    /// log.
     #[cfg(feature = "replication")]
-    pub fn publish_all(&self) -> Result<()> {
-        if !self.is_usable() {
-            return Ok(());
+    pub fn publish_all(&self) -> Result<Position> {
+        if self.is_usable() {
+            self.set_all_unlogged()?;
         }
-        self.set_all_unlogged()?;
-        self.publish().map(drop)
+        self.publish()
     }
 
     #[cfg(feature = "replication")]
@@ -342,6 +357,7 @@ impl Journal {
         self.with(|state| {
             if next_offset(&self.engine) > 0 || !state.content.values().is_empty() {
                 state.restart(state.content.moment);
+                state.needs_flush = true;
             }
             Ok(())
         })

@@ -13,6 +13,7 @@ use spanlog_engine::retention::Usage;
 use crate::cursor::{CursorOffsets, CursorOptions, JobState, Seek};
 use crate::encoding::Bytes;
 use crate::options::Options;
+use crate::replication::Assignment;
 use crate::sharing::{SentCursorOptions, SentOptions};
 
 /// An argument of an operation.
@@ -119,6 +120,18 @@ impl<'a> Argument<'a> for &'a Options {
 
     fn from_sent(sent: &'a Self::Sent) -> Self {
         &sent.0
+    }
+}
+
+impl<'a> Argument<'a> for &'a Assignment {
+    type Sent = Assignment;
+
+    fn to_sent(self) -> Result<Assignment> {
+        Ok(self.clone())
+    }
+
+    fn from_sent(sent: &'a Assignment) -> Self {
+        sent
     }
 }
 

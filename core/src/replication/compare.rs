@@ -1,4 +1,4 @@
-//! Compares the log with that of a leader or master, before anything is acknowledged or appended.
+//! Compares the log with that of a master, or of a leader with which it has no epoch in common.
 //!
 //! Records contain their position, their store time and usually a unique id. Two logs with the same
 //! last record therefore have the same origin, and are taken to be equal up to it.
@@ -9,33 +9,27 @@ use spanlog_engine::error::Result;
 use spanlog_engine::record::{PADDING_BYTES, is_padding};
 
 use crate::replication::protocol::FETCH_BYTES;
-use crate::replication::report::{Replication, ReplicationState};
 
 /// Returns bytes of the other log at a position, or none if it does not contain the position.
 pub type Source<'a> = dyn FnMut(Position) -> Result<Vec<u8>> + 'a;
 
-/// Returns the position of the last record, or the end of a log without records.
+/// Returns the position of the last visible record, or the end of a log without records.
 pub fn last_record(engine: &Engine) -> Result<Position> {
     let end = engine.log.appended();
     engine.flush_and_index_to(end)?;
     let last = engine.indexer.progress().1.map(|(position, _)| position);
-    Ok(last.filter(|&last| last >= engine.log.start()).unwrap_or(end))
+    Ok(last.filter(|&last| last >= engine.log.start()).unwrap_or(engine.indexed()))
 }
 
-/// Returns why the log cannot continue with the other one, which begins at `start`. `known` is the
-/// result of an earlier comparison with it, which saves the search for the first difference.
-pub fn find_obstacle(
+/// Returns the position of the first visible record that the other log lacks, which begins at
+/// `start`. `known` is the result of an earlier comparison with it, which saves the search.
+pub fn find_difference(
     engine: &Engine,
     start: Position,
     known: Option<Position>,
     source: &mut Source<'_>,
-) -> Result<Option<Replication>> {
+) -> Result<Option<Position>> {
     let last = last_record(engine)?;
-    let end = engine.log.appended();
-    if end < start && engine.log.snapshot().last().is_some() {
-        let text = format!("the log ends at {end}, but the other log begins at {start}");
-        return Ok(Some(obstacle(ReplicationState::Behind, None, text)));
-    }
     let Some(mut at) = first_difference(engine, last.max(start), source)? else { return Ok(None) };
     let snapshot = engine.log.snapshot();
     let bases = snapshot.segments().iter().rev().map(|segment| segment.base());
@@ -45,13 +39,7 @@ pub fn find_obstacle(
             break;
         }
     }
-    let at = known.unwrap_or(at);
-    let text = format!("the other log does not have the records from position {at} on");
-    Ok(Some(obstacle(ReplicationState::Diverged, Some(at), text)))
-}
-
-pub fn obstacle(state: ReplicationState, at: Option<Position>, text: String) -> Replication {
-    Replication { state, diverged_at: at, problem: Some(text), ..Replication::default() }
+    Ok(known.or(Some(at)))
 }
 
 /// Returns the position of the first record at or after `from` that the other log does not have.
@@ -62,7 +50,7 @@ fn first_difference(
 ) -> Result<Option<Position>> {
     let log = &engine.log;
     let mut position = from;
-    while position < log.flushed() {
+    while position < log.visible().end() {
         let other = source(position)?;
         let local = log.read_raw(position..position + (other.len() as u64).min(FETCH_BYTES))?;
         let equal = local.iter().zip(&other).take_while(|(a, b)| a == b).count();

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::cleaner::Cleaner;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::replication::acks::Acks;
-use crate::replication::report::Replication;
+use crate::replication::report::{Assignment, Replication};
 
 /// A store that cannot be a member of a group.
 pub struct Replica {
@@ -23,16 +23,16 @@ pub struct Replica {
 impl Replica {
     pub fn network(options: &Options) -> Result<Option<Infallible>> {
         if options.replicates() {
-            return Err(unsupported("use the options peers, master and peer_listen"));
+            return Err(unsupported("use the options group, leader, master and peer_listen"));
         }
         Ok(None)
     }
 
     pub fn new(
+        _: &Arc<Cleaner>,
         engine: &Arc<Engine>,
-        _: &Options,
-        _: &Arc<Acks>,
         _: &Arc<Journal>,
+        _: &Options,
         set_fenced: impl Fn(bool) + Send + Sync + 'static,
     ) -> Self {
         Self { engine: Arc::clone(engine), set_fenced: Box::new(set_fenced) }
@@ -47,16 +47,20 @@ impl Replica {
         self.check_alone().inspect_err(|_| (self.set_fenced)(true))
     }
 
-    pub fn connect(&mut self, network: Infallible) -> Result<()> {
-        match network {}
+    pub fn start(&self, _: Option<Infallible>) -> Result<Option<Rewind>> {
+        Ok(None)
     }
 
-    pub fn contact_peers(&self) -> Option<Rewind> {
-        None
+    pub fn join_group(&self, _: Options) -> Result<()> {
+        Err(unsupported("join a group"))
     }
 
-    pub fn start_following(&self) -> Result<()> {
-        Ok(())
+    pub fn assign(&self, _: &Assignment) -> Result<()> {
+        Err(unsupported("assign a role"))
+    }
+
+    pub fn is_replicated(&self) -> bool {
+        false
     }
 
     pub fn promote(&self, _force: bool) -> Result<()> {

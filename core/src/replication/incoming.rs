@@ -93,7 +93,42 @@ impl Incoming {
     }
 }
 
-fn left_in_segment(engine: &Engine, position: Position) -> u64 {
+/// Appends whole records, or the header of a padding, at the end of the log.
+pub fn append_whole(engine: &Engine, position: Position, bytes: &[u8]) -> Result<()> {
+    if bytes.is_empty() {
+        return Ok(());
+    }
+    if is_padding(bytes, left_in_segment(engine, position)) {
+        engine.check_appendable()?;
+        return engine.log.end_segment().map(drop);
+    }
+    let mut incoming = Incoming::default();
+    incoming.append(engine, position, bytes)?;
+    let text = "the leader has sent a part of a record";
+    if incoming.bytes.is_empty() { Ok(()) } else { Err(Error::new(ErrorKind::Corrupt, text)) }
+}
+
+/// Returns the length of the header of a padding or of the whole, valid records at the start of
+/// `bytes`, which are at `position`. Fails with `Corrupt` if the first record is invalid.
+pub fn valid_len(engine: &Engine, position: Position, bytes: &[u8]) -> Result<usize> {
+    let left = left_in_segment(engine, position);
+    if is_padding(bytes, left) {
+        return Ok(PADDING_BYTES as usize);
+    }
+    whole_records(bytes, position, left).map_err(|error| {
+        let text = format!("corrupt log: {}", error.message());
+        Error::new(ErrorKind::Corrupt, text).at(&engine.root).with_offset(position.get())
+    })
+}
+
+/// Returns the position after the whole records or the padding that `bytes` have at `position`.
+pub fn end_after(engine: &Engine, position: Position, bytes: &[u8]) -> Position {
+    let left = left_in_segment(engine, position);
+    position + if is_padding(bytes, left) { left } else { bytes.len() as u64 }
+}
+
+/// Returns the number of bytes from `position` to the end of its segment.
+pub fn left_in_segment(engine: &Engine, position: Position) -> u64 {
     engine.options.segment_size - position.get() % engine.options.segment_size
 }
 
@@ -115,7 +150,7 @@ fn record_len(bytes: &[u8], position: Position, left: u64) -> Result<Option<usiz
     let Some(size) = read_i32(bytes, 0) else { return Ok(None) };
     let Some(magic) = read_i32(bytes, 4) else { return Ok(None) };
     let corrupt = |damage: Damage| {
-        let text = format!("cannot append an invalid record: {damage}");
+        let text = format!("invalid record: {damage}");
         Err(Error::new(ErrorKind::Corrupt, text).with_offset(position.get()))
     };
     let len = u64::try_from(size).unwrap_or(0);

@@ -1,18 +1,25 @@
 //! Answers the requests of other nodes, and counts the acknowledgements of followers.
 
-use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::checkpoint::OffsetTable;
 use spanlog_engine::condition::{WaitCondition, WaitTarget};
 use spanlog_engine::consume_queue::Bounds;
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::read::Watcher;
 
-use crate::replication::node::{Node, NodeState};
-use crate::replication::protocol::{FETCH_BYTES, Intent, Request, Status};
-use crate::replication::report::FollowerReport;
+use crate::encoding::{Bytes, decode};
+use crate::replication::epochs::is_restart_at;
+use crate::replication::followers::Follower;
+use crate::replication::incoming::{end_after, valid_len};
+use crate::replication::network::{Network, Stream};
+use crate::replication::node::{Node, NodeState, Role, diverged};
+use crate::replication::protocol::{
+    FETCH_BYTES, Fetch, MAX_REQUEST_BYTES, Records, Request, Status, receive, send,
+};
+use crate::replication::repair::{read_copy, read_repaired};
 
 /// Queues in one response.
 const MAX_QUEUES: usize = 4096;
@@ -20,122 +27,238 @@ const MAX_QUEUES: usize = 4096;
 /// The longest wait for new records.
 const MAX_WAIT: Duration = Duration::from_secs(4);
 
-impl Node {
-    /// Answers a request that has arrived on the connection from `address`.
-    pub(super) fn answer(&self, address: &str, request: &Request) -> Result<(Status, Vec<u8>)> {
-        let is_current = self.accept(address, request)?;
-        let bytes = match request.intent {
-            Intent::Follow(position, wait_ms) if is_current && self.is_leading() => {
-                self.wait_for_records(position, Duration::from_millis(wait_ms).min(MAX_WAIT))?;
-                self.read_flushed(position, FETCH_BYTES)?
-            }
-            Intent::Read(position) if is_current => self.read_flushed(position, FETCH_BYTES)?,
-            Intent::Offsets(position, known) => self.first_offsets(position, known)?,
-            _ => Vec::new(),
+/// A connection from another node. Its follower is forgotten when it is dropped.
+pub struct Session<'a> {
+    node: &'a Node,
+    address: SocketAddr,
+    /// See [`Records::journal_end`].
+    journal_end: Option<Position>,
+    /// The end of the records that were sent last.
+    sent_end: Position,
+}
+
+impl<'a> Session<'a> {
+    pub fn new(node: &'a Node, address: SocketAddr) -> Self {
+        Self { node, address, journal_end: None, sent_end: Position::ZERO }
+    }
+
+    /// Answers requests until the connection fails.
+    pub fn serve(mut self, network: &Network, stream: &mut Stream) -> Result<()> {
+        let node = self.node;
+        let mut frame = Vec::new();
+        loop {
+            receive(stream, &mut frame, MAX_REQUEST_BYTES)?;
+            let bytes = match decode(&frame)? {
+                Request::Read(position) => read_unverified(node, position),
+                Request::Offsets(position, known) => first_offsets(node, position, known),
+                Request::Copy(position, epoch) => read_copy(node, position, epoch),
+                Request::Status => {
+                    send(stream, &status(node))?;
+                    continue;
+                }
+                Request::Diverged(position) => {
+                    send(stream, &note_diverged(node, position))?;
+                    continue;
+                }
+                Request::Fetch(fetch) => {
+                    send(stream, &self.fetch(network, &fetch, &mut Vec::new()))?;
+                    continue;
+                }
+            };
+            send(stream, &bytes.as_deref().map(Bytes))?;
+        }
+    }
+
+    /// Counts the acknowledgement of a follower, and returns the next records in `bytes`.
+    fn fetch<'b>(
+        &mut self,
+        network: &Network,
+        fetch: &Fetch,
+        bytes: &'b mut Vec<u8>,
+    ) -> Result<Records<'b>> {
+        let node = self.node;
+        let log = &node.engine.log;
+        let state = node.state.lock();
+        let epoch = state.member.as_ref().and_then(|member| member.epochs.last());
+        let turn = check_leads(&state, epoch.is_some_and(|epoch| epoch.id == fetch.epoch_id))?;
+        drop(state);
+        if fetch.position > log.copyable() || fetch.incarnation == 0 {
+            let error =
+                Error::new(ErrorKind::Invalid, "the follower's log is longer than this one");
+            return Err(error.with_offset(fetch.position.get()).with_limit(log.copyable().get()));
+        }
+        if self.last_boundary(network, fetch.position)? != fetch.position {
+            let error = Error::new(ErrorKind::Invalid, "the follower's log ends within a record");
+            return Err(error.with_offset(fetch.position.get()));
+        }
+        let name = fetch.store_id.to_string();
+        self.acknowledge(turn, fetch.position, (fetch.incarnation, name), fetch.port)?;
+        if fetch.lacks_journal && self.journal_end.is_none() && log.check_unfenced().is_ok() {
+            self.journal_end = Some(node.journal.publish_all()?);
+        }
+        // policy: the request of a follower has arrived.
+        let timeout = Duration::from_millis(fetch.wait_ms).min(MAX_WAIT);
+        wait_for_records(node, fetch.position, fetch.acknowledged, timeout)?;
+        *bytes = read_repaired(node, network, fetch.position)?;
+        self.sent_end = end_after(&node.engine, fetch.position, bytes);
+        let records = Records {
+            start: log.start(),
+            end: log.copyable(),
+            acknowledged: log.acknowledged().unwrap_or(log.flushed()),
+            journal_end: self.journal_end,
+            bytes: Bytes(bytes),
         };
-        Ok((self.status(&self.state.lock())?, bytes))
+        // Otherwise all this may be from the log of another leader.
+        check_leads(&node.state.lock(), true).and_then(|now| check_turn(now == turn))?;
+        Ok(records)
     }
 
-    /// See [`Intent::Offsets`]. Queues that begin at 0 are omitted.
-    fn first_offsets(&self, position: Position, known: usize) -> Result<Vec<u8>> {
-        // The follower will lack the records of the earlier changes too.
-        if known == 0 && self.is_leading() {
-            self.journal.publish_all()?;
-            self.flush()?;
+    /// Returns `position`, or the last position before it at which the log may be acknowledged:
+    /// the end of a record.
+    pub fn last_boundary(&self, network: &Network, position: Position) -> Result<Position> {
+        let engine = &self.node.engine;
+        let mut boundary = engine.log.acknowledged().unwrap_or(position);
+        if position == self.sent_end || position <= boundary {
+            return Ok(position);
         }
-        self.engine.index_to(position)?;
-        let mut queues = Vec::new();
-        for queue in self.engine.queues.all() {
-            let first = QueueOffset::new(self.engine.queues.first_at(&queue, position)?);
-            if first > QueueOffset::ZERO {
-                let key = (queue.topic().to_owned(), queue.id());
-                queues.push((key, Bounds { min: first, max: first }));
+        loop {
+            let bytes = read_repaired(self.node, network, boundary)?;
+            let before = &bytes[..bytes.len().min((position - boundary) as usize)];
+            let len = valid_len(engine, boundary, before)?;
+            let next = end_after(engine, boundary, &bytes[..len]);
+            if len == 0 || next > position {
+                return Ok(boundary);
             }
-            if queues.len() == known.saturating_add(MAX_QUEUES) {
-                break;
-            }
+            boundary = next;
         }
-        let queues = queues.into_iter().skip(known).collect();
-        Ok(OffsetTable::of_bounds(position, queues).encode())
     }
 
-    /// Applies a request. Returns true if its sender has promised the same epoch.
-    fn accept(&self, address: &str, Request { sender, intent }: &Request) -> Result<bool> {
-        let state = &mut *self.state.lock();
-        self.observe(state, sender)?;
-        let is_current = sender.member.promised == state.member.promised;
-        match intent {
-            Intent::Found if is_current => self.save(state, |member| member.is_complete = true)?,
-            Intent::Follow(..) if is_current => {
-                let is_peer = |peer: &_| *peer == (sender.member.node, sender.listens);
-                let is_counted = self.counts_everyone() || state.peers.values().any(is_peer);
-                let address = address.to_owned();
-                let position = sender.end;
-                let report = FollowerReport { address, position, is_rocketmq: false, is_counted };
-                self.acknowledge(state, sender.member.node.to_string(), report);
-            }
-            _ => {}
-        }
-        Ok(is_current)
+    /// Notes that the follower with this incarnation and name has the log up to `position`.
+    pub fn acknowledge(
+        &self,
+        turn: u64,
+        position: Position,
+        (incarnation, name): (u64, String),
+        port: Option<u16>,
+    ) -> Result<()> {
+        let node = self.node;
+        let end = node.engine.log.copyable();
+        let now_ms = node.engine.clock.steady_ms();
+        let mut state = node.state.lock();
+        check_turn(state.turn == turn)?;
+        let Role::Leader { followers, .. } = &mut state.role else { return check_turn(false) };
+        let follower = followers.connected.entry(self.address).or_insert(Follower {
+            incarnation,
+            name,
+            port,
+            position,
+            required: end,
+            last_request: (end, now_ms),
+            caught_up_ms: now_ms,
+        });
+        follower.advance(position, end, now_ms);
+        node.count_acks(&state);
+        let can_take_over = node.can_take_over(&state);
+        drop(state);
+        if can_take_over { node.take_over(&node.lock_in(turn)?) } else { Ok(()) }
     }
+}
 
-    /// Returns false if only followers count that a promotion can reach and fence.
-    pub(super) fn counts_everyone(&self) -> bool {
-        self.options.peers.is_empty()
-    }
-
-    /// Records the position of the follower `name`, which may have several connections.
-    pub(super) fn acknowledge(&self, state: &mut NodeState, name: String, report: FollowerReport) {
-        if !self.is_leading() || report.position > self.engine.log.flushed() {
-            return;
-        }
-        state.followers.insert(report.address.clone(), (name, report));
-        let mut by_name = BTreeMap::new();
-        for (name, follower) in state.followers.values().filter(|(_, follower)| follower.is_counted)
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        let mut state = self.node.state.lock();
+        if let Role::Leader { followers, .. } = &mut state.role
+            && followers.connected.remove(&self.address).is_some()
         {
-            let known = by_name.entry(name).or_insert(follower.position);
-            *known = follower.position.max(*known);
-        }
-        let mut positions: Vec<_> = by_name.into_values().collect();
-        positions.sort_unstable();
-        let needed = self.options.min_followers as usize;
-        // Before a follower has reached this epoch, a promotion could still prefer another log.
-        let first = state.member.epochs.last().map_or(Position::ZERO, |(_, start)| *start);
-        let reached = positions.len().checked_sub(needed).and_then(|at| positions.get(at));
-        if let Some(&end) = reached
-            && end >= first
-        {
-            self.acks.raise(end);
+            self.node.count_acks(&state);
         }
     }
+}
 
-    /// Forgets the follower whose connection from `address` has ended.
-    pub(super) fn disconnect(&self, address: &str) {
-        if self.state.lock().followers.remove(address).is_some() {
-            self.pause.notify_always();
-        }
-    }
+/// Returns the turn of a leader. Fails in other nodes, or unless `is_expected`.
+pub(super) fn check_leads(state: &NodeState, is_expected: bool) -> Result<u64> {
+    check_turn(is_expected && matches!(state.role, Role::Leader { .. })).map(|()| state.turn)
+}
 
-    /// Waits until the log extends past `position` or is fenced, at most for `timeout`, and flushes
-    /// it.
-    pub(super) fn wait_for_records(&self, position: Position, timeout: Duration) -> Result<()> {
-        let log = &self.engine.log;
-        if log.visible().end() <= position {
-            let condition = WaitCondition::new(WaitTarget::UnfencedTail, position.get());
-            Watcher::new(&self.engine, condition, None).wait(timeout)?;
-        }
-        if log.flushed() <= position { log.flush_to(log.visible().end()) } else { Ok(()) }
-    }
+fn check_turn(is_current: bool) -> Result<()> {
+    let text = "the node does not lead this epoch";
+    if is_current { Ok(()) } else { Err(Error::new(ErrorKind::NotLeader, text)) }
+}
 
-    /// Returns bytes at `position`, or none if the durable log does not contain it. Only durable
-    /// bytes are sent, so that no follower is ahead of a leader that restarts.
-    pub(super) fn read_flushed(&self, position: Position, max_bytes: u64) -> Result<Vec<u8>> {
-        let log = &self.engine.log;
-        let flushed = self.engine.log.flushed();
-        if (log.start()..flushed).contains(&position) {
-            log.read_raw(position..flushed.min(position + max_bytes))
-        } else {
-            Ok(Vec::new())
+fn status(node: &Node) -> Result<Status> {
+    let log = &node.engine.log;
+    node.check_log()?;
+    let gaps = log.snapshot().gaps_in(log.start()..log.appended());
+    let start = gaps.last().map_or(log.start(), |gap| gap.end);
+    let state = node.state.lock();
+    check_leads(&state, true)?;
+    let member = state.member();
+    let segment_len = node.engine.options.segment_size;
+    Ok(Status { group_id: member.group_id, epochs: member.epochs, segment_len, start })
+}
+
+/// See [`Request::Read`].
+fn read_unverified(node: &Node, position: Position) -> Result<Vec<u8>> {
+    let log = &node.engine.log;
+    let is_in_log = (log.start()..log.flushed()).contains(&position);
+    if is_in_log { log.read_copyable(position, FETCH_BYTES) } else { Ok(Vec::new()) }
+}
+
+/// See [`Request::Offsets`]. Queues that begin at 0 are omitted.
+fn first_offsets(node: &Node, position: Position, known: usize) -> Result<Vec<u8>> {
+    let all = &node.engine.queues;
+    node.engine.index_to(position)?;
+    let mut queues = Vec::new();
+    for queue in all.all() {
+        let first = QueueOffset::new(all.first_at(&queue, position)?);
+        if first > QueueOffset::ZERO {
+            let key = (queue.topic().to_owned(), queue.id());
+            queues.push((key, Bounds { min: first, max: first }));
+        }
+        if queues.len() == known.saturating_add(MAX_QUEUES) {
+            break;
         }
     }
+    // Otherwise retention has raised some of the offsets in the meantime.
+    if node.engine.log.start() > position {
+        return Err(Error::new(ErrorKind::Gone, "the leader has deleted more of its log"));
+    }
+    let queues = queues.into_iter().skip(known).collect();
+    Ok(OffsetTable::of_bounds(position, queues).encode())
+}
+
+/// Stops a leader outside a group if it has lost acknowledged records in a restart, for example
+/// because it was restored from a backup. In a group, it would not have become the leader.
+fn note_diverged(node: &Node, position: Position) -> Result<()> {
+    let changing = node.changing.lock();
+    let member = node.member();
+    if !member.is_leader || !is_restart_at(&member.epochs, position) {
+        return Ok(());
+    }
+    let text = format!("a follower has records from position {position} on that this log has lost");
+    log::error!("no longer the leader: {text}");
+    node.step_down(&changing, &text);
+    node.state.lock().report = diverged(position, &text);
+    node.save(&changing, |member| member.is_leader = false)
+}
+
+/// Waits at most for `timeout` until the log extends past `position`, or is acknowledged past
+/// `known`.
+pub(super) fn wait_for_records(
+    node: &Node,
+    position: Position,
+    known: Position,
+    timeout: Duration,
+) -> Result<()> {
+    let log = &node.engine.log;
+    if log.acknowledged().is_some() {
+        log.wait_for_copy(position, known, timeout);
+        return node.engine.check_open();
+    }
+    if log.visible().end() <= position && known >= position {
+        let condition = WaitCondition::new(WaitTarget::Tail, position.get());
+        Watcher::new(&node.engine, condition, None).wait(timeout)?;
+    }
+    // Followers show these records at once, so no crash of the leader may lose them.
+    if log.flushed() <= position { log.flush_to(log.visible().end()) } else { Ok(()) }
 }

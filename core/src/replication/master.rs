@@ -10,9 +10,9 @@ use spanlog_engine::base::bytes::array;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::replication::compare::{find_obstacle, last_record};
+use crate::replication::compare::{find_difference, last_record};
 use crate::replication::network::{Network, Stream};
-use crate::replication::node::Node;
+use crate::replication::node::{Node, diverged, waiting};
 use crate::replication::report::{Replication, ReplicationState};
 
 /// Silence after which RocketMQ ends a connection. It sends a heartbeat every 5 seconds.
@@ -126,16 +126,26 @@ impl<'a> MasterLog<'a> {
             self.acknowledge(position.min(last))?;
             Ok(bytes)
         };
-        let obstacle = find_obstacle(engine, start, node.diverged_at(), source)?;
-        Ok(obstacle.map_or(Ok(engine.log.appended().max(start)), Err))
+        let end = engine.log.appended();
+        if end < start && engine.log.snapshot().last().is_some() {
+            // The master does not tell at which offsets its queues continue.
+            let text = format!("the log ends at {end}, the master's begins at {start}: replace it");
+            return Ok(Err(waiting(&text)));
+        }
+        let known = node.state.lock().report.diverged_at;
+        let Some(at) = find_difference(engine, start, known, source)? else {
+            return Ok(Ok(end.max(start)));
+        };
+        Ok(Err(diverged(at, &format!("the master lacks the records from position {at} on"))))
     }
 }
 
-/// Copies the master's log until an error or an obstacle occurs, or a node is promoted.
-pub fn follow_master(node: &Node, network: &Network, address: &str) -> Result<()> {
-    let log = &node.engine.log;
+/// Copies the master's log until an error or an obstacle occurs, or the node is promoted.
+pub fn follow_master(node: &Node, network: &Network, turn: u64, address: &str) -> Result<()> {
+    let engine = &node.engine;
+    let log = &engine.log;
     let mut master = MasterLog::new(network, address);
-    let report = |report| node.set_report(Replication { leader: Some(address.into()), ..report });
+    let report = |report| node.set_report(turn, report);
     let mut next = match master.compare(node)? {
         Ok(next) => next,
         Err(obstacle) => {
@@ -143,16 +153,23 @@ pub fn follow_master(node: &Node, network: &Network, address: &str) -> Result<()
             return Ok(());
         }
     };
+    // The master's records belong to no epoch.
+    node.save(&node.lock_in(turn)?, |member| member.epochs.clear())?;
     master.acknowledge(log.flushed())?;
     let end = log.appended();
     let mut heartbeats = 0;
     loop {
         let bytes = master.read(next)?;
-        let received = node.receive(&mut node.state.lock(), 0, next, &bytes);
+        let mut incoming = node.lock_in(turn)?;
+        let received =
+            if bytes.is_empty() { Ok(()) } else { incoming.append(engine, next, &bytes) };
+        drop(incoming);
         next += bytes.len() as u64;
         let has_input = received.is_ok() && master.stream.as_ref().is_some_and(Stream::has_input);
         if !has_input || log.appended().since(log.flushed()) >= FLUSH_BYTES {
-            received.and(node.flush())?;
+            received.and(log.flush_to(log.appended()))?;
+            engine.index_appended();
+            engine.notify_appended();
             master.acknowledge(log.flushed())?;
             // Not earlier, because storing the next record may fail on every connection.
             if bytes.is_empty() || log.appended() > end {

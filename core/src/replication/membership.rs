@@ -1,4 +1,4 @@
-//! The file with the role of a store in its group (`FORMAT.md`, section 8).
+//! The file with the group of a store and the epochs of its log (`FORMAT.md`, section 8).
 
 use std::path::Path;
 
@@ -11,37 +11,41 @@ use spanlog_engine::error::{Error, ErrorKind, Result};
 use crate::encoding::decode;
 
 /// The first bytes of the file.
-const MAGIC: &[u8] = b"SPLR\0\0\0\x01";
+const MAGIC: &[u8] = b"SPLR\0\0\0\x02";
 
-/// The term of one leader. The upper 32 bits count promotions. The others are random, so that
-/// concurrent promotions differ. Records from before the first promotion have epoch 0.
-pub type Epoch = u64;
+/// The highest epoch number and id. All languages and JSON represent it exactly.
+pub const MAX_NUMBER: u64 = (1 << 53) - 1;
+
+/// A part of the log that one leader has written between opening and closing its store. Two logs
+/// that have the same epoch are equal up to where it ends in the shorter one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Epoch {
+    /// Counts the changes of the leader. A leader without a group keeps it when it restarts.
+    pub number: u64,
+    /// A random number, which distinguishes epochs with the same number.
+    pub id: u64,
+    /// Its first position.
+    pub start: Position,
+}
 
 /// What a node keeps across restarts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// Random id of the node; 0 in a store that was never replicated.
-    pub node: u64,
-    /// Random id of its group; 0 until it has promised an epoch.
-    pub group: u64,
-    /// The node ignores leaders of earlier epochs.
-    pub promised: Epoch,
-    /// The node is the leader of that epoch.
+    /// The id of the group whose log this is, or 0.
+    pub group_id: u64,
+    /// The node leads without a group, also after a restart.
     pub is_leader: bool,
-    /// False until a new node has caught up once. It may replace a node that had acknowledged more.
-    pub is_complete: bool,
-    /// The option of the last leader.
+    /// With `is_leader`: its option `min_followers`.
     pub min_followers: u32,
-    /// The epochs of the last leader's log, each with its first position.
-    pub epochs: Vec<(Epoch, Position)>,
+    /// With `is_leader`: the address that it followed before its promotion.
+    pub former_leader: Option<String>,
+    /// Its log began after that of the group, and has no copy of the whole journal yet.
+    pub lacks_journal: bool,
+    /// The last epochs of the leader's log, oldest first. A follower may not have reached them all.
+    pub epochs: Vec<Epoch>,
 }
 
 impl Membership {
-    /// Returns false for an epoch that no group reaches, so that counting on cannot overflow.
-    pub fn is_valid(&self) -> bool {
-        self.promised <= i64::MAX as u64
-    }
-
     /// Returns the content of the file.
     #[cfg(feature = "replication")]
     pub fn encode(&self) -> Result<Vec<u8>> {
@@ -51,19 +55,27 @@ impl Membership {
     }
 }
 
-/// Reads the saved role. A store without the file has the default one.
-pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Membership> {
-    let Some(bytes) = disk.read(path)? else { return Ok(Membership::default()) };
+/// Returns true if the epochs are in order, and calculations with them cannot overflow.
+pub fn are_valid(epochs: &[Epoch]) -> bool {
+    let is_small =
+        |epoch: &Epoch| epoch.number <= MAX_NUMBER && epoch.start <= Position::MAX_STORED;
+    epochs.iter().all(is_small) && epochs.is_sorted_by_key(|epoch| epoch.start)
+}
+
+/// Reads the file. Returns `None` for a store that was never replicated.
+pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Option<Membership>> {
+    let Some(bytes) = disk.read(path)? else { return Ok(None) };
     let intact = bytes
         .split_last_chunk()
         .filter(|(content, stored)| checksum(content) == u32::from_be_bytes(**stored));
     let text = "the replication state is corrupt";
     let corrupt = || Error::new(ErrorKind::Corrupt, text).at(path).with_offset(0);
     let Some(fields) = intact.ok_or_else(corrupt)?.0.strip_prefix(MAGIC) else {
-        let text = "a later release of spanlog has written the replication state";
+        let text = "another release of spanlog has written the replication state";
         return Err(Error::new(ErrorKind::Version, text).at(path));
     };
-    decode(fields).ok().filter(Membership::is_valid).ok_or_else(corrupt)
+    let member = decode::<Membership>(fields).ok().filter(|member| are_valid(&member.epochs));
+    member.map(Some).ok_or_else(corrupt)
 }
 
 #[cfg(all(test, feature = "replication"))]
@@ -74,18 +86,17 @@ mod tests {
     #[test]
     fn bytes_of_the_file_are_stable() {
         let member = Membership {
-            node: 1,
-            group: 2,
-            promised: 300,
+            group_id: 300,
             is_leader: true,
-            is_complete: false,
             min_followers: 4,
-            epochs: vec![(5, Position::new(6))],
+            former_leader: Some("a:1".into()),
+            lacks_journal: false,
+            epochs: vec![Epoch { number: 5, id: 6, start: Position::new(7) }],
         };
         let bytes = member.encode().unwrap();
         assert_eq!(
             bytes[..bytes.len() - 4],
-            *b"SPLR\0\0\0\x01\x01\x02\xAC\x02\x01\0\x04\x01\x05\x06"
+            *b"SPLR\0\0\0\x02\xAC\x02\x01\x04\x01\x03a:1\0\x01\x05\x06\x07"
         );
     }
 }

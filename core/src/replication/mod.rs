@@ -1,25 +1,28 @@
-//! Replication of the log to other stores (`docs/replication.md`, decision 52).
+//! Replication of the log to other stores (`docs/replication.md`, decision 85).
 //!
-//! Followers fetch bytes from the leader, and each request acknowledges what they have flushed.
-//! Every leader has an *epoch*. A node that has *promised* an epoch ignores all earlier ones, which
-//! fences old leaders.
+//! **This module copies bytes and decides nothing.** In a group, a coordinator assigns the roles and
+//! the followers that are in sync; otherwise the options and the operator do.
 //!
-//! `node`, `lead`, `follow`, `compare` and `promote` contain the protocol. They use no socket or
-//! thread, so that a simulation can run them. `replicator` adds both; `master` and `slave` speak
-//! RocketMQ's HA protocol. Without the Cargo feature `replication`, only `acks`,
-//! `membership` and `report` remain.
+//! `replica` gives a `node` its role, and `replicator` its threads. A follower fetches records
+//! (`follow`), and each request acknowledges what it has flushed. The leader answers (`lead`), and
+//! tells the engine what its `followers` have: only that is visible to readers. `epochs` finds where
+//! two logs part, `repair` replaces corrupt records, and `master` and `slave` speak RocketMQ's HA
+//! protocol. Without the Cargo feature `replication`, only `membership` and `report` remain.
 //!
 //! # Lock order
 //!
-//! `Node::state`, then the lock of the parked messages, which a change of the role takes, then the
-//! locks of the engine. `Node::state` is never held during a call of another node. The lock of
-//! [`Acks`] is taken last.
+//! `Node::changing`, then all other locks of the store. `Node::state` is held only briefly, and
+//! only the engine's lock for acknowledgements is taken after it. The thread that serves a follower
+//! must not wait for a lock whose holder waits for acknowledgements.
 
-mod acks;
 #[cfg(feature = "replication")]
 mod compare;
 #[cfg(feature = "replication")]
+mod epochs;
+#[cfg(feature = "replication")]
 mod follow;
+#[cfg(feature = "replication")]
+mod followers;
 #[cfg(feature = "replication")]
 mod incoming;
 #[cfg(feature = "replication")]
@@ -32,20 +35,17 @@ mod network;
 #[cfg(feature = "replication")]
 mod node;
 #[cfg(feature = "replication")]
-mod promote;
-#[cfg(feature = "replication")]
 mod protocol;
+#[cfg(feature = "replication")]
+mod repair;
 #[cfg_attr(not(feature = "replication"), path = "disabled.rs")]
 mod replica;
 #[cfg(feature = "replication")]
 mod replicator;
 mod report;
-#[cfg(all(test, feature = "replication"))]
-mod simulation_tests;
 #[cfg(feature = "replication")]
 mod slave;
 
-pub use acks::Acks;
 pub use membership::read_membership;
 pub use replica::Replica;
-pub use report::{FollowerReport, Replication, ReplicationState};
+pub use report::{Assignment, FollowerReport, NodeRole, Promotion, Replication, ReplicationState};

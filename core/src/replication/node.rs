@@ -1,322 +1,348 @@
 //! [`Node`]: the role of a store, and the changes of it.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog_engine::Engine;
-use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::base::sync::Mutex;
+use spanlog_engine::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
+use spanlog_engine::cleaner::Cleaner;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::replication::acks::Acks;
+use crate::replication::epochs::{begin, epoch_at, last_number, random_id};
+use crate::replication::followers::Followers;
 use crate::replication::incoming::Incoming;
-use crate::replication::membership::{Epoch, Membership, read_membership};
-use crate::replication::protocol::{Intent, Request, Status, epoch_after, random_id};
-use crate::replication::report::{FollowerReport, Replication, ReplicationState};
+use crate::replication::membership::Membership;
+use crate::replication::network::Stream;
+use crate::replication::report::{Promotion, Replication, ReplicationState};
+
+/// How long a leader that hands over waits for running appends.
+const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// Fences the log or lifts its fence, and stops or starts whatever appends in the background.
 pub type SetFenced = Box<dyn Fn(bool) + Send + Sync>;
 
-/// A store as a member of a replication group.
+/// Proof that the role cannot change, and that no other thread copies records. It keeps the part of
+/// a record that has arrived from a RocketMQ master or through `append_log`.
+pub type Changing<'a> = MutexGuard<'a, Incoming>;
+
+/// A store as a node.
 pub struct Node {
     pub(super) engine: Arc<Engine>,
-    pub(super) options: Options,
-    pub(super) acks: Arc<Acks>,
     pub(super) journal: Arc<Journal>,
-    set_fenced: SetFenced,
-    /// Ends a pause of the thread that asks the peers: when the role changes, a follower
-    /// disconnects or the store is closed.
-    pub(super) pause: Notifier,
-    /// Held while bytes of another log are appended and flushed, so that a promise covers all that
-    /// the node acknowledges. Never held during a call of another node.
+    pub(super) cleaner: Arc<Cleaner>,
+    pub(super) set_fenced: SetFenced,
+    pub(super) incarnation: u64,
+    /// See [`Changing`]. Never held during a call of another node.
+    pub(super) changing: Mutex<Incoming>,
+    /// Held only briefly.
     pub(super) state: Mutex<NodeState>,
+    /// Notified when the role changes, and when the store is closed.
+    pub(super) changed: Condvar,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct NodeState {
-    pub member: Membership,
-    pub incoming: Incoming,
-    /// What a follower last found. It applies while the node is not the leader.
+    /// The options of the store, or those with which it has joined a group since.
+    pub options: Arc<Options>,
+    /// What is saved. `None` if the store was never replicated.
+    pub member: Option<Membership>,
+    pub role: Role,
+    /// Counts the changes of the role. A thread that works for an earlier one ends.
+    pub turn: u64,
+    /// The highest epoch that was assigned.
+    pub epoch: u64,
+    /// The epoch that this incarnation has led, unless it has followed since.
+    pub led: Option<u64>,
+    /// The other members of the group.
+    pub peers: Vec<String>,
+    pub promotion: Promotion,
+    /// No peer had a copy of a corrupt record that is not acknowledged yet.
+    pub has_corrupt_tail: bool,
+    /// `state`, `problem`, `leader_end` and `diverged_at`, unless the node leads.
     pub report: Replication,
-    /// The followers by the address of their connection, each with a name that it keeps when it
-    /// reconnects.
-    pub followers: BTreeMap<String, (String, FollowerReport)>,
-    /// The id and the option `peer_listen` of the node that last answered at each peer's address.
-    pub peers: BTreeMap<String, (u64, Option<SocketAddr>)>,
+}
+
+#[derive(Debug)]
+pub(super) enum Role {
+    Waiting,
+    Leader {
+        followers: Followers,
+        /// The log stays fenced until the followers have acknowledged this position.
+        takeover: Option<Position>,
+    },
+    Follower {
+        address: String,
+        /// Shut down when the role changes, so that its thread ends.
+        stream: Option<Stream>,
+    },
+}
+
+impl NodeState {
+    pub fn member(&self) -> Membership {
+        self.member.clone().unwrap_or_default()
+    }
 }
 
 impl Node {
-    /// Creates the node of a store that is not replicated. See [`Node::load`].
+    /// Creates the node of a store that is not replicated.
     pub fn new(
+        cleaner: &Arc<Cleaner>,
         engine: &Arc<Engine>,
-        options: &Options,
-        acks: &Arc<Acks>,
         journal: &Arc<Journal>,
+        options: &Options,
         set_fenced: SetFenced,
     ) -> Self {
+        let state = NodeState {
+            options: Arc::new(options.clone()),
+            member: None,
+            role: Role::Leader { followers: Followers::default(), takeover: None },
+            turn: 0,
+            epoch: 0,
+            led: None,
+            peers: Vec::new(),
+            promotion: Promotion::None,
+            has_corrupt_tail: false,
+            report: Replication::default(),
+        };
         Self {
             engine: Arc::clone(engine),
-            options: options.clone(),
-            acks: Arc::clone(acks),
             journal: Arc::clone(journal),
+            cleaner: Arc::clone(cleaner),
             set_fenced,
-            pause: Notifier::default(),
-            state: Mutex::default(),
+            incarnation: random_id(),
+            changing: Mutex::default(),
+            state: Mutex::new(state),
+            changed: Condvar::new(),
         }
     }
 
-    /// Reads the saved role. A store without one gets the role that its options imply.
-    pub fn load(&self) -> Result<()> {
-        let options = &self.options;
-        let state = &mut *self.state.lock();
-        state.report.state = ReplicationState::Waiting;
-        let text = "the store is a follower, and was not opened for writing with peers or master";
-        state.report.problem = (options.read_only || !options.has_source()).then(|| text.into());
-        state.member = match read_membership(self.engine.disk.as_ref(), &self.path()) {
-            // Reading messages does not need the role.
-            Err(_) if options.read_only => Membership::default(),
-            member => member.inspect_err(|_| self.set_leading(false))?,
-        };
-        if state.member.node == 0 && !options.replicates() {
-            return Ok(());
-        }
-        if state.member.node == 0 {
-            self.save(state, |member| member.node = random_id())?;
-            if !options.has_source() {
-                let epoch = self.promise_next(state)?;
-                self.lead(state, epoch)?;
-            }
-        }
-        if state.member.is_leader && !options.read_only {
-            self.save(state, |member| {
-                member.min_followers = options.min_followers.max(member.min_followers)
-            })?;
-        }
-        // Otherwise a forgotten option would acknowledge messages that no follower has.
-        let is_alone = state.member.min_followers > options.min_followers && !options.read_only;
-        self.set_leading(state.member.is_leader && !is_alone);
-        // Followers may have more than the watermark that a killed process has saved.
-        if options.replicates() { self.flush() } else { Ok(()) }
+    pub(super) fn options(&self) -> Arc<Options> {
+        Arc::clone(&self.state.lock().options)
     }
 
-    fn path(&self) -> PathBuf {
-        private_dir(&self.engine.root).join(REPLICATION)
+    pub(super) fn member(&self) -> Membership {
+        self.state.lock().member()
     }
 
     /// Changes the membership, durably or not at all.
     pub(super) fn save(
         &self,
-        state: &mut NodeState,
+        _: &Changing<'_>,
         change: impl FnOnce(&mut Membership),
     ) -> Result<()> {
         let engine = &self.engine;
-        let mut member = state.member.clone();
+        let saved = self.state.lock().member.clone();
+        let mut member = saved.clone().unwrap_or_default();
         change(&mut member);
-        if member != state.member {
+        if saved.as_ref() != Some(&member) {
             engine.check_writable()?;
             let bytes = member.encode()?;
-            engine.directories.write_with_reserve(|| engine.disk.replace(&self.path(), &bytes))?;
-            state.member = member;
+            let path = private_dir(&engine.root).join(REPLICATION);
+            engine.directories.write_with_reserve(|| engine.disk.replace(&path, &bytes))?;
+            self.state.lock().member = Some(member);
         }
         Ok(())
     }
 
-    /// Starts or stops everything that appends.
-    fn set_leading(&self, is_leading: bool) {
-        if is_leading != self.is_leading() {
-            (self.set_fenced)(!is_leading);
-            self.acks.wake();
-            self.engine.notify_waiters();
-            self.pause.notify_always();
+    /// Keeps the role from changing. Fails if it has changed since `turn`.
+    pub(super) fn lock_in(&self, turn: u64) -> Result<Changing<'_>> {
+        let changing = self.changing.lock();
+        self.engine.check_open()?;
+        if self.state.lock().turn != turn {
+            return Err(Error::new(ErrorKind::NotLeader, "the role of the node has changed"));
         }
+        Ok(changing)
     }
 
-    pub(super) fn is_leading(&self) -> bool {
-        self.engine.log.check_unfenced().is_ok()
+    /// Waits at most for `timeout` while `still` returns true and the store is open.
+    pub(super) fn wait_while(&self, timeout: Duration, still: impl Fn(&NodeState) -> bool) {
+        let waits = |state: &mut NodeState| still(state) && !self.engine.is_closed();
+        drop(wait_while(&self.changed, self.state.lock(), timeout, waits));
     }
 
-    /// Makes the whole log durable and readable.
-    pub(super) fn flush(&self) -> Result<()> {
-        let engine = &self.engine;
-        let has_new_records = engine.indexed() < engine.log.appended();
-        engine.log.flush_to(engine.log.appended())?;
-        // Readers index only the messages whose offsets were assigned here.
-        engine.index_appended();
-        if has_new_records {
-            engine.notify_appended();
-        }
-        Ok(())
-    }
-
-    /// Returns the status of this node. Fails if its log may lack records that it has acknowledged.
-    pub(super) fn status(&self, state: &NodeState) -> Result<Status> {
-        let engine = &self.engine;
+    /// Stops leading or following. The node acknowledges nothing for its old leader afterwards.
+    pub(super) fn step_down(&self, _: &Changing<'_>, reason: &str) {
         let log = &self.engine.log;
-        engine.check_open()?;
-        log.poison().check()?;
-        if let Some(why) = log.no_appends() {
-            return Err(Error::new(ErrorKind::Offline, why));
+        log.set_leader(None);
+        log.set_fenced(true);
+        let mut state = self.state.lock();
+        // This ends the waits of callers that hold the locks which `set_fenced` takes.
+        log.end_term();
+        let old = std::mem::replace(&mut state.role, Role::Waiting);
+        state.turn += 1;
+        state.report = waiting(reason);
+        drop(state);
+        self.changed.notify_all();
+        match old {
+            Role::Leader { .. } => (self.set_fenced)(true),
+            Role::Follower { stream: Some(stream), .. } => stream.shutdown(),
+            Role::Follower { .. } | Role::Waiting => {}
         }
-        let member = Membership { is_leader: self.is_leading(), ..state.member.clone() };
-        let gaps = log.snapshot().gaps_in(log.start()..log.appended());
-        let start = gaps.last().map_or(log.start(), |gap| gap.end);
-        let listens = self.options.peer_listen;
-        let segment_len = engine.options.segment_size;
-        Ok(Status { member, listens, segment_len, start, end: log.flushed().max(start) })
     }
 
-    pub(super) fn request(&self, intent: Intent) -> Result<Request> {
-        Ok(Request { sender: self.status(&self.state.lock())?, intent })
-    }
-
-    /// Promises the epoch of another node if it is later. A leader steps down.
-    ///
-    /// # Errors
-    /// `Foreign` if that node belongs to another group.
-    pub(super) fn observe(&self, state: &mut NodeState, other: &Status) -> Result<()> {
-        other.check()?;
-        let local = &state.member;
-        let other = &other.member;
-        // Concurrent first promotions create several groups, so only a log binds a node to one.
-        let is_later = match (local.epochs.is_empty(), other.epochs.is_empty()) {
-            (false, false) if local.group != other.group => {
-                return Err(Error::new(ErrorKind::Foreign, "the node belongs to another group"));
-            }
-            (is_new, other_is_new) if local.group != other.group && is_new != other_is_new => {
-                is_new
-            }
-            _ => other.promised > local.promised,
-        };
-        if is_later { self.promise(state, other.group, other.promised) } else { Ok(()) }
-    }
-
-    /// Promises a new epoch of this node, and returns it.
-    pub(super) fn promise_next(&self, state: &mut NodeState) -> Result<Epoch> {
-        let group = if state.member.group == 0 { random_id() } else { state.member.group };
-        let epoch = epoch_after(state.member.promised);
-        assert!(epoch > state.member.promised, "a new epoch is later than all promised ones");
-        self.promise(state, group, epoch)?;
-        Ok(epoch)
-    }
-
-    fn promise(&self, state: &mut NodeState, group: u64, epoch: Epoch) -> Result<()> {
-        if state.member.is_leader {
-            log::warn!("no longer the leader: epoch {} has begun", epoch >> 32);
+    /// Refuses further appends, and gives the followers a moment to get all that the leader has.
+    pub(super) fn drain(&self, _: &Changing<'_>) {
+        let log = &self.engine.log;
+        if log.check_unfenced().is_err() || log.lacks_followers() {
+            return;
         }
-        // Even if the promise cannot be saved.
-        self.set_leading(false);
-        state.followers.clear();
-        state.report = Replication { state: ReplicationState::Waiting, ..Replication::default() };
-        self.flush()?;
-        self.save(state, |member| {
-            member.group = group;
-            member.promised = epoch;
-            member.is_leader = false;
+        let logged = self.engine.unlogged.log();
+        log.set_fenced(true);
+        let drained = log.sleep_until_acknowledged(log.term(), log.appended(), DRAIN_TIME);
+        if let Err(error) = logged.and(drained) {
+            log::warn!("handing over with unacknowledged records: {error}");
+        }
+    }
+
+    /// Saves that the log continues in a new epoch. Requires: no thread appends.
+    pub(super) fn begin_epoch(
+        &self,
+        changing: &Changing<'_>,
+        number: u64,
+        change: impl FnOnce(&mut Membership),
+    ) -> Result<()> {
+        let log = &self.engine.log;
+        log.flush_to(log.appended())?;
+        self.save(changing, |member| {
+            begin(&mut member.epochs, number, log.appended());
+            change(member);
         })
     }
 
-    /// Becomes the leader of `epoch`.
-    pub(super) fn lead(&self, state: &mut NodeState, epoch: Epoch) -> Result<()> {
-        check_promised(state, epoch)?;
-        self.flush()?;
-        let end = self.status(state)?.end;
-        // Appends take their offsets from the queues.
-        self.engine.index_to(end)?;
-        self.journal.take_over()?;
-        self.save(state, |member| {
-            member.epochs.retain(|(_, start)| *start <= end);
-            member.epochs.push((epoch, end));
-            member.is_leader = true;
-            member.is_complete = true;
-            member.min_followers = self.options.min_followers;
-        })?;
-        assert_eq!(state.member.promised, epoch, "a node only leads the epoch that it promised");
-        self.set_leading(true);
-        log::info!("leading epoch {} from position {end}", epoch >> 32);
+    /// Serves followers, and accepts appends once they have the whole log. `in_sync` is `None`
+    /// outside a group. Requires: the node neither leads nor follows.
+    pub(super) fn lead(&self, changing: &Changing<'_>, in_sync: Option<Vec<u64>>) -> Result<()> {
+        let log = &self.engine.log;
+        let mut state = self.state.lock();
+        let min_followers = state.options.min_followers as usize;
+        let followers = Followers { in_sync, min_followers, ..Followers::default() };
+        log.begin_term(state.options.replication_timeout);
+        state.role = Role::Leader { followers, takeover: Some(log.appended()) };
+        state.report = waiting("the followers do not have the whole log yet");
+        self.count_acks(&state);
+        drop(state);
+        self.take_over(changing)
+    }
+
+    /// Tells the log what the followers have. Requires: the lock of `state` is held, so that an old
+    /// result cannot replace a new one.
+    pub(super) fn count_acks(&self, state: &NodeState) {
+        let Role::Leader { followers, takeover } = &state.role else { return };
+        let is_short = followers.count() < followers.min_followers;
+        self.engine.log.set_lacks_followers(is_short || takeover.is_some());
+        self.engine.set_replicated(followers.replicated());
+    }
+
+    /// Returns true if [`Node::take_over`] has something to do.
+    pub(super) fn can_take_over(&self, state: &NodeState) -> bool {
+        let visible = self.engine.log.visible().end();
+        matches!(state.role, Role::Leader { takeover: Some(end), .. } if end <= visible)
+    }
+
+    /// Begins to accept appends, if the followers have acknowledged the whole log. Only then is it
+    /// indexed, so that the next queue offsets, the cursors and the parked messages are known.
+    pub(super) fn take_over(&self, _: &Changing<'_>) -> Result<()> {
+        if !self.can_take_over(&self.state.lock()) {
+            return Ok(());
+        }
+        let engine = &self.engine;
+        let epochs = self.member().epochs;
+        let is_restart = epochs.last_chunk().is_some_and(|[old, new]| old.number == new.number);
+        engine.index_to(engine.log.appended())?;
+        self.journal.take_over(!is_restart)?;
+        (self.set_fenced)(false);
+        let mut state = self.state.lock();
+        if let Role::Leader { takeover, .. } = &mut state.role {
+            *takeover = None;
+        }
+        self.count_acks(&state);
+        drop(state);
+        self.changed.notify_all();
+        log::info!("leading epoch {} from position {}", last_number(&epochs), engine.indexed());
+        // A follower must not become the leader with changes that this node never got.
+        self.journal.step(engine.clock.now_ms());
+        // Readers come here now, so the log is checked for corrupt records.
+        engine.log.suspects.get().inspect(|suspects| suspects.notifier.notify_always());
         Ok(())
     }
 
-    /// Appends bytes of the log of `epoch` without flushing them.
-    pub(super) fn receive(
-        &self,
-        state: &mut NodeState,
-        epoch: Epoch,
-        position: Position,
-        bytes: &[u8],
-    ) -> Result<()> {
-        check_promised(state, epoch)?;
-        if bytes.is_empty() { Ok(()) } else { state.incoming.append(&self.engine, position, bytes) }
-    }
-
-    /// See [`Store::append_log`](crate::Store::append_log).
-    pub fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
-        let engine = &self.engine;
-        let mut state = self.state.lock();
-        if state.member.node != 0 {
-            let text = "cannot append raw bytes to a node of a replication group";
-            return Err(Error::new(ErrorKind::Invalid, text).at(&engine.root));
+    /// Sets what the node reports in `turn`, and logs changes.
+    pub(super) fn set_report(&self, turn: u64, new: Replication) {
+        let state = &mut *self.state.lock();
+        if state.turn != turn {
+            return;
         }
-        let outcome = state.incoming.append(engine, position, bytes);
-        let end = engine.log.appended();
-        // Later appends take their offsets from the queues.
-        let indexed = engine.check_writable().and_then(|()| engine.flush_and_index_to(end));
-        engine.notify_appended();
-        outcome?;
-        indexed?;
-        Ok(end)
+        let kind = |report: &Replication| (report.state, report.problem.is_some());
+        let is_new = kind(&state.report) != kind(&new) && !self.engine.is_closed();
+        if let (true, Role::Follower { address, .. }) = (is_new, &state.role) {
+            match &new.problem {
+                Some(problem) => log::warn!("cannot follow {address}: {problem}"),
+                None => log::info!("following {address}"),
+            }
+        }
+        state.report = new;
     }
 
-    /// Blocks until changes that began before the store was closed have ended.
-    pub fn wait_for_calls(&self) {
-        drop(self.state.lock());
+    /// Fails if the log may lack records that the node has acknowledged, or cannot take more.
+    pub(super) fn check_log(&self) -> Result<()> {
+        let log = &self.engine.log;
+        self.engine.check_open()?;
+        log.poison().check()?;
+        log.no_appends().map_or(Ok(()), |why| Err(Error::new(ErrorKind::Offline, why)))
     }
 
     /// See [`Store::replication`](crate::Store::replication).
-    pub fn report(&self, address: Option<SocketAddr>) -> Replication {
+    pub fn report(&self) -> Replication {
         let engine = &self.engine;
-        let state = self.state.lock();
-        let waits = self.options.min_followers > 0;
-        let role = if self.is_leading() {
-            Replication {
-                acknowledged: waits.then(|| self.acks.position()),
-                followers: state.followers.values().map(|(_, report)| report.clone()).collect(),
-                ..Replication::default()
+        let log = &engine.log;
+        let has_journal = self.journal.is_usable();
+        let is_full = engine.is_full();
+        let state = &mut *self.state.lock();
+        let mut report = state.report.clone();
+        match &mut state.role {
+            Role::Leader { followers, takeover } => {
+                if takeover.is_none() {
+                    let problem =
+                        log.lacks_followers().then(|| "too few followers are in sync".into());
+                    report = Replication { problem, ..Replication::default() };
+                }
+                let now_ms = engine.clock.steady_ms();
+                report.followers = followers.report(log.visible().end(), log.copyable(), now_ms);
             }
-        } else if state.member.is_leader {
-            let problem = Some(lower_minimum(&self.options, state.member.min_followers));
-            Replication { state: ReplicationState::Waiting, problem, ..Default::default() }
-        } else {
-            state.report.clone()
-        };
-        let epoch = state.member.promised >> 32;
-        let address = address.map(|address| address.to_string());
-        Replication { epoch, address, flushed: engine.log.flushed(), ..role }
+            Role::Follower { address, .. } => report.leader = Some(address.clone()),
+            Role::Waiting => {}
+        }
+        let member = state.member();
+        let flushed = log.flushed();
+        let is_whole = has_journal && !member.lacks_journal && !state.has_corrupt_tail;
+        Replication {
+            group: state.options.group.clone(),
+            group_id: member.group_id,
+            incarnation: self.incarnation,
+            epoch: state.epoch.max(last_number(&member.epochs)),
+            log_epoch: epoch_at(&member.epochs, flushed).0.map_or(0, |epoch| epoch.number),
+            min_followers: state.options.min_followers,
+            can_lead: is_whole && self.check_log().is_ok() && report.diverged_at.is_none(),
+            is_full,
+            promotion: state.promotion,
+            flushed,
+            acknowledged: log.acknowledged(),
+            ..report
+        }
     }
 }
 
-/// Fails unless the node is a follower that has promised `epoch` and no later one.
-pub(super) fn check_promised(state: &NodeState, epoch: Epoch) -> Result<()> {
-    if state.member.promised != epoch || state.member.is_leader {
-        return Err(superseded());
-    }
-    Ok(())
+/// Returns the report of a node that waits for this reason.
+pub(super) fn waiting(reason: &str) -> Replication {
+    let problem = Some(reason.to_owned());
+    Replication { state: ReplicationState::Waiting, problem, ..Replication::default() }
 }
 
-/// Describes that the options would lower the `min_followers` of the group, which is `count`.
-pub(super) fn lower_minimum(options: &Options, count: u32) -> String {
-    format!(
-        "the group has min_followers {count}, but this node {}: open it with the options of the \
-         group, or promote it with force",
-        options.min_followers
-    )
-}
-
-pub(super) fn superseded() -> Error {
-    Error::new(ErrorKind::NotLeader, "another promotion has begun")
+/// Returns the report of a node whose log differs from another one `at` a position.
+pub(super) fn diverged(at: Position, problem: &str) -> Replication {
+    Replication { state: ReplicationState::Diverged, diverged_at: Some(at), ..waiting(problem) }
 }

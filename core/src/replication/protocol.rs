@@ -1,134 +1,169 @@
 //! What nodes tell each other.
-
-use std::net::SocketAddr;
+//!
+//! A connection begins with [`GREETING`] in both directions. Requests and responses then alternate,
+//! each as a length of 4 bytes and a value encoded by postcard. No request changes the role of a
+//! member of a group.
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::replication::membership::{Epoch, Membership};
+use crate::encoding::{Bytes, decode, encode};
+use crate::replication::membership::{Epoch, are_valid};
+use crate::replication::network::{Network, Stream};
 
-/// Bytes of the log in one response.
+/// Ends with the version of the protocol. As a slave's position it is negative, so a RocketMQ
+/// master does not take it for an acknowledgement.
+pub const GREETING: [u8; 8] = *b"\xF3SPLOG\0\x02";
+
+/// Bytes of the log in one response, unless its first record is longer.
 pub const FETCH_BYTES: u64 = 1 << 20;
 
-/// Sends a request to the node at an address, and returns its status and bytes of its log.
-pub type Call<'a> = dyn FnMut(&str, &Request) -> Result<(Status, Vec<u8>)> + 'a;
+/// The longest request.
+pub const MAX_REQUEST_BYTES: u64 = 1024;
 
-/// A node and its log.
+/// The longest response: no record is longer than the longest segment.
+const MAX_RESPONSE_BYTES: u64 = (1 << 31) + FETCH_BYTES;
+
+/// A request. Each response is a `Result` of the type that is named here.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Returns the [`Status`] of a leader.
+    Status,
+    /// Returns the `Bytes` at a position, unverified, or none past the end.
+    Read(Position),
+    /// Returns the first offset of each queue at this position, as the `Bytes` of an offset table,
+    /// without this many queues that the sender already has.
+    Offsets(Position, usize),
+    /// Returns verified records as `Bytes`, if the receiver has this position from the same epoch.
+    Copy(Position, Option<Epoch>),
+    /// Says that the sender has acknowledged records from this position on, which the receiver
+    /// lacks. Returns `()`.
+    Diverged(Position),
+    /// Returns [`Records`].
+    Fetch(Fetch),
+}
+
+/// A leader and its log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Status {
-    pub member: Membership,
-    /// The option `peer_listen`.
-    pub listens: Option<SocketAddr>,
+    pub group_id: u64,
+    pub epochs: Vec<Epoch>,
     pub segment_len: u64,
     /// Start of the part of the log that has no gap.
     pub start: Position,
-    /// End of the durable part of the log.
+}
+
+/// Acknowledges a log that is a prefix of the receiver's, and asks for more.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Fetch {
+    /// The id of the epoch that the receiver has to lead.
+    pub epoch_id: u64,
+    pub incarnation: u64,
+    /// The id of the sender's store, which it keeps across restarts.
+    pub store_id: u64,
+    /// The port on which the sender listens.
+    pub port: Option<u16>,
+    /// The end of its durable log.
+    pub position: Position,
+    /// What it knows to be acknowledged.
+    pub acknowledged: Position,
+    /// See [`Membership::lacks_journal`](super::membership::Membership::lacks_journal).
+    pub lacks_journal: bool,
+    /// How long the receiver may wait for news.
+    pub wait_ms: u64,
+}
+
+/// The response to a [`Fetch`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Records<'a> {
+    /// The start and the end of the leader's log.
+    pub start: Position,
     pub end: Position,
-}
-
-/// The only kind of request. Its receiver promises the sender's epoch if that is later.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Request {
-    pub sender: Status,
-    pub intent: Intent,
-}
-
-/// What the sender of a request wants besides the receiver's status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Intent {
-    /// Nothing.
-    Ask,
-    /// To become the first leader of the group. No node can lack acknowledged records yet.
-    Found,
-    /// The first offset of each queue at this position, as an offset table, without this many
-    /// queues that the sender already has.
-    Offsets(Position, usize),
-    /// The bytes at this position.
-    Read(Position),
-    /// The same, after waiting at most this many milliseconds for them. The sender's log is a
-    /// prefix of the receiver's, and it acknowledges its end.
-    Follow(Position, u64),
+    pub acknowledged: Position,
+    /// The end of a copy of the whole journal, which was written because the follower lacks it.
+    pub journal_end: Option<Position>,
+    /// Whole records, the header of a padding, or nothing.
+    #[serde(borrow)]
+    pub bytes: Bytes<'a>,
 }
 
 impl Status {
-    /// Returns a value that is highest for the log that has all acknowledged records: the last
-    /// epoch that the log has reached, and its end.
-    pub fn progress(&self) -> (Epoch, Position) {
-        let reached = self.member.epochs.iter().rfind(|(_, start)| *start <= self.end);
-        (reached.map_or(0, |(epoch, _)| *epoch), self.end)
-    }
-
-    /// Returns the position at which `other` has left this log for an epoch that this log does not
-    /// have, if it has. Records after it were never acknowledged.
-    pub fn superseded_at(&self, other: &Self) -> Option<Position> {
-        let epochs = &self.member.epochs;
-        let others = &other.member.epochs;
-        let shared = epochs.iter().zip(others).take_while(|(a, b)| a == b).count();
-        let (_, left) = others.get(shared).filter(|_| !epochs.is_empty())?;
-        let at = epochs.get(shared).map_or(*left, |(_, start)| *start.min(left));
-        (at < self.end).then_some(at)
-    }
-
     /// Checks the numbers of another node, so that calculations with them cannot overflow.
-    pub fn check(&self) -> Result<()> {
-        let is_valid = self.start <= self.end
-            && self.end <= Position::MAX_STORED
+    fn check(&self) -> Result<()> {
+        let is_valid = self.start <= Position::MAX_STORED
             && (4096..=i32::MAX as u64).contains(&self.segment_len)
-            && self.member.is_valid();
+            && self.start.get().is_multiple_of(self.segment_len)
+            && !self.epochs.is_empty()
+            && are_valid(&self.epochs);
         let text = "another node has sent an invalid status";
         if is_valid { Ok(()) } else { Err(Error::new(ErrorKind::Corrupt, text)) }
     }
 }
 
-/// Returns a random number other than 0.
-#[cfg(not(test))]
-pub fn random_id() -> u64 {
-    spanlog_engine::disk::random_number().max(1)
+/// A connection on which this node sends requests.
+#[derive(Debug)]
+pub struct Peer {
+    pub stream: Stream,
+    /// The last response.
+    frame: Vec<u8>,
 }
 
-#[cfg(test)]
-pub fn random_id() -> u64 {
-    super::simulation_tests::random_id()
-}
-
-/// Returns an epoch after `epoch`.
-pub fn epoch_after(epoch: Epoch) -> Epoch {
-    ((epoch >> 32) + 1) << 32 | random_id() >> 32
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn status(epochs: &[(Epoch, u64)], end: u64) -> Status {
-        let epochs = epochs.iter().map(|&(epoch, start)| (epoch, Position::new(start))).collect();
-        let member = Membership { epochs, ..Membership::default() };
-        let start = Position::ZERO;
-        let end = Position::new(end);
-        Status { member, listens: None, segment_len: 4096, start, end }
-    }
-
-    #[test]
-    fn only_a_later_epoch_supersedes_records() {
-        let leader = status(&[(1, 0), (3, 150)], 300);
-        let rows = [
-            ([(1, 0)].as_slice(), 150, None),
-            (&[(1, 0)], 200, Some(150)),
-            (&[(1, 0), (2, 100)], 120, Some(100)),
-            (&[(1, 0), (2, 100)], 80, None),
-            (&[(1, 0), (3, 150)], 400, None),
-            (&[], 400, None),
-        ];
-        for (epochs, end, expected) in rows {
-            let found = status(epochs, end).superseded_at(&leader);
-            assert_eq!(found, expected.map(Position::new), "{epochs:?} to {end}");
+impl Peer {
+    /// Connects to the node at `address`.
+    pub fn connect(network: &Network, address: &str) -> Result<Self> {
+        let mut stream = network.connect(address)?;
+        let mut greeting = [0; 8];
+        stream.write_all(&GREETING)?;
+        stream.read_exact(&mut greeting).map_err(|error| {
+            let hint =
+                "check its options peer_allow_plain and peer_ca, and this node's certificate";
+            Error::new(error.kind(), format!("the peer has not answered ({error}): {hint}"))
+        })?;
+        if greeting != GREETING {
+            let text = "the peer is not a spanlog node of this version";
+            return Err(Error::new(ErrorKind::Version, text));
         }
+        Ok(Self { stream, frame: Vec::new() })
     }
 
-    #[test]
-    fn a_log_has_only_the_epochs_that_it_has_reached() {
-        let progress = |end| status(&[(1, 0), (2, 100)], end).progress().0;
-        assert_eq!((progress(99), progress(100)), (1, 2));
+    /// Sends a request, and returns the response.
+    pub fn call<'a, T: Deserialize<'a>>(&'a mut self, request: Request) -> Result<T> {
+        send(&mut self.stream, &request)?;
+        receive(&mut self.stream, &mut self.frame, MAX_RESPONSE_BYTES)?;
+        decode::<Result<T>>(&self.frame)?
     }
+
+    /// Calls [`Request::Status`], and checks the response.
+    pub fn status(&mut self) -> Result<Status> {
+        let status: Status = self.call(Request::Status)?;
+        status.check()?;
+        Ok(status)
+    }
+}
+
+/// Sends a request or a response.
+pub fn send(stream: &mut Stream, value: &impl Serialize) -> Result<()> {
+    let frame = encode(value)?;
+    stream.write_all(&[&(frame.len() as u32).to_be_bytes(), frame.as_slice()].concat())
+}
+
+/// Replaces `frame` by the next request or response.
+pub fn receive(stream: &mut Stream, frame: &mut Vec<u8>, max_bytes: u64) -> Result<()> {
+    let mut len = [0; 4];
+    stream.read_exact(&mut len)?;
+    let len = u64::from(u32::from_be_bytes(len));
+    if len > max_bytes {
+        let error = Error::new(ErrorKind::TooLarge, "the frame of another node is too long");
+        return Err(error.with_offset(len).with_limit(max_bytes));
+    }
+    frame.clear();
+    frame.shrink_to(2 * FETCH_BYTES as usize);
+    // In parts, so that only bytes that arrive take memory.
+    while (frame.len() as u64) < len {
+        let done = frame.len();
+        frame.resize(len.min(done as u64 + FETCH_BYTES) as usize, 0);
+        stream.read_exact(&mut frame[done..])?;
+    }
+    Ok(())
 }

@@ -1,99 +1,372 @@
-//! [`Replica`]: what the rest of a store sees of replication.
+//! [`Replica`]: what the rest of a store sees of replication. It gives the node its role, from the
+//! options or from an assignment.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
-use spanlog_engine::error::Result;
+use spanlog_engine::cleaner::Cleaner;
+use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{REPLICATION, private_dir};
 use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::replication::acks::Acks;
+use crate::replication::epochs::last_number;
+use crate::replication::membership::{MAX_NUMBER, read_membership};
 use crate::replication::network::Network;
-use crate::replication::node::Node;
-use crate::replication::promote::promote;
+use crate::replication::node::{Changing, Node, Role, waiting};
+use crate::replication::protocol::Peer;
 use crate::replication::replicator::Replicator;
-use crate::replication::report::Replication;
+use crate::replication::report::{Assignment, NodeRole, Promotion, Replication};
 
-/// The role of an open store in its group, and its connections. A store without replication is a
-/// leader without followers. Thread-safe.
+/// The role of an open store, and its connections. A store without replication is a leader without
+/// followers. Thread-safe.
 pub struct Replica {
-    pub(super) node: Arc<Node>,
+    node: Arc<Node>,
     /// Connects the node to others, if the options ask for it.
-    replicator: Option<Replicator>,
+    replicator: OnceLock<Replicator>,
 }
 
 impl Replica {
     /// Loads the certificates and binds the port, if the options ask for replication.
     pub fn network(options: &Options) -> Result<Option<Network>> {
-        if !options.replicates() {
-            return Ok(None);
-        }
-        Network::new(options).map(Some)
+        options.replicates().then(|| Network::new(options)).transpose()
     }
 
     /// Creates the replica without reading anything. `set_fenced` fences the log or lifts its
     /// fence, and stops or starts whatever appends in the background.
     pub fn new(
+        cleaner: &Arc<Cleaner>,
         engine: &Arc<Engine>,
-        options: &Options,
-        acks: &Arc<Acks>,
         journal: &Arc<Journal>,
+        options: &Options,
         set_fenced: impl Fn(bool) + Send + Sync + 'static,
     ) -> Self {
-        let node = Node::new(engine, options, acks, journal, Box::new(set_fenced));
-        Self { node: Arc::new(node), replicator: None }
+        let node = Node::new(cleaner, engine, journal, options, Box::new(set_fenced));
+        Self { node: Arc::new(node), replicator: OnceLock::new() }
     }
 
-    /// Takes on the saved role. Requires: nothing has been appended yet.
+    /// Reads the saved role, and fences a store that is replicated. Requires: nothing has been
+    /// appended yet.
     pub fn load(&self) -> Result<()> {
-        self.node.load()
-    }
-
-    /// Starts to answer other nodes.
-    pub fn connect(&mut self, network: Network) -> Result<()> {
-        assert!(self.replicator.is_none(), "a replica is connected once");
-        self.replicator = Some(Replicator::new(&self.node, network)?);
+        let node = &self.node;
+        let engine = &node.engine;
+        let options = node.options();
+        let path = private_dir(&engine.root).join(REPLICATION);
+        let member = match read_membership(engine.disk.as_ref(), &path) {
+            // Reading messages does not need the file, and the group can replace it.
+            Err(error) if options.read_only || options.group.is_some() => {
+                log::warn!("ignoring the replication state: {error}");
+                Ok(None)
+            }
+            member => member,
+        };
+        let is_leader = matches!(&member, Ok(Some(member)) if member.is_leader);
+        let is_alone = matches!(member, Ok(None)) && engine.log.acknowledged().is_none();
+        let stays = if options.read_only { is_leader || is_alone } else { is_alone };
+        if !stays || options.replicates() {
+            let reason = "the store is replicated, and was not opened with the options for that";
+            node.step_down(&node.changing.lock(), reason);
+        }
+        node.state.lock().member = member?;
         Ok(())
     }
 
-    /// Asks the peers once, so that an old leader steps down before it accepts an append. Returns
-    /// what has to be done before the store can follow.
-    pub fn contact_peers(&self) -> Option<Rewind> {
-        self.replicator.as_ref()?.contact_peers()
+    /// Takes on the role that the options and the saved one imply. Instead returns what has to be
+    /// done first, if anything.
+    pub fn start(&self, network: Option<Network>) -> Result<Option<Rewind>> {
+        let node = &self.node;
+        let options = node.options();
+        let is_new = node.state.lock().member.is_none();
+        if options.read_only || is_new && network.is_none() {
+            return Ok(None);
+        }
+        let ask =
+            |(network, address): (&Network, &String)| Peer::connect(network, address)?.status();
+        let source = options.source();
+        let leader = source.as_ref().filter(|_| options.leader.is_some());
+        let status = network.as_ref().zip(leader).and_then(|at| ask(at).ok());
+        if let Some(status) = &status
+            && status.segment_len != node.engine.options.segment_size
+            && node.engine.log.snapshot().last().is_none()
+        {
+            return Ok(Some(Rewind::SegmentLen(status.segment_len)));
+        }
+        let changing = node.changing.lock();
+        network.map(|network| self.connect(network)).transpose()?;
+        let member = node.member();
+        let number = last_number(&member.epochs);
+        // A promoted node keeps leading with its old options, until its old leader is promoted.
+        let is_superseded = status.is_some_and(|status| last_number(&status.epochs) > number);
+        let was_promoted = member.is_leader && member.former_leader == source;
+        if options.group.is_some() {
+            self.become_member(&changing)?;
+        } else if let Some(address) = source.filter(|_| is_superseded || !was_promoted) {
+            node.save(&changing, |member| member.is_leader = false)?;
+            node.engine.require_acks(options.leader.is_some())?;
+            self.follow(&changing, &address, &address, None)?;
+        } else if member.is_leader && member.min_followers > options.min_followers {
+            // Otherwise a forgotten option would acknowledge messages that no follower has.
+            let count = member.min_followers;
+            let text =
+                format!("the store had min_followers {count}: give it, or promote with force");
+            node.step_down(&changing, &text);
+        } else if member.is_leader || is_new {
+            self.lead_alone(&changing, number.max(1), member.former_leader)?;
+        }
+        Ok(None)
     }
 
-    /// Starts the thread that follows, if the options name peers or a master.
-    pub fn start_following(&self) -> Result<()> {
-        self.replicator.as_ref().map_or(Ok(()), Replicator::start_following)
+    fn connect(&self, network: Network) -> Result<()> {
+        let replicator = Replicator::start(&self.node, network)?;
+        assert!(self.replicator.set(replicator).is_ok(), "a replica is connected once");
+        Ok(())
+    }
+
+    /// Leads without a group, in a new epoch: followers may have records that a crash has lost.
+    fn lead_alone(
+        &self,
+        changing: &Changing<'_>,
+        number: u64,
+        former: Option<String>,
+    ) -> Result<()> {
+        let node = &self.node;
+        let min_followers = node.options().min_followers;
+        if node.engine.log.no_appends().is_some() {
+            // It is not known where the epoch would begin. Appends and followers are refused.
+            return node.lead(changing, None);
+        }
+        node.begin_epoch(changing, number, |member| {
+            member.is_leader = true;
+            member.min_followers = min_followers;
+            member.former_leader = former;
+            member.lacks_journal = false;
+        })?;
+        node.engine.require_acks(min_followers > 0)?;
+        node.lead(changing, None)
+    }
+
+    /// Waits for the first assignment. The store stays fenced after a restart.
+    fn become_member(&self, changing: &Changing<'_>) -> Result<()> {
+        let node = &self.node;
+        node.step_down(changing, "the group has not assigned a role yet");
+        node.save(changing, |member| member.is_leader = false)?;
+        node.engine.require_acks(true)
+    }
+
+    /// Starts to follow. `group` is the id of the group and its epoch.
+    fn follow(
+        &self,
+        changing: &Changing<'_>,
+        address: &str,
+        name: &str,
+        group: Option<(u64, u64)>,
+    ) -> Result<()> {
+        let node = &self.node;
+        node.step_down(changing, "connecting to the leader");
+        node.engine.log.set_leader(Some(name));
+        let mut state = node.state.lock();
+        state.role = Role::Follower { address: address.to_owned(), stream: None };
+        state.led = None;
+        state.has_corrupt_tail = false;
+        let turn = state.turn;
+        drop(state);
+        let replicator = self.replicator.get().expect("a node with a leader is connected");
+        let started = replicator.follow(turn, address, group);
+        started.inspect_err(|error| node.step_down(changing, &error.to_string()))
+    }
+
+    /// See [`Store::join_group`](crate::Store::join_group).
+    pub fn join_group(&self, options: Options) -> Result<()> {
+        let node = &self.node;
+        let changing = node.changing.lock();
+        // Checked under the lock, which closing the store takes.
+        node.engine.check_writable()?;
+        if options.group.is_some() && node.options().group == options.group {
+            return Ok(());
+        }
+        if options.group.is_none() || self.replicator.get().is_some() {
+            let text =
+                "cannot join: the option group is missing, or the store is replicated already";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&node.engine.root));
+        }
+        let network = Network::new(&options)?;
+        self.become_member(&changing)?;
+        self.connect(network)?;
+        node.state.lock().options = Arc::new(options);
+        Ok(())
+    }
+
+    /// See [`Store::assign`](crate::Store::assign).
+    pub fn assign(&self, assignment: &Assignment) -> Result<()> {
+        let node = &self.node;
+        let Assignment { group_id, epoch, .. } = *assignment;
+        let changing = node.changing.lock();
+        node.engine.check_writable()?;
+        let checked = self.check_assignment(assignment);
+        let mut state = node.state.lock();
+        if let (Err(error), Role::Waiting) = (&checked, &state.role) {
+            state.report = waiting(error.message());
+        }
+        checked?;
+        let is_same_epoch = std::mem::replace(&mut state.epoch, epoch) == epoch;
+        state.peers.clone_from(&assignment.peers);
+        match (&assignment.role, &mut state.role) {
+            (NodeRole::Leader { in_sync }, Role::Leader { followers, .. }) if is_same_epoch => {
+                followers.in_sync = Some(in_sync.clone());
+                node.count_acks(&state);
+                drop(state);
+                node.take_over(&changing)
+            }
+            (NodeRole::Leader { in_sync }, _) => {
+                let resumes = state.led == Some(epoch);
+                drop(state);
+                node.step_down(&changing, "beginning an epoch");
+                node.check_log()?;
+                if !resumes {
+                    node.begin_epoch(&changing, epoch, |member| {
+                        member.group_id = group_id;
+                        member.lacks_journal = false;
+                    })?;
+                    node.state.lock().led = Some(epoch);
+                }
+                node.lead(&changing, Some(in_sync.clone()))
+            }
+            (NodeRole::Follower { address, .. }, Role::Follower { address: current, .. })
+                if is_same_epoch && address == current =>
+            {
+                Ok(())
+            }
+            (NodeRole::Follower { address, name }, _) => {
+                drop(state);
+                self.follow(&changing, address, name, Some((group_id, epoch)))
+            }
+            (NodeRole::Waiting { reason }, _) => {
+                drop(state);
+                node.drain(&changing);
+                node.step_down(&changing, reason);
+                Ok(())
+            }
+        }
+    }
+
+    fn check_assignment(&self, assignment: &Assignment) -> Result<()> {
+        let node = &self.node;
+        let Assignment { incarnation, group_id, epoch, .. } = *assignment;
+        let state = node.state.lock();
+        let member = state.member();
+        let refuse = |kind, text: &str| Err(Error::new(kind, text).at(&node.engine.root));
+        if state.options.group.is_none() || incarnation != node.incarnation {
+            return refuse(ErrorKind::Invalid, "the store was opened again, or is in no group");
+        }
+        if matches!(assignment.role, NodeRole::Waiting { .. }) && epoch >= state.epoch {
+            return Ok(());
+        }
+        if !(1..=MAX_NUMBER).contains(&group_id) || epoch > MAX_NUMBER {
+            return refuse(ErrorKind::Invalid, "the id of the group or the epoch is out of range");
+        }
+        let is_empty = node.engine.log.appended() == Position::ZERO;
+        if member.group_id != 0 && member.group_id != group_id && !is_empty {
+            return refuse(ErrorKind::Foreign, "the store has the log of another group");
+        }
+        let saved = if member.group_id == group_id { last_number(&member.epochs) } else { 0 };
+        let begins = matches!(assignment.role, NodeRole::Leader { .. }) && state.led != Some(epoch);
+        if epoch < state.epoch.max(saved) || begins && epoch == saved {
+            let known = state.epoch.max(saved);
+            let text =
+                format!("cannot take a role in epoch {epoch}: the store knows epoch {known}");
+            return refuse(ErrorKind::Invalid, &text);
+        }
+        Ok(())
     }
 
     /// See [`Store::promote`](crate::Store::promote).
     pub fn promote(&self, force: bool) -> Result<()> {
-        match &self.replicator {
-            Some(replicator) => replicator.promote(force),
-            None => promote(&self.node, &mut |_, _| unreachable!("there are no peers"), force),
+        let node = &self.node;
+        let options = node.options();
+        if options.group.is_some() {
+            return self.await_promotion(force);
         }
+        let changing = node.changing.lock();
+        if matches!(node.state.lock().role, Role::Leader { .. }) {
+            return Ok(());
+        }
+        if !force {
+            let text = "outside a group, a promotion needs force: stop the old leader first";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&node.engine.root));
+        }
+        node.check_log()?;
+        node.step_down(&changing, "a promotion has failed");
+        let log = &node.engine.log;
+        log.flush_to(log.appended())?;
+        // The old leader may have acknowledged all of it.
+        node.engine.set_replicated(log.appended());
+        let number = (last_number(&node.member().epochs) + 1).min(MAX_NUMBER);
+        self.lead_alone(&changing, number, options.source())
+    }
+
+    /// Asks the coordinator, through the report, and waits until the node leads.
+    fn await_promotion(&self, force: bool) -> Result<()> {
+        let node = &self.node;
+        let timeout = node.options().replication_timeout;
+        node.state.lock().promotion = if force { Promotion::Forced } else { Promotion::Planned };
+        node.wait_while(timeout, |state| {
+            !matches!(state.role, Role::Leader { takeover: None, .. })
+        });
+        let mut state = node.state.lock();
+        state.promotion = Promotion::None;
+        node.engine.check_open()?;
+        if matches!(state.role, Role::Leader { takeover: None, .. }) {
+            return Ok(());
+        }
+        let problem = state.report.problem.as_deref().unwrap_or("it may not be in sync");
+        let text = format!("the store has not become the leader within {timeout:?}: {problem}");
+        Err(Error::new(ErrorKind::Offline, text).at(&node.engine.root))
     }
 
     /// See [`Store::replication`](crate::Store::replication).
     pub fn report(&self) -> Result<Replication> {
-        Ok(self.node.report(self.replicator.as_ref().and_then(Replicator::address)))
+        let address = self.replicator.get().and_then(Replicator::address);
+        Ok(Replication { address: address.map(|bound| bound.to_string()), ..self.node.report() })
+    }
+
+    /// Returns true if the store is a leader or follower, or has been one.
+    pub fn is_replicated(&self) -> bool {
+        self.node.state.lock().member.is_some()
     }
 
     /// See [`Store::append_log`](crate::Store::append_log).
     pub fn append_log(&self, position: Position, bytes: &[u8]) -> Result<Position> {
-        self.node.append_log(position, bytes)
+        let engine = &self.node.engine;
+        let mut incoming = self.node.changing.lock();
+        if self.is_replicated() {
+            let text = "cannot append raw bytes to a replicated store";
+            return Err(Error::new(ErrorKind::Invalid, text).at(&engine.root));
+        }
+        let outcome = incoming.append(engine, position, bytes);
+        let end = engine.log.appended();
+        // Later appends take their offsets from the queues.
+        let indexed = engine.check_writable().and_then(|()| engine.flush_and_index_to(end));
+        engine.notify_appended();
+        outcome?;
+        indexed?;
+        Ok(end)
     }
 
     /// Ends all connections and threads, and waits for running calls. Requires: the store is
     /// closed.
     pub fn stop(&self) {
-        assert!(self.node.engine.is_closed(), "the threads end only if the store is closed");
-        if let Some(replicator) = &self.replicator {
+        let node = &self.node;
+        assert!(node.engine.is_closed(), "the threads end only if the store is closed");
+        let changing = node.changing.lock();
+        // No follower would get the records that closing the store appends.
+        if node.engine.log.acknowledged().is_some() || node.engine.log.check_unfenced().is_err() {
+            node.step_down(&changing, "the store is closed");
+        }
+        drop(changing);
+        if let Some(replicator) = self.replicator.get() {
             replicator.stop();
         }
-        self.node.wait_for_calls();
     }
 }

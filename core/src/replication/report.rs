@@ -1,4 +1,4 @@
-//! The report on replication.
+//! The report on replication, and the role that a coordinator assigns.
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
@@ -12,30 +12,56 @@ pub enum ReplicationState {
     Leading,
     /// It copies the log of a leader or of a RocketMQ master.
     Following,
-    /// It finds no leader, or cannot store its records, and keeps trying.
+    /// It has no role yet, cannot reach its leader or store its records, or waits for followers
+    /// before it leads. It keeps trying.
     Waiting,
-    /// It must be closed and reopened, which truncates records of an old leader or adopts the
-    /// leader's segment length.
-    Reopen,
-    /// Its log differs from the leader's or is longer, and an operator must truncate it.
+    /// It has acknowledged records that the leader lacks. An operator must decide which log stays.
     Diverged,
-    /// The leader has deleted the records that it needs next, and an operator must replace it with
-    /// a new store.
-    Behind,
 }
 
 choices!(ReplicationState, "state": Leading = "leading", Following = "following",
-    Waiting = "waiting", Reopen = "reopen", Diverged = "diverged", Behind = "behind");
+    Waiting = "waiting", Diverged = "diverged");
+
+/// Whether a caller waits for a member of a group to become its leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Promotion {
+    /// No caller does.
+    #[default]
+    None,
+    /// The leader is to hand over, once the store is in sync.
+    Planned,
+    /// The store is to lead even if acknowledged messages are lost.
+    Forced,
+}
+
+choices!(Promotion, "promotion": None = "none", Planned = "planned", Forced = "forced");
 
 /// The role of a store in its replication group, and its progress.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Replication {
     /// What the store does.
     pub state: ReplicationState,
-    /// Why the store neither leads nor follows, for people.
+    /// Why the store neither leads nor follows, or lacks followers, for people.
     pub problem: Option<String>,
-    /// Number of the latest epoch that the store knows. Each promotion starts a new one.
+    /// The option `group`.
+    pub group: Option<String>,
+    /// The id of the group whose log the store has, or 0.
+    pub group_id: u64,
+    /// A random number that changes whenever the store is opened for writing.
+    pub incarnation: u64,
+    /// The latest epoch that the store knows. Each change of the leader starts a new one.
     pub epoch: u64,
+    /// The latest epoch that its log has reached. The log with the highest one, and then with the
+    /// highest `flushed`, is the most advanced.
+    pub log_epoch: u64,
+    /// The option `min_followers`.
+    pub min_followers: u32,
+    /// False if the store lacks records, cursors or state that a leader needs, or cannot write.
+    pub can_lead: bool,
+    /// True if the store has no space for appends.
+    pub is_full: bool,
+    /// Whether a caller of `promote` waits.
+    pub promotion: Promotion,
     /// The address on which the store accepts connections.
     pub address: Option<String>,
     /// The address of the leader or master that the store follows.
@@ -44,23 +70,70 @@ pub struct Replication {
     pub leader_end: Option<Position>,
     /// End of the durable part of this store's log.
     pub flushed: Position,
-    /// At a leader, the position below which `min_followers` followers have the log.
+    /// The position up to which readers see the log, if records have to be acknowledged first.
     pub acknowledged: Option<Position>,
-    /// With the states `diverged` and `reopen`, the position at which the log must be truncated.
+    /// With the state `diverged`, the position at which the logs differ.
     pub diverged_at: Option<Position>,
-    /// At a leader, the connected followers.
+    /// At a leader, the followers that are connected or in sync.
     pub followers: Vec<FollowerReport>,
 }
 
 /// A follower, as its leader sees it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct FollowerReport {
-    /// The address from which it has connected.
+    /// The address from which it has connected, or an empty text.
     pub address: String,
+    /// Its incarnation; 0 for a RocketMQ slave.
+    pub incarnation: u64,
     /// The position that it has acknowledged.
     pub position: Position,
     /// True if it is a RocketMQ slave, which acknowledges before it flushes.
     pub is_rocketmq: bool,
-    /// True if it counts toward `min_followers`.
-    pub is_counted: bool,
+    /// True if it is connected.
+    pub is_connected: bool,
+    /// In a group, true if appends wait for it. Otherwise true if it counts toward `min_followers`.
+    pub is_in_sync: bool,
+    /// True if it has all records that any leader has acknowledged.
+    pub is_complete: bool,
+    /// Time since it last had the leader's whole log, in milliseconds.
+    pub lag_ms: u64,
+}
+
+/// The role that a coordinator gives to a member of a group, with
+/// [`Store::assign`](crate::Store::assign).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assignment {
+    /// The [incarnation](Replication::incarnation) for which it is meant.
+    pub incarnation: u64,
+    /// A number from 1 to 2^53 - 1 that identifies the group.
+    pub group_id: u64,
+    /// The epoch. Only one incarnation may ever lead it.
+    pub epoch: u64,
+    /// What the store does in the epoch.
+    pub role: NodeRole,
+    /// The addresses of the other nodes, from which corrupt records are fetched.
+    pub peers: Vec<String>,
+}
+
+/// What a member of a group does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeRole {
+    /// It accepts appends, once its followers have its whole log.
+    Leader {
+        /// The incarnations of the followers that must all have a record before it is acknowledged.
+        in_sync: Vec<u64>,
+    },
+    /// It copies the leader's log, and removes its own records that the leader lacks.
+    Follower {
+        /// The leader's option `peer_listen`, as this node reaches it.
+        address: String,
+        /// How the error `NotLeader` names the leader.
+        name: String,
+    },
+    /// It does neither. A leader first waits up to a second for running appends. It may lead the
+    /// same epoch again, unless it has followed since.
+    Waiting {
+        /// The [problem](Replication::problem) that it reports.
+        reason: String,
+    },
 }

@@ -1,9 +1,10 @@
 //! Serves the log to a RocketMQ slave. `master.rs` describes the protocol.
 //!
-//! A slave cannot truncate its log, and tells nothing about it but its end. So it only gets bytes
-//! that every later leader has too, and in frames that end with a record: a slave whose end is
+//! A slave cannot truncate its log, and tells nothing about it but its end. So in a group it only
+//! gets acknowledged bytes, which every later leader has too. It gets them in frames that end with a record: a slave whose end is
 //! within a record has another log.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +14,9 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::replication::network::Stream;
+use crate::replication::lead::{Session, check_leads, wait_for_records};
+use crate::replication::network::{Network, Stream};
 use crate::replication::node::Node;
-use crate::replication::report::FollowerReport;
 
 /// Length of a frame. Only records and paddings that are longer are cut.
 const FRAME_BYTES: u64 = 256 << 10;
@@ -24,29 +25,40 @@ const FRAME_BYTES: u64 = 256 << 10;
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
 /// Serves the slave whose log ends at `end`, until the connection fails.
-pub fn serve_slave(node: &Arc<Node>, mut stream: Stream, end: Position) -> Result<()> {
+pub fn serve_slave(
+    node: &Arc<Node>,
+    network: &Network,
+    mut stream: Stream,
+    end: Position,
+) -> Result<()> {
     let log = &node.engine.log;
-    log.check_unfenced()?;
-    let epoch = node.state.lock().member.promised;
+    let turn = check_leads(&node.state.lock(), true)?;
     // An empty slave accepts the start of any segment.
     let first = log.snapshot().segments().first().map_or(log.start(), |first| first.base());
     let next = if end == Position::ZERO { first } else { end };
-    let boundary = find_boundary(node, next)?;
+    let session = Session::new(node, stream.address());
+    let boundary = find_boundary(node, &session, network, next)?;
     let leader = Arc::clone(node);
     let mut writer = stream.try_clone()?;
     let sender = spawn("slave", &node.engine.root, move || {
-        let outcome = send_log(&leader, &mut writer, epoch, next, boundary);
+        let outcome = send_log(&leader, &mut writer, turn, next, boundary);
         outcome.unwrap_or_else(|error| log::info!("stopped sending to a slave: {error}"));
         writer.shutdown();
     })?;
-    read_acknowledgements(node, &mut stream, end);
+    let Err(error) = read_acknowledgements(node, &session, network, &mut stream, turn, end);
+    log::info!("a slave has disconnected: {error}");
     stream.shutdown();
     drop(sender.join());
     Ok(())
 }
 
 /// Returns the first position at or after the end of a slave where a record begins.
-fn find_boundary(node: &Node, end: Position) -> Result<Position> {
+fn find_boundary(
+    node: &Node,
+    session: &Session<'_>,
+    network: &Network,
+    end: Position,
+) -> Result<Position> {
     let log = &node.engine.log;
     let len = node.engine.options.segment_size;
     let refuse = |kind, text: &str, limit: Position| {
@@ -62,7 +74,14 @@ fn find_boundary(node: &Node, end: Position) -> Result<Position> {
     if end == log.flushed() {
         return Ok(end);
     }
-    match log.record_around(Position::new(end.get() / len * len), end)? {
+    let record = if end < log.visible().end() {
+        log.record_around(Position::new(end.get() / len * len), end)?
+    } else {
+        let start = session.last_boundary(network, end)?;
+        let head = log.read_copyable(start, 4)?;
+        start..start + u64::from(read_i32(&head, 0).map_or(0, i32::unsigned_abs))
+    };
+    match record {
         record if record.start == end => Ok(end),
         record if record.end - record.start > FRAME_BYTES => Ok(record.end),
         record => {
@@ -72,34 +91,41 @@ fn find_boundary(node: &Node, end: Position) -> Result<Position> {
     }
 }
 
-fn read_acknowledgements(node: &Node, stream: &mut Stream, end: Position) {
-    let address = stream.address();
-    let mut position = end.get().to_be_bytes();
+fn read_acknowledgements(
+    node: &Node,
+    session: &Session<'_>,
+    network: &Network,
+    stream: &mut Stream,
+    turn: u64,
+    end: Position,
+) -> Result<Infallible> {
+    let mut bytes = end.get().to_be_bytes();
     loop {
-        let report = FollowerReport {
-            address: address.to_string(),
-            position: Position::new(u64::from_be_bytes(position)),
-            is_rocketmq: true,
-            is_counted: node.counts_everyone(),
-        };
-        // Slaves have no id, so those of one host count once.
-        node.acknowledge(&mut node.state.lock(), address.ip().to_string(), report);
-        if let Err(error) = stream.read_exact(&mut position) {
-            return log::info!("a slave has disconnected: {error}");
+        let position = Position::new(u64::from_be_bytes(bytes));
+        if position <= node.engine.log.flushed() {
+            // Slaves have no id, so those of one host count once.
+            let name = stream.address().ip().to_string();
+            session.acknowledge(
+                turn,
+                session.last_boundary(network, position)?,
+                (0, name),
+                None,
+            )?;
         }
+        stream.read_exact(&mut bytes)?;
     }
 }
 
-/// Sends the log from `next` on, while this node leads `epoch`. A record begins at `boundary`.
+/// Sends the log from `next` on, while this node leads in `turn`. A record begins at `boundary`.
 fn send_log(
     node: &Node,
     stream: &mut Stream,
-    epoch: u64,
+    turn: u64,
     mut next: Position,
     mut boundary: Position,
 ) -> Result<()> {
     let mut heartbeat = Deadline::after(HEARTBEAT);
-    while node.state.lock().member.promised == epoch {
+    while node.state.lock().turn == turn {
         let mut bytes = next_bytes(node, next, heartbeat.remaining())?;
         boundary = last_boundary(&bytes, next, boundary)?;
         bytes.truncate((boundary - next) as usize);
@@ -115,16 +141,15 @@ fn send_log(
 
 /// Waits for bytes at `position` that a slave may have, and returns them.
 fn next_bytes(node: &Node, position: Position, timeout: Duration) -> Result<Vec<u8>> {
-    let engine = &node.engine;
-    let end = if node.counts_everyone() || node.options.min_followers == 0 {
-        node.wait_for_records(position, timeout)?;
-        engine.log.flushed()
-    } else {
-        node.acks.wait_at_most(position + 1, timeout)
-    };
-    engine.check_open()?;
-    engine.log.check_unfenced()?;
-    engine.log.read_raw(position..end.min(position + FRAME_BYTES))
+    let log = &node.engine.log;
+    if node.options().group.is_some() {
+        wait_for_records(node, Position::MAX_STORED, position, timeout)?;
+        return log.read_raw(position..position + FRAME_BYTES);
+    }
+    wait_for_records(node, position, Position::MAX_STORED, timeout)?;
+    // A crash of the leader must not leave the slave with a longer log.
+    log.flush_to(log.copyable())?;
+    log.read_copyable(position, FRAME_BYTES.min(log.flushed().since(position)))
 }
 
 /// Returns the end of the last whole record in `bytes`, which begin at `start`, or of the first

@@ -25,8 +25,9 @@ impl Service for LocalStore {
         let options = &self.options;
         match decode(request)? {
             Request::Describe => {
-                let waits = options.min_followers > 0;
-                let time = if waits { options.replication_timeout } else { Duration::ZERO };
+                // An append may wait for followers both before and after it writes.
+                let waits = self.engine.log.acknowledged().is_some();
+                let time = if waits { 2 * options.replication_timeout } else { Duration::ZERO };
                 encode(&Description {
                     recovery: self.recovery.clone(),
                     segment_size: options.segment_size,
@@ -111,12 +112,13 @@ impl Service for LocalStore {
 impl LocalStore {
     /// Waits until the records of an earlier owner are as safe as an append would have made them.
     fn secure_earlier_records(&self) -> Result<()> {
-        let LocalStore { engine, acks, .. } = self;
-        let end = engine.log.appended();
+        let engine = &self.engine;
+        let term = engine.log.term();
         self.flush()?;
-        // This process may lack the options with which the earlier owner waited for followers.
-        engine.log.check_unfenced().map_err(|_| acks.unreplicated())?;
-        acks.wait(end)
+        let text = "the owner of the store has changed, and the new one does not lead";
+        let leads = engine.log.wait_for_followers().and_then(|()| engine.log.check_unfenced());
+        leads.map_err(|_| Error::new(ErrorKind::Unreplicated, text))?;
+        engine.confirm_appended(term)
     }
 
     /// Appends messages, unless an earlier owner has stored them after the position `repeated`.
@@ -126,6 +128,10 @@ impl LocalStore {
         durable: bool,
         repeated: Option<Position>,
     ) -> Result<Receipt> {
+        // Records that are not acknowledged cannot be searched.
+        if repeated.is_some() && self.engine.log.acknowledged().is_some() {
+            self.secure_earlier_records()?;
+        }
         if let Some(from) = repeated
             && let Some(receipt) = find_appended(&self.engine, sent, from)?
         {
@@ -139,8 +145,10 @@ impl LocalStore {
     /// Returns the outcome of a request with ids. If it was repeated, an earlier owner may have
     /// stored its messages.
     fn secured<T>(&self, outcome: Result<T>, is_repeated: bool) -> Result<T> {
-        // `NotLeader` would promise that nothing was stored.
-        let is_fenced = |error: &Error| error.kind() == ErrorKind::NotLeader;
+        // These errors would promise that nothing was stored.
+        let is_fenced = |error: &Error| {
+            error.kind() == ErrorKind::NotLeader || self.engine.log.lacks_followers()
+        };
         if is_repeated && outcome.as_ref().map_or_else(is_fenced, |_| true) {
             self.secure_earlier_records()?;
         }

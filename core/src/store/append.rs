@@ -17,12 +17,13 @@ use crate::store::LocalStore;
 use crate::store::ids::Written;
 
 impl LocalStore {
-    /// Appends a batch. Every append for a caller ends with the wait for followers.
+    /// Appends a batch.
     #[inline]
     pub(crate) fn append(&self, messages: &[Message<'_>], durable: bool) -> Result<Receipt> {
+        let term = self.engine.log.term();
         let receipt = self.write(messages, durable)?;
-        self.engine.complete(receipt.position..receipt.end, durable)?;
-        self.acks.confirm(receipt)
+        self.engine.complete(term, receipt.position..receipt.end, durable)?;
+        Ok(receipt)
     }
 
     pub(crate) fn append_each_durable(
@@ -30,14 +31,24 @@ impl LocalStore {
         messages: &[Message<'_>],
     ) -> Result<Vec<Result<Receipt>>> {
         self.engine.check_open()?;
+        let term = self.engine.log.term();
+        self.engine.log.wait_for_followers()?;
         let mut results: Vec<_> = messages.chunks(1).map(|one| self.write(one, false)).collect();
         // A duplicate has the receipt of an earlier record.
         let start = results.iter().flatten().map(|receipt| receipt.position).min();
         let end = results.iter().flatten().map(|receipt| receipt.end).max();
-        if let Some((start, end)) = start.zip(end) {
-            self.engine.complete(start..end, true)?;
+        let complete = |(start, end)| self.engine.complete(term, start..end, true);
+        let Some(Err(error)) = start.zip(end).map(complete) else { return Ok(results) };
+        if error.kind() != ErrorKind::Unreplicated {
+            return Err(error);
         }
-        self.acks.confirm_each(&mut results);
+        for result in &mut results {
+            if let Ok(Receipt { position, end, .. }) = *result
+                && self.engine.log.sleep_until_acknowledged(term, end, Duration::ZERO).is_err()
+            {
+                *result = Err(error.duplicate().with_range(position.get()..end.get()));
+            }
+        }
         Ok(results)
     }
 
@@ -46,6 +57,7 @@ impl LocalStore {
         let messages = [Message { id: message.unique_id(), ..message.clone() }];
         let new_id = self.engine.ids.next(self.engine.clock.now_ms());
         let id = messages[0].id.unwrap_or(new_id.as_str());
+        let term = self.engine.log.term();
         let receipt = self.write_new(&messages, |messages| {
             let receipt = match self.find_prepared(&messages[0]) {
                 Some(receipt) => receipt,
@@ -53,8 +65,7 @@ impl LocalStore {
             };
             Ok(vec![Written { receipt, queue: None }])
         })?;
-        self.engine.complete(receipt.position..receipt.end, false)?;
-        self.acks.confirm(receipt)?;
+        self.engine.complete(term, receipt.position..receipt.end, false)?;
         Ok(id.to_owned())
     }
 

@@ -16,9 +16,9 @@ impl LocalStore {
         let has_durability = given.iter().any(|(name, _)| name == "durability");
         if has_durability
             && changes.durability != Durability::Group
-            && self.options.min_followers > 0
+            && self.engine.log.acknowledged().is_some()
         {
-            let text = "option durability must be group: the store has the option min_followers";
+            let text = "option durability must be group: the store waits for other nodes";
             return Err(Error::new(ErrorKind::Invalid, text));
         }
         let mut made = self.engine.configure(&changes.for_engine())?;

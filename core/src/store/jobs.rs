@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::log::Term;
 use spanlog_engine::record::{Message, MessageView};
 
 use crate::cursor::{Appender, CursorView, Entry, JobCounts, JobReport, JobState};
@@ -106,21 +107,28 @@ impl LocalStore {
     pub(crate) fn redrive(&self, topic: &str, name: &str, max: Option<u32>) -> Result<u64> {
         self.engine.check_writable()?;
         self.engine.log.check_unfenced()?;
+        let appender = TermAppender { store: self, term: self.engine.log.term() };
         let entry = self.settled_cursor(topic, name)?;
-        self.cursors.redrive(&entry, max.map_or(u64::MAX, u64::from), self)
+        self.cursors.redrive(&entry, max.map_or(u64::MAX, u64::from), &appender)
     }
 }
 
-impl Appender for LocalStore {
+/// Appends for a call that began in `term`.
+struct TermAppender<'a> {
+    store: &'a LocalStore,
+    term: Term,
+}
+
+impl Appender for TermAppender<'_> {
     fn append(&self, message: &Message<'_>, original: Position) -> Result<()> {
-        self.engine.check_open()?;
-        self.cleaner.with_room(|| self.engine.write_ending(message, original, false)).map(drop)
+        let LocalStore { engine, cleaner, .. } = self.store;
+        engine.check_open()?;
+        cleaner.with_room(|| engine.write_ending(message, original, false)).map(drop)
     }
 
     fn secure(&self) -> Result<()> {
-        let end = self.engine.log.appended();
-        self.engine.log.flush_to(end)?;
-        self.engine.publish_appended()?;
-        self.acks.wait(end)
+        let engine = &self.store.engine;
+        engine.log.flush_to(engine.log.appended())?;
+        engine.confirm_appended(self.term)
     }
 }

@@ -15,7 +15,7 @@ use spanlog_engine::disk::{Clock, Disk, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::with_remedy;
 use spanlog_engine::mover::{Mover, move_step};
-use spanlog_engine::options::Durability;
+use spanlog_engine::options::{Durability, OnDamage};
 use spanlog_engine::read::ReadOnlyView;
 use spanlog_engine::recovery::{Opened, Recovery, Rewind};
 use spanlog_engine::{Engine, recovery};
@@ -24,9 +24,12 @@ use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::replication::{Acks, Replica};
+use crate::replication::Replica;
 use crate::store::ids::Ids;
 use crate::store::task::Task;
+
+/// How often the step that delivers looks whether there are enough followers again.
+const FOLLOWER_POLL_MS: i64 = 250;
 
 /// The parts of an open store.
 pub struct LocalStore {
@@ -38,7 +41,6 @@ pub struct LocalStore {
     pub(super) mover: Arc<Mover>,
     pub parking: Arc<Parking>,
     pub(super) ids: Arc<Ids>,
-    pub acks: Arc<Acks>,
     pub journal: Arc<Journal>,
     pub recovery: Recovery,
     /// The role of the store in its replication group.
@@ -64,17 +66,14 @@ impl LocalStore {
         let start = |rewind| {
             // First, so that an invalid certificate or an occupied port creates no store.
             let network = Replica::network(options)?;
-            let mut store =
-                Self::recover(disk, clock, root, options, rewind).map_err(with_remedy)?;
-            if let Some(network) = network {
-                store.replica.connect(network)?;
-            }
-            Ok::<_, Error>(store)
+            let store = Self::recover(disk, clock, root, options, rewind).map_err(with_remedy)?;
+            let rewind = store.replica.start(network)?;
+            Ok::<_, Error>((store, rewind))
         };
-        let mut store = start(None)?;
-        if let Some(rewind) = store.replica.contact_peers() {
+        let (mut store, rewind) = start(None)?;
+        if rewind.is_some() {
             store.close()?;
-            store = start(Some(rewind))?;
+            store = start(rewind)?.0;
         }
         if !options.read_only && options.background {
             store.start_threads()?;
@@ -94,12 +93,9 @@ impl LocalStore {
     ) -> Result<Self> {
         options.validate()?;
         let load = |engine: &Arc<Engine>| {
-            let acks = Arc::new(Acks::new(engine, options));
-            let confirming = Arc::clone(&acks);
-            let journal =
-                Journal::open(engine, options, Box::new(move |end| confirming.wait(end)))?;
+            let journal = Journal::open(engine, options)?;
             let cursors = SavedCursors::recover(engine, &journal)?;
-            Ok((acks, journal, cursors))
+            Ok((journal, cursors))
         };
         let opened = recovery::open(disk, clock, root, &options.for_engine(), rewind, &load)?;
         let store = Self::new(opened, options);
@@ -114,13 +110,13 @@ impl LocalStore {
         Ok(store)
     }
 
-    fn new(opened: Opened<(Arc<Acks>, Arc<Journal>, SavedCursors)>, options: &Options) -> Self {
-        let Opened { engine, loaded: (acks, journal, saved_cursors), recovery, lock } = opened;
+    fn new(opened: Opened<(Arc<Journal>, SavedCursors)>, options: &Options) -> Self {
+        let Opened { engine, loaded: (journal, saved_cursors), recovery, lock } = opened;
         let parking = Arc::new(Parking::new(&engine, options.deliver));
         let mut cursors = None;
         // Dead letters need the cleaner, which needs the cursors.
         let cleaner = Arc::new_cyclic(|cleaner| {
-            let append = append_dead_letter(&engine, &acks, cleaner);
+            let append = append_dead_letter(&engine, cleaner);
             let parked = Arc::clone(&parking);
             let count_delayed = Box::new(move || parked.lock().count_delayed());
             let new = Cursors::new(&engine, saved_cursors, append, count_delayed);
@@ -131,23 +127,17 @@ impl LocalStore {
         });
         let cursors = cursors.expect("created with the cleaner");
         let ids = Arc::new(Ids::new(&engine));
+        let set_fenced = set_fenced(&parking, &cursors, &ids);
         Self {
+            replica: Replica::new(&cleaner, &engine, &journal, options, set_fenced),
             cleaner,
             mover: Arc::new(Mover::new(&engine)),
-            replica: Replica::new(
-                &engine,
-                options,
-                &acks,
-                &journal,
-                set_fenced(&parking, &cursors, &ids),
-            ),
             workers: Mutex::new(Workers::new(&engine.root, &engine.clock, engine.log.poison())),
             steps: Mutex::default(),
             view: engine.options.read_only.then(|| Arc::new(ReadOnlyView::new(&engine))),
             lock: Mutex::new(lock),
             options: options.in_effect(&engine.options),
             recovery,
-            acks,
             parking,
             ids,
             cursors,
@@ -159,7 +149,6 @@ impl LocalStore {
     /// Starts to run the background steps.
     fn start_threads(&self) -> Result<()> {
         assert!(!self.options.read_only, "a read-only store has no background work");
-        self.replica.start_following()?;
         let mut workers = self.workers.lock();
         for task in Task::ALL {
             let engine = Arc::clone(&self.engine);
@@ -211,7 +200,12 @@ impl LocalStore {
             Task::Deliver => {
                 let cleaner = Arc::clone(&self.cleaner);
                 let mut deliver = self.parking.step();
-                Box::new(move |now_ms| cleaner.with_room(|| deliver(now_ms)))
+                Box::new(move |now_ms| {
+                    if engine.log.lacks_followers() {
+                        return Ok(Next::At(now_ms + FOLLOWER_POLL_MS));
+                    }
+                    cleaner.with_room(|| deliver(now_ms))
+                })
             }
             Task::Move => move_step(Arc::clone(&self.mover)),
         }
@@ -238,7 +232,6 @@ impl LocalStore {
         if !self.engine.close() {
             return Ok(());
         }
-        self.acks.wake();
         self.replica.stop();
         self.workers.lock().stop();
         // Wait for a step that a caller is running.
@@ -285,8 +278,13 @@ fn with_implied(options: &Options) -> Result<Options> {
         return Err(Error::new(ErrorKind::Invalid, text));
     }
     let mut options = options.clone();
-    if options.min_followers > 0 {
+    if options.min_followers > 0 || options.group.is_some() && !options.read_only {
         options = options.durability(Durability::Group);
+    }
+    let has_copy = options.replicates() && (options.group.is_some() || options.leader.is_some());
+    if has_copy && options.on_damage == OnDamage::Refuse {
+        // The rest is fetched again.
+        options.on_damage = OnDamage::Truncate;
     }
     if options.master.is_some() && options.segment_size == 0 {
         options.segment_size = ROCKETMQ_SEGMENT_BYTES;
@@ -313,20 +311,15 @@ fn set_fenced(
 }
 
 /// Returns the function with which cursors append dead letters.
-fn append_dead_letter(
-    engine: &Arc<Engine>,
-    acks: &Arc<Acks>,
-    cleaner: &Weak<Cleaner>,
-) -> AppendDeadLetter {
+fn append_dead_letter(engine: &Arc<Engine>, cleaner: &Weak<Cleaner>) -> AppendDeadLetter {
     let engine = Arc::clone(engine);
-    let acks = Arc::clone(acks);
     let cleaner = Weak::clone(cleaner);
     Box::new(move |message, original| {
         let cleaner = cleaner.upgrade();
         engine.check_open()?;
         let cleaner = cleaner.expect("a store is closed before it is dropped");
+        let term = engine.log.term();
         let receipt = cleaner.with_room(|| engine.write_ending(message, original, false))?;
-        engine.complete(receipt.position..receipt.end, false)?;
-        acks.confirm(receipt).map(drop)
+        engine.complete(term, receipt.position..receipt.end, false)
     })
 }

@@ -5,13 +5,13 @@
 //! # Lock order
 //!
 //! Locks are taken in this order, outermost first. In a shared store, those of `sharing` come
-//! before all of them.
+//! before all of them. `Node::changing` of replication comes between 1 and 2.
 //!
 //! 1. `LocalStore::lock`, `workers`, `steps`, `Mover::work`, then `Directories::locks`. `close`
 //!    joins the background threads while it holds the first two, so no step may take them. A change
 //!    of the directories holds the last one while it waits for appends and flushes.
 //! 2. In a read-only store, the scan of its view. In others, `Cleaner::deleting`.
-//! 3. `Node::state` of replication, the lock of `Ids`, then that of `Parking`.
+//! 3. The lock of `Ids`, then that of `Parking`.
 //! 4. The locks of `cursor`, then those of `journal`.
 //! 5. The other locks of the engine.
 

@@ -75,11 +75,11 @@ impl LocalStore {
         &self,
         mut end: impl FnMut(&mut ParkingState) -> Result<()>,
     ) -> Result<()> {
-        self.engine.log.check_unfenced()?;
-        self.cleaner.with_room(|| end(&mut self.parking.lock()))?;
-        let end = self.engine.log.appended();
+        let log = &self.engine.log;
+        let term = log.term();
+        self.cleaner
+            .with_room(|| log.check_unfenced().and_then(|()| end(&mut self.parking.lock())))?;
         self.engine.note_released();
-        self.engine.publish_appended()?;
-        self.acks.wait(end)
+        self.engine.confirm_appended(term)
     }
 }

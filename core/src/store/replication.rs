@@ -2,8 +2,10 @@
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::options::Durability;
 
-use crate::replication::Replication;
+use crate::options::Options;
+use crate::replication::{Assignment, Replication};
 use crate::store::LocalStore;
 
 impl LocalStore {
@@ -15,6 +17,16 @@ impl LocalStore {
         }
         self.engine.check_writable()?;
         self.replica.promote(force)
+    }
+
+    pub(crate) fn join_group(&self, options: &Options) -> Result<()> {
+        options.validate()?;
+        self.replica.join_group(options.clone())?;
+        self.configure(&Options::new().durability(Durability::Group)).map(drop)
+    }
+
+    pub(crate) fn assign(&self, assignment: &Assignment) -> Result<()> {
+        self.replica.assign(assignment)
     }
 
     /// See [`Store::append_log`](crate::Store::append_log).

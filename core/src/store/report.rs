@@ -112,8 +112,7 @@ impl LocalStore {
         };
         Ok(Metrics {
             is_writer: !engine.options.read_only,
-            is_full: engine.directories.check_accepting().is_err()
-                || engine.directories.space.needed().is_some(),
+            is_full: engine.is_full(),
             is_poisoned: self.poisoned().is_some(),
             store_bytes: engine.store_bytes(),
             capacity_bytes: self.capacity_bytes(),
@@ -136,6 +135,7 @@ impl LocalStore {
             flush_buckets,
             watermarks: self.watermarks()?,
             moves: self.mover.report(),
+            replication: self.replica.is_replicated().then(|| self.replica.report()).transpose()?,
             cursors,
             directories,
         })

@@ -11,6 +11,7 @@ use spanlog_engine::disk::slots::{Slots, decode_slots};
 use spanlog_engine::disk::{EntryKind, is_denied, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{DELETIONS, FileKind, IfBad, StoreFile, is_unreadable, with_remedy};
+use spanlog_engine::log::read_acknowledged;
 use spanlog_engine::losses::Loss;
 use spanlog_engine::options::Options as EngineOptions;
 use spanlog_engine::recovery::Survey;
@@ -67,6 +68,7 @@ fn decode(kind: FileKind, path: &Path, survey: &Survey, log: LogEnd) -> Result<V
         FileKind::Losses => return losses(path, survey, log.end),
         // The key audit decodes the catalogue. The others only have to be readable.
         FileKind::Catalogue | FileKind::Label | FileKind::Lock => drop(disk.read(path)?),
+        FileKind::Acknowledged => drop(read_acknowledged(disk, path)?),
         // These are compared with the log while it is read.
         FileKind::Segment | FileKind::ConsumeQueue | FileKind::KeyIndex => {}
         // A store never reads these.

@@ -339,8 +339,8 @@ impl RepairPlan {
         let removes =
             |action: &_| matches!(action, RepairAction::Pad { .. } | RepairAction::Abandon { .. });
         if self.actions.iter().any(removes) && self.survey.disk.stat(&path)?.is_some() {
-            let text = "cannot repair the log of a replicated store: replace it with a new \
-                        follower, or remove this file if no other node has the log";
+            let text = "cannot repair the log of a replicated store: start the node, which \
+                        fetches corrupt records, or remove this file if no other node has the log";
             return Err(Error::new(ErrorKind::Invalid, text).at(&path));
         }
         Ok(())

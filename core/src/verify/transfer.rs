@@ -234,7 +234,8 @@ impl<'a> StoreCopy<'a> {
             FileKind::KeyIndex | FileKind::Catalogue | FileKind::Deletions => Ok(()),
             FileKind::Watermarks | FileKind::Checkpoint | FileKind::Floors => Ok(()),
             // These describe the source itself.
-            FileKind::Registry | FileKind::Label | FileKind::Replication => Ok(()),
+            FileKind::Registry | FileKind::Label => Ok(()),
+            FileKind::Replication | FileKind::Acknowledged => Ok(()),
             FileKind::Lock | FileKind::Abort | FileKind::Socket | FileKind::Destroying => Ok(()),
             FileKind::Saved | FileKind::Reserve | FileKind::QueueMeta | FileKind::Losses => Ok(()),
         }

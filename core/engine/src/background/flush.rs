@@ -40,7 +40,9 @@ impl Engine {
     fn wait_for_next_page(&self, position: Position) -> bool {
         let log = &self.log;
         let is_mapped = log.write_path() == WritePath::Mapped && log.gauge.is_fast();
-        if !is_mapped || !self.options.background || self.clock.is_manual() {
+        // Otherwise followers wait for the flush, and the log may be truncated meanwhile.
+        let is_alone = log.acknowledged().is_none();
+        if !is_mapped || !is_alone || !self.options.background || self.clock.is_manual() {
             return false;
         }
         let into_page = position.get() % self.options.segment_size % HUGE_PAGE_BYTES;

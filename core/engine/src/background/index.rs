@@ -5,6 +5,7 @@
 //! the same code in its own thread, through [`Engine::index_to`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::background::{Next, Step};
 use crate::base::offsets::Position;
@@ -79,14 +80,22 @@ impl Engine {
         }
     }
 
-    /// Adds everything below `end` to the consume queues. Flushes it first if readers may not see
-    /// it earlier.
+    /// Adds everything below `end` to the consume queues. Flushes it first and waits for followers
+    /// if readers may not see it earlier. A fenced log only adds what is acknowledged.
     ///
     /// # Errors
-    /// Those of [`Log::flush_to`](crate::log::Log::flush_to) and [`Engine::index_to`].
+    /// `Unreplicated`, and those of [`Log::flush_to`](crate::log::Log::flush_to) and
+    /// [`Engine::index_to`].
     pub fn flush_and_index_to(&self, end: Position) -> Result<()> {
-        if self.log.visible().end() < end {
-            self.log.flush_to(end)?;
+        let log = &self.log;
+        let term = log.term();
+        if log.visible().end() < end {
+            log.flush_to(end)?;
+        }
+        if log.visible().end() < end && log.check_unfenced().is_ok() {
+            // The caller may hold locks, so it does not wait for followers to come back.
+            let limit = if log.lacks_followers() { Duration::ZERO } else { Duration::MAX };
+            log.sleep_until_acknowledged(term, end, limit)?;
         }
         self.index_to(end)
     }

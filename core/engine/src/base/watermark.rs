@@ -19,6 +19,12 @@ impl Published {
         Self(Position::new(u64::MAX))
     }
 
+    /// Permits reading below a position that another process has published in a file.
+    #[must_use]
+    pub(crate) const fn until(end: Position) -> Self {
+        Self(end)
+    }
+
     /// Returns the first position that must not be read.
     #[must_use]
     pub const fn end(self) -> Position {
@@ -86,8 +92,8 @@ impl Watermark {
         self.value.store(to.get(), Ordering::Release);
     }
 
-    /// Sets the watermark to the position that recovery found. Requires: no other thread can access
-    /// it yet.
+    /// Sets the watermark to the position that recovery found, or at which the log is truncated.
+    /// Requires: no other thread publishes, or reads past that position.
     pub fn reset(&self, to: Position) {
         self.value.store(to.get(), Ordering::Release);
     }

@@ -61,6 +61,13 @@ impl Indexing {
         }
     }
 
+    /// Forgets what the appenders have passed on. Their records are read from the log instead.
+    pub(crate) fn discard_pending(&mut self, pending: &Pending) {
+        pending.take(&mut self.received, &mut self.received_hashes);
+        self.consumed = self.received.len();
+        self.consumed_hashes = self.received_hashes.len();
+    }
+
     /// Skips received records below `position`, which were read from the log.
     fn skip_below(&mut self, position: Position) {
         while let Some(record) =

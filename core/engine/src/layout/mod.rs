@@ -75,6 +75,9 @@ pub const DELETIONS: &str = "deleted";
 /// The role of a replicated store and the epochs of its log, under `.spanlog/`.
 pub const REPLICATION: &str = "replication";
 
+/// The position up to which a replicated log is acknowledged, under `.spanlog/`.
+pub(crate) const ACKNOWLEDGED: &str = "acknowledged";
+
 /// The directory of bytes that were saved before they were truncated or overwritten, under
 /// `.spanlog/`.
 pub(crate) const SAVED: &str = "saved";

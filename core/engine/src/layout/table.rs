@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    ABORT, CATALOGUE, CHECKPOINT, DELETIONS, DESTROYING, FLOORS, JOURNAL, KEYS, LOCK, LOSSES,
-    OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE, SAVED,
-    SOCKET, WATERMARKS,
+    ABORT, ACKNOWLEDGED, CATALOGUE, CHECKPOINT, DELETIONS, DESTROYING, FLOORS, JOURNAL, KEYS, LOCK,
+    LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE,
+    SAVED, SOCKET, WATERMARKS,
 };
 use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible};
 use crate::error::Result;
@@ -50,6 +50,8 @@ pub enum FileKind {
     Deletions,
     /// The role of a replicated store.
     Replication,
+    /// The position up to which a replicated log is acknowledged.
+    Acknowledged,
     /// The meta page of a record queue.
     QueueMeta,
     /// Space that is reserved for metadata.
@@ -167,6 +169,11 @@ impl StoreFile {
             FileKind::Replication,
             &[REPLICATION],
             IfBad::Refused("remove the file to rejoin as a new follower"),
+        ),
+        private(
+            FileKind::Acknowledged,
+            &[ACKNOWLEDGED],
+            IfBad::Refused("replace it with an empty file"),
         ),
         private(
             FileKind::QueueMeta,

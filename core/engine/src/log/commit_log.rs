@@ -1,7 +1,7 @@
 //! The commit log: its segments, watermarks and locks.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use crate::base::counters::Counters;
 use crate::base::notifier::Notifier;
@@ -12,8 +12,9 @@ use crate::directory::{Directories, Pending, SavedWatermarks};
 use crate::disk::slots::Slots;
 use crate::disk::{Throttle, WriteGauge};
 use crate::error::Result;
+use crate::log::acks::Acks;
 use crate::log::tail::Tail;
-use crate::log::{Poison, WritePath};
+use crate::log::{Poison, Suspects, WritePath};
 use crate::segment::{Segment, SegmentList};
 
 /// The commit log of one store. Any thread may use it; appends are serialized.
@@ -26,6 +27,9 @@ pub struct Log {
     pub(super) start: Watermark,
     pub(super) appended: Watermark,
     pub(super) flushed: Watermark,
+    pub(super) acks: Acks,
+    /// Set by a caller that repairs corrupt records.
+    pub suspects: OnceLock<Arc<Suspects>>,
     /// The end of the log. Its mutex is the append lock.
     pub(super) tail: Mutex<Tail>,
     /// The flush lock, held during a flush and during a failover. Taken before `tail`: both
@@ -49,6 +53,8 @@ pub struct Log {
     pub(super) is_stopped: AtomicBool,
     /// Only records of another log are accepted. Written with the append lock held.
     pub(super) is_fenced: AtomicBool,
+    /// The node that accepts appends instead, for errors.
+    pub(super) leader: Mutex<Option<String>>,
     /// True for [`WritePath::Staged`]. It can only become false, with both locks held.
     pub(super) is_staged: AtomicBool,
     /// Decides whether appends use the mapping.
@@ -88,6 +94,8 @@ impl Log {
             start: Watermark::new(start),
             appended: Watermark::new(end),
             flushed: Watermark::new(end),
+            acks: Acks::default(),
+            suspects: OnceLock::new(),
             tail: Mutex::new(Tail::at(end)),
             flushing: Mutex::new(()),
             started: Mutex::default(),
@@ -98,6 +106,7 @@ impl Log {
             gaps_are_lost: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
             is_fenced: AtomicBool::new(false),
+            leader: Mutex::default(),
             is_staged: AtomicBool::new(path == WritePath::Staged),
             gauge: WriteGauge::default(),
             throttle: None,
@@ -198,13 +207,16 @@ impl Log {
     }
 
     /// Returns what readers may see: everything appended or, if records are staged in memory,
-    /// everything flushed.
+    /// everything flushed; and nothing that other nodes have yet to acknowledge.
     #[must_use]
     pub fn visible(&self) -> Published {
-        match self.write_path() {
+        // Loaded first: no truncation lowers the others below it.
+        let acknowledged = self.acks.watermark.published();
+        let written = match self.write_path() {
             WritePath::Staged => self.flushed.published(),
             WritePath::Mapped => self.appended.published(),
-        }
+        };
+        written.min(acknowledged)
     }
 
     /// Returns how bytes reach the segment files.
@@ -251,6 +263,7 @@ impl Log {
     /// Closes the files. Requires: appends were stopped, and no flush follows.
     pub(crate) fn close_files(&self) {
         *self.watermarks_file.lock() = None;
+        self.close_acknowledged();
         self.tail.lock().open = None;
         self.started.lock().clear();
         for segment in self.snapshot().segments() {

@@ -109,12 +109,14 @@ impl Log {
             staged.is_empty() || self.write_path() == WritePath::Staged,
             "only staged writes wait for a flush"
         );
+        self.offer(&staged, end);
         if let Err(error) = self.flush_segments(end, &staged) {
             self.restage(staged);
             return Err(error);
         }
         self.suspect_tail.store(false, Ordering::Relaxed);
         self.flushed.publish(end);
+        self.note_flushed();
         if limit.is_none() {
             self.recycle_buffers(&mut staged);
         }
@@ -231,8 +233,13 @@ impl Log {
     }
 
     fn wait_flushed(&self, position: Position, limit: Option<Position>) -> Result<()> {
-        let flushed = self.flushed.wait_or_run(position, || self.flush(limit));
-        flushed.inspect_err(|_| self.save_poison())
+        let flush = || {
+            // The records were truncated since, which had flushed them first.
+            if self.appended() < position { Err(None) } else { self.flush(limit).map_err(Some) }
+        };
+        let Err(Some(error)) = self.flushed.wait_or_run(position, flush) else { return Ok(()) };
+        self.save_poison();
+        Err(error)
     }
 }
 

@@ -3,8 +3,9 @@
 //! Three watermarks describe its state: `start` (first byte kept), `flushed` (everything below is
 //! durable) and `appended` (everything below is written). An append claims the next position under
 //! one short lock, copies the records once and publishes `appended`. Readers load a watermark and
-//! never take the append lock.
+//! never take the append lock. A log that is copied to other nodes also has `acknowledged`.
 
+mod acks;
 mod append;
 mod commit_log;
 mod evacuate;
@@ -19,11 +20,13 @@ mod recover;
 mod relocate;
 mod salvage;
 mod save;
+mod suspects;
 mod tail;
 #[cfg(test)]
 mod tests;
 mod walk;
 
+pub use acks::{Term, read_acknowledged};
 pub use commit_log::Log;
 pub use fill::{can_fill, fill, save_bytes, save_file};
 pub use poison::Poison;
@@ -31,6 +34,7 @@ pub use raw::not_the_end;
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
 pub use salvage::{rewrite, written_after};
+pub use suspects::Suspects;
 pub use tail::erase;
 
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};

@@ -1,14 +1,16 @@
 //! The log as raw bytes, for copies: reads them, and appends those of another log.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::Log;
 use crate::log::tail::Tail;
+use crate::log::{Log, LogReader, truncate_log};
 use crate::record::PADDING_BYTES;
+use crate::segment::Segment;
 
 impl Log {
     /// Sets whether the log is *fenced*: it then refuses new records, and only accepts the bytes of
@@ -22,9 +24,23 @@ impl Log {
     #[inline]
     pub fn check_unfenced(&self) -> Result<()> {
         if self.is_fenced.load(Ordering::Relaxed) {
-            return Err(Error::new(ErrorKind::NotLeader, "the store is not the leader"));
+            return Err(self.not_leader());
         }
         Ok(())
+    }
+
+    /// Sets the node that `NotLeader` names.
+    pub fn set_leader(&self, leader: Option<&str>) {
+        *self.leader.lock() = leader.map(str::to_owned);
+    }
+
+    #[cold]
+    fn not_leader(&self) -> Error {
+        let text = match &*self.leader.lock() {
+            Some(leader) => format!("the store is not the leader; the leader is {leader}"),
+            None => "the store is not the leader, and knows of none".to_owned(),
+        };
+        Error::new(ErrorKind::NotLeader, text)
     }
 
     /// Returns the visible bytes of `range`, but none past the end of a segment.
@@ -32,7 +48,19 @@ impl Log {
     /// # Errors
     /// `Gone` below the start of the log, `Offline` in a gap, `Invalid` past the end of the log.
     pub fn read_raw(&self, range: Range<Position>) -> Result<Vec<u8>> {
-        let reader = self.reader();
+        self.read_file(&self.reader(), range)
+    }
+
+    /// Like [`Log::read_raw`], but up to [`Log::copyable`]. The result may end earlier than that.
+    pub fn read_copyable(&self, position: Position, max_bytes: u64) -> Result<Vec<u8>> {
+        if let Some(bytes) = self.read_offered(position, max_bytes) {
+            return Ok(bytes);
+        }
+        let range = position..position + max_bytes;
+        self.read_file(&self.reader_to(self.flushed.published()), range)
+    }
+
+    fn read_file(&self, reader: &LogReader, range: Range<Position>) -> Result<Vec<u8>> {
         let position = range.start;
         if position == reader.end() {
             return Ok(Vec::new());
@@ -127,6 +155,59 @@ impl Log {
         self.appended.publish(base);
         self.flushed.publish(base);
         Ok(())
+    }
+
+    /// Makes the log continue at `base`, a later segment, without any of its records. Returns its
+    /// segments; the caller saves the watermarks and deletes the files. Requires: the log is
+    /// fenced, durable and acknowledged.
+    pub(crate) fn restart_at(&self, base: Position) -> Result<Vec<Arc<Segment>>> {
+        let _flushing = self.flushing.lock();
+        let mut tail = self.lock_tail()?;
+        assert!(tail.end < base && self.acknowledged() == Some(tail.end), "nothing is skipped");
+        *tail = Tail::at(base);
+        self.start.publish(base);
+        let removed = self.segments.write().remove_before(base);
+        self.appended.publish(base);
+        self.flushed.publish(base);
+        self.set_replicated(base);
+        Ok(removed)
+    }
+
+    /// Removes the records from `end` on. Requires: the log is fenced and durable.
+    ///
+    /// # Errors
+    /// Any error of the disk, which poisons the log. Recovery then completes the truncation, or
+    /// finds the records again.
+    pub(crate) fn truncate(&self, end: Position) -> Result<()> {
+        let _flushing = self.flushing.lock();
+        let mut tail = self.lock_tail()?;
+        assert!(self.check_unfenced().is_err(), "only a fenced log is truncated");
+        assert!(self.visible().end() <= end && end <= tail.end, "no reader has seen the records");
+        self.set_replicated(Position::ZERO);
+        *tail = Tail::at(end);
+        self.started.lock().clear();
+        self.flushed.reset(end);
+        self.appended.reset(end);
+        let mut segments = self.snapshot();
+        let outcome = self.save_watermarks(false).and_then(|()| {
+            self.directories.write_with_reserve(|| truncate_log(&mut segments, end))
+        });
+        if let Some(last) = segments.last() {
+            self.segments.write().remove_after(last.end());
+            last.forget_growth();
+        }
+        outcome.inspect_err(|error| self.poison.set(&format!("a truncation failed: {error}")))
+    }
+
+    /// Replaces corrupt bytes at `position` by `bytes`, durably. Requires: they are the bytes that
+    /// were appended there, and end within their segment.
+    pub fn overwrite(&self, position: Position, bytes: &[u8]) -> Result<()> {
+        let reader = self.reader_to(self.flushed.published());
+        let segment = reader.segment_at(position)?;
+        let range = position..position + bytes.len() as u64;
+        assert!(range.end <= segment.end().min(reader.end()), "only durable bytes are replaced");
+        segment.file()?.write_at(position - segment.base(), bytes)?;
+        segment.sync_bytes(range)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Access, Map, Slice, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::Log;
+use crate::log::{Log, Suspects};
 use crate::record::{MIN_RECORD_BYTES, MessageView};
 use crate::segment::{Segment, SegmentList};
 
@@ -35,6 +35,7 @@ pub struct LogReader {
     resident: Range<Position>,
     /// Index of the mapping of that segment.
     current: usize,
+    suspects: Option<Arc<Suspects>>,
 }
 
 #[derive(Debug)]
@@ -59,7 +60,11 @@ impl Log {
     #[must_use]
     pub fn reader(&self) -> LogReader {
         // The watermark is loaded first: everything below it is in segments that are listed by now.
-        let visible = self.visible();
+        self.reader_to(self.visible())
+    }
+
+    /// Returns a reader of everything that `visible` permits.
+    pub(super) fn reader_to(&self, visible: Published) -> LogReader {
         let last_bytes = Position::new(visible.end().get().saturating_sub(FRESH_BYTES));
         let is_poisoned = self.poison.cause().is_some();
         LogReader {
@@ -72,6 +77,7 @@ impl Log {
             fresh: if is_poisoned { visible.end() } else { self.flushed().max(last_bytes) },
             resident: Position::ZERO..Position::ZERO,
             current: 0,
+            suspects: self.suspects.get().cloned(),
         }
     }
 }
@@ -93,6 +99,20 @@ impl LogReader {
             fresh: Position::ZERO,
             resident: Position::ZERO..Position::ZERO,
             current: 0,
+            suspects: None,
+        }
+    }
+
+    /// Returns true if corrupt records can be repaired.
+    #[must_use]
+    pub(crate) fn can_repair(&self) -> bool {
+        self.suspects.is_some()
+    }
+
+    /// Has the record at `position` repaired, if that is possible.
+    pub(crate) fn suspect(&self, position: Position) {
+        if let Some(suspects) = &self.suspects {
+            suspects.add(position);
         }
     }
 
@@ -177,7 +197,8 @@ impl LogReader {
     fn load(&mut self, position: Position, len: u32) -> Result<()> {
         let Mapped { segment, map } = &self.maps[self.current];
         let at = position - segment.base();
-        map.make_resident(at..at + u64::from(len)).map_err(|error| error.at(segment.path()))?;
+        let loaded = map.make_resident(at..at + u64::from(len));
+        loaded.map_err(|error| error.at(segment.path())).inspect_err(|_| self.suspect(position))?;
         self.resident = position..position + u64::from(len);
         Ok(())
     }

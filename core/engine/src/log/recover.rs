@@ -73,6 +73,11 @@ impl Scan {
         Self { limit, ..self }
     }
 
+    /// Like [`Scan::limited_to`].
+    pub(crate) fn set_limit(&mut self, limit: Published) {
+        self.limit = limit;
+    }
+
     /// Returns the current position.
     #[must_use]
     pub fn position(&self) -> Position {

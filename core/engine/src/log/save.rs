@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::base::offsets::Position;
 use crate::directory::SavedWatermarks;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
@@ -15,6 +16,9 @@ impl Log {
         let poisoned = self.poison.cause().is_some();
         let flushed = self.flushed();
         let start = self.start();
+        // After `Log::restart_at`, there may be no segment that shows where the log is.
+        let is_new = flushed == start && self.acknowledged().is_some();
+        let flushed = if is_new { Position::ZERO } else { flushed };
         let watermarks = {
             let mut saved = self.saved.lock();
             if self.no_appends().is_some() {

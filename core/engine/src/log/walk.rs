@@ -113,7 +113,8 @@ impl Log {
         }
     }
 
-    fn resume_after_damage(&self, position: Position) -> Result<Position> {
+    /// Returns the position of the next record after the corrupt one at `position`.
+    pub fn resume_after_damage(&self, position: Position) -> Result<Position> {
         let mut reader = self.reader();
         let left = reader.readable(position)?;
         let segment = reader.segment_at(position)?;
@@ -172,6 +173,7 @@ fn prefetch_after_next(rest: &[u8], size: usize) {
 }
 
 fn corrupt_at(reader: &LogReader, position: Position) -> Error {
+    reader.suspect(position);
     let path = reader.snapshot().find(position).map(|segment| segment.path().to_owned());
     Error::new(ErrorKind::Corrupt, "no valid record at this position of the log")
         .at(&path.unwrap_or_default())

@@ -311,6 +311,7 @@ impl<'a> Stored<'a> {
 
     #[cold]
     fn corrupt(&self, damage: &dyn Display) -> Error {
+        self.batch.reader.suspect(self.position());
         Error::new(ErrorKind::Corrupt, format!("the record is corrupt: {damage}"))
             .at(self.path())
             .with_offset(self.position().get())
@@ -334,6 +335,10 @@ pub(super) fn is_light_topic(topic: &str) -> bool {
 #[doc(hidden)]
 impl Serialize for Batch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        // The process that decodes the copies cannot have them repaired.
+        if self.reader.can_repair() {
+            self.iter().for_each(|stored| drop(stored.decode_verified()));
+        }
         let copies = self.iter().map(|stored| {
             (stored.slice(), stored.queue(), stored.position(), stored.path().to_string_lossy())
         });

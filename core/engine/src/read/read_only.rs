@@ -13,11 +13,12 @@ use std::time::Duration;
 use crate::background::{Next, Workers};
 use crate::base::offsets::Position;
 use crate::base::sync::Mutex;
+use crate::base::watermark::Published;
 use crate::directory::{Directories, SavedWatermarks, read_registry, registry_path};
 use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
 use crate::layout::{WATERMARKS, private_dir};
-use crate::log::{Scan, StopReason};
+use crate::log::{Scan, StopReason, read_acknowledged};
 use crate::record::MessageView;
 use crate::segment::{Segment, SegmentList, SegmentLocation};
 
@@ -217,6 +218,12 @@ impl ReadOnlyView {
         SavedWatermarks::read(self.engine.disk.as_ref(), &path)
     }
 
+    /// Returns the position after which the writer may still truncate the log.
+    fn acknowledged(&self) -> Result<Position> {
+        let saved = read_acknowledged(self.engine.disk.as_ref(), &self.engine.acknowledged_path())?;
+        Ok(saved.unwrap_or(Position::MAX_STORED))
+    }
+
     /// Returns the end of the last known segment.
     fn known_end(&self, scan: &Scan) -> Position {
         let snapshot = self.engine.log.snapshot();
@@ -227,7 +234,9 @@ impl ReadOnlyView {
     /// position.
     fn read_new_records(&self, scan: &mut Scan, flushed: Position) -> Result<()> {
         let mut count = 0;
+        let limit = self.acknowledged()?;
         loop {
+            scan.set_limit(Published::until(limit));
             let stop = scan.run(&mut |view| {
                 self.engine.queues.apply(&view);
                 count += 1;
@@ -237,6 +246,9 @@ impl ReadOnlyView {
                 Ok(())
             })?;
             self.publish(scan.position(), flushed, scan.last())?;
+            if scan.position() >= limit {
+                return Ok(());
+            }
             let start = self.engine.log.start();
             // Durable records after the last one read are in another file: the segment was moved,
             // or its file was replaced.
@@ -268,9 +280,11 @@ impl ReadOnlyView {
     fn find_segments(&self, scan: &mut Scan, start: Position) -> Result<bool> {
         let engine = &self.engine;
         let directories = self.directories()?;
+        let acknowledged = self.acknowledged()?;
         let watermarks = self.saved_watermarks()?;
         let mut inventory = directories.inventory(watermarks.as_ref())?;
         inventory.check_files()?;
+        inventory.segments.retain(|found| found.base < acknowledged);
         let lacks_records = watermarks.is_some_and(|saved| saved.flushed > scan.position());
         let mut end = self.known_end(scan).max(start);
         let mut changed = false;

@@ -14,11 +14,19 @@ use crate::recovery::survey::Survey;
 
 impl Survey {
     /// Returns how far the log reaches according to the watermarks and the queues. This is past
-    /// `end`, where its records stop, if segments are missing there.
+    /// the end of `report`, where its records stop, if segments are missing there. In a read-only
+    /// store, first removes the records that are not acknowledged from the log.
     ///
     /// # Errors
     /// `Offline` if segments are missing, unless the options allow it or they were abandoned.
-    pub(crate) fn expected_end(&self, end: Position) -> Result<Position> {
+    pub(crate) fn expected_end(&mut self, report: &mut Recovery) -> Result<Position> {
+        let end = report.end;
+        if let Some(limit) = self.acknowledged.filter(|&at| self.options.read_only && at <= end) {
+            // The writing process may replace the later files.
+            self.snapshot.remove_after(limit);
+            report.end = limit;
+            return Ok(limit);
+        }
         if self.options.on_damage == OnDamage::Truncate {
             return Ok(end);
         }

@@ -21,7 +21,9 @@ use crate::engine::{Engine, Notifiers};
 use crate::error::{Error, ErrorKind, Result};
 use crate::indexer::Indexer;
 use crate::key_index::KeyIndex;
-use crate::layout::{ABORT, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files};
+use crate::layout::{
+    ABORT, ACKNOWLEDGED, FLOORS, LOCK, ignoring_bad_files, private_dir, rebuilding_bad_files,
+};
 use crate::log::{Log, Scan, Stuck, WritePath, salvage, truncate_where_possible};
 use crate::losses::Losses;
 use crate::options::{Durability, Options};
@@ -153,17 +155,19 @@ impl Survey {
         let restored = self.restore_queues()?;
         let built_with_gaps = self.builds_with_gaps(restored);
         self.prepare_replay(restored.is_some(), built_with_gaps)?;
-        let mut scan =
-            Scan::new(self.snapshot.clone(), restored.unwrap_or_else(|| self.first_base()));
+        let from = restored.unwrap_or_else(|| self.first_base());
+        // The file may be older than the offset table, which only covers acknowledged records.
+        self.acknowledged = self.acknowledged.map(|saved| saved.max(from));
+        let mut scan = Scan::new(self.snapshot.clone(), from);
         let mut report = Recovery::default();
-        let truncate = self.read_log(&mut scan, restored.is_some(), &mut report)?;
+        let table = self.offset_table.as_ref().filter(|_| restored.is_some());
+        let mut last = table.and_then(|table| table.last);
+        let truncate = self.read_log(&mut scan, restored.is_some(), &mut last, &mut report)?;
         self.queues.claim_all()?;
         report.rebuilt_queues = restored.is_none() && report.records > 0;
-        let table = self.offset_table.as_ref().filter(|_| restored.is_some());
-        let last = scan.last().or(table.and_then(|table| table.last));
         // It keeps a segment mapped. If that is deleted below, its space must become free.
         drop(scan);
-        let expected = self.expected_end(report.end)?;
+        let expected = self.expected_end(&mut report)?;
         assert!(report.end <= expected, "the log is expected to reach at least its last record");
         report.ignored = mem::take(&mut self.inventory.ignored);
         let start = self.start(report.end);
@@ -189,7 +193,8 @@ impl Survey {
         let keys = self.keys(restored.is_some() && !built_with_gaps, start)?;
         let (log, mut floors) = self.open_progress_files(log, expected)?;
         self.reserve_offsets(&report, checks_files, floors.as_mut())?;
-        let indexer = Indexer::new(log.appended(), last);
+        self.hide_unacknowledged(&log)?;
+        let indexer = Indexer::new(log.acknowledged().unwrap_or(log.appended()), last);
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
@@ -241,6 +246,15 @@ impl Survey {
             clock: Arc::clone(clock),
             budget: self.budget,
         }
+    }
+
+    /// Limits readers of a replicated log to what was acknowledged. A read-only log ends there.
+    fn hide_unacknowledged(&self, log: &Log) -> Result<()> {
+        let Some(saved) = self.acknowledged.filter(|_| !self.options.read_only) else {
+            return Ok(());
+        };
+        let path = private_dir(&self.root).join(ACKNOWLEDGED);
+        log.limit_to(self.disk.as_ref(), &path, saved.clamp(log.start(), log.appended()))
     }
 
     /// Prepares the queues for the records of the log. `is_restored` is true if they continue from
@@ -424,7 +438,8 @@ fn prepare(engine: &Engine, stuck: Stuck) -> Result<()> {
     if !engine.options.read_only && engine.log.no_appends().is_none() {
         engine.log.open_last_file();
     }
-    if engine.log.has_suspect_tail() || engine.log.write_path() == WritePath::Staged {
+    let is_staged = engine.log.write_path() == WritePath::Staged;
+    if engine.log.has_suspect_tail() || is_staged || engine.log.acknowledged().is_some() {
         engine.log.flush_to(engine.log.appended())?;
     }
     Ok(())

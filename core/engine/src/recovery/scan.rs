@@ -118,8 +118,9 @@ impl Survey {
         self.partial && (has_gap || restored.is_none() && misses_start())
     }
 
-    /// Reads the log from the position of `scan` to its end, and completes the queues. Returns true
-    /// if there is something to truncate after the end.
+    /// Reads the log from the position of `scan` to its end, and completes the queues as far as it
+    /// is acknowledged. Sets `last` to the last record that was added to them. Returns true if
+    /// there is something to truncate after the end.
     ///
     /// # Errors
     /// `Corrupt` if the log is corrupt before its end and `on_damage` is `Refuse`.
@@ -127,6 +128,7 @@ impl Survey {
         &self,
         scan: &mut Scan,
         is_restored: bool,
+        last: &mut Option<(Position, i64)>,
         report: &mut Recovery,
     ) -> Result<bool> {
         report.was_clean = self.clean;
@@ -134,9 +136,14 @@ impl Survey {
         // See `Engine::entry_limit`. During a rebuild, no offset table relies on the files.
         let has_many = is_restored && self.queues.count() > FEW_QUEUES;
         let limit = if has_many { self.flushed() } else { Position::MAX_STORED };
+        let acknowledged = self.acknowledged.map_or(u64::MAX, Position::get);
         let truncate = loop {
             let stop = scan.run(&mut |view| {
+                if view.position() >= acknowledged {
+                    return Ok(());
+                }
                 self.queues.apply(&view);
+                *last = Some((Position::new(view.position()), view.store_ms()));
                 report.records += 1;
                 if report.records.is_multiple_of(PUBLISH_RECORDS) {
                     self.queues.publish(limit);
@@ -145,7 +152,9 @@ impl Survey {
             })?;
             let at = scan.position();
             let was_closed_here = stop == StopReason::Unwritten && self.clean_end() == Some(at);
-            if stop == StopReason::LastSegment || was_closed_here {
+            // The writing process may be truncating the rest.
+            let is_hidden = self.options.read_only && at.get() >= acknowledged;
+            if stop == StopReason::LastSegment || was_closed_here || is_hidden {
                 break false;
             }
             let next = scan.next_record()?;

@@ -15,9 +15,10 @@ use crate::directory::{
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::{
-    ABORT, BATCH_QUEUES, CATALOGUE, DESTROYING, FLOORS, KEYS, LOSSES, OFFSET_TABLE, QUEUES, SAVED,
-    WATERMARKS, ignoring_bad_files, private_dir,
+    ABORT, ACKNOWLEDGED, BATCH_QUEUES, CATALOGUE, DESTROYING, FLOORS, KEYS, LOSSES, OFFSET_TABLE,
+    QUEUES, SAVED, WATERMARKS, ignoring_bad_files, private_dir,
 };
+use crate::log::read_acknowledged;
 use crate::options::{OptionScope, Options, Table};
 use crate::segment::{Budget, SegmentList};
 
@@ -45,6 +46,8 @@ pub struct Survey {
     pub clean: bool,
     /// The saved watermarks. `None` if spanlog has never written to the store.
     pub watermarks: Option<SavedWatermarks>,
+    /// The position up to which the log was acknowledged, if it is replicated.
+    pub acknowledged: Option<Position>,
     /// The offset table of the last checkpoint, if it is valid.
     pub offset_table: Option<OffsetTable>,
     /// Queue offsets that the log may not show. They must not be assigned again.
@@ -143,6 +146,8 @@ impl Survey {
         if has_no_registry {
             directories.assume_lost(&saved_losses(disk.as_ref(), root)?);
         }
+        // Before the segments are listed: those below it are never replaced.
+        let acknowledged = read_acknowledged(disk.as_ref(), &private_dir(root).join(ACKNOWLEDGED))?;
         let watermarks = read_watermarks(disk.as_ref(), root)?;
         let mut inventory = directories.inventory(watermarks.as_ref())?;
         if directories.settle_doubts(&inventory) {
@@ -169,6 +174,7 @@ impl Survey {
                 .with_batch_topics(batch_topics(disk.as_ref(), root)?, private.join(QUEUES)),
             clean: disk.stat(&root.join(ABORT))?.is_none(),
             watermarks,
+            acknowledged,
             offset_table: offset_table.and_then(|bytes| OffsetTable::decode(&bytes)),
             floors: Floors::read(disk.as_ref(), &private.join(FLOORS))?,
             rocketmq: RocketmqCheckpoint::read(disk.as_ref(), root)?,

@@ -47,4 +47,9 @@ impl Segment {
         }
         Ok(is_reserved)
     }
+
+    /// Has the increments reserved again, because a truncation may have freed their blocks.
+    pub(crate) fn forget_growth(&self) {
+        self.grown.store(0, Ordering::Release);
+    }
 }

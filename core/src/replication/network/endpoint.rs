@@ -1,7 +1,9 @@
 //! Listens, connects, and ends all connections when the store is closed.
 
+use std::fmt::Display;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -30,6 +32,7 @@ pub struct Network {
     /// `None` without `peer_listen`, and after `close`. `accept` holds the lock while it waits.
     port: RwLock<Option<TcpPort>>,
     address: Option<SocketAddr>,
+    /// The option `peer_allow_plain`.
     allowed: AddressSet,
     timeout: Duration,
     tls: Option<Arc<Tls>>,
@@ -50,7 +53,7 @@ impl Network {
         Ok(Self {
             port: RwLock::new(port),
             address,
-            allowed: options.peer_allow.clone(),
+            allowed: options.peer_allow_plain.clone(),
             timeout: options.peer_timeout,
             tls,
             connections: Mutex::new(Some(Vec::new())),
@@ -63,7 +66,12 @@ impl Network {
         self.address
     }
 
-    /// Waits for a connection from an allowed address. The caller must call [`Stream::handshake`]
+    /// Authenticates the other side of an accepted connection, unless its address needs no TLS.
+    pub fn handshake(&self, stream: &mut Stream) -> Result<()> {
+        stream.handshake(self.allowed.contains(stream.address().ip()))
+    }
+
+    /// Waits for a connection that may be allowed. The caller must call [`Network::handshake`]
     /// next. Returns `None` without `peer_listen`, and after [`Network::close`].
     pub fn accept(&self) -> Option<Stream> {
         let port = self.port.read();
@@ -130,8 +138,8 @@ impl Network {
     fn admit(&self, socket: TcpSocket) -> Result<Stream> {
         let from = socket.peer_addr().map_err(|source| failure("identify", "a peer", source))?;
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        if !self.allowed.contains(from.ip()) {
-            return Err(refusal(from, "the address is not in the option peer_allow"));
+        if self.tls.is_none() && !self.allowed.contains(from.ip()) {
+            return Err(refusal(from, "the address is not in the option peer_allow_plain"));
         }
         self.register(Connection::new(socket, from, true))
     }
@@ -142,21 +150,35 @@ impl Network {
         let all = connections.as_mut().ok_or_else(closed)?;
         all.retain(|other| other.strong_count() > 0);
         let accepted = all.iter().filter_map(Weak::upgrade).filter(|other| other.is_accepted);
-        if connection.is_accepted && accepted.count() >= MAX_ACCEPTED {
-            return Err(refusal(connection.address, &format!("{MAX_ACCEPTED} others are open")));
+        let accepted: Vec<_> = accepted.collect();
+        if connection.is_accepted && accepted.len() >= MAX_ACCEPTED {
+            let full = || refusal(connection.address, &format!("{MAX_ACCEPTED} others are open"));
+            let stranger = first_to_give_way(&accepted).ok_or_else(full)?;
+            stranger.socket.end();
+            all.retain(|other| other.as_ptr() != Arc::as_ptr(stranger));
         }
         let connection = Arc::new(connection);
         all.push(Arc::downgrade(&connection));
         Stream::new(connection, self.tls.clone(), self.timeout)
     }
 
-    fn warn(&self, error: &Error) {
+    /// Logs a warning that another host can cause, unless there was one recently.
+    pub fn warn(&self, error: &dyn Display) {
         let mut next = self.next_warning.lock();
         if next.remaining().is_zero() {
             *next = Deadline::after(WARNING_INTERVAL);
             log::warn!("{error}");
         }
     }
+}
+
+/// Returns the oldest connection that is not established, from the host that has most of them.
+fn first_to_give_way(accepted: &[Arc<Connection>]) -> Option<&Arc<Connection>> {
+    let strangers = || accepted.iter().filter(|one| !one.is_established.load(Ordering::Relaxed));
+    let of_same_host = |one: &&Arc<Connection>| {
+        strangers().filter(|other| other.address.ip() == one.address.ip()).count()
+    };
+    strangers().rev().max_by_key(of_same_host)
 }
 
 fn closed() -> Error {

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use spanlog_engine::disk::Deadline;
@@ -21,11 +22,12 @@ pub struct Connection {
     pub socket: TcpSocket,
     pub address: SocketAddr,
     pub is_accepted: bool,
+    pub is_established: AtomicBool,
 }
 
 impl Connection {
     pub fn new(socket: TcpSocket, address: SocketAddr, is_accepted: bool) -> Self {
-        Self { socket, address, is_accepted }
+        Self { socket, address, is_accepted, is_established: AtomicBool::new(false) }
     }
 }
 
@@ -56,17 +58,20 @@ impl Stream {
         Ok(stream)
     }
 
-    /// Authenticates the other side of an accepted connection, if TLS is configured.
-    pub fn handshake(&mut self) -> Result<()> {
-        let Some(tls) = &self.tls else { return Ok(()) };
-        let first = self.peek().map_err(|source| failure("read from", self.address(), source))?;
-        if first == TLS_HANDSHAKE {
-            self.start_tls(None)
-        } else if tls.allows_plain(self.address().ip()) {
-            Ok(())
-        } else {
-            Err(refusal(self.address(), "it has no TLS, and is not in the option peer_allow_plain"))
+    /// Authenticates the other side of an accepted connection, unless it `may_be_plain`.
+    pub(super) fn handshake(&mut self, may_be_plain: bool) -> Result<()> {
+        let peek = || self.peek().map_err(|source| failure("read from", self.address(), source));
+        if self.tls.is_some() && peek()? == TLS_HANDSHAKE {
+            return self.start_tls(None);
         }
+        let reason = "it has no TLS, and is not in the option peer_allow_plain";
+        if may_be_plain { Ok(()) } else { Err(refusal(self.address(), reason)) }
+    }
+
+    /// Notes that the other side is authenticated and has spoken. Until then, an accepted
+    /// connection gives way to newer ones.
+    pub fn set_established(&self) {
+        self.connection.is_established.store(true, Ordering::Relaxed);
     }
 
     /// Starts TLS if it is configured: as a client of `host`, or without it as the server.
@@ -89,11 +94,6 @@ impl Stream {
                 outcome => return outcome.map(|_| next[0]),
             }
         }
-    }
-
-    /// Returns false for a plain connection of a node that has TLS.
-    pub fn is_trusted(&self) -> bool {
-        self.tls.is_none() || self.session.is_some()
     }
 
     /// Returns the address of the other side.
@@ -138,8 +138,14 @@ impl Stream {
         if self.session.is_some() {
             return Err(Error::new(ErrorKind::Invalid, "cannot clone a TLS connection"));
         }
+        Ok(self.handle())
+    }
+
+    /// Returns a handle with which another thread can [end](Stream::shutdown) the connection. The
+    /// connection lasts until all handles are dropped.
+    pub fn handle(&self) -> Self {
         let connection = Arc::clone(&self.connection);
-        Ok(Self { connection, tls: self.tls.clone(), session: None, timeout: self.timeout })
+        Self { connection, tls: self.tls.clone(), session: None, timeout: self.timeout }
     }
 
     /// Ends the connection. Blocked and later calls fail, also those of its clones.

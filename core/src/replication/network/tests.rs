@@ -17,7 +17,8 @@ fn network(settings: &[&str]) -> Network {
 }
 
 fn try_network(settings: &[&str]) -> Result<Network> {
-    Network::new(&Options::parse(["peer_listen=0", "peer_timeout=1h"].iter().chain(settings))?)
+    let defaults = ["peer_listen=0", "peer_timeout=1h", "peer_allow_plain=127.0.0.0/8"];
+    Network::new(&Options::parse(defaults.iter().chain(settings))?)
 }
 
 fn address(network: &Network) -> String {
@@ -29,7 +30,7 @@ fn meet(server: &Network, connect: impl FnOnce() -> Result<Stream>) -> [Result<S
     scope(|threads| {
         let accepted = threads.spawn(|| {
             let mut stream = server.accept().unwrap();
-            stream.handshake().map(|()| stream)
+            server.handshake(&mut stream).map(|()| stream)
         });
         [connect(), accepted.join().unwrap()]
     })
@@ -47,7 +48,6 @@ fn cause(error: &Error) -> io::ErrorKind {
 
 /// Checks transfers in both directions, a timeout, and the end of the connection.
 fn check_transfers([mut one, mut other]: [Stream; 2]) {
-    assert!(one.is_trusted() && other.is_trusted());
     let sent: Vec<u8> = (0..1_000_003_u32).map(|at| (at % 251) as u8).collect();
     let mut received = vec![0; sent.len()];
     scope(|threads| {
@@ -146,7 +146,7 @@ fn expect_refusal(server: &Network) {
 
 #[test]
 fn addresses_outside_the_allow_list_are_refused() {
-    let server = network(&["peer_allow=10.0.0.0/8,127.0.0.2"]);
+    let server = network(&["peer_allow_plain=10.0.0.0/8,127.0.0.2"]);
     scope(|threads| {
         threads.spawn(|| assert!(server.accept().is_none()));
         expect_refusal(&server);
@@ -155,9 +155,15 @@ fn addresses_outside_the_allow_list_are_refused() {
 }
 
 #[test]
-fn accepted_connections_are_limited() {
+fn accepted_connections_are_limited_and_strangers_give_way() {
     let server = network(&[]);
-    let mut open: Vec<_> = (0..MAX_ACCEPTED).map(|_| pair(&server, &server)).collect();
+    let [mut stranger, _accepted] = pair(&server, &server);
+    let mut open = Vec::new();
+    for _ in 0..MAX_ACCEPTED {
+        open.push(pair(&server, &server));
+        open.last().unwrap()[1].set_established();
+    }
+    assert_eq!(cause(&stranger.read_exact(&mut [0]).unwrap_err()), io::ErrorKind::UnexpectedEof);
     let [client, accepted] = meet(&server, || {
         expect_refusal(&server);
         open.pop();

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Debug, Display};
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -19,13 +19,12 @@ use rustls::{
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
-use crate::options::{AddressSet, Options};
+use crate::options::Options;
 
 /// The certificates of a node.
 pub struct Tls {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
-    plain: AddressSet,
 }
 
 /// The state of a TLS connection.
@@ -53,13 +52,7 @@ impl Tls {
         // Every connection verifies the certificates again.
         server.send_tls13_tickets = 0;
         client.resumption = Resumption::disabled();
-        let plain = options.peer_allow_plain.clone();
-        Ok(Some(Self { client: client.into(), server: server.into(), plain }))
-    }
-
-    /// Returns true if `address` may connect without TLS.
-    pub fn allows_plain(&self, address: IpAddr) -> bool {
-        self.plain.contains(address)
+        Ok(Some(Self { client: client.into(), server: server.into() }))
     }
 
     /// Performs the handshake: as a client of `host`, or without it as the server.
@@ -89,7 +82,7 @@ impl Tls {
 
 impl Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tls").field("plain", &self.plain).finish_non_exhaustive()
+        f.debug_struct("Tls").finish_non_exhaustive()
     }
 }
 

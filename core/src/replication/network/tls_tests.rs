@@ -76,7 +76,7 @@ fn close_ends_all_calls_and_handshakes() {
     let _client = silent.connect(&address(&node)).unwrap();
     let mut accepted = node.accept().unwrap();
     scope(|threads| {
-        threads.spawn(|| accepted.handshake().unwrap_err());
+        threads.spawn(|| accepted.handshake(false).unwrap_err());
         threads.spawn(|| node.connect(&address(&silent)).unwrap_err());
         let mut server = silent.accept().unwrap();
         server.read_exact(&mut [0]).unwrap();
@@ -126,7 +126,7 @@ fn client_without_a_certificate_is_refused() {
     let mut socket = TcpStream::connect(address(&node)).unwrap();
     scope(|threads| {
         threads.spawn(|| client.complete_io(&mut socket));
-        let outcome = node.accept().unwrap().handshake();
+        let outcome = node.handshake(&mut node.accept().unwrap());
         assert_eq!(tls_error(outcome), rustls::Error::NoCertificatesPresented);
     });
 }
@@ -140,8 +140,7 @@ fn plain_connections_must_be_allowed() {
         client.write_all(&[0, 7]).unwrap();
         let mut server = node.accept().unwrap();
         let mut bytes = [1; 2];
-        assert_eq!(server.handshake().is_ok(), is_accepted, "{allowed}");
-        assert!(!server.is_trusted() && !client.is_trusted());
+        assert_eq!(node.handshake(&mut server).is_ok(), is_accepted, "{allowed}");
         if is_accepted {
             server.try_clone().unwrap().read_exact(&mut bytes).unwrap();
             assert_eq!(bytes, [0, 7]);
@@ -161,7 +160,7 @@ fn slow_handshake_times_out() {
                 sleep(Duration::from_millis(20));
             }
         });
-        let error = node.accept().unwrap().handshake().unwrap_err();
+        let error = node.handshake(&mut node.accept().unwrap()).unwrap_err();
         assert_eq!(cause(&error), io::ErrorKind::TimedOut);
     });
 }

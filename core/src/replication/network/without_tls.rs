@@ -1,7 +1,7 @@
 //! Replaces `tls.rs` without the feature `tls`. Its types have no values.
 
 use std::io;
-use std::net::{IpAddr, TcpStream};
+use std::net::TcpStream;
 
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -21,10 +21,6 @@ impl Tls {
     pub fn load(options: &Options) -> Result<Option<Self>> {
         let text = "option peer_cert is not supported: spanlog was built without the feature tls";
         options.tls_files()?.map_or(Ok(None), |_| Err(Error::new(ErrorKind::Invalid, text)))
-    }
-
-    pub fn allows_plain(&self, _: IpAddr) -> bool {
-        match *self {}
     }
 
     pub fn start(&self, _: Option<&str>, _: &TcpStream, _: Deadline) -> io::Result<Session> {

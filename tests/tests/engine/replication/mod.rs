@@ -1,7 +1,6 @@
 //! Tests of the raw log, and of replication over real connections. The protocol has a simulation in
 //! `core/src/replication`, and `tests/cluster` has real processes, partitions and RocketMQ.
 
-mod faults;
 mod group;
 mod journal;
 mod raw;

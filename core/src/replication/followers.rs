@@ -1,0 +1,125 @@
+//! [`Followers`]: what a leader knows about them, and what follows from it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use spanlog_engine::base::offsets::Position;
+
+use crate::replication::report::FollowerReport;
+
+/// One connection of a follower.
+#[derive(Clone, Debug)]
+pub struct Follower {
+    /// 0 for a RocketMQ slave.
+    pub incarnation: u64,
+    /// Outside a group, connections with the same name count once.
+    pub name: String,
+    /// The port on which it listens.
+    pub port: Option<u16>,
+    /// The end of its log.
+    pub position: Position,
+    /// The end of the leader's log when it connected. Earlier leaders may have acknowledged that.
+    pub required: Position,
+    /// The end of the leader's log at its last request, and the time of that.
+    pub last_request: (Position, i64),
+    /// When it last had the leader's whole log.
+    pub caught_up_ms: i64,
+}
+
+/// The followers of a leader.
+#[derive(Debug, Default)]
+pub struct Followers {
+    /// By the address of the connection.
+    pub connected: BTreeMap<SocketAddr, Follower>,
+    /// The incarnations that must all have a record. `None` outside a group: any followers count.
+    pub in_sync: Option<Vec<u64>>,
+    pub min_followers: usize,
+}
+
+impl Follower {
+    /// Notes that it has the log up to `position`, while the leader's ends at `end`.
+    pub fn advance(&mut self, position: Position, end: Position, now_ms: i64) {
+        // Under load a follower never has the very end, but what the leader had a moment ago.
+        let (last_end, last_ms) = std::mem::replace(&mut self.last_request, (end, now_ms));
+        self.position = position;
+        if position >= end {
+            self.caught_up_ms = now_ms;
+        } else if position >= last_end {
+            self.caught_up_ms = self.caught_up_ms.max(last_ms);
+        }
+    }
+}
+
+impl Followers {
+    /// Returns the position up to which the followers that are needed have the log.
+    pub fn replicated(&self) -> Position {
+        let Some(in_sync) = &self.in_sync else {
+            let mut positions = self.positions_by_name(|_| true);
+            positions.sort_unstable_by(|a, b| b.cmp(a));
+            let last = self.min_followers.checked_sub(1);
+            return last
+                .map_or(Position::MAX_STORED, |at| positions.get(at).copied().unwrap_or_default());
+        };
+        let position = |&incarnation| self.position_of(incarnation).unwrap_or_default();
+        in_sync.iter().map(position).min().unwrap_or(Position::MAX_STORED)
+    }
+
+    /// Returns the number of connected followers that count toward `min_followers`.
+    pub fn count(&self) -> usize {
+        match &self.in_sync {
+            Some(in_sync) => in_sync.iter().filter_map(|&one| self.position_of(one)).count(),
+            None => self.positions_by_name(|one| one.position >= one.required).len(),
+        }
+    }
+
+    /// Describes the followers of a log with these ends.
+    pub fn report(
+        &mut self,
+        acknowledged: Position,
+        end: Position,
+        now_ms: i64,
+    ) -> Vec<FollowerReport> {
+        let mut reports = Vec::new();
+        for (address, follower) in &mut self.connected {
+            if follower.position >= end {
+                follower.caught_up_ms = now_ms;
+            }
+            let has_required = follower.position >= follower.required;
+            let is_listed = |in_sync: &Vec<u64>| in_sync.contains(&follower.incarnation);
+            reports.push(FollowerReport {
+                address: address.to_string(),
+                incarnation: follower.incarnation,
+                position: follower.position,
+                is_rocketmq: follower.incarnation == 0,
+                is_connected: true,
+                is_in_sync: self.in_sync.as_ref().map_or(has_required, is_listed),
+                is_complete: has_required && follower.position >= acknowledged,
+                lag_ms: now_ms.abs_diff(follower.caught_up_ms),
+            });
+        }
+        for &incarnation in self.in_sync.iter().flatten() {
+            if self.position_of(incarnation).is_none() {
+                reports.push(FollowerReport {
+                    incarnation,
+                    is_in_sync: true,
+                    ..Default::default()
+                });
+            }
+        }
+        reports
+    }
+
+    fn position_of(&self, incarnation: u64) -> Option<Position> {
+        let connections = self.connected.values().filter(|one| one.incarnation == incarnation);
+        connections.map(|one| one.position).max()
+    }
+
+    fn positions_by_name(&self, is_counted: impl Fn(&Follower) -> bool) -> Vec<Position> {
+        let mut by_name = BTreeMap::new();
+        for follower in self.connected.values().filter(|follower| is_counted(follower)) {
+            let known = by_name.entry(&follower.name).or_insert(follower.position);
+            *known = follower.position.max(*known);
+        }
+        by_name.into_values().collect()
+    }
+}

@@ -15,6 +15,8 @@ tests:
       - {series: spanlog_lost_messages, values: 0x180}
       - {series: 'spanlog_lag_seconds{cursor="c"}', values: 4000x5 3000x175}
       - {series: spanlog_replication_lag_bytes, values: 1e6x180}
+      - {series: 'spanlog_replication_followers{in_sync="false"}', values: 1x5 0x175}
+      - {series: spanlog_replication_epoch, values: 1x60 2 3 4x118}
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertstate="firing"}[3h])', eval_time: 3h, exp_samples: []}
 
@@ -82,6 +84,8 @@ tests:
       - {series: 'spanlog_jobs{state="dead"}', values: 1x20}
       - {series: 'spanlog_jobs{state="ready"}', values: 1x20}
       - {series: spanlog_replication_lag_bytes, values: 1e9x20}
+      - {series: 'spanlog_replication_followers{in_sync="false"}', values: 1x20}
+      - {series: spanlog_replication_epoch, values: 1+1x20}
     promql_expr_test:
       - expr: *firing
         eval_time: 20m
@@ -94,3 +98,5 @@ tests:
           - {labels: '{alertname="SpanlogCursorLag"}', value: 1}
           - {labels: '{alertname="SpanlogDeadJobs"}', value: 1}
           - {labels: '{alertname="SpanlogReplicationLag"}', value: 1}
+          - {labels: '{alertname="SpanlogFollowerOutOfSync"}', value: 1}
+          - {labels: '{alertname="SpanlogFrequentFailovers"}', value: 1}

@@ -111,5 +111,20 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The store on {{ $labels.instance }} neither leads nor follows
+          summary: The store on {{ $labels.instance }} neither leads nor follows, or lacks followers
           description: "`spanlog replication` has the reason."
+
+      - alert: SpanlogFollowerOutOfSync
+        expr: spanlog_replication_followers{in_sync="false"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A follower of {{ $labels.instance }} is not in sync
+          description: It cannot take over. Its disk may be full or slow.
+
+      - alert: SpanlogFrequentFailovers
+        expr: changes(spanlog_replication_epoch[30m]) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: The group of {{ $labels.instance }} keeps changing its leader
+          description: Check the network, the disks and etcd, or use a longer --lease.

@@ -31,7 +31,7 @@ for RUST_PLATFORM; do
     export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$RUST_PLATFORM")_LINKER=$compiler" "CC_${RUST_PLATFORM//-/_}=$compiler"
 done
 # One at a time, so that the libraries do not get the features that the command needs.
-for crate in cli ffi node; do
+for crate in "cli --features=etcd" ffi node; do
     cargo build --locked --profile "$profile" "${@/#/--target=}" -p spanlog-$crate
 done
 for RUST_PLATFORM; do

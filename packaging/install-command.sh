@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the command, the alert rules for Prometheus and the unit for systemd.
+# Installs the command, the alert rules for Prometheus and the units for systemd.
 #
 #   packaging/install-command.sh PREFIX
 #
@@ -11,14 +11,21 @@ export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 [ $# -eq 1 ] || { echo "usage: $0 PREFIX" >&2; exit 2; }
 prefix=$1
 if [ -z "${BUILD:-}" ]; then
-    cargo build --quiet --locked --release -p spanlog-cli
+    features=etcd
+    if ! command -v "${PROTOC:-protoc}" >/dev/null; then
+        echo "warning: protoc is missing, so the command is built without \`serve --etcd\`" >&2
+        features=
+    fi
+    cargo build --quiet --locked --release -p spanlog-cli --features "$features"
     BUILD=${CARGO_TARGET_DIR:-target}/${CARGO_BUILD_TARGET:-}/release
 fi
 to=${DESTDIR:-}$prefix
-unit=$to/lib/systemd/system/spanlog-http@.service
 
 install -d "$to/bin" "$to/share/spanlog" "$to/lib/systemd/system"
 install -m 755 "$BUILD/spanlog" "$to/bin/"
 install -m 644 packaging/alerts.yml "$to/share/spanlog/"
-sed "s|@bindir@/spanlog|\"$prefix/bin/spanlog\"|" packaging/spanlog-http@.service >"$unit"
-chmod 644 "$unit"
+for name in spanlog-http spanlog-node; do
+    unit=$to/lib/systemd/system/$name@.service
+    sed "s|@bindir@/spanlog|\"$prefix/bin/spanlog\"|" "packaging/$name@.service" >"$unit"
+    chmod 644 "$unit"
+done

@@ -43,7 +43,7 @@ Exit codes:
   12  io            an I/O operation failed
   13  poisoned      a flush failed: the latest appends may be lost
   14  closed        the store was closed
-  15  not_leader    the store is a follower, or another node is being promoted
+  15  not_leader    the store is not the leader; nothing was written
   16  unreplicated  too few followers have acknowledged the message in time
   17  unresponsive  the owner of a shared store or queue has not answered in time
  130  interrupted by SIGINT or SIGTERM; the store was closed cleanly
@@ -125,7 +125,7 @@ pub enum Command {
     Truncate(truncate::TruncateArgs),
     /// Serve metrics, health and a live page over HTTP; keep the store open as leader or follower
     Serve(serve::ServeArgs),
-    /// Make the store the leader of its replication group
+    /// Make the store the leader: a planned switchover, or by force
     Promote(replication::PromoteArgs),
     /// Show the role of the store, its leader or followers, and their lag
     Replication(replication::ReplicationArgs),

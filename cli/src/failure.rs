@@ -109,8 +109,8 @@ impl Cause {
                 Some("`spanlog replication` shows the leader; append there")
             }
             (ErrorKind::Unreplicated, false) => Some(
-                "the message is in this log, but may be lost in a failover; `spanlog replication` \
-                 shows the followers",
+                "the message may or may not be stored: repeat the append with the same --id; \
+                 `spanlog replication` shows the followers",
             ),
             (ErrorKind::Locked, false) => Some(
                 "most commands work beside a program that shares the store: stop the program once \

@@ -6,7 +6,6 @@ use spanlog::{FollowerReport, Replication, ReplicationState};
 
 use crate::failure::{Failure, Outcome};
 use crate::opening::StoreArgs;
-use crate::options::Serving;
 use crate::output::{Output, counted};
 use crate::table::Table;
 
@@ -20,22 +19,24 @@ Without one it prints the saved role. It never writes the store.
 States:
   leading    the store accepts appends
   following  it copies the log of a leader or of a RocketMQ master
-  waiting    it finds no leader, and keeps trying
-  reopen     it must be reopened, which `spanlog serve` does
-  diverged   its log differs from the leader's: see `spanlog truncate`
-  behind     the leader has deleted the records that it needs: replace it with a new store
+  waiting    neither, for the reason that is shown; it keeps trying
+  diverged   it has acknowledged records that the leader lacks: see `spanlog truncate`
 
-In JSON the output is one object: state, problem, epoch, address, leader, leader_end, flushed,
-acknowledged, diverged_at, followers: [{address, position, is_rocketmq, is_counted, lag_bytes}],
-lag_bytes.";
+Appends wait for the followers that are in sync.
+
+In JSON the output is one object: the report `Replication` of the library, with lag_bytes for the
+store and for each follower.";
 
 const PROMOTE_HELP: &str = "\
 Examples:
-  spanlog promote --root /data/log
+  spanlog promote --root /data/log           # a planned switchover in a group on etcd
+  spanlog promote --root /data/copy --force  # a standby, after its leader has failed
 
 The command asks `spanlog serve`, or another program that has the store open with the option shared.
-That node fences the old leader, and copies what its peers have more. To promote a store that is not
-open, give its replication options, or --force to promote it without asking any peer.
+In a group, the leader finishes its appends and hands over, if this node is in sync. Nothing is
+lost, and the leader continues if this fails. A group replaces a failed leader by itself.
+
+A standby or a slave of RocketMQ needs --force, and may be closed. Stop its old leader first.
 
 The output is that of `spanlog replication`.";
 
@@ -51,11 +52,11 @@ pub struct ReplicationArgs {
 #[derive(Args, Debug)]
 #[command(after_help = PROMOTE_HELP)]
 pub struct PromoteArgs {
-    /// Promote although too many peers are unreachable. Acknowledged messages can be lost
+    /// Lead with the log that this store has. Acknowledged messages that it lacks are lost
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]
-    pub store: StoreArgs<Serving>,
+    pub store: StoreArgs,
 }
 
 /// Runs `spanlog replication`.
@@ -68,8 +69,8 @@ pub fn run(args: &ReplicationArgs, output: &mut Output) -> Outcome<()> {
 /// Runs `spanlog promote`.
 pub fn promote(args: &PromoteArgs, output: &mut Output) -> Outcome<()> {
     let mut target = args.store.target()?;
-    // An owner without the peers would fence no leader.
-    target.options.read_only |= !args.force;
+    // Only a forced promotion works without an owner.
+    target.options.read_only = !args.force;
     target.options.shared = true;
     let store = target.open_existing(output)?;
     store.promote(args.force).map_err(|error| Failure::from(error).without_hint())?;
@@ -94,20 +95,31 @@ pub fn to_json(report: &Replication) -> Value {
     object
 }
 
+/// Describes the part that a follower has in acknowledging appends.
+pub fn standing(follower: &FollowerReport) -> &'static str {
+    match follower {
+        FollowerReport { is_connected: false, .. } => "disconnected",
+        FollowerReport { is_in_sync: true, .. } => "in sync",
+        _ => "not in sync",
+    }
+}
+
 /// Returns one line with everything except positions.
 pub fn summary(report: &Replication) -> String {
     let role = match (report.state, &report.leader) {
         (ReplicationState::Leading, _) => {
-            format!("leading {}", counted(report.followers.len() as u64, "follower"))
+            let connected = report.followers.iter().filter(|follower| follower.is_connected);
+            format!("leading {}", counted(connected.count() as u64, "follower"))
         }
         (ReplicationState::Following, Some(leader)) => format!("following {leader}"),
         (state, _) => state.to_string(),
     };
     let address = report.address.as_ref().map(|address| format!(", listening on {address}"));
+    let group = report.group.as_ref().map(|group| format!(" of {group}")).unwrap_or_default();
     let problem = report.problem.as_ref().map(|problem| format!(": {problem}"));
     let address = address.unwrap_or_default();
     let problem = problem.unwrap_or_default();
-    format!("{role}, epoch {}{address}{problem}", report.epoch)
+    format!("{role}, epoch {}{group}{address}{problem}", report.epoch)
 }
 
 fn print(report: &Replication, output: &mut Output) -> Outcome<()> {
@@ -128,12 +140,13 @@ fn print(report: &Replication, output: &mut Output) -> Outcome<()> {
         return Ok(());
     }
     output.heading("\nFollowers")?;
-    let mut table = Table::new(&["address", "kind", "counted", ">position", ">lag in bytes"]);
-    for FollowerReport { address, position, is_rocketmq, is_in_sync, .. } in &report.followers {
+    let mut table = Table::new(&["address", "kind", "state", ">position", ">lag in bytes"]);
+    for follower in &report.followers {
+        let FollowerReport { address, position, is_rocketmq, .. } = follower;
         let kind = if *is_rocketmq { "RocketMQ" } else { "spanlog" };
-        let counts = if *is_in_sync { "yes" } else { "no" };
+        let state = standing(follower);
         let lag = report.flushed.since(*position);
-        table.row([address.into(), kind.into(), counts.into(), position.into(), lag.into()]);
+        table.row([address.into(), kind.into(), state.into(), position.into(), lag.into()]);
     }
     table.write(output)
 }

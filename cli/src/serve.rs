@@ -8,14 +8,16 @@ mod monitor;
 mod remoting;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
 use spanlog::{ErrorKind, Options, Replication, Store};
+use spanlog_etcd::{Agent, EtcdArgs};
 
-use crate::failure::{Cause, Outcome};
+use crate::failure::{Cause, Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::opening::{StoreArgs, Target};
 use crate::options::Serving;
@@ -27,12 +29,13 @@ const AFTER_HELP: &str = "\
 Examples:
   spanlog serve --root /data/log --http 9470           # watches the store of another program
   spanlog serve --root /data/log --http 9470 --owner   # also deletes, moves and delivers
-  spanlog serve --root /data/a --peer-listen 7001 --peers 7001,7002 --min-followers 1
-  spanlog serve --root /data/b --peer-listen 7002 --peers 7001,7002 --min-followers 1
-  spanlog promote --root /data/a
-  spanlog append --root /data/a --topic orders 'two teapots'
+  spanlog serve --root /data/log --etcd http://etcd:2379 --group orders \\
+      --peer-listen 10.0.0.1:7000 --peer-allow-plain 10.0.0.0/24    # on each node of a group
+  spanlog serve --root /data/a --peer-listen 7001 --peer-allow-plain 127.0.0.1
+  spanlog serve --root /data/b --leader 127.0.0.1:7001              # a standby, without etcd
   spanlog serve --root /data/copy --master broker:10912
-  spanlog serve --root /data/log --peer-listen 10912 --name-server localhost:9876 --broker-name a
+  spanlog serve --root /data/log --peer-listen 10912 --peer-allow-plain 127.0.0.1 \\
+      --name-server localhost:9876 --broker-name a
 
 With --http, the command serves:
   /         the page of `spanlog map`, live
@@ -44,13 +47,16 @@ command takes no lock and changes no file, and the program of the store can star
 time. If the program opens the store with `shared`, its counters, its moves, and disks on which its
 writes hang are shown too.
 
-Otherwise the command opens the store with --shared, delivers delayed messages, and reopens it when
-replication requires it. SIGINT and SIGTERM close the store; the exit code is then 0.
+Otherwise the command opens the store with --shared, delivers delayed messages, and reopens the
+store if it is poisoned. SIGINT and SIGTERM close the store; the exit code is then 0.
 
-The options of replication are not saved, and only those of the owner apply. If another process has
-opened the store first, or takes it over while this one reopens it or has ended, the store is
-replicated only if that process has the same options. This command takes over when that process
-ends. With --read-only it never does, and only reports and registers the owner.
+With --etcd, the store is a node of a group that elects its leader, and --min-followers is 1 unless
+given. Programs in any language use the node by opening its store with the option shared, before or
+after this command. A leader that gets a signal hands over to another node first.
+
+Without --etcd, only the replication options of the store's owner apply. If another process has
+opened the store first, this command takes over when that process ends. With --read-only it never
+does, and only reports and registers the owner.
 
 The command prints a line when the store is open, and whenever its state or its followers change.
 In JSON each line is the object of `spanlog replication`.";
@@ -58,7 +64,7 @@ In JSON each line is the object of `spanlog replication`.";
 /// Time between two looks at the state and at signals.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Pause before the store is opened again if that has not helped.
+/// Pause before the store is opened again, and between two checks whether it must be.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The arguments of `spanlog serve`.
@@ -74,6 +80,8 @@ pub struct ServeArgs {
     #[command(flatten)]
     timeout: TimeoutArgs,
     #[command(flatten)]
+    etcd: EtcdArgs,
+    #[command(flatten)]
     cluster: cluster::ClusterArgs,
     #[command(flatten)]
     pub store: StoreArgs<Serving>,
@@ -81,17 +89,23 @@ pub struct ServeArgs {
 
 /// A running command.
 struct Server<'a> {
+    args: &'a ServeArgs,
     target: Target,
     interrupt: Interrupt,
     output: &'a mut Output,
     /// The summary of the last report that was printed.
     printed: String,
+    /// The incarnation of the owner that was last found poisoned.
+    poisoned: Option<u64>,
 }
 
 /// Runs `spanlog serve`.
 pub fn run(args: &ServeArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
     let mut target = args.store.target()?;
+    if target.options.group.is_some() != args.etcd.is_given() {
+        return Err(Failure::usage("--etcd and --group need each other"));
+    }
     if let Some(address) = args.http {
         let bound = monitor::start(address, Watchdog::new(target.clone(), args.timeout))?;
         print_line(output, &json!({"http": bound}), &format!("serving http://{bound}/"))?;
@@ -103,12 +117,16 @@ pub fn run(args: &ServeArgs, output: &mut Output) -> Outcome<()> {
         }
     }
     target.options = target.options.shared(true).deliver(true);
-    let mut server = Server { target, interrupt, output, printed: String::new() };
-    let mut next = Some(server.open()?);
-    while let Some(store) = next {
-        let outcome = args.cluster.while_registered(&store, || server.watch(&store));
-        outcome.and(store.close().map_err(Into::into))?;
-        next = server.reopen()?;
+    let printed = String::new();
+    let mut server = Server { args, target, interrupt, output, printed, poisoned: None };
+    while let Some(store) = server.open()? {
+        let store = Arc::new(store);
+        let outcome = server.serve(&store);
+        let closed = store.close();
+        outcome?;
+        if server.interrupt.is_set() {
+            closed?;
+        }
     }
     Ok(())
 }
@@ -128,39 +146,60 @@ fn print_line(output: &mut Output, object: &Value, line: &str) -> Outcome<()> {
 }
 
 impl Server<'_> {
-    fn open(&mut self) -> Outcome<Store> {
-        let store = self.target.clone().open(self.output)?;
-        let report = store.replication()?;
+    /// Opens the store, unless a signal arrives first.
+    fn open(&mut self) -> Outcome<Option<Store>> {
+        while !self.interrupt.is_set() {
+            let Target { root, options, .. } = &self.target;
+            match self.args.etcd.prepare(root, options.clone()) {
+                Err(error) if error.kind() == ErrorKind::Offline => log::warn!("{error}"),
+                options => {
+                    self.target.options = options?;
+                    match self.target.clone().open(self.output) {
+                        // The disk may recover, and another command may have locked the store.
+                        Err(failure) if self.poisoned.is_some() => {
+                            log::warn!("cannot reopen the store yet: {failure}");
+                        }
+                        outcome => return outcome.map(Some),
+                    }
+                }
+            }
+            sleep(RETRY);
+        }
+        Ok(None)
+    }
+
+    /// Serves until a signal arrives or the store must be reopened.
+    fn serve(&mut self, store: &Arc<Store>) -> Outcome<()> {
+        let args = self.args;
+        let start = || Agent::start(Arc::clone(store), &self.target.options, &args.etcd, None);
+        let _agent = args.etcd.is_given().then(start).transpose()?;
         let listen = &mut self.target.options.peer_listen;
-        match (*listen, &report.address) {
+        match (*listen, store.replication()?.address) {
             // The port that the system has chosen stays the same.
             (Some(address), Some(bound)) if address.port() == 0 => *listen = bound.parse().ok(),
             (Some(_), None) => log::warn!("not listening until the owner of the store ends"),
             _ => {}
         }
-        self.print(&report)?;
-        Ok(store)
+        args.cluster.while_registered(store, || self.watch(store))
     }
 
-    /// Opens the store unless a signal arrives. Waits for a command that has locked it meanwhile.
-    fn reopen(&mut self) -> Outcome<Option<Store>> {
-        while !self.interrupt.is_set() {
-            match self.open() {
-                Err(failure) if failure.cause == Cause::Store(ErrorKind::Locked) => {
-                    log::warn!("cannot reopen the store yet: {failure}");
-                    sleep(RETRY);
-                }
-                outcome => return outcome.map(Some),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Prints changes until a signal arrives or the store must be reopened.
     fn watch(&mut self, store: &Store) -> Outcome<()> {
         while !self.interrupt.is_set() {
-            let report = store.replication()?;
+            let report = match store.replication() {
+                // Another program owns the store, and is paused.
+                Err(error) if error.kind() == ErrorKind::Unresponsive => continue,
+                report => report?,
+            };
             self.print(&report)?;
+            // Once is enough: if another program owns the store, reopening it here does not help.
+            if !report.can_lead && self.poisoned != Some(report.incarnation) {
+                sleep(RETRY);
+                if store.metrics().is_ok_and(|metrics| metrics.is_poisoned) {
+                    log::warn!("reopening the store, which is poisoned");
+                    self.poisoned = Some(report.incarnation);
+                    break;
+                }
+            }
             sleep(POLL);
         }
         Ok(())

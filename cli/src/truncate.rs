@@ -14,8 +14,10 @@ Examples:
   spanlog truncate --root /data/log --at 52480            # change nothing
   spanlog truncate --root /data/log --at 52480 --apply
 
-This repairs a follower in the state `diverged`: stop it, and truncate at the position that
-`spanlog replication` has shown. No other process may have the store open, not even for reading.
+A follower removes records that were never acknowledged by itself. It is `diverged` if it has
+acknowledged ones that its leader lacks, for example after a forced promotion. To give them up, stop
+it, and truncate at the position that `spanlog replication` has shown. No other process may have the
+store open, not even for reading.
 
 The removed records are saved in .spanlog/saved first; `spanlog import` appends them again. Their
 positions and queue offsets are reused, and cursors move back. The indexes are rebuilt, which reads

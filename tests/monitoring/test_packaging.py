@@ -43,10 +43,10 @@ def test_the_metrics_are_valid_and_have_all_that_the_rules_name(machine):
     machine.run("init", "--segment-size=64KiB", f"--directory={directory}")
     machine.append(10, 10)
     machine.run("cursors", "import", text='{"offsetTable":{"orders@billing":{0:1}}}')
-    leader = machine.serve("--peer-listen=0")[1]["address"]
-    machine.serve("--peers", leader, root=machine.top / "follower")
+    leader = machine.serve("--peer-listen=0", "--peer-allow-plain=127.0.0.1")[1]["address"]
+    machine.serve("--leader", leader, "--segment-size=64KiB", root=machine.top / "follower")
     url = machine.watch() + "metrics"
-    wait_until(lambda: "\nspanlog_followers 1\n" in get(url))
+    wait_until(lambda: re.search(r"\nspanlog_replication_followers\S+ 1\n", get(url)))
     metrics = get(url)
     assert run("promtool", "check", "metrics", input=metrics) == ""
 
@@ -58,11 +58,11 @@ def test_the_metrics_are_valid_and_have_all_that_the_rules_name(machine):
     assert set(kinds) <= set(re.findall(r'kind="(\w+)"', metrics))
 
 
-def test_the_unit_is_valid_and_hardened(prefix):
-    template = prefix / "lib/systemd/system/spanlog-http@.service"
-    unit = template.with_name("spanlog-http@daemon.service")
-    unit.symlink_to(template)
-    assert run("systemd-analyze", "verify", "--man=no", unit) == ""
+def test_the_units_are_valid_and_that_for_http_is_hardened(prefix):
+    for name in ("spanlog-node", "spanlog-http"):
+        unit = prefix / f"lib/systemd/system/{name}@daemon.service"
+        unit.symlink_to(f"{name}@.service")
+        assert run("systemd-analyze", "verify", "--man=no", unit) == ""
     # The exposure is at most 2.0 of 10.
     run("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit)
 

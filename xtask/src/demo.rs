@@ -55,7 +55,7 @@ pub fn store(session: &Session) -> Result<()> {
 pub fn use_group(step: &Step) -> Result<()> {
     tools::system(step, &[tools::OPENSSL])?;
     tools::etcd(step)?;
-    step.sh.set_var("SPANLOG", packages::command(step)?);
+    step.sh.set_var("SPANLOG", packages::command_with_etcd(step)?);
     step.sh.set_var("SPANLOG_PYTHON", packages::python(step)?);
     Ok(())
 }

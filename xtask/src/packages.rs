@@ -72,6 +72,23 @@ pub fn command(step: &Step) -> Result<PathBuf> {
     Ok(home.join("spanlog"))
 }
 
+/// Returns the path of a `spanlog` command with the client of etcd. The client changes features of
+/// the core's dependencies, so this compiles the core again; for tests, without optimizing it.
+pub fn command_with_etcd(step: &Step) -> Result<PathBuf> {
+    let profile = if step.session.profile == "dev" { "draft" } else { &step.session.profile };
+    let built = environment::target().join(profile_directory(profile));
+    let home = built.join("installed/etcd");
+    // The session's build may write the same file.
+    build(step)?;
+    step.session.step("build-etcd", |step| {
+        tools::system(step, &[tools::PROTOC])?;
+        let build = cmd!(step.sh, "cargo build --locked --profile {profile}");
+        step.run(build.args(["--package=spanlog-cli", "--features=etcd"]))?;
+        Ok(step.sh.copy_file(built.join("spanlog"), step.sh.create_dir(&home)?)?)
+    })?;
+    Ok(home.join("spanlog"))
+}
+
 /// Installs the library for C and C++, and returns its prefix.
 pub fn c(step: &Step) -> Result<PathBuf> {
     install(step, "c", |step, built, prefix| {

@@ -60,8 +60,8 @@ pub fn platforms(step: &Step) -> Result<()> {
         let all = ask_platforms_sh(step, r#"echo "${platforms[*]}""#)?;
         platforms = all.split(' ').map(str::to_owned).collect();
     }
-    use tools::{CONTAINERS, CROSS_GCC, NODE, PKG_CONFIG};
-    tools::system(step, &[CONTAINERS, CROSS_GCC, NODE, PKG_CONFIG])?;
+    use tools::{CONTAINERS, CROSS_GCC, NODE, PKG_CONFIG, PROTOC};
+    tools::system(step, &[CONTAINERS, CROSS_GCC, NODE, PKG_CONFIG, PROTOC])?;
     for list in ["wheel", "test", "release"] {
         tools::pip(step, list)?;
     }
@@ -125,16 +125,16 @@ pub fn crates(step: &Step) -> Result<()> {
     runners::check_notice(step);
     let target = environment::target().join("crates");
     sh.set_var("CARGO_TARGET_DIR", &target);
-    let mut flags =
-        vec!["--locked", "--package=spanlog-engine", "--package=spanlog", "--package=spanlog-cli"];
+    let crates = ["spanlog-engine", "spanlog", "spanlog-etcd", "spanlog-cli"];
+    let mut flags = vec!["--locked"];
+    flags.extend(crates.iter().flat_map(|name| ["--package", name]));
     if step.session.profile == "draft" {
         flags.push("--allow-dirty");
     }
     let flags = &flags;
     step.check("cargo publish --dry-run", cmd!(sh, "cargo publish --dry-run {flags...}"));
     step.run(cmd!(sh, "cargo package --no-verify {flags...}"))?;
-    let names =
-        ["spanlog-engine", "spanlog", "spanlog-cli"].map(|name| format!("{name}-{VERSION}"));
+    let names = crates.map(|name| format!("{name}-{VERSION}"));
     for name in &names {
         let archive = output().join(format!("{name}.crate"));
         sh.copy_file(target.join(format!("package/{name}.crate")), &archive)?;

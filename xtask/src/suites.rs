@@ -224,10 +224,9 @@ fn lints(step: &Step) -> Result<()> {
     step.check("lints of Python tests", cmd!(sh, "ruff check {ruff...} {python...}"));
     step.check("dependencies", cmd!(sh, "cargo deny --locked check bans licenses sources"));
     check_notice(step);
-    step.check(
-        "clippy",
-        cmd!(sh, "cargo clippy --locked --workspace --all-targets -- -D warnings"),
-    );
+    tools::system(step, &[tools::PROTOC])?;
+    let clippy = cmd!(sh, "cargo clippy --locked --workspace --all-targets");
+    step.check("clippy", clippy.args(["--features=spanlog-cli/etcd", "--", "-D", "warnings"]));
     step.check(
         "the crate without default features",
         cmd!(
@@ -290,7 +289,7 @@ fn chaos(step: &Step) -> Result<()> {
     demo::use_group(step)?;
     step.sh.change_dir("tests/cluster");
     // With -rP, the log shows the measured times.
-    parallel_pytest(step, "3", &["-rP", "test_chaos.py", "test_history.py"])
+    parallel_pytest(step, "3", &["-rP", "test_chaos.py", "test_etcd.py", "test_history.py"])
 }
 
 fn cluster(step: &Step) -> Result<()> {
@@ -299,7 +298,8 @@ fn cluster(step: &Step) -> Result<()> {
     tools::maven(step, "tests/cluster/java", "5.5.0")?;
     step.sh.set_var("SPANLOG", packages::command(step)?);
     step.sh.change_dir("tests/cluster");
-    parallel_pytest(step, "4", &["--ignore=test_chaos.py", "--ignore=test_history.py"])
+    let others = ["--ignore=test_chaos.py", "--ignore=test_etcd.py", "--ignore=test_history.py"];
+    parallel_pytest(step, "4", &others)
 }
 
 fn monitoring(step: &Step) -> Result<()> {

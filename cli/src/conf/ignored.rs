@@ -3,7 +3,7 @@
 use crate::properties::Property;
 
 const REPLICAS: &str = "appends wait for followers only with --min-followers";
-const ROLE: &str = "the options --master, --peers and --min-followers control replication";
+const ROLE: &str = "the options --etcd, --leader and --master control replication";
 const ACCESS: &str = "it does not restrict reads or appends";
 const TIMER: &str = "delayed messages are accepted with any delay, and delivered when they are due";
 const TRANSACTIONS: &str = "a prepared message stays parked until it is committed or rolled back";

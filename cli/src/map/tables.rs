@@ -10,7 +10,7 @@ use spanlog::{CursorReport, FollowerReport, QueueReport};
 use super::html::{escape, table};
 use crate::losses;
 use crate::output::counted;
-use crate::replication::{lag_bytes, summary};
+use crate::replication::{lag_bytes, standing, summary};
 use crate::status::Reports;
 
 /// Draws the progress of the moves between directories.
@@ -71,10 +71,11 @@ pub fn replication(reports: &Reports) -> String {
         [
             follower.address.clone(),
             if follower.is_rocketmq { "RocketMQ" } else { "spanlog" }.into(),
+            standing(follower).into(),
             HumanBytes(report.flushed.since(follower.position)).to_string(),
         ]
     };
-    let followers = table(["follower", "kind", ">lag"], report.followers.iter().map(row));
+    let followers = table(["follower", "kind", "state", ">lag"], report.followers.iter().map(row));
     format!("<p>{}{}</p>\n{followers}", escape(&summary(report)), lag.unwrap_or_default())
 }
 

@@ -3,10 +3,7 @@
 use std::collections::HashSet;
 use std::fmt::Write;
 
-use spanlog::Replication;
-
 use crate::health::{Health, Kind};
-use crate::replication::lag_bytes;
 use crate::status::Status;
 use crate::totals::Totals;
 
@@ -27,24 +24,10 @@ pub fn exposition(status: &Status, health: &Health) -> String {
     if let Some(bytes) = Totals::of(reports).headroom_bytes {
         gauge(&mut out, "headroom_bytes", "Growth until the store is full.", bytes);
     }
-    if let Some(replication) = &reports.replication {
-        write_replication(&mut out, replication);
-    }
     if let Some(metrics) = &reports.metrics {
         write_converted(&mut out, &metrics.metrics_text());
     }
     out
-}
-
-fn write_replication(out: &mut String, report: &Replication) {
-    let followers = &report.followers;
-    gauge(out, "followers", "Connected followers.", followers.len() as u64);
-    // A label for each follower would start a new series whenever it connects from another port.
-    let slowest = followers.iter().map(|follower| report.flushed.since(follower.position)).max();
-    if let Some(bytes) = slowest.or(lag_bytes(report)) {
-        let help = "Lag of this follower, or of the slowest follower of this leader.";
-        gauge(out, "replication_lag_bytes", help, bytes);
-    }
 }
 
 /// Converts OpenMetrics to the format that all scrapers and `promtool` read. There, the comments

@@ -143,6 +143,6 @@ fn clients_that_send_nothing_lock_nobody_out() {
 #[test]
 fn a_leader_serves_http_too() {
     let cli = Cli::filled(10);
-    let server = Server::start(&cli, "--peer-listen 0");
+    let server = Server::start(&cli, "--peer-listen 0 --peer-allow-plain 127.0.0.1");
     server.wait_for("/", 200, "leading 0 followers");
 }

@@ -1,5 +1,5 @@
-//! Tests of `serve`, `promote`, `replication` and `truncate`. `tests/cluster` has those with real
-//! brokers.
+//! Tests of `serve`, `promote`, `replication` and `truncate`. `tests/cluster` has those with etcd
+//! and with real brokers.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -14,6 +14,8 @@ use crate::run::{Cli, command};
 
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
+const LISTEN: &str = "--peer-listen 0 --peer-allow-plain 127.0.0.1";
+
 /// `spanlog serve` on the store of a [`Cli`]. It is killed on drop.
 struct Server {
     child: Child,
@@ -23,7 +25,7 @@ struct Server {
 impl Server {
     /// Reads only the first report, and closes the pipe. The log is written to the file `log`.
     fn start(cli: &Cli, options: &str) -> Self {
-        let line = format!("serve --json --peer-listen 0 --peer-timeout 60s {options}");
+        let line = format!("serve --json {LISTEN} --peer-timeout 60s {options}");
         let log = File::create(cli.path("log")).unwrap();
         let mut child = command(&cli.words(&line)).stderr(log).spawn().unwrap();
         let first = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
@@ -79,51 +81,54 @@ fn three_segments() -> Cli {
 }
 
 #[test]
-fn a_follower_copies_the_log_and_is_promoted() {
+fn a_standby_copies_the_log_and_is_promoted() {
     let one = Cli::new();
     let two = Cli::new();
     let options = "--segment-size 64KiB --min-followers 1 --replication-timeout 10m";
     let leader = Server::start(&one, options);
-    let follower = Server::start(&two, &format!("--peers {}", leader.address));
+    let follower =
+        Server::start(&two, &format!("--segment-size 64KiB --leader {}", leader.address));
     one.run("append --shared --topic t first").text();
-    wait_until(|| report(&two)["lag_bytes"] == 0);
+    wait_until(|| bodies(&two) == ["first"]);
     assert_eq!(report(&one)["followers"][0]["lag_bytes"], 0);
     let text = one.run("replication").text();
-    assert!(text.starts_with("leading 1 follower, epoch 1") && text.contains("spanlog"), "{text}");
-    assert_eq!(two.run("append --shared --topic t no --json").error(15)["kind"], "not_leader");
+    assert!(text.starts_with("leading 1 follower") && text.contains(" in sync"), "{text}");
+    let refused = two.run("append --shared --topic t no");
+    assert!(refused.code == 15 && refused.stderr.contains(&leader.address), "{refused:?}");
 
     assert_eq!(two.run("promote --json").error(3)["kind"], "invalid");
+    leader.stop("TERM");
     assert_eq!(two.run("promote --force --json").object()["state"], "leading");
-    assert_eq!(one.run("append --shared --topic t no").code, 15);
     two.run("append --shared --topic t --delay 1ms second").text();
     wait_until(|| bodies(&two) == ["first", "second"]);
     follower.stop("INT");
-    leader.stop("TERM");
     assert_eq!(two.run("recover --json").object()["was_clean"], true);
 }
 
 #[test]
-fn serve_reopens_the_store_to_adopt_the_segment_length() {
-    let one = Cli::new();
-    let two = Cli::new();
-    // Nothing listens on port 1, so the first node has no leader until it is promoted.
-    let first = Server::start(&one, "--segment-size 4096 --peers 127.0.0.1:1");
-    let second = Server::start(&two, &format!("--segment-size 64KiB --peers {}", first.address));
-    let refused = one.run("promote");
-    assert!(refused.code == 7 && !refused.stderr.contains("--allow-offline"), "{refused:?}");
-    one.run("promote --force").text();
-    one.run("append --shared --topic t tea").text();
-    wait_until(|| report(&two)["flushed"] == report(&one)["flushed"]);
-    assert_eq!(bodies(&two), ["tea"]);
-    assert_eq!(report(&two)["address"], second.address);
+fn wrong_options_for_a_group_create_no_store() {
+    let cli = Cli::new();
+    let etcd = "--etcd http://127.0.0.1:1";
+    for (options, reason) in [
+        (format!("{LISTEN} --group g"), "need each other"),
+        (format!("{LISTEN} {etcd}"), "need each other"),
+        (format!("{etcd} --group g"), "needs --group and --peer-listen"),
+        (format!("{LISTEN} {etcd} --group g --lease 1500ms"), "whole seconds"),
+        (format!("{etcd} --group g --peer-listen 0.0.0.0:7000"), "use --advertise"),
+    ] {
+        let refused = cli.run(&format!("serve {options}"));
+        assert!(refused.code != 0 && refused.stderr.contains(reason), "{refused:?}");
+    }
+    assert_ne!(cli.run("replication").code, 0);
 }
 
 #[test]
-fn an_append_without_a_follower_is_unreplicated() {
+fn an_append_without_a_follower_is_refused() {
     let cli = Cli::new();
     let _leader =
         Server::start(&cli, "--segment-size 64KiB --min-followers 1 --replication-timeout 10ms");
-    assert_eq!(cli.run("append --shared --topic t tea --json").error(16)["kind"], "unreplicated");
+    assert_eq!(cli.run("append --shared --topic t tea --json").error(7)["kind"], "offline");
+    assert_eq!(report(&cli)["flushed"], 0);
 }
 
 #[test]
@@ -131,7 +136,7 @@ fn a_store_that_is_not_open_is_promoted_only_by_force() {
     let cli = Cli::new();
     let leader = three_segments();
     let server = Server::start(&leader, "");
-    Server::start(&cli, &format!("--peers {}", server.address)).stop("TERM");
+    Server::start(&cli, &format!("--segment-size 4096 --leader {}", server.address)).stop("TERM");
     assert_eq!(cli.run("promote --json").error(3)["kind"], "invalid");
     assert_eq!(report(&cli)["state"], "waiting");
     assert_eq!(cli.run("promote --force --json").object()["state"], "leading");

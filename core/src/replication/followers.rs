@@ -34,6 +34,9 @@ pub struct Followers {
     /// The incarnations that must all have a record. `None` outside a group: any followers count.
     pub in_sync: Option<Vec<u64>>,
     pub min_followers: usize,
+    /// When the node began to lead. A new connection counts its lag from then: otherwise a follower
+    /// that keeps failing and reconnecting would never seem to lag.
+    pub began_ms: i64,
 }
 
 impl Follower {

@@ -154,7 +154,7 @@ impl<'a> Session<'a> {
             position,
             required: end,
             last_request: (end, now_ms),
-            caught_up_ms: now_ms,
+            caught_up_ms: followers.began_ms,
         });
         follower.advance(position, end, now_ms);
         node.count_acks(&state);

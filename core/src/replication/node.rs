@@ -219,7 +219,8 @@ impl Node {
         let log = &self.engine.log;
         let mut state = self.state.lock();
         let min_followers = state.options.min_followers as usize;
-        let followers = Followers { in_sync, min_followers, ..Followers::default() };
+        let began_ms = self.engine.clock.steady_ms();
+        let followers = Followers { in_sync, min_followers, began_ms, ..Followers::default() };
         log.begin_term(state.options.replication_timeout);
         state.role = Role::Leader { followers, takeover: Some(log.appended()) };
         state.report = waiting("the followers do not have the whole log yet");

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::source::{self, Source};
 
 /// The crates whose files must not import each other in a loop.
-const CRATES: [&str; 9] = [
+const CRATES: [&str; 10] = [
     "benches/peers/src",
     "benches/src",
     "bindings-node/src",
@@ -15,6 +15,7 @@ const CRATES: [&str; 9] = [
     "cli/src",
     "core/engine/src",
     "core/src",
+    "etcd/src",
     "ffi/src",
 ];
 

@@ -17,6 +17,7 @@ const FOLDERS: &[&str] = &[
     "cli/src",
     "core/engine/src",
     "core/src",
+    "etcd/src",
     "examples/rust",
     "examples/tests",
     "ffi/src",

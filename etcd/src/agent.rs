@@ -1,0 +1,162 @@
+//! The thread that applies the decisions for one node.
+
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle, sleep};
+use std::time::{Duration, Instant};
+
+use spanlog::{Disk, Error, ErrorKind, Options, OsDisk, Replication, Result, Store};
+
+use crate::args::{EtcdArgs, invalid};
+use crate::decide::{Decider, Decision};
+use crate::keys::{NODES, Node, SEGMENT_SIZE, STATE, View};
+use crate::session::Session;
+
+/// Time between two decisions.
+const TICK: Duration = Duration::from_millis(50);
+
+/// Makes a store lead or follow as its group in etcd decides.
+///
+/// Drop it before the store is closed. A leader then hands over, and the node leaves the group at
+/// once instead of when its lease ends.
+#[derive(Debug)]
+pub struct Agent {
+    stop: Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+/// The state of the agent's thread.
+struct Worker {
+    store: Arc<Store>,
+    options: Options,
+    session: Session,
+    decider: Decider,
+    name: String,
+    lease: Duration,
+    start: Instant,
+}
+
+impl Agent {
+    /// Starts the agent of a store that was opened with `options`, which are those of
+    /// [`EtcdArgs::prepare`]. While the node leads, the others send clients to `client_address`.
+    ///
+    /// # Errors
+    /// `Invalid` or `Io` if the options or their files cannot be used, and `Locked` if the store
+    /// has an agent already. The agent waits for an etcd that is down.
+    pub fn start(
+        store: Arc<Store>,
+        options: &Options,
+        args: &EtcdArgs,
+        client_address: Option<String>,
+    ) -> Result<Self> {
+        let group = args.group(options)?;
+        // A second agent could end the wait for a follower that the first has just added.
+        let lock = OsDisk::new().lock(store.root()).map_err(|error| match error.kind() {
+            ErrorKind::Locked => {
+                Error::new(ErrorKind::Locked, "another process connects the store to etcd")
+                    .at(store.root())
+            }
+            _ => error,
+        })?;
+        let mut options = options.clone();
+        let address = join(&store, &options)?.address.unwrap_or_default();
+        // The next owner of the store must use the same port, even if the system has chosen it.
+        options.peer_listen = address.parse().ok();
+        let name = args.advertise.clone().unwrap_or(address);
+        let worker = Worker {
+            session: Session::start(args, Some(group))?,
+            decider: Decider::new(name.clone(), client_address, args.lease.as_millis() as u64),
+            store: Arc::clone(&store),
+            options,
+            name,
+            lease: args.lease,
+            start: Instant::now(),
+        };
+        let (stop, stopped) = mpsc::channel();
+        let thread = thread::Builder::new().name("spanlog-agent".to_owned()).spawn(move || {
+            worker.run(&stopped);
+            drop(lock);
+        });
+        let thread = thread.map_err(|error| Error::io("start the agent", store.root(), error))?;
+        Ok(Self { stop, thread: Some(thread) })
+    }
+}
+
+impl Drop for Agent {
+    fn drop(&mut self) {
+        // Both fail only if the thread has panicked, which it has reported.
+        let _ = self.stop.send(());
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+/// Returns the report of the store, after making its owner a node of the group. Any program can
+/// become the owner of a shared store, also without the options of replication.
+fn join(store: &Store, options: &Options) -> Result<Replication> {
+    let mut report = store.replication()?;
+    if report.group.is_none() {
+        store.join_group(options)?;
+        report = store.replication()?;
+    }
+    if report.group != options.group {
+        let group = report.group.unwrap_or_default();
+        return Err(invalid(format!("the owner of the store is a node of the group {group}")));
+    }
+    Ok(report)
+}
+
+impl Worker {
+    fn run(mut self, stopped: &Receiver<()>) {
+        let mut last_problem = None;
+        while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+            let problem = self.step().err().map(|error| error.to_string());
+            if let Some(problem) = problem.as_ref().filter(|_| problem != last_problem) {
+                log::warn!("cannot give the store its role: {problem}");
+            }
+            last_problem = problem;
+        }
+        self.decider.is_stopping = true;
+        let start = Instant::now();
+        while self.step().unwrap_or(false) && start.elapsed() < self.lease {
+            sleep(TICK);
+        }
+        self.session.revoke();
+    }
+
+    /// Makes and applies one decision. Returns true if it was to change the group.
+    fn step(&mut self) -> Result<bool> {
+        let view = self.session.view();
+        let report = join(&self.store, &self.options)?;
+        let lease = self.session.keep_lease();
+        let now_ms = self.start.elapsed().as_millis() as u64;
+        let Decision { assignment, swap, node } =
+            self.decider.decide(view.as_ref(), &report, now_ms);
+        // A store that fails must still be able to give up its leadership.
+        let assigned = assignment.map_or(Ok(()), |assignment| self.store.assign(&assignment));
+        let Some(view) = view else { return assigned.map(|()| false) };
+        if let Some(group) = &swap
+            && self.session.swap(STATE, view.revision, group, 0)
+        {
+            let members: Vec<&String> = group.in_sync.keys().collect();
+            log::info!("epoch {}: {} leads, in sync are {members:?}", group.epoch, group.leader);
+            self.decider.swapped(group, &report, now_ms);
+        }
+        if let Some(node) = node.filter(|_| lease != 0) {
+            self.publish(&view, &Node { lease, ..node });
+        }
+        assigned.map(|()| swap.is_some())
+    }
+
+    fn publish(&self, view: &View, node: &Node) {
+        if view.nodes.get(&self.name) != Some(node) {
+            self.session.put(&format!("{NODES}{}", self.name), node, node.lease);
+        }
+        let known = view.segment_size.unwrap_or(0);
+        if known == 0 || view.group.as_ref().is_some_and(|group| group.leader == self.name) {
+            let size = self.store.options().segment_size;
+            if size != known {
+                self.session.put(SEGMENT_SIZE, &size, 0);
+            }
+        }
+    }
+}

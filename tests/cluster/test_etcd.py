@@ -1,0 +1,188 @@
+"""The agent against a real etcd. test_chaos.py has the faults of networks and disks."""
+
+import json
+import os
+import signal
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+from etcd import Etcd
+from server import HANG_TIMEOUT, wait_until
+
+# No lease ends during a test, so what happens does not wait for one, nor depend on the load.
+LONG_LEASE = "--lease=1h"
+SMALL_SEGMENTS = "--segment-size=64KiB"
+
+
+@pytest.fixture
+def create_etcd(tmp_path):
+    with ExitStack() as stack:
+
+        def create(*member_options, **options):
+            etcd = Etcd(tmp_path / "etcd", **options)
+            stack.callback(etcd.close)
+            for member in etcd.members:
+                member.options += member_options
+            return etcd.start()
+
+        yield create
+
+
+def flags(node, etcd):
+    listen = (f"--peer-listen={node.address}", "--peer-allow-plain=127.0.0.1")
+    return [*etcd.options, "--group=orders", *listen]
+
+
+def start_group(create_node, etcd, *options):
+    nodes = [create_node(name) for name in "abc"]
+    for node in nodes:
+        node.serve(*flags(node, etcd), SMALL_SEGMENTS, *options)
+    wait_for_members(etcd, nodes)
+    return nodes
+
+
+def state(etcd):
+    return json.loads(etcd.ctl("get", "--print-value-only", "/spanlog/orders/state") or "{}")
+
+
+def wait_for_members(etcd, nodes):
+    def members():
+        return {node.address: node.report()["incarnation"] for node in nodes}
+
+    wait_until(lambda: state(etcd).get("in_sync") == members(), lambda: state(etcd))
+
+
+def find_leader(nodes):
+    return wait_until(lambda: next((n for n in nodes if n.report()["state"] == "leading"), None))
+
+
+def run(node, *arguments):
+    command = [os.environ["SPANLOG"], *arguments, "--root", node.root]
+    return subprocess.run(command, check=False, capture_output=True, timeout=HANG_TIMEOUT)
+
+
+def append(nodes, body):
+    """Appends at the leader, which can change on a busy machine, and waits for all readers."""
+    arguments = ("append", "--topic=orders", f"--id={body}", body)
+    wait_until(lambda: run(find_leader(nodes), *arguments).returncode == 0)
+    wait_until(lambda: all(body in node.bodies() for node in nodes))
+
+
+def test_failover_works_with_tls_and_after_tokens_have_expired(create_etcd, create_node, tmp_path):
+    etcd = create_etcd("--auth-token-ttl=2", "--bcrypt-cost=4", "--logger=zap", has_tls=True)
+    etcd.ctl("role", "add", "orders")
+    etcd.ctl("role", "grant-permission", "orders", "--prefix", "readwrite", "/spanlog/orders/")
+    for user in ("root", "orders"):
+        etcd.ctl("user", "add", f"{user}:secret")
+        etcd.ctl("user", "grant-role", user, user)
+    etcd.ctl("auth", "enable")
+
+    def serve(name, password):
+        file = tmp_path / f"{name}.password"
+        file.write_text(f"{password}\n")
+        node = create_node(name)
+        user = ("--etcd-user=orders", f"--etcd-password-file={file}")
+        return node.serve(*flags(node, etcd), SMALL_SEGMENTS, *user)
+
+    stranger = serve("stranger", "guess")
+    wait_until(lambda: "authentication failed" in stranger.output)
+    assert stranger.report()["state"] == "waiting"
+    stranger.stop()
+
+    nodes = [serve(name, "secret") for name in "abc"]
+    append(nodes, "first")
+    wait_until(lambda: etcd.output.count("deleted a simple token") >= len(nodes))
+    leader = find_leader(nodes)
+    leader.kill()
+    nodes.remove(leader)
+    append(nodes, "second")
+    assert nodes[0].bodies() == ["first", "second"]
+
+
+def test_nodes_avoid_a_member_of_etcd_that_is_paused(create_etcd, create_node):
+    etcd = create_etcd(size=3)
+    nodes = start_group(create_node, etcd)
+    for number, member in enumerate(etcd.members):
+        leader = find_leader(nodes)
+        member.process.send_signal(signal.SIGSTOP)
+        leader.kill()
+        append([node for node in nodes if node is not leader], f"without-{number}")
+        member.process.send_signal(signal.SIGCONT)
+        leader.serve(*flags(leader, etcd))
+        etcd.start()
+        wait_for_members(etcd, nodes)
+
+
+def test_promote_and_a_signal_hand_over_without_waiting_for_a_lease(create_etcd, create_node):
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd, LONG_LEASE)
+    append(nodes, "first")
+    follower = next(node for node in nodes if node.address != state(etcd)["leader"])
+    assert follower.run("promote")[0]["state"] == "leading"
+    other = next(node for node in nodes if node is not follower)
+    wait_until(lambda: follower.address.encode() in run(other, "append", "--topic=t", "x").stderr)
+
+    wait_for_members(etcd, nodes)
+    follower.stop()
+    nodes.remove(follower)
+    assert state(etcd)["leader"] != follower.address
+    assert etcd.ctl("get", f"/spanlog/orders/nodes/{follower.address}") == ""
+    append(nodes, "second")
+
+
+def test_new_stores_get_the_segment_size_of_their_group(create_etcd, create_node):
+    etcd = create_etcd()
+    first, second = (create_node(name) for name in "ab")
+    first.serve(*flags(first, etcd), LONG_LEASE, SMALL_SEGMENTS)
+    wait_until(lambda: etcd.ctl("get", "/spanlog/orders/segment_size"))
+    second.serve(*flags(second, etcd), LONG_LEASE)
+    append([first, second], "first")
+
+    # Without a size, the first store selects one.
+    third = create_node("c")
+    third.serve(*flags(third, etcd), LONG_LEASE, "--etcd-prefix=/other")
+    get = ("get", "--print-value-only", "/other/orders/segment_size")
+    wait_until(lambda: int(etcd.ctl(*get)) >= 8 << 20)
+
+
+def test_a_node_stays_in_its_group_when_a_program_owns_its_store(create_etcd, create_node):
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd)
+    node = find_leader(nodes)
+    refused = run(node, "serve", *flags(node, etcd))
+    assert b"another process connects the store to etcd" in refused.stderr
+
+    # The program knows nothing of the group.
+    agent = node.process
+    program = node.serve().process
+    try:
+        node.process = agent
+        node.stop()
+        wait_until(lambda: node.report()["group"] is None)
+        node.serve(*flags(node, etcd))
+        wait_for_members(etcd, nodes)
+        wait_until(lambda: run(node, "promote").returncode == 0)
+        append(nodes, "first")
+
+        # The agent still runs, but must not keep a store that hangs in the lead.
+        program.send_signal(signal.SIGSTOP)
+        append([other for other in nodes if other is not node], "second")
+    finally:
+        program.kill()
+        program.wait()
+    wait_for_members(etcd, nodes)
+    append(nodes, "third")
+
+
+def test_only_force_helps_after_etcd_has_lost_its_keys(create_etcd, create_node):
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd, LONG_LEASE)
+    append(nodes, "first")
+    leader = find_leader(nodes)
+    etcd.ctl("del", "--prefix", "/spanlog/")
+    for node in nodes:
+        wait_until(lambda node=node: "by force" in (node.report()["problem"] or ""))
+    assert leader.run("promote", "--force")[0]["state"] == "leading"
+    append(nodes, "second")
+    assert [node.bodies() for node in nodes] == [["first", "second"]] * 3

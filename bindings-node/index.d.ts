@@ -422,7 +422,7 @@ export interface QueueOptions {
  * Without `directories`, the store uses the directories it already has; a new store gets `commitlog` in
  * its root. A store that was not closed cleanly is recovered first, which can take seconds: see
  * {@link openAsync} and {@link Store.recovery}. A failed open changes no message.
- * With `peers`, opening also waits up to `peerTimeout` for each unreachable one.
+ * With `leader`, opening also waits up to `peerTimeout` if it is unreachable.
  *
  * @throws `SPANLOG_INVALID` if an option is out of range, a directory cannot be used, or no store
  * exists and `create` is false.
@@ -2197,7 +2197,7 @@ export type Offset = bigint | number;
 
 /** The role that a coordinator gives to a member of a group, with `Store.assign`. */
 export interface Assignment {
-  /** The [incarnation](Replication.incarnation) for which it is meant. */
+  /** The [incarnation](crate.Replication.incarnation) for which it is meant. */
   incarnation: number;
   /** A number from 1 to 2^53 - 1 that identifies the group. */
   groupId: number;

@@ -263,11 +263,6 @@ fn set_options(arguments: &Arguments, mut set: impl FnMut(&str, &str) -> Result<
                 let text = given_thresholds(Field { name, value })?;
                 if text.is_empty() { continue } else { text }
             }
-            Value::Array(values) if name == "peers" => {
-                let addresses = values.iter().map(|value| Field { name, value }.text());
-                let text = addresses.collect::<Result<Vec<_>>>()?.join(",");
-                if text.is_empty() { continue } else { text }
-            }
             value => value.to_string(),
         };
         set(&snake(name), &text)?;

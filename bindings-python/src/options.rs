@@ -120,14 +120,8 @@ fn value_text(name: &str, value: &Bound<'_, PyAny>) -> PyResult<String> {
     if let Some(path) = value.extract::<PathBuf>().ok().as_deref().and_then(Path::to_str) {
         return Ok(path.to_owned());
     }
-    if name == "peers"
-        && let Ok(addresses) = value.extract::<Vec<String>>()
-    {
-        return Ok(if addresses.is_empty() { "none".into() } else { addresses.join(",") });
-    }
     let expected = match name {
         "thresholds" => "a spanlog.Thresholds",
-        "peers" => "a list of str",
         _ => "a str, a whole number, True or False",
     };
     Err(argument_error(name, expected, value, PyTypeError::new_err(())))

@@ -13,7 +13,7 @@ fn open(disk: &Arc<MemDisk>, options: Options) -> Result<Store> {
 #[test]
 fn options_for_replication_are_refused_before_a_store_is_created() {
     let disk = Arc::default();
-    let error = open(&disk, Options::new().peers(vec!["127.0.0.1:1".into()])).unwrap_err();
+    let error = open(&disk, Options::new().leader(Some("127.0.0.1:1".into()))).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
     assert_eq!(disk.stat(Path::new("/store")).unwrap(), None);
 }

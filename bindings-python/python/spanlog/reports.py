@@ -105,7 +105,7 @@ class Assignment:
     """The role that a coordinator gives to a member of a group, with `Store.assign`.
 
     Attributes:
-        incarnation: The [incarnation](Replication.incarnation) for which it is meant.
+        incarnation: The [incarnation](crate.Replication.incarnation) for which it is meant.
         group_id: A number from 1 to 2^53 - 1 that identifies the group.
         epoch: The epoch. Only one incarnation may ever lead it.
         role: What the store does in the epoch.

@@ -25,11 +25,12 @@ impl Store {
     ///   another one only in case.
     /// - `TooLarge`: the message exceeds a size limit.
     /// - `Full`: no directory has space for the message.
-    /// - `Offline`: the end of the log may be in an offline directory.
+    /// - `Offline`: the end of the log may be in an offline directory, or too few followers were in
+    ///   sync for `replication_timeout`.
     /// - `Io`: the message cannot be written.
     /// - `Poisoned`: a flush has failed. Reopen the store.
-    /// - `NotLeader`: the store is a follower.
-    /// - `Unreplicated`: fewer than `min_followers` acknowledged the message in time.
+    /// - `NotLeader`: the store is not the leader. The message names the leader.
+    /// - `Unreplicated`: followers have not acknowledged the message in time.
     /// - `Closed`: the store was closed.
     ///
     /// After an error the message is not in the log, with two exceptions: after `Unreplicated`, and

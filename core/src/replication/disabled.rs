@@ -12,7 +12,8 @@ use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::replication::report::{Assignment, Replication};
+use crate::replication::assignment::Assignment;
+use crate::replication::report::Replication;
 
 /// A store that cannot be a member of a group.
 pub struct Replica {

@@ -7,7 +7,8 @@
 //! (`follow`), and each request acknowledges what it has flushed. The leader answers (`lead`), and
 //! tells the engine what its `followers` have: only that is visible to readers. `epochs` finds where
 //! two logs part, `repair` replaces corrupt records, and `master` and `slave` speak RocketMQ's HA
-//! protocol. Without the Cargo feature `replication`, only `membership` and `report` remain.
+//! protocol. Without the Cargo feature `replication`, only `assignment`, `membership` and
+//! `report` remain.
 //!
 //! # Lock order
 //!
@@ -15,6 +16,7 @@
 //! only the engine's lock for acknowledgements is taken after it. The thread that serves a follower
 //! must not wait for a lock whose holder waits for acknowledgements.
 
+mod assignment;
 #[cfg(feature = "replication")]
 mod compare;
 #[cfg(feature = "replication")]
@@ -46,6 +48,7 @@ mod report;
 #[cfg(feature = "replication")]
 mod slave;
 
+pub use assignment::{Assignment, NodeRole};
 pub use membership::read_membership;
 pub use replica::Replica;
-pub use report::{Assignment, FollowerReport, NodeRole, Promotion, Replication, ReplicationState};
+pub use report::{FollowerReport, Promotion, Replication, ReplicationState};

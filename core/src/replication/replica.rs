@@ -12,13 +12,14 @@ use spanlog_engine::recovery::Rewind;
 
 use crate::journal::Journal;
 use crate::options::Options;
+use crate::replication::assignment::{Assignment, NodeRole};
 use crate::replication::epochs::last_number;
 use crate::replication::membership::{MAX_NUMBER, read_membership};
 use crate::replication::network::Network;
 use crate::replication::node::{Changing, Node, Role, waiting};
 use crate::replication::protocol::Peer;
 use crate::replication::replicator::Replicator;
-use crate::replication::report::{Assignment, NodeRole, Promotion, Replication};
+use crate::replication::report::{Promotion, Replication};
 
 /// The role of an open store, and its connections. A store without replication is a leader without
 /// followers. Thread-safe.

@@ -46,7 +46,6 @@ fn python_types(list: &[OptionInfo], indent: &str) -> String {
             OptionKind::Number => "int".into(),
             OptionKind::Size => "int | str".into(),
             OptionKind::Text(_) if option.name == "peer_listen" => "int | str".into(),
-            OptionKind::Text(_) if option.name == "peers" => "list[str] | str".into(),
             OptionKind::Text(form) if form.starts_with("a path") => "_Path".into(),
             OptionKind::Choice(names) if !names.iter().any(|name| name.contains('=')) => {
                 format!("Literal[\"{}\"]", names.join("\", \""))
@@ -80,7 +79,6 @@ fn typescript(list: &[OptionInfo]) -> String {
             OptionKind::Choice(names) => names.iter().map(|name| typescript_name(name)).collect(),
             OptionKind::Thresholds => "Thresholds | string".into(),
             OptionKind::Text(_) if option.name == "peer_listen" => "number | string".into(),
-            OptionKind::Text(_) if option.name == "peers" => "readonly string[] | string".into(),
             OptionKind::Text(_) => "string".to_owned(),
         };
         let text = described(option, |value| format!("`{value}`"));

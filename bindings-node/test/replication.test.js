@@ -3,7 +3,6 @@
 
 const assert = require('node:assert/strict');
 const { once } = require('node:events');
-const { createServer } = require('node:net');
 const { test } = require('node:test');
 const { setTimeout } = require('node:timers/promises');
 const { Worker } = require('node:worker_threads');
@@ -13,15 +12,19 @@ const { SMALL, folder } = require('./folder');
 const { HANG_TIMEOUT_MS } = require('./limits');
 
 const NODE = { ...SMALL, peerTimeout: `${HANG_TIMEOUT_MS}ms` };
-const LEADER = { ...NODE, peerListen: 0, minFollowers: 1, replicationTimeout: NODE.peerTimeout };
+const LEADER = {
+  ...NODE, peerListen: 0, peerAllowPlain: '127.0.0.1', minFollowers: 1,
+  replicationTimeout: NODE.peerTimeout,
+};
 const tea = { topic: 'orders', body: 'tea' };
 
-const follow = (leader) => openAsync(folder(), { ...NODE, peers: [leader.replication().address] });
+const follow = (leader) => openAsync(folder(), { ...NODE, leader: leader.replication().address });
 
 test('a follower has acknowledged messages and takes over', async () => {
   const leader = open(folder(), LEADER);
   const follower = await follow(leader);
   const { end } = await leader.appendDurable(tea);
+  assert.ok(await follower.wait('orders', 0, 0, { timeoutMs: HANG_TIMEOUT_MS }));
   assert.deepEqual([...follower.read('orders', 0, 0)].map((one) => one.text()), ['tea']);
   assert.deepEqual(leader.replication().followers.map(({ position }) => position), [end]);
   await assert.rejects(follower.appendDurable(tea), { code: 'SPANLOG_NOT_LEADER' });
@@ -32,31 +35,21 @@ test('a follower has acknowledged messages and takes over', async () => {
   await follower.close();
 });
 
-test('concurrent appends share one wait for followers', async () => {
+test('the event loop runs while appends wait for a follower', async () => {
   const leader = open(folder(), LEADER);
   const appends = [0, 1, 2].map((queue) => leader.appendDurable({ ...tea, queue }));
-  while (leader.metrics().appendedMessages < 3) await setTimeout(1);
+  await setTimeout(1);
   const follower = await follow(leader);
   const receipts = await Promise.all(appends);
-  assert.equal(follower.watermarks().flushed, receipts[2].end);
+  assert.ok(receipts.every(({ end }) => end <= follower.replication().flushed));
   await Promise.all([leader.close(), follower.close()]);
-});
-
-test('the event loop runs while opening and promoting wait for a peer', async () => {
-  const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const store = await openAsync(folder(), { ...NODE, peers: `127.0.0.1:${server.address().port}` });
-  await store.promote({ force: true });
-  assert.equal(store.append(tea).queueOffset, 0n);
-  await store.close();
-  server.close();
 });
 
 test('connected stores do not keep the process running', async () => {
   const code = `
     const leader = spanlog.open(root + '/a', ${JSON.stringify(LEADER)});
-    const peers = leader.replication().address;
-    globalThis.stores = [leader, spanlog.open(root + '/b', { ...${JSON.stringify(NODE)}, peers })];
+    const options = { ...${JSON.stringify(NODE)}, leader: leader.replication().address };
+    globalThis.stores = [leader, spanlog.open(root + '/b', options)];
     console.log(leader.append(${JSON.stringify(tea)}).queueOffset);
   `;
   for (const end of ['', 'process.exit()']) assert.equal(await run(code + end, folder()), '0n\n');
@@ -70,8 +63,8 @@ test('terminating a worker closes its leader', async () => {
     const { parentPort } = require('node:worker_threads');
     parentPort.on('message', () => {}).postMessage(store.replication().address);
   `, { eval: true });
-  const peers = await once(worker, 'message');
-  const follower = await openAsync(folder(), { ...NODE, peers });
+  const [leader] = await once(worker, 'message');
+  const follower = await openAsync(folder(), { ...NODE, leader });
   await worker.terminate();
   const again = open(root, LEADER);
   assert.ok(again.recovery.wasClean);

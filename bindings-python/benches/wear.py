@@ -100,9 +100,10 @@ def jobs(folder: Path, stack: ExitStack) -> Step:
 def follower(folder: Path, stack: ExitStack) -> Step:
     """Only the follower is on the measured device."""
     home = stack.enter_context(TemporaryDirectory(dir="/dev/shm"))
-    leader = stack.enter_context(spanlog.open(home, peer_listen=0, segment_size="64MiB"))
+    leader = spanlog.open(home, peer_listen=0, peer_allow_plain="127.0.0.1", segment_size="64MiB")
+    stack.enter_context(leader)
     address = str(leader.replication().address)
-    stack.enter_context(spanlog.open(folder / "store", peers=address, segment_size="64MiB"))
+    stack.enter_context(spanlog.open(folder / "store", leader=address, segment_size="64MiB"))
     return lambda _: leader.append("orders", BODY, durable=True)
 
 

@@ -13,17 +13,24 @@ import spanlog
 from conftest import HANG_TIMEOUT_S, SMALL, wait_until
 
 NODE: dict[str, Any] = {**SMALL, "peer_timeout": f"{HANG_TIMEOUT_S}s"}
-LEADER = {**NODE, "peer_listen": 0, "min_followers": 1, "replication_timeout": f"{HANG_TIMEOUT_S}s"}
+LEADER = {
+    **NODE,
+    "peer_listen": 0,
+    "peer_allow_plain": "127.0.0.1",
+    "min_followers": 1,
+    "replication_timeout": f"{HANG_TIMEOUT_S}s",
+}
 
 
 def follow(leader: spanlog.Store, root: Path) -> spanlog.Store:
-    return spanlog.open(root, peers=[str(leader.replication().address)], **NODE)
+    return spanlog.open(root, leader=leader.replication().address, **NODE)
 
 
 def test_follower_has_acknowledged_messages_and_takes_over(tmp_path: Path) -> None:
     leader = spanlog.open(tmp_path / "a", **LEADER)
     with leader, follow(leader, tmp_path / "b") as follower:
         end = leader.append("orders", b"tea").end
+        assert follower.wait("orders", 0, 0, timeout=HANG_TIMEOUT_S)
         assert follower.read("orders").bodies() == [b"tea"]
         (report,) = leader.replication().followers
         assert isinstance(report, spanlog.FollowerReport) and report.position == end
@@ -44,7 +51,7 @@ def test_other_threads_run_while_an_append_waits(tmp_path: Path, is_client: bool
         ThreadPoolExecutor() as pool,
     ):
         appending = pool.submit((client if is_client else leader).append, "orders", b"tea")
-        wait_until(lambda: leader.watermarks().appended > 0)
+        wait_until(appending.running)
         with follow(leader, tmp_path / "b"):
             assert appending.result().queue_offset == 0
 
@@ -58,7 +65,7 @@ warnings.simplefilter("ignore", DeprecationWarning)
 os.chdir(sys.argv[1])
 leader = spanlog.open("a", **{LEADER})
 address = leader.replication().address
-follower = spanlog.open("b", peers=address, **{NODE})
+follower = spanlog.open("b", leader=address, **{NODE})
 leader.append("orders", b"before")
 connection = leader.replication().followers[0].address
 pid = os.fork()
@@ -69,8 +76,8 @@ if pid == 0:
 assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 0
 leader.append("orders", b"after")
 assert leader.replication().followers[0].address == connection, "the connection was closed"
-late = spanlog.open("c", peers=address, **{NODE})
-assert late.wait("orders", 0, 1, timeout={HANG_TIMEOUT_S})
+late = spanlog.open("c", leader=address, **{NODE})
+assert all(store.wait("orders", 0, 1, timeout={HANG_TIMEOUT_S}) for store in (follower, late))
 """
     child = python(program, tmp_path)
     _, err = child.communicate(timeout=2 * HANG_TIMEOUT_S)

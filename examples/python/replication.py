@@ -1,6 +1,7 @@
-"""Replicates a store, and promotes the follower when the leader has ended.
+"""Replicates a store to a standby, and promotes the standby when the leader has ended.
 
-Both stores are in one process here. Usually each one is on a machine of its own.
+Both stores are in one process here. Usually each one is on a machine of its own. For automatic
+failover, see docs/etcd.md.
 
 python replication.py DIR
 """
@@ -12,9 +13,17 @@ import spanlog
 
 def main(root: str) -> None:
     # Port 0 selects a free port. Each append returns when one follower has flushed its message.
-    leader = spanlog.open(f"{root}/a", peer_listen=0, min_followers=1, replication_timeout="5m")
-    with leader, spanlog.open(f"{root}/b", peers=leader.replication().address) as follower:
+    leader = spanlog.open(
+        f"{root}/a",
+        peer_listen=0,
+        peer_allow_plain="127.0.0.1",
+        min_followers=1,
+        replication_timeout="5m",
+    )
+    with leader, spanlog.open(f"{root}/b", leader=leader.replication().address) as follower:
         leader.append("orders", b"two teapots")
+        # The follower shows a message when it has learned that the message was acknowledged.
+        follower.wait("orders", 0, 0, timeout=300)
         print("the follower has", follower.read("orders").bodies())
         try:
             follower.append("orders", b"a saucer")

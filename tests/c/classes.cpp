@@ -381,13 +381,14 @@ static void host_keeps_state_and_deletes_topics(const std::string &folder) {
 static void follower_takes_over(const std::string &folder) {
     const auto timeout = std::to_string(HANG_TIMEOUT_S) + "s";
     spanlog::Store leader(folder + "/leader", {SMALL[0], "peer_listen=0", "min_followers=1",
+                                               "peer_allow_plain=127.0.0.1",
                                                "replication_timeout=" + timeout});
     const auto report = leader.replication();
     const auto at = report.find("127.0.0.1:");
     const auto address = report.substr(at, report.find('"', at) - at);
-    spanlog::Store follower(folder + "/follower", {SMALL[0], "peers=" + address});
+    spanlog::Store follower(folder + "/follower", {SMALL[0], "leader=" + address});
     leader.append({"orders", 0, "tea"});
-    CHECK(follower.read("orders", 0, 0).size() == 1);
+    CHECK(follower.wait("orders", 0, 0, std::chrono::seconds(HANG_TIMEOUT_S)));
     const auto refused = follower.try_append({"orders", 0, "milk"});
     CHECK(!refused && refused.error().status() == SPANLOG_STATUS_NOT_LEADER);
     CHECK(!refused.error().is_retriable() && !refused.error().is_fatal());

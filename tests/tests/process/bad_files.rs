@@ -57,6 +57,7 @@ fn create_store(root: &Path) -> Result<()> {
     Store::truncate_to(root, &options(), end)?;
     let mut replicated = options().background(true).shared(true);
     replicated.set("peer_listen", "127.0.0.1:0")?;
+    replicated.set("peer_allow_plain", "127.0.0.1")?;
     let store = Store::open(root, replicated)?;
     // The parked messages are saved again only if they were loaded.
     store.delayed(None, 1)?;

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use spanlog::{CursorOptions, ErrorKind, Message, Position, ReadLimits, Seek};
+use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Seek};
 use spanlog_tests::small_store::{TOPIC, append};
 
-use super::{group, pair, wait_for_copy};
+use super::{elect, group, trio, wait_for_copy};
 use crate::moments::{History, Moment};
 
 #[test]
 fn a_follower_has_every_change_that_has_returned() {
-    let machines = group::<2>();
-    let [leader, follower] = machines.each_ref().map(|machine| machine.open());
-    leader.promote(false).unwrap();
+    let [leader, follower, third] = group().map(|machine| machine.open());
+    elect(&leader, 1, &[&follower]);
     let mut history = History::new(&leader, 7);
     for _ in 0..60 {
         history.step(&leader);
+        wait_for_copy(&follower, &leader);
         assert_eq!(Moment::of(&follower), Moment::of(&leader));
     }
     let cursor = follower.cursor("workers", TOPIC, CursorOptions::default());
@@ -23,29 +23,34 @@ fn a_follower_has_every_change_that_has_returned() {
     assert_eq!(follower.set_state("0", None).unwrap_err().kind(), ErrorKind::NotLeader);
     let last = Moment::of(&leader);
     drop(leader);
-    follower.promote(true).unwrap();
+    elect(&follower, 2, &[&third]);
     assert_eq!(Moment::of(&follower), last);
 }
 
 #[test]
-fn a_follower_that_joins_after_retention_gets_the_whole_state() {
-    let [leader, follower] = pair();
-    let leader = leader.open();
-    leader.set_state("0", Some(b"early")).unwrap();
-    append(&leader, 0..90);
-    assert!(leader.trim(leader.watermarks().unwrap().appended).unwrap() > Position::ZERO);
-    let follower = follower.open();
-    wait_for_copy(&follower, &leader);
-    // The leader has written its state to the log before it sent the first record.
-    wait_for_copy(&follower, &leader);
-    assert_eq!(follower.state("0").unwrap().unwrap(), b"early");
+fn a_committed_job_does_not_return_after_a_failover() {
+    for is_group in [true, false] {
+        let (_, [leader, second, third], _link) = trio(is_group);
+        append(&leader, 0..6);
+        let cursor = leader.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+        (0..2).for_each(|queue| cursor.ack_up_to(queue, QueueOffset::new(2)).unwrap());
+        cursor.commit().unwrap();
+        leader.close().unwrap();
+        if is_group {
+            elect(&third, 2, &[&second]);
+        } else {
+            third.promote(true).unwrap();
+        }
+        let cursor = third.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+        let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+        assert_eq!(jobs.iter().map(|job| job.queue()).collect::<Vec<_>>(), [2, 2]);
+    }
 }
 
 #[test]
 fn an_open_cursor_continues_where_the_leader_in_between_has_stopped() {
-    let machines = group::<2>();
-    let [first, second] = machines.each_ref().map(|machine| machine.open());
-    first.promote(false).unwrap();
+    let [first, second] = group().map(|machine| machine.open());
+    elect(&first, 1, &[&second]);
     for body in [b"a", b"b"] {
         first.append(&Message::new(TOPIC, 0, body)).unwrap();
     }
@@ -53,45 +58,12 @@ fn an_open_cursor_continues_where_the_leader_in_between_has_stopped() {
     cursor.commit().unwrap();
     let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO);
 
-    second.promote(false).unwrap();
+    elect(&second, 2, &[&first]);
     assert_eq!(poll().unwrap_err().kind(), ErrorKind::NotLeader);
     second.reset_cursor(TOPIC, "workers", Seek::End).unwrap();
     second.append(&Message::new(TOPIC, 0, b"c")).unwrap();
 
-    first.promote(false).unwrap();
+    elect(&first, 3, &[&second]);
     let offsets: Vec<_> = poll().unwrap().iter().map(|job| job.queue_offset().get()).collect();
     assert_eq!(offsets, [2]);
-}
-
-/// The first change of a group is the hard case: the new leader has nothing to write to its log.
-#[test]
-fn an_old_leader_forgets_the_changes_that_the_group_never_got() {
-    for has_earlier_change in [false, true] {
-        let [first, second] = group::<2>();
-        let leader = first.open();
-        let follower = second.open();
-        leader.promote(false).unwrap();
-        if has_earlier_change {
-            leader.set_state("1", Some(b"replicated")).unwrap();
-        }
-        leader.append(&Message::new("drafts", 0, b"draft")).unwrap();
-        drop((leader, follower));
-
-        let alone = first.with(&[("replication_timeout", "1ms")]).open();
-        assert_eq!(alone.set_state("0", Some(b"x")).unwrap_err().kind(), ErrorKind::Unreplicated);
-        assert_eq!(
-            alone.delete_topic("drafts", false).unwrap_err().kind(),
-            ErrorKind::Unreplicated
-        );
-        drop(alone);
-
-        let leader = second.open();
-        leader.promote(true).unwrap();
-        let expected = Moment::of(&leader);
-        let follower = first.open();
-        leader.set_state("2", None).unwrap();
-        wait_for_copy(&follower, &leader);
-        follower.promote(false).unwrap();
-        assert_eq!(Moment::of(&follower), expected);
-    }
 }

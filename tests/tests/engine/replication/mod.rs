@@ -1,21 +1,31 @@
-//! Tests of the raw log, and of replication over real connections. The protocol has a simulation in
-//! `core/src/replication`, and `tests/cluster` has real processes, partitions and RocketMQ.
+//! Tests of the raw log, and of replication over real connections. There is no etcd: each test is
+//! the agent of its group. `tests/cluster` has real processes, etcd and RocketMQ.
 
-mod group;
+mod healing;
 mod journal;
+mod link;
 mod raw;
+mod roles;
+mod simulation;
+mod strangers;
+mod unacknowledged;
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use spanlog::{
-    Clock, MemDisk, Options, Position, Replication, ReplicationState, Store, Verification,
+    Assignment, Clock, Disk, MemDisk, NodeRole, Options, Position, Replication, ReplicationState,
+    Result, Store, Verification,
 };
 use spanlog_tests::small_store::{ROOT, bare_options};
 
+use link::Link;
+
 const HANG_TIMEOUT: Duration = Duration::from_secs(300);
+const GROUP_ID: u64 = 7;
 
 /// Returns an address that no other test uses: the process id selects the loopback address.
 fn new_address() -> String {
@@ -38,20 +48,45 @@ impl Machine {
         Self { disk: Arc::default(), options }.with(settings)
     }
 
+    /// Returns a machine that serves its log.
+    fn listening() -> Self {
+        Self::new(&[("peer_listen", &new_address()), ("peer_allow_plain", "127.0.0.0/8")])
+    }
+
     fn with(&self, settings: &[(&str, &str)]) -> Self {
         let mut machine = self.clone();
         settings.iter().for_each(|(name, value)| machine.options.set(name, value).unwrap());
         machine
     }
 
-    fn try_open(&self) -> spanlog::Result<Store> {
-        Store::open_on(self.disk.clone(), Arc::new(Clock::system()), ROOT, self.options.clone())
+    fn with_disk(&self, disk: MemDisk) -> Self {
+        Self { disk: disk.into(), options: self.options.clone() }
     }
 
-    fn open(&self) -> Store {
-        self.try_open().unwrap()
+    /// Returns the machine after a power failure that loses all that was not flushed.
+    fn crashed(&self) -> Self {
+        self.with_disk(self.disk.crash(&mut || false))
     }
 
+    fn open_on(&self, disk: Arc<dyn Disk>) -> Result<Store> {
+        Store::open_on(disk, Arc::new(Clock::system()), ROOT, self.options.clone())
+    }
+
+    fn try_open(&self) -> Result<Store> {
+        self.open_on(self.disk.clone())
+    }
+
+    #[track_caller]
+    fn open(&self) -> Arc<Store> {
+        self.try_open().unwrap().into()
+    }
+
+    /// Opens the store as another process that only reads.
+    fn open_read_only(&self) -> Arc<Store> {
+        Self { disk: self.disk.clone(), options: bare_options().read_only(true) }.open()
+    }
+
+    #[track_caller]
     fn verify(&self) {
         let mut verification = Verification::on(self.disk.clone(), ROOT, &bare_options()).unwrap();
         verification.run().unwrap();
@@ -59,44 +94,131 @@ impl Machine {
     }
 }
 
-/// Returns the machines of a group in which appends wait for one follower.
+/// Returns the members of a group that needs one follower. They wait for [`elect`].
 fn group<const N: usize>() -> [Machine; N] {
-    let addresses = [(); N].map(|()| new_address());
-    let peers = addresses.join(",");
-    addresses.map(|address| {
-        Machine::new(&[("peer_listen", &address), ("peers", &peers), ("min_followers", "1")])
-    })
+    [(); N].map(|()| Machine::listening().with(&[("group", "orders"), ("min_followers", "1")]))
 }
 
-/// Returns a leader without peers, and a follower that does not listen.
+/// Returns a leader whose appends do not wait, and its standby.
 fn pair() -> [Machine; 2] {
-    let address = new_address();
-    [Machine::new(&[("peer_listen", &address)]), Machine::new(&[("peers", &address)])]
+    let leader = Machine::listening();
+    let address = leader.options.get("peer_listen").unwrap();
+    [leader, Machine::new(&[("leader", &address)])]
+}
+
+/// Returns a leader and two followers that its appends wait for: a group in epoch 1, or standbys.
+/// The last one reaches the leader through the link.
+fn trio(is_group: bool) -> ([Machine; 3], [Arc<Store>; 3], Link) {
+    let mut machines = group::<3>();
+    let address = machines[0].options.get("peer_listen").unwrap();
+    let link = Link::to(&address);
+    if !is_group {
+        machines[0] = machines[0].with(&[("group", "none"), ("min_followers", "2")]);
+        machines[1] = Machine::new(&[("leader", &address)]);
+        machines[2] = Machine::new(&[("leader", &link.address)]);
+    }
+    let stores = machines.each_ref().map(Machine::open);
+    if is_group {
+        lead(&stores[0], 1, &[&stores[1], &stores[2]]);
+        follow(&stores[1], 1, &stores[0]);
+        follow_at(&stores[2], 1, &link.address);
+        wait_for_state(&stores[0], ReplicationState::Leading);
+    }
+    (machines, stores, link)
+}
+
+fn report(store: &Store) -> Replication {
+    store.replication().unwrap()
+}
+
+fn assignment(store: &Store, epoch: u64, role: NodeRole) -> Assignment {
+    let incarnation = report(store).incarnation;
+    Assignment { incarnation, group_id: GROUP_ID, epoch, role, peers: Vec::new() }
+}
+
+/// Makes `store` the leader of `epoch`, or changes the followers that it waits for.
+#[track_caller]
+fn lead(store: &Store, epoch: u64, followers: &[&Store]) {
+    let in_sync = followers.iter().map(|follower| report(follower).incarnation).collect();
+    let peers = followers.iter().filter_map(|follower| report(follower).address).collect();
+    let assignment = assignment(store, epoch, NodeRole::Leader { in_sync });
+    store.assign(&Assignment { peers, ..assignment }).unwrap();
 }
 
 #[track_caller]
-fn wait_for(store: &Store, condition: impl Fn(&Replication) -> bool) -> Replication {
+fn follow(store: &Store, epoch: u64, leader: &Store) {
+    follow_at(store, epoch, &report(leader).address.unwrap());
+}
+
+#[track_caller]
+fn follow_at(store: &Store, epoch: u64, address: &str) {
+    let role = NodeRole::Follower { address: address.into(), name: format!("leader-{epoch}") };
+    let peers = vec![address.into()];
+    store.assign(&Assignment { peers, ..assignment(store, epoch, role) }).unwrap();
+}
+
+/// Makes `store` neither lead nor follow.
+#[track_caller]
+fn suspend(store: &Store) {
+    let role = NodeRole::Waiting { reason: "the test has suspended it".into() };
+    store.assign(&assignment(store, report(store).epoch, role)).unwrap();
+}
+
+/// Starts an epoch, and returns when `leader` accepts appends, which wait for all `followers`.
+#[track_caller]
+fn elect(leader: &Store, epoch: u64, followers: &[&Store]) {
+    lead(leader, epoch, followers);
+    followers.iter().for_each(|follower| follow(follower, epoch, leader));
+    wait_for_state(leader, ReplicationState::Leading);
+}
+
+/// Runs a call that writes to the log and then waits for followers. Returns when it has written.
+#[track_caller]
+fn start_write<T: Send + 'static>(
+    store: &Arc<Store>,
+    call: impl FnOnce(&Store) -> T + Send + 'static,
+) -> JoinHandle<T> {
+    let end = report(store).flushed;
+    let writer = Arc::clone(store);
+    let thread = thread::spawn(move || call(&writer));
+    wait_for(store, |report| report.flushed > end);
+    thread
+}
+
+/// Waits for a condition on the store, and shows its report if that never holds.
+#[track_caller]
+fn wait_for(store: &Store, mut condition: impl FnMut(&Replication) -> bool) -> Replication {
     let start = Instant::now();
     loop {
-        let report = store.replication().unwrap();
+        let report = report(store);
         if condition(&report) {
             return report;
         }
         assert!(start.elapsed() < HANG_TIMEOUT, "{report:?}");
-        std::thread::sleep(Duration::from_millis(2));
+        thread::sleep(Duration::from_millis(2));
     }
 }
 
-/// Waits until a follower has the log of the leader, and compares every byte that both have.
+#[track_caller]
+fn wait_for_state(store: &Store, state: ReplicationState) -> Replication {
+    wait_for(store, |report| report.state == state)
+}
+
+/// Waits until a follower can read the log of the leader, and compares every byte that both have.
 #[track_caller]
 fn wait_for_copy(follower: &Store, leader: &Store) {
     let end = leader.watermarks().unwrap().appended;
+    wait_for(leader, |report| report.acknowledged.unwrap_or(report.flushed) >= end);
     wait_for(follower, |report| {
-        report.state == ReplicationState::Following && report.flushed >= end
+        report.state == ReplicationState::Following
+            && report.can_lead
+            && report.acknowledged.unwrap_or(report.flushed) >= end
     });
     follower.wait_indexed().unwrap();
     let start = follower.watermarks().unwrap().start.max(leader.watermarks().unwrap().start);
-    assert!(log_from(follower, start) == log_from(leader, start), "the logs differ");
+    let copy = log_from(follower, start);
+    assert!(start + copy.len() as u64 >= end, "the copy is too short");
+    assert!(log_from(leader, start).starts_with(&copy), "the logs differ");
 }
 
 fn log_from(store: &Store, start: Position) -> Vec<u8> {

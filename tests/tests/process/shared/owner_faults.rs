@@ -121,15 +121,15 @@ fn a_wait_in_slices_gives_the_owner_the_whole_timeout() {
 fn an_owner_that_waits_for_followers_is_not_unresponsive() {
     let dir = tempdir().unwrap();
     let listen = Some(([127, 0, 0, 1], 0).into());
-    let leader = options().peer_listen(listen).min_followers(1);
+    let mut leader = options().peer_listen(listen).min_followers(1);
+    leader.set("peer_allow_plain", "127.0.0.1").unwrap();
     let owner = Store::open(&dir, leader.replication_timeout(20 * SHORT)).unwrap();
-    owner.promote(true).unwrap();
     let client = answered(|| Store::open(&dir, options().owner_timeout(5 * SHORT)));
     let kind = answered(|| match client.append(&Message::new("jobs", 0, b"job")) {
         Err(error) if error.kind() != ErrorKind::Unresponsive => Ok(error.kind()),
         outcome => outcome.map(|_| panic!("no follower has the message")),
     });
-    assert_eq!(kind, ErrorKind::Unreplicated);
+    assert_eq!(kind, ErrorKind::Offline);
 }
 
 #[test]

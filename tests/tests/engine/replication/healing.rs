@@ -1,0 +1,334 @@
+//! Nodes with old, corrupt, full or foreign disks.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use spanlog::{
+    Assignment, CursorOptions, Disk, ErrorKind, MemDisk, Message, NodeRole, Position, QueueOffset,
+    ReadLimits, RepairPlan, ReplicationState, Seek, Store, Verification,
+};
+use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::rounds::stride;
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, check, survivors, try_append};
+
+use super::{
+    HANG_TIMEOUT, Machine, assignment, elect, follow, group, lead, pair, report, suspend, trio,
+    wait_for, wait_for_copy, wait_for_state,
+};
+use crate::moments::Moment;
+
+/// Changes one bit of the body of the record at `position`.
+fn flip(machine: &Machine, position: Position) {
+    let base = position.get() / 4096 * 4096;
+    let path = format!("{ROOT}/commitlog/{base:020}");
+    machine.disk.flip(path.as_ref(), position.get() - base + 95, 1).unwrap();
+}
+
+/// Changes messages, cursors, state and topics, and deletes the segments of all these changes.
+fn move_on(leader: &Store) {
+    leader.append(&Message::new("expired", 0, b"")).unwrap();
+    leader.append(&Message::new("drafts", 0, b"")).unwrap();
+    leader.delete_topic("drafts", false).unwrap();
+    leader.set_state("0", None).unwrap();
+    leader.set_state("1", Some(b"new")).unwrap();
+    let options = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
+    drop(leader.cursor("workers", TOPIC, options).unwrap());
+    leader.reset_cursor(TOPIC, "workers", Seek::End).unwrap();
+    let end = leader.watermarks().unwrap().appended;
+    append(leader, 5..50);
+    assert!(leader.trim(Position::new(end.get() + 4096)).unwrap() > end);
+}
+
+#[track_caller]
+fn assert_has_moved_on(follower: &Store, leader: &Store) {
+    wait_for_copy(follower, leader);
+    assert_eq!(Moment::of(follower), Moment::of(leader));
+    assert_eq!(survivors(follower).numbers, survivors(leader).numbers);
+    assert_eq!(follower.bounds("expired", 0).unwrap().unwrap().max.get(), 1);
+}
+
+/// Runs [`follow`] and [`wait_for_copy`] with a power failure at each disk operation. Calls `check`
+/// with the node after it has restarted, and has caught up.
+pub fn follow_with_power_failures(machine: &Machine, leader: &Store, check: impl Fn(&Store)) {
+    let epoch = report(leader).epoch;
+    for nth in (1..).step_by(stride(7)) {
+        println!("operation {nth}");
+        let memory = Arc::new(machine.disk.kill());
+        let disk = Arc::new(FaultDisk::new(memory.clone()));
+        let store = machine.open_on(disk.clone()).unwrap();
+        let role = NodeRole::Follower { address: report(leader).address.unwrap(), name: "".into() };
+        disk.fail_from(nth);
+        drop(store.assign(&assignment(&store, epoch, role)));
+        let end = report(leader).flushed;
+        wait_for(&store, |report| {
+            let is_done = report.log_epoch == epoch && report.acknowledged >= Some(end);
+            !disk.fired().is_empty() || is_done && report.can_lead
+        });
+        if disk.fired().is_empty() {
+            return assert!(nth > 1);
+        }
+        drop(store);
+
+        let mut random = fastrand::Rng::with_seed(nth);
+        let restarted = machine.with_disk(memory.crash(&mut || random.bool()));
+        let store = restarted.open();
+        follow(&store, epoch, leader);
+        wait_for_copy(&store, leader);
+        check(&store);
+        drop(store);
+        restarted.verify();
+    }
+}
+
+#[test]
+fn a_standby_that_is_new_or_far_behind_starts_at_the_start_of_the_leader() {
+    let [first, second] = pair();
+    let leader = first.open();
+    append(&leader, 0..5);
+    leader.set_state("0", Some(b"old")).unwrap();
+    wait_for_copy(&second.open(), &leader);
+    move_on(&leader);
+    for machine in [second.with_disk(MemDisk::new()), second] {
+        let follower = machine.open();
+        assert_has_moved_on(&follower, &leader);
+        let promoted = machine.crashed().with(&[("leader", "none")]).open();
+        promoted.promote(true).unwrap();
+        assert_eq!(Moment::of(&promoted), Moment::of(&leader));
+        let receipt = promoted.append(&Message::new("expired", 0, b"")).unwrap();
+        assert_eq!(receipt.queue_offset.get(), 1);
+    }
+}
+
+#[test]
+fn a_member_that_is_far_behind_starts_again_despite_readers_and_power_failures() {
+    let machines = group::<3>();
+    let [leader, second, third] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&second, &third]);
+    append(&leader, 0..5);
+    leader.set_state("0", Some(b"old")).unwrap();
+    wait_for_copy(&third, &leader);
+    let batch = third.read(TOPIC, 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
+    let reader = machines[2].open_read_only();
+    check(&reader, 0..5);
+    suspend(&third);
+    lead(&leader, 1, &[&second]);
+    let behind = group::<1>()[0].with_disk(machines[2].disk.kill());
+    move_on(&leader);
+
+    follow(&third, 1, &leader);
+    assert_has_moved_on(&third, &leader);
+    assert_eq!(batch.iter().filter(|stored| stored.decode_verified().is_ok()).count(), 2);
+    wait_for(&third, |_| {
+        reader.refresh().unwrap();
+        survivors(&reader).numbers == survivors(&leader).numbers
+    });
+    follow_with_power_failures(&behind, &leader, |store| assert_has_moved_on(store, &leader));
+    elect(&third, 2, &[&second]);
+    append(&third, 50..51);
+}
+
+#[test]
+fn a_corrupt_record_is_fetched_from_a_peer_when_it_is_read() {
+    let machines = group::<2>();
+    let stores = machines.each_ref().map(Machine::open);
+    elect(&stores[0], 1, &[&stores[1]]);
+    let positions: Vec<_> =
+        (0..40).map(|at| try_append(&stores[0], at).unwrap().position).collect();
+    wait_for_copy(&stores[1], &stores[0]);
+    for (at, number) in [(0, 3), (1, 4), (0, 39), (1, 39)] {
+        flip(&machines[at], positions[number]);
+        wait_for(&stores[at], |_| survivors(&stores[at]).numbers.len() == 40);
+    }
+    append(&stores[0], 40..45);
+    for machine in machines {
+        machine.crashed().verify();
+    }
+}
+
+#[test]
+fn a_new_follower_gets_past_a_corrupt_record_of_the_leader() {
+    let machines = group::<3>();
+    let [leader, second, third] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&second]);
+    let position = try_append(&leader, 0).unwrap().position;
+    append(&leader, 1..40);
+    flip(&machines[0], position);
+    follow(&third, 1, &leader);
+    wait_for_copy(&third, &leader);
+    check(&third, 0..40);
+}
+
+#[test]
+fn a_corrupt_last_record_on_either_side_is_no_divergence() {
+    for corrupt in 0..2 {
+        let (machines, [leader, second, _third], _link) = trio(true);
+        append(&leader, 0..5);
+        let last = try_append(&leader, 5).unwrap().position;
+        wait_for_copy(&second, &leader);
+        suspend(&second);
+        flip(&machines[corrupt], last);
+        follow(&second, 1, &leader);
+        append(&leader, 6..10);
+        wait_for(&second, |_| survivors(&second).numbers.len() == 10);
+    }
+}
+
+#[test]
+fn a_leader_that_restarts_with_a_wrong_disk_ranks_last_and_catches_up() {
+    for fault in ["recent bit", "old bit", "snapshot", "empty"] {
+        println!("{fault}");
+        let (machines, [leader, second, third], _link) = trio(true);
+        let old = try_append(&leader, 0).unwrap().position;
+        append(&leader, 1..30);
+        let snapshot = machines[0].disk.kill();
+        let recent = try_append(&leader, 30).unwrap().position;
+        append(&leader, 31..35);
+        let disk = match fault {
+            "snapshot" => snapshot,
+            "empty" => MemDisk::new(),
+            _ => machines[0].disk.kill(),
+        };
+        drop(leader);
+        let machine = machines[0].with_disk(disk);
+        if fault.ends_with("bit") {
+            flip(&machine, if fault == "old bit" { old } else { recent });
+        }
+        let restarted = machine.open();
+        let seen = report(&restarted);
+        assert_eq!(seen.state, ReplicationState::Waiting);
+        assert!(fault == "old bit" || !seen.can_lead || seen.flushed < report(&second).flushed);
+
+        elect(&second, 2, &[&third, &restarted]);
+        append(&second, 35..40);
+        wait_for(&restarted, |_| survivors(&restarted).numbers.len() == 40);
+        drop(restarted);
+        machine.verify();
+    }
+}
+
+/// Only a forced promotion can elect such a leader.
+#[test]
+fn a_member_keeps_acknowledged_records_that_its_leader_lacks() {
+    let (machines, [leader, second, _third], _link) = trio(true);
+    append(&leader, 0..5);
+    let end = report(&leader).flushed;
+    let [restored, empty] = group();
+    let restored = restored.with_disk(machines[0].disk.kill()).open();
+    append(&leader, 5..10);
+    wait_for_copy(&second, &leader);
+    elect(&restored, 2, &[&empty.open()]);
+    follow(&second, 2, &restored);
+    let report = wait_for_state(&second, ReplicationState::Diverged);
+    assert_eq!((report.diverged_at, report.can_lead), (Some(end), false));
+    check(&second, 0..10);
+}
+
+#[test]
+fn a_standby_of_a_restored_leader_waits_for_the_operator() {
+    for appended in [0, 100] {
+        let [first, second] = pair();
+        let leader = first.open();
+        let follower = second.open();
+        append(&leader, 0..20);
+        leader.close().unwrap();
+        let backup = first.disk.kill().into();
+        let end = leader.watermarks().unwrap().appended;
+        let leader = first.open();
+        append(&leader, 20..60);
+        wait_for_copy(&follower, &leader);
+        drop((leader, follower));
+
+        let leader = Machine { disk: backup, ..first }.open();
+        append(&leader, 200..200 + appended);
+        let report = wait_for_state(&second.open(), ReplicationState::Diverged);
+        assert_eq!(report.diverged_at, Some(end));
+        assert!(leader.replication().unwrap().followers.iter().all(|one| !one.is_in_sync));
+        Store::truncate_on(second.disk.clone(), ROOT, &second.options, end).unwrap();
+        wait_for_copy(&second.open(), &leader);
+    }
+}
+
+/// The leader's log has the same length, is longer, or begins after the end of the other one.
+#[test]
+fn an_unrelated_store_is_neither_truncated_nor_extended() {
+    for (count, start) in [(5, 0), (100, 0), (100, 8192)] {
+        let (_, [leader, _second, _third], _link) = trio(true);
+        append(&leader, 21..21 + count);
+        leader.trim(Position::new(start)).unwrap();
+        let unrelated = Machine::new(&[]);
+        append(&unrelated.open(), 0..5);
+        let member = group::<1>()[0].with_disk(unrelated.disk.kill()).open();
+        follow(&member, 1, &leader);
+        let standby = unrelated.with(&[("leader", &report(&leader).address.unwrap())]).open();
+        for store in [member, standby] {
+            wait_for_state(&store, ReplicationState::Diverged);
+            check(&store, 0..5);
+        }
+    }
+}
+
+#[test]
+fn a_node_of_another_group_neither_copies_nor_deposes() {
+    let (_, [leader, _second, _third], _link) = trio(true);
+    append(&leader, 0..5);
+    let other = group::<1>()[0].open();
+    let role = NodeRole::Follower { address: report(&leader).address.unwrap(), name: "".into() };
+    other.assign(&Assignment { group_id: 99, ..assignment(&other, 9, role) }).unwrap();
+    let names_group = |problem: &String| problem.contains("group");
+    let seen = wait_for(&other, |report| report.problem.as_ref().is_some_and(names_group));
+    append(&leader, 5..6);
+    assert_eq!((seen.flushed, report(&leader).epoch), (Position::ZERO, 1));
+}
+
+#[test]
+fn a_replicated_log_is_repaired_only_after_it_has_left_its_group() {
+    let [machine, follower] = pair();
+    append(&machine.open(), 0..100);
+    let root = Path::new(ROOT);
+    machine.disk.lose(&root.join("commitlog/00000000000000004096"));
+    let repair = || {
+        let options = bare_options().allow_offline(true);
+        let mut verification = Verification::on(machine.disk.clone(), ROOT, &options).unwrap();
+        verification.run().unwrap();
+        RepairPlan::of(&verification).unwrap().apply()
+    };
+    assert_eq!(repair().unwrap_err().kind(), ErrorKind::Invalid);
+    machine.disk.remove(&root.join(".spanlog/replication")).unwrap();
+    repair().unwrap();
+    let leader = machine.open();
+    let follower = follower.open();
+    wait_for_copy(&follower, &leader);
+    assert_eq!(follower.watermarks().unwrap().start.get(), 8192);
+}
+
+#[test]
+fn replication_continues_after_a_full_disk_on_either_side() {
+    let machines = pair().map(|machine| machine.with(&[("probe_interval", "10ms")]));
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    append(&leader, 0..10);
+    wait_for_copy(&follower, &leader);
+    machines[1].disk.set_capacity(Path::new("/"), 1);
+    append(&leader, 10..60);
+    wait_for(&follower, |report| report.is_full && report.problem.is_some());
+
+    machines[0].disk.set_capacity(Path::new("/"), 1);
+    let count = (60..).find(|&number| try_append(&leader, number).is_err()).unwrap();
+    machines[1].disk.set_capacity(Path::new("/"), 1 << 40);
+    wait_for_copy(&follower, &leader);
+    machines[0].disk.set_capacity(Path::new("/"), 1 << 40);
+    assert!(leader.wait_space(HANG_TIMEOUT).unwrap());
+    append(&leader, count..count + 30);
+    wait_for_copy(&follower, &leader);
+    check(&follower, 0..count + 30);
+}
+
+#[test]
+fn a_corrupt_role_is_reported_and_does_not_prevent_reading() {
+    let [machine, _] = pair();
+    append(&machine.open(), 0..5);
+    let path = Path::new(ROOT).join(".spanlog/replication");
+    machine.disk.flip(&path, 12, 1).unwrap();
+    let error = machine.try_open().unwrap_err();
+    assert_eq!((error.kind(), error.path()), (ErrorKind::Corrupt, Some(path.as_path())));
+    check(&machine.open_read_only(), 0..5);
+}

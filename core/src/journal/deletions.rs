@@ -44,7 +44,8 @@ pub(super) fn save_deletions(engine: &Engine, ends: Deletions) -> Result<()> {
         return Ok(());
     }
     // Otherwise a power failure could assign the deleted offsets again.
-    engine.flush_and_index_to(engine.log.appended())?;
-    engine.log.flush_to(engine.log.appended())?;
+    let log = &engine.log;
+    engine.flush_and_index_to(log.acknowledged().unwrap_or(log.appended()))?;
+    log.flush_to(log.appended())?;
     engine.directories.write_with_reserve(|| engine.set_deletions(ends.clone()))
 }

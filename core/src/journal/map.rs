@@ -15,7 +15,7 @@ use spanlog_engine::layout::{is_unreadable, with_remedy};
 use spanlog_engine::retention::{Holder, Reason};
 
 use crate::journal::content::{Content, ENDLESS};
-use crate::journal::deletions::{Deletions, decode_deletions, save_deletions};
+use crate::journal::deletions::Deletions;
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, Moment, Values, change_bytes};
 use crate::journal::reading::load_file;
@@ -122,7 +122,10 @@ impl Journal {
             engine.check_open()?;
             state.read_again(engine).map_err(with_remedy)
         } else if engine.log.check_unfenced().is_err() {
-            state.catch_up(engine)
+            state.catch_up(engine)?;
+            // Reading works on a failed disk too. The next step tries again, and reports it.
+            drop(state.apply_deletions(engine));
+            Ok(())
         } else {
             Ok(())
         }
@@ -272,11 +275,7 @@ impl Journal {
         self.with(|state| {
             let before = state.content.moment.next;
             state.catch_up(&self.engine)?;
-            if state.has_new_deletions {
-                // Also fewer ones: an old leader may have deleted a topic that the group still has.
-                save_deletions(&self.engine, decode_deletions(state.content.values()))?;
-                state.has_new_deletions = false;
-            }
+            state.apply_deletions(&self.engine)?;
             Ok(state.content.moment.next != before)
         })
     }

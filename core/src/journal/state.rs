@@ -116,6 +116,16 @@ impl State {
         }
     }
 
+    /// Tells the engine which topics another store has deleted.
+    pub fn apply_deletions(&mut self, engine: &Engine) -> Result<()> {
+        if self.has_new_deletions {
+            // Also fewer ones: an old leader may have deleted a topic that the group still has.
+            save_deletions(engine, decode_deletions(self.content.values()))?;
+            self.has_new_deletions = false;
+        }
+        Ok(())
+    }
+
     /// Applies the records that the map does not reflect yet.
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, file, incoming, has_new_deletions, .. } = self;

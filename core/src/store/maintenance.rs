@@ -16,7 +16,9 @@ impl LocalStore {
 
     pub(crate) fn wait_indexed(&self) -> Result<()> {
         self.engine.check_open()?;
-        self.engine.flush_and_index_to(self.engine.log.appended())?;
+        // No append has returned for the others, and a backup must not wait for followers.
+        let log = &self.engine.log;
+        self.engine.flush_and_index_to(log.acknowledged().unwrap_or(log.appended()))?;
         self.engine.write_few_entries();
         Ok(())
     }

@@ -53,7 +53,10 @@ impl Log {
 
     /// Like [`Log::read_raw`], but up to [`Log::copyable`]. The result may end earlier than that.
     pub fn read_copyable(&self, position: Position, max_bytes: u64) -> Result<Vec<u8>> {
-        if let Some(bytes) = self.read_offered(position, max_bytes) {
+        // Readers use the file, so a check of their records must not get a copy in memory.
+        if position >= self.visible().end()
+            && let Some(bytes) = self.read_offered(position, max_bytes)
+        {
             return Ok(bytes);
         }
         let range = position..position + max_bytes;

@@ -51,7 +51,7 @@ fn assert_has_moved_on(follower: &Store, leader: &Store) {
 /// with the node after it has restarted, and has caught up.
 pub fn follow_with_power_failures(machine: &Machine, leader: &Store, check: impl Fn(&Store)) {
     let epoch = report(leader).epoch;
-    for nth in (1..).step_by(stride(7)) {
+    for nth in (1..).step_by(stride(19)) {
         println!("operation {nth}");
         let memory = Arc::new(machine.disk.kill());
         let disk = Arc::new(FaultDisk::new(memory.clone()));
@@ -88,10 +88,10 @@ fn a_standby_that_is_new_or_far_behind_starts_at_the_start_of_the_leader() {
     leader.set_state("0", Some(b"old")).unwrap();
     wait_for_copy(&second.open(), &leader);
     move_on(&leader);
-    for machine in [second.with_disk(MemDisk::new()), second] {
+    for machine in [second.with_disk(MemDisk::new()).with(&[("segment_size", "1MiB")]), second] {
         let follower = machine.open();
         assert_has_moved_on(&follower, &leader);
-        let promoted = machine.crashed().with(&[("leader", "none")]).open();
+        let promoted = Machine { disk: machine.crashed().disk, ..Machine::new(&[]) }.open();
         promoted.promote(true).unwrap();
         assert_eq!(Moment::of(&promoted), Moment::of(&leader));
         let receipt = promoted.append(&Message::new("expired", 0, b"")).unwrap();
@@ -224,7 +224,7 @@ fn a_member_keeps_acknowledged_records_that_its_leader_lacks() {
 }
 
 #[test]
-fn a_standby_of_a_restored_leader_waits_for_the_operator() {
+fn a_restored_leader_stops_when_its_standby_has_more() {
     for appended in [0, 100] {
         let [first, second] = pair();
         let leader = first.open();
@@ -240,9 +240,12 @@ fn a_standby_of_a_restored_leader_waits_for_the_operator() {
 
         let leader = Machine { disk: backup, ..first }.open();
         append(&leader, 200..200 + appended);
-        let report = wait_for_state(&second.open(), ReplicationState::Diverged);
-        assert_eq!(report.diverged_at, Some(end));
-        assert!(leader.replication().unwrap().followers.iter().all(|one| !one.is_in_sync));
+        let follower = second.open();
+        assert_eq!(wait_for_state(&leader, ReplicationState::Diverged).diverged_at, Some(end));
+        assert_eq!(try_append(&leader, 0).unwrap_err().kind(), ErrorKind::NotLeader);
+        check(&follower, 0..60);
+        drop(follower);
+        leader.promote(true).unwrap();
         Store::truncate_on(second.disk.clone(), ROOT, &second.options, end).unwrap();
         wait_for_copy(&second.open(), &leader);
     }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use spanlog::{CursorOptions, ErrorKind, Message, QueueOffset, ReadLimits, Seek};
+use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Seek};
+use spanlog_tests::rounds::seeds;
 use spanlog_tests::small_store::{TOPIC, append};
 
-use super::{elect, group, trio, wait_for_copy};
+use super::{Machine, elect, group, trio, wait_for, wait_for_copy};
 use crate::moments::{History, Moment};
 
 #[test]
@@ -27,13 +28,49 @@ fn a_follower_has_every_change_that_has_returned() {
     assert_eq!(Moment::of(&follower), last);
 }
 
+/// The saved position up to which a log is acknowledged is not flushed, unlike the journal.
+#[test]
+fn every_change_that_has_returned_survives_a_power_failure_of_all_nodes() {
+    for seed in seeds(2) {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut machines = group::<2>();
+        let mut stores = machines.each_ref().map(Machine::open);
+        elect(&stores[0], 1, &[&stores[1]]);
+        let mut history = History::new(&stores[0], seed);
+        for epoch in 2..8 {
+            (0..rng.u8(..30)).for_each(|_| history.step(&stores[0]));
+            let expected = Moment::of(&stores[0]);
+            machines = machines.map(|one| one.with_disk(one.disk.crash(&mut || rng.bool())));
+            drop(stores);
+            rng.shuffle(&mut machines);
+            stores = machines.each_ref().map(Machine::open);
+            elect(&stores[0], epoch, &[&stores[1]]);
+            wait_for_copy(&stores[1], &stores[0]);
+            stores.iter().for_each(|store| assert_eq!(Moment::of(store), expected, "seed {seed}"));
+        }
+    }
+}
+
+#[test]
+fn an_idle_follower_hides_a_deleted_topic() {
+    let (_, [leader, follower, _third], _link) = trio(true);
+    leader.append(&Message::new("drafts", 0, b"")).unwrap();
+    wait_for_copy(&follower, &leader);
+    leader.delete_topic("drafts", false).unwrap();
+    wait_for(&follower, |_| follower.bounds("drafts", 0).unwrap().unwrap().min.get() == 1);
+}
+
 #[test]
 fn a_committed_job_does_not_return_after_a_failover() {
     for is_group in [true, false] {
         let (_, [leader, second, third], _link) = trio(is_group);
         append(&leader, 0..6);
         let cursor = leader.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
-        (0..2).for_each(|queue| cursor.ack_up_to(queue, QueueOffset::new(2)).unwrap());
+        let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
+        for job in jobs.iter() {
+            let end = if job.queue() == 2 { Cursor::release } else { Cursor::ack };
+            end(&cursor, job.lease()).unwrap();
+        }
         cursor.commit().unwrap();
         leader.close().unwrap();
         if is_group {

@@ -122,8 +122,8 @@ fn trio(is_group: bool) -> ([Machine; 3], [Arc<Store>; 3], Link) {
         lead(&stores[0], 1, &[&stores[1], &stores[2]]);
         follow(&stores[1], 1, &stores[0]);
         follow_at(&stores[2], 1, &link.address);
-        wait_for_state(&stores[0], ReplicationState::Leading);
     }
+    wait_for_followers(&stores[0], 2);
     (machines, stores, link)
 }
 
@@ -169,7 +169,24 @@ fn suspend(store: &Store) {
 fn elect(leader: &Store, epoch: u64, followers: &[&Store]) {
     lead(leader, epoch, followers);
     followers.iter().for_each(|follower| follow(follower, epoch, leader));
-    wait_for_state(leader, ReplicationState::Leading);
+    wait_for_followers(leader, followers.len());
+}
+
+/// Like [`elect`] for epoch 1, but the follower reaches the leader through the link.
+fn elect_linked(leader: &Store, follower: &Store) -> Link {
+    let link = Link::to(&report(leader).address.unwrap());
+    lead(leader, 1, &[follower]);
+    follow_at(follower, 1, &link.address);
+    wait_for_followers(leader, 1);
+    link
+}
+
+#[track_caller]
+fn wait_for_followers(leader: &Store, count: usize) {
+    wait_for(leader, |report| {
+        let in_sync = report.followers.iter().filter(|one| one.is_in_sync && one.is_complete);
+        report.state == ReplicationState::Leading && in_sync.count() == count
+    });
 }
 
 /// Runs a call that writes to the log and then waits for followers. Returns when it has written.
@@ -178,10 +195,11 @@ fn start_write<T: Send + 'static>(
     store: &Arc<Store>,
     call: impl FnOnce(&Store) -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    let end = report(store).flushed;
+    let end = store.watermarks().unwrap().appended;
     let writer = Arc::clone(store);
     let thread = thread::spawn(move || call(&writer));
-    wait_for(store, |report| report.flushed > end);
+    wait_for(store, |_| store.watermarks().unwrap().appended > end);
+    store.flush().unwrap();
     thread
 }
 

@@ -11,7 +11,7 @@ use spanlog_tests::small_store::{TOPIC, append, check, survivors, try_append};
 
 use super::{
     HANG_TIMEOUT, Machine, assignment, elect, follow, group, lead, pair, report, start_write,
-    suspend, trio, wait_for, wait_for_copy, wait_for_state,
+    suspend, trio, wait_for, wait_for_copy, wait_for_followers, wait_for_state,
 };
 
 #[track_caller]
@@ -73,10 +73,10 @@ fn records_may_be_longer_than_a_response() {
 
 #[test]
 fn a_follower_with_another_segment_length_reports_it() {
-    let [first, second] = pair();
-    let leader = first.open();
+    let (_, [leader, _second, _third], _link) = trio(true);
     append(&leader, 0..5);
-    let follower = second.with(&[("segment_size", "8KiB")]).open();
+    let follower = group::<1>()[0].with(&[("segment_size", "8KiB")]).open();
+    follow(&follower, 1, &leader);
     let names_option = |problem: &String| problem.contains("segment_size");
     let report = wait_for(&follower, |report| report.problem.as_ref().is_some_and(names_option));
     assert_eq!(report.flushed, Position::ZERO);
@@ -149,12 +149,9 @@ fn appends_wait_for_the_whole_in_sync_set_and_for_no_other_follower() {
 
     // The agent may record a follower as in sync only when it has all acknowledged records.
     lead(&leader, 1, &[&second, &third]);
-    let count = |report: &spanlog::Replication| {
-        report.followers.iter().filter(|one| one.is_in_sync && one.is_complete).count()
-    };
-    assert_eq!(count(&report(&leader)), 1);
+    assert_eq!(report(&leader).followers.iter().filter(|one| one.is_complete).count(), 1);
     link.set_stalled(false);
-    wait_for(&leader, |report| count(report) == 2);
+    wait_for_followers(&leader, 2);
 }
 
 #[test]
@@ -179,6 +176,7 @@ fn a_copy_of_a_follower_does_not_acknowledge_in_its_place() {
 fn wrong_assignments_change_nothing() {
     let [leader, follower] = group().map(|machine| machine.open());
     elect(&leader, 2, &[&follower]);
+    append(&leader, 0..1);
     let leading = NodeRole::Leader { in_sync: vec![report(&leader).incarnation] };
     let right = || assignment(&follower, 3, leading.clone());
     let rows = [
@@ -190,7 +188,7 @@ fn wrong_assignments_change_nothing() {
     for (wrong, kind) in rows {
         assert_eq!(follower.assign(&wrong).unwrap_err().kind(), kind, "{wrong:?}");
     }
-    append(&leader, 0..1);
+    append(&leader, 1..2);
     assert_eq!(report(&follower).epoch, 2);
     assert!(try_append(&follower, 0).unwrap_err().to_string().contains("leader-2"));
 }

@@ -75,7 +75,7 @@ fn run_jobs(store: &Store, ledger: &Mutex<Ledger>, cursor: &mut Option<Cursor>) 
         Some(cursor) => cursor,
         None => cursor.insert(store.cursor("workers", TOPIC, options)?),
     };
-    let epoch = report(store).epoch;
+    let epoch = store.replication()?.epoch;
     let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO)?;
     for job in jobs.iter() {
         // A leader that was replaced cannot know what its successor has committed.
@@ -85,7 +85,7 @@ fn run_jobs(store: &Store, ledger: &Mutex<Ledger>, cursor: &mut Option<Cursor>) 
     }
     cursor.commit()?;
     // A commit in a later epoch does not cover acknowledgements that a failover has removed.
-    if report(store).epoch == epoch {
+    if store.replication()?.epoch == epoch {
         ledger.lock().unwrap().committed.extend(jobs.iter().map(|job| (job.queue_offset(), epoch)));
     }
     Ok(())

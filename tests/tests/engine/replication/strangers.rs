@@ -111,6 +111,7 @@ fn a_slave_cannot_acknowledge_what_it_was_not_sent() {
     slave.write_all(&[0; 8]).unwrap();
     let waiting = start_write(&leader, |leader| try_append(leader, 0));
     slave.write_all(&i64::MAX.to_be_bytes()).unwrap();
+    slave.shutdown(Shutdown::Write).unwrap();
     let seen = wait_for(&leader, |report| report.followers.is_empty());
     assert!(seen.acknowledged < Some(seen.flushed));
     wait_for_copy(&standby.open(), &leader);

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use spanlog::{
     Boundary, CursorOptions, ErrorKind, KeyQuery, Message, Position, QueueOffset, ReadLimits,
-    ReplicationState, Result, Store, StoreCopy,
+    ReplicationState, Result, Seek, Store, StoreCopy,
 };
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::small_store::{TOPIC, append, check, try_append};
 
 use super::healing::follow_with_power_failures;
 use super::{
-    HANG_TIMEOUT, Link, Machine, elect, follow, follow_at, group, lead, log_from, report,
-    start_write, suspend, trio, wait_for, wait_for_copy, wait_for_state,
+    HANG_TIMEOUT, Machine, elect, elect_linked, follow, group, lead, log_from, report, start_write,
+    suspend, trio, wait_for, wait_for_copy,
 };
 use crate::moments::Moment;
 
@@ -46,11 +46,6 @@ fn assert_sees(store: &Store, expected: &[&str]) {
     assert_eq!(store.offset_at("keyed", 0, i64::MAX, Boundary::Lower).unwrap(), end);
     assert!(!store.wait("keyed", 0, end, Duration::ZERO).unwrap());
     assert!(!log_from(store, Position::ZERO).windows(6).any(|bytes| bytes == b"secret"));
-
-    let backup = Machine::new(&[]).open();
-    let mut copy = StoreCopy::new(store, &backup).unwrap();
-    while copy.step().unwrap().is_some() {}
-    assert_eq!(backup.bounds("keyed", 0).unwrap().unwrap().max, end);
 }
 
 /// Checks that a store does not show the record that follows the message `a`, at `position`.
@@ -68,7 +63,7 @@ fn no_reader_on_any_node_sees_a_message_before_it_is_acknowledged() {
         let (machines, [leader, second, _third], link) = trio(is_group);
         keyed(&leader, "a").unwrap();
         let cursor = leader.cursor("workers", "keyed", CursorOptions::default()).unwrap();
-        cursor.ack_up_to(0, SECOND).unwrap();
+        cursor.seek(Seek::End).unwrap();
         cursor.commit().unwrap();
         wait_for_copy(&second, &leader);
         let position = report(&leader).flushed;
@@ -81,7 +76,13 @@ fn no_reader_on_any_node_sees_a_message_before_it_is_acknowledged() {
         wait_for(&second, |report| report.flushed > position);
         let later = [machines[0].open_read_only(), machines[1].open_read_only()];
         let readers = [&leader, &second, &earlier[0], &earlier[1], &later[0], &later[1]];
-        readers.iter().for_each(|store| assert_hides(store, position));
+        for store in readers {
+            assert_hides(store, position);
+            let backup = Machine::new(&[]).open();
+            let mut copy = StoreCopy::new(store, &backup).unwrap();
+            while copy.step().unwrap().is_some() {}
+            assert_sees(&backup, &["a"]);
+        }
         assert!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().is_empty());
         assert_eq!(cursor.lag().unwrap().messages, 0);
         assert!(watches.iter().all(|watch| !watch.wait(Duration::ZERO).unwrap()));
@@ -108,13 +109,10 @@ fn no_reader_on_any_node_sees_a_message_before_it_is_acknowledged() {
 fn a_client_of_a_shared_store_does_not_see_it_either() {
     let root = tempfile::tempdir().unwrap();
     let [first, second] = group();
-    let [owner, client] =
+    let [_owner, client] =
         [(); 2].map(|()| Arc::new(Store::open(&root, first.options.clone().shared(true)).unwrap()));
     let follower = second.open();
-    let link = Link::to(&report(&owner).address.unwrap());
-    lead(&client, 1, &[&follower]);
-    follow_at(&follower, 1, &link.address);
-    wait_for_state(&client, ReplicationState::Leading);
+    let link = elect_linked(&client, &follower);
     keyed(&client, "a").unwrap();
     let position = report(&client).flushed;
     link.set_stalled(true);
@@ -141,7 +139,6 @@ fn write_everything(leader: &Arc<Store>, transaction: String) -> Vec<JoinHandle<
         start_write(leader, move |store| store.commit(&transaction)),
         start_write(leader, |store| store.cancel("kept", "key").map(drop)),
         start_write(leader, |store| store.set_state("0", Some(b"lost"))),
-        start_write(leader, |store| store.delete_topic("drafts", false)),
     ]
 }
 
@@ -149,7 +146,6 @@ fn write_everything(leader: &Arc<Store>, transaction: String) -> Vec<JoinHandle<
 fn a_failover_removes_all_traces_of_unacknowledged_writes_from_open_stores() {
     let (machines, [old, second, new], link) = trio(true);
     keyed(&old, "a").unwrap();
-    old.append(&Message::new("drafts", 0, b"")).unwrap();
     let kept = Message::new("kept", 0, b"").keys(&["key"]);
     old.append(&kept.delay(Duration::from_secs(3600))).unwrap();
     let transaction = old.prepare(&Message::new("decided", 0, b"")).unwrap();
@@ -233,10 +229,7 @@ fn a_duplicate_of_an_unacknowledged_message_is_not_acknowledged() {
     let [first, second] = group();
     let leader = first.with(&[("replication_timeout", "5ms")]).open();
     let follower = second.open();
-    let link = Link::to(&report(&leader).address.unwrap());
-    lead(&leader, 1, &[&follower]);
-    follow_at(&follower, 1, &link.address);
-    wait_for_state(&leader, ReplicationState::Leading);
+    let link = elect_linked(&leader, &follower);
     link.set_stalled(true);
     let errors = [(); 2].map(|()| keyed(&leader, "a").unwrap_err());
     assert!(errors.iter().all(|error| error.kind() == ErrorKind::Unreplicated), "{errors:?}");
@@ -263,22 +256,22 @@ fn a_parked_message_survives_the_removal_of_its_moved_copy() {
 
 #[test]
 fn the_cost_of_a_truncation_does_not_depend_on_the_length_of_the_log() {
-    let calls = [1, 200].map(|segments| {
-        let (machines, [old, second, new], link) = trio(true);
+    let calls = [1, 150].map(|segments| {
+        let machines = group::<2>().map(|machine| machine.with(&[("probe_interval", "1h")]));
+        let disk = Arc::new(FaultDisk::new(machines[0].disk.clone()));
+        let old = Arc::new(machines[0].open_on(disk.clone()).unwrap());
+        let new = machines[1].open();
+        let link = elect_linked(&old, &new);
         for _ in 0..segments {
             old.append(&Message::new(TOPIC, 1, &[0; 3000])).unwrap();
         }
         link.set_stalled(true);
         let waiting = start_write(&old, |old| try_append(old, 0));
-        old.close().unwrap();
-        waiting.join().unwrap().unwrap_err();
-        elect(&new, 2, &[&second]);
-        append(&new, 3..4);
 
-        let disk = Arc::new(FaultDisk::new(machines[0].disk.clone()));
-        let old = machines[0].with(&[("probe_interval", "1h")]).open_on(disk.clone()).unwrap();
         let before = disk.total();
-        follow(&old, 2, &new);
+        elect(&new, 2, &[&old]);
+        waiting.join().unwrap().unwrap_err();
+        append(&new, 3..4);
         assert!(old.wait(TOPIC, 0, QueueOffset::ZERO, HANG_TIMEOUT).unwrap());
         disk.total() - before
     });

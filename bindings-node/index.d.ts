@@ -917,6 +917,7 @@ export class Store {
    * Returns immediately. The background task for cleaning deletes the segments.
    *
    * @throws `SPANLOG_INVALID` if the store was opened read-only.
+   * @throws `SPANLOG_NOT_LEADER` if the store is a follower.
    */
   cleanNow(): void;
   /**
@@ -1032,6 +1033,7 @@ export class Store {
    * read-only.
    * @throws `SPANLOG_IO`, `SPANLOG_FULL` or `SPANLOG_POISONED` if the queue offsets or the new
    * start cannot be saved. Some of the segments may have been deleted.
+   * @throws `SPANLOG_NOT_LEADER` if the store is a follower.
    */
   trim(before: bigint | number): Promise<bigint>;
   /**
@@ -2428,6 +2430,14 @@ export interface FollowerReport {
   lagMs: number;
 }
 
+/** What a leader lets its followers delete. */
+export interface Grant {
+  /** The start of the leader's log. */
+  start: bigint;
+  /** A follower that is above `force` may delete the segments before this position. */
+  released: bigint;
+}
+
 /** Complete state of a store. */
 export interface Inspection {
   /** Root directory of the store. */
@@ -2842,6 +2852,12 @@ export type Reason =
   | 'forced'
   /** Deleted: the caller has trimmed the log. */
   | 'trimmed'
+  /** Deleted: the store is a follower, and its leader has deleted the segment. */
+  | 'deleted_by_leader'
+  /** Kept: the store is a follower, and its leader decides what is deleted. */
+  | 'kept_for_leader'
+  /** Kept: followers have not acknowledged all of its records. */
+  | 'kept_unacknowledged'
   /** Kept: it is the last segment, which receives appends. */
   | 'kept_last'
   /** Kept: an earlier segment is kept, and only the oldest segments are deleted. */

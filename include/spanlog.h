@@ -2121,6 +2121,7 @@ SPANLOG_API spanlog_status spanlog_store_redrive(
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: the store was opened read-only.
+ * - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
  */
 SPANLOG_API spanlog_status spanlog_store_clean_now(spanlog_store *store, spanlog_error **error);
 
@@ -2377,6 +2378,7 @@ SPANLOG_API void spanlog_set_logger(int32_t level, spanlog_logger logger, void *
  *   read-only.
  * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the queue offsets or the new
  *   start cannot be saved. Some of the segments may have been deleted.
+ * - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
  */
 SPANLOG_API spanlog_status spanlog_store_trim(
     spanlog_store *store, uint64_t before, uint64_t *start, spanlog_error **error);

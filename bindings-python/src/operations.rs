@@ -397,6 +397,7 @@ impl Store {
     ///
     /// Raises:
     ///     InvalidError: The store was opened read-only.
+    ///     NotLeaderError: The store is a follower.
     ///     ClosedError: The store was closed.
     fn clean_now(&self) -> PyResult<()> {
         self.handle.call_briefly(|store| store.clean_now())
@@ -596,6 +597,7 @@ impl Store {
     ///     InvalidError: `before` is past the end of the log, or the store was opened read-only.
     ///     StorageError, FullError, PoisonedError: The queue offsets or the new start cannot be
     ///         saved. Some of the segments may have been deleted.
+    ///     NotLeaderError: The store is a follower.
     ///     ClosedError: The store was closed.
     fn trim<'py>(
         &self,

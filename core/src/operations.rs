@@ -409,6 +409,7 @@ table::operations! {
     ///
     /// # Errors
     /// - `Invalid`: the store was opened read-only.
+    /// - `NotLeader`: the store is a follower.
     /// - `Closed`: the store was closed.
     #[bindings(brief)]
     fn clean_now() -> ();
@@ -463,6 +464,7 @@ table::operations! {
     /// - `Invalid`: a value is invalid, an option is not one that is saved, or the store was opened
     ///   read-only.
     /// - `Io`, `Full`: the change cannot be saved. [`Store::options`] shows what is in force.
+    /// - `NotLeader`, `Unreplicated`: as for an append, if the option is one of a group.
     /// - Any error of [`Store::add_directory`] or [`Store::set_role`].
     ///
     /// # Examples
@@ -646,6 +648,7 @@ table::operations! {
     /// - `Invalid`: `before` is past the end of the log, or the store was opened read-only.
     /// - `Io`, `Full`, `Poisoned`: the queue offsets or the new start cannot be saved. Some of the
     ///   segments may have been deleted.
+    /// - `NotLeader`: the store is a follower.
     /// - `Closed`: the store was closed.
     #[bindings(blocking, result = start)]
     fn trim(before: Position) -> Position;

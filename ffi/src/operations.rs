@@ -335,6 +335,7 @@ pub extern "C" fn spanlog_store_redrive(
 ///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: the store was opened read-only.
+/// - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_clean_now(
     store: *mut spanlog_store,
@@ -542,6 +543,7 @@ pub extern "C" fn spanlog_store_moves(
 ///   read-only.
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL, SPANLOG_STATUS_POISONED: the queue offsets or the new
 ///   start cannot be saved. Some of the segments may have been deleted.
+/// - SPANLOG_STATUS_NOT_LEADER: the store is a follower.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_trim(
     store: *mut spanlog_store,

@@ -356,6 +356,19 @@ class FollowerReport:
 
 
 @dataclass(frozen=True, slots=True)
+class Grant:
+    """What a leader lets its followers delete.
+
+    Attributes:
+        start: The start of the leader's log.
+        released: A follower that is above `force` may delete the segments before this position.
+    """
+
+    start: int
+    released: int
+
+
+@dataclass(frozen=True, slots=True)
 class Inspection:
     """Complete state of a store.
 
@@ -810,6 +823,9 @@ Reason = Literal[
     "expired",
     "forced",
     "trimmed",
+    "deleted_by_leader",
+    "kept_for_leader",
+    "kept_unacknowledged",
     "kept_last",
     "kept_not_oldest",
     "kept_read_only",

@@ -127,8 +127,7 @@ impl Engine {
         let oldest = self.log.snapshot().segments().first().map(|first| first.end());
         let frees_oldest = oldest.is_none_or(|end| ended < end);
         if !frees_oldest && directories.is_last_room_taken(oldest) {
-            let text = "the remaining space is needed to empty the oldest segment";
-            return Err(Error::new(ErrorKind::Full, text));
+            return Err(last_room_refusal());
         }
         match write() {
             Err(error) if error.kind() == ErrorKind::Full && directories.has_spare_segment() => {
@@ -136,6 +135,33 @@ impl Engine {
             }
             Err(error) if error.kind() == ErrorKind::Full && frees_oldest => {
                 directories.above_refuse(write).inspect(|_| directories.take_last_room(oldest))
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Writes the caller's [`Changes`](crate::changes::Changes) although no append follows. They may
+    /// be acknowledgements, which free space, so the threshold `refuse` does not apply. They get
+    /// half of the room that [`Engine::write_ending`] leaves for the oldest segment.
+    pub fn log_changes(&self) -> Result<()> {
+        if !self.unlogged.is_set() {
+            return Ok(());
+        }
+        let directories = &self.directories;
+        let oldest = self.log.snapshot().segments().first().map(|first| first.end());
+        let is_taken = directories.is_last_room_taken(oldest);
+        let len = self.options.segment_size;
+        if is_taken && self.log.appended().get() % len > len / 2 {
+            return Err(last_room_refusal());
+        }
+        match self.unlogged.log() {
+            Err(error) if error.kind() == ErrorKind::Full && !is_taken => {
+                let is_last = !directories.has_spare_segment();
+                directories.above_refuse(|| self.unlogged.log())?;
+                if is_last {
+                    directories.take_last_room(oldest);
+                }
+                Ok(())
             }
             outcome => outcome,
         }
@@ -290,10 +316,11 @@ impl Engine {
         Ok(Receipt { position, queue_offset, end, store_ms, is_duplicate: false })
     }
 
-    /// Returns true if appends are refused for lack of space.
+    /// Returns true if appends are refused for lack of space on this store's disks.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.directories.check_accepting().is_err() || self.directories.space.needed().is_some()
+        let has_refused = self.directories.space.needed().is_some() && !self.has_full_followers();
+        has_refused || self.directories.check_accepting().is_err()
     }
 
     /// Fails if appends are refused, for whatever reason but a fence.
@@ -302,6 +329,9 @@ impl Engine {
         self.check_writable()?;
         if let Some(why) = self.log.no_appends() {
             return Err(Error::new(ErrorKind::Offline, why));
+        }
+        if self.has_full_followers() {
+            return Err(full_followers_refusal());
         }
         self.directories.check_accepting()
     }
@@ -392,6 +422,16 @@ fn checksum_all(
 #[inline]
 fn take_record<'a>(bytes: &mut &'a mut [u8], record: &RecordInfo) -> &'a mut [u8] {
     bytes.split_off_mut(..record.size as usize).expect("the draft contains each record")
+}
+
+#[cold]
+fn full_followers_refusal() -> Error {
+    let error = Error::new(ErrorKind::Full, "appends are refused because followers are full");
+    error.with_advice("free space there, or finish the jobs that keep the oldest segments")
+}
+
+fn last_room_refusal() -> Error {
+    Error::new(ErrorKind::Full, "the remaining space is needed to empty the oldest segment")
 }
 
 #[cold]

@@ -8,6 +8,7 @@
 //! help, and [`Cleaner::with_room`] refuses a write only after a round has found nothing to delete.
 //! Records that free space are written by [`Engine::write_ending`], and metadata with the reserve.
 
+mod group;
 mod room;
 mod rounds;
 mod state;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::offsets::{NextOffsets, Position};
 use crate::base::report::path_text;
 use crate::base::sync::Mutex;
+use crate::cleaner::group::Exchange;
 use crate::cleaner::state::{Progress, Schedule};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
@@ -36,6 +38,7 @@ use crate::retention::{
 };
 use crate::segment::{Segment, SegmentList, resident_from};
 
+pub use group::Grant;
 pub use rounds::clean_step;
 
 /// Deleted segments that are kept for reports.
@@ -65,6 +68,11 @@ pub trait Hold: Debug + Send + Sync {
     /// Called every `clean_interval`, also if there is nothing to delete. A hold that reads the log
     /// to find its records catches up here, so that it never has to read much.
     fn catch_up(&self) {}
+
+    /// Fails with `NotLeader` if another store decides which records are deleted.
+    fn check_leading(&self) -> Result<()> {
+        Ok(())
+    }
 
     /// Copies records that keep segments as [`Reason::KeptForParked`] to the end of the log. It may
     /// stop early. Returns true if it has copied any.
@@ -105,6 +113,7 @@ pub struct Cleaner {
     to_remove: Mutex<Vec<Arc<Segment>>>,
     /// The deleted segments, newest last. Limited in number.
     deleted: Mutex<Vec<DeletedSegment>>,
+    exchange: Mutex<Exchange>,
 }
 
 impl Cleaner {
@@ -121,7 +130,13 @@ impl Cleaner {
             in_use: Mutex::default(),
             to_remove: Mutex::default(),
             deleted: Mutex::default(),
+            exchange: Mutex::default(),
         }
+    }
+
+    /// See [`Hold::check_leading`].
+    pub fn check_leading(&self) -> Result<()> {
+        self.holds.iter().try_for_each(|hold| hold.check_leading())
     }
 
     /// Requests a round of cleaning now.
@@ -166,6 +181,7 @@ impl Cleaner {
         if max_segments == 0 {
             return Ok(plan().0);
         }
+        self.check_leading()?;
         self.remove_files()?;
         schedule.restart();
         let end = Some(engine.log.appended());
@@ -189,6 +205,7 @@ impl Cleaner {
         let now_ms = self.engine.clock.now_ms();
         // Checked under the lock: `close` waits for it.
         self.engine.check_open()?;
+        self.check_leading()?;
         // An earlier call may have failed to save the start.
         self.remove_files()?;
         schedule.restart();
@@ -285,9 +302,19 @@ impl Cleaner {
         trim: Position,
     ) -> (CleanPlan, Vec<Holder>) {
         let found = OnceCell::new();
-        let find = || found.get_or_init(|| holders(&self.holds)).clone();
+        let find = || found.get_or_init(|| self.holders()).clone();
         let plan = self.plan_for(options, now_ms, manual, trim, &find);
         (plan, found.into_inner().unwrap_or_default())
+    }
+
+    /// Returns everything that keeps segments from being deleted. A plan names the first holder that
+    /// applies. The last hold comes first, because records end up there.
+    fn holders(&self) -> Vec<Holder> {
+        // First, because the holds do not see later records.
+        let acknowledged = self.engine.log.acknowledged();
+        let unseen = acknowledged.map(|from| Holder::new(Reason::KeptUnacknowledged, from));
+        let lists: Vec<_> = self.holds.iter().map(|hold| hold.holders()).collect();
+        lists.into_iter().rev().flatten().chain(unseen).collect()
     }
 
     /// Returns a plan. Calls `holders` only if there is something to delete, because cursors flush
@@ -317,8 +344,18 @@ impl Cleaner {
         }
         let local_hour = engine.clock.local_hour(now_ms);
         let jump = self.clock_jump(options, &infos, now_ms);
-        let round =
-            Round { now_ms, jump, local_hour, manual, trim, options, directories, holders: &[] };
+        let grant = self.check_leading().is_err().then(|| self.exchange.lock().grant);
+        let round = Round {
+            now_ms,
+            jump,
+            local_hour,
+            manual,
+            trim: grant.map_or(trim, |grant| grant.released.max(trim)),
+            leader_start: grant.map(|grant| grant.start),
+            options,
+            directories,
+            holders: &[],
+        };
         let plan = round.clone().decide(&infos);
         if plan.delete_count == 0 {
             return plan;
@@ -501,13 +538,6 @@ pub fn skip_first_segment(engine: &Engine) -> Result<()> {
     let deleted = engine.log.remove_before(start);
     engine.log.save_watermarks(false)?;
     deleted.iter().try_for_each(|segment| segment.remove_durably())
-}
-
-/// Returns everything that keeps segments from being deleted. A plan names the first holder that
-/// applies. The last hold comes first, because records end up there.
-fn holders(holds: &[Arc<dyn Hold>]) -> Vec<Holder> {
-    let lists: Vec<_> = holds.iter().map(|hold| hold.holders()).collect();
-    lists.into_iter().rev().flatten().collect()
 }
 
 /// Returns the holders whose records cannot be moved.

@@ -2,6 +2,7 @@
 //! watermark on which this rests.
 
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
 use crate::engine::Engine;
@@ -37,6 +38,21 @@ impl Engine {
         self.log.set_replicated(position);
         if self.indexed() < self.log.visible().end() {
             self.notify_appended();
+        }
+    }
+
+    /// Returns true if appends are refused because too few followers have room for them.
+    #[inline]
+    #[must_use]
+    pub fn has_full_followers(&self) -> bool {
+        self.directories.shortage.has_full_followers.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Engine::has_full_followers`].
+    pub fn set_full_followers(&self, are_full: bool) {
+        if are_full != self.has_full_followers() {
+            self.directories.space.set();
+            self.directories.shortage.has_full_followers.store(are_full, Ordering::Relaxed);
         }
     }
 

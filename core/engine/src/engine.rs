@@ -50,8 +50,8 @@ use crate::segment::Budget;
 /// 7. Directories: `policy_file`, `probing`, `preallocated`, `state`. They come after 5 because
 ///    appends create segments and flushes move them.
 /// 8. Other state: `Cleaner::deleted` before `Cleaner::in_use`, `Cleaner::to_remove`,
-///    `Progress::state`, `SpaceSignal::state`, `Queues::spellings`, `Throttle::state`, lists of
-///    waiters.
+///    `Cleaner::exchange`, `Progress::state`, `SpaceSignal::state`, `Queues::spellings`,
+///    `Throttle::state`, lists of waiters.
 /// 9. Consume queues: `opening`, `synced_dirs`, `gap_limit`, `unpublished`, `changed`, `grown`,
 ///    then `state` of one queue, and `cached` of its files.
 /// 10. Segments: `Budget`, then `Segment::map` and `Segment::file`. `Log::segments` is always last.

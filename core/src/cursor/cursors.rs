@@ -241,9 +241,11 @@ impl Cursors {
         }
     }
 
-    /// Wakes the consumers that wait, because messages that they have skipped may be back.
+    /// Wakes the consumers that wait, because messages that they have skipped may be back, or the
+    /// role of the store has changed.
     pub fn wake_all(&self) {
-        for entry in self.all().unwrap_or_default() {
+        let entries: Vec<_> = self.entries.lock().values().cloned().collect();
+        for entry in entries {
             self.engine.wake_topic(&entry.queues);
         }
     }

@@ -23,6 +23,7 @@ use crate::cursor::seek::{Seek, targets};
 use crate::cursor::settings::Settings;
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{CursorTime, NEVER};
+use crate::cursor::uncommitted::Uncommitted;
 
 /// Maximum length of the reason for a dead letter.
 const MAX_REASON_BYTES: usize = 1024;
@@ -41,6 +42,7 @@ pub struct Member {
     pub(super) id: u32,
     /// The value of [`Lease::cursor`].
     pub(super) cursor_id: u64,
+    uncommitted: Uncommitted,
 }
 
 impl Member {
@@ -63,9 +65,11 @@ impl Member {
         let (entry, id) = cursors.join(topic, name, initial)?;
         entry.state().is_ordered |= options.settings().ordered();
         entry.state().is_deleted = false;
-        let cursor_id = cursor_id(engine.directories.registry().store, topic, name);
+        let cursor_id = cursor_id(cursors.journal.origin(), topic, name);
         let engine = Arc::clone(engine);
-        Ok(Self { engine, cursors: Arc::clone(cursors), entry, options, id, cursor_id })
+        let cursors = Arc::clone(cursors);
+        let uncommitted = Uncommitted::default();
+        Ok(Self { engine, cursors, entry, options, id, cursor_id, uncommitted })
     }
 
     /// Saves the options that were given for this handle.
@@ -191,7 +195,9 @@ impl Member {
         missing: &dyn Fn() -> Error,
         apply: &Change<'_, T>,
     ) -> Result<T> {
+        let term = self.term();
         self.engine.check_open()?;
+        self.cursors.journal.check_leading()?;
         let mut state = self.entry.state();
         let now_ms = state.time.update(&self.engine.clock);
         let time = state.time;
@@ -213,6 +219,7 @@ impl Member {
             progress.all_due_ms() < all_due_ms && (state.is_ordered || state.settings.ordered());
         let outcome = self.entry.save(&mut state);
         drop(state);
+        self.uncommitted.add(term);
         note_finished(&self.engine, self.topic(), queue, finished);
         if is_sooner || is_back || has_room || is_unblocked {
             self.engine.wake_topic(&self.entry.queues);
@@ -220,13 +227,30 @@ impl Member {
         outcome.map(|()| result)
     }
 
+    /// See [`Journal::term`](crate::journal::Journal::term).
+    pub(crate) fn term(&self) -> u64 {
+        self.cursors.journal.term()
+    }
+
     pub fn commit(&self) -> Result<()> {
+        self.uncommitted.commit(|term| self.commit_since(term))
+    }
+
+    /// Commits changes of which the first was made in `term`.
+    pub(crate) fn commit_since(&self, term: u64) -> Result<()> {
         self.engine.check_open()?;
-        self.entry.commit()
+        self.entry.commit()?;
+        if term != 0 && term != self.term() {
+            let text = "the leader has changed: messages that were acknowledged since the last \
+                        commit may be delivered again";
+            return Err(Error::new(ErrorKind::LeaseLost, text));
+        }
+        Ok(())
     }
 
     pub fn seek(&self, seek: Seek) -> Result<()> {
         self.engine.check_open()?;
+        let term = self.term();
         let found = targets(&self.engine, self.topic(), &self.queues(), seek)?;
         let mut state = self.entry.state();
         for (queue, offset) in found {
@@ -234,6 +258,7 @@ impl Member {
         }
         self.entry.save(&mut state)?;
         drop(state);
+        self.uncommitted.add(term);
         self.engine.directories.shortage.reconsider();
         self.engine.wake_topic(&self.entry.queues);
         Ok(())

@@ -53,6 +53,9 @@ pub struct ParkingState {
     pub(super) delivers: bool,
     /// No record after this position has ended a parked message.
     pub(super) changed_to: Position,
+    /// The segments with parked messages whose end followers may not have yet: by the base of each,
+    /// the position after the last record that has ended one. A failover would park them again.
+    ended: BTreeMap<Position, Position>,
     /// The position of the snapshot from which the log was replayed, or that a replay wrote.
     replayed_from: Position,
     /// What the last rounds of moves appended, with no other records between the rounds.
@@ -77,6 +80,7 @@ impl ParkingState {
             is_loaded: false,
             delivers: may_deliver && !options.read_only && may_append,
             changed_to: Position::ZERO,
+            ended: BTreeMap::new(),
             replayed_from: Position::ZERO,
             moved: Range::default(),
             futile: None,
@@ -198,8 +202,13 @@ impl ParkingState {
         if !self.engine.options.read_only && self.engine.log.flushed() < self.changed_to {
             self.engine.log.flush_to(self.changed_to)?;
         }
-        self.wait_acknowledged(self.changed_to)?;
-        Ok(self.set.oldest(&self.engine)?.map(|(position, _)| position))
+        if let Err(error) = self.wait_acknowledged(self.changed_to) {
+            log::debug!("keeping parked messages that have ended: {error}");
+        }
+        let acknowledged = self.engine.log.acknowledged();
+        self.ended.retain(|_, end| acknowledged.is_some_and(|acknowledged| *end > acknowledged));
+        let oldest = self.set.oldest(&self.engine)?.map(|(position, _)| position);
+        Ok(oldest.into_iter().chain(self.ended.keys().next().copied()).min())
     }
 
     /// Ends a parked message with the record that `append` creates from it. Returns the length of
@@ -220,7 +229,12 @@ impl ParkingState {
                 other => other?,
             };
             len = view.size().into();
-            if is_parked(&view) { append(&self.engine, &view) } else { Ok(()) }
+            if is_parked(&view) {
+                append(&self.engine, &view)?;
+                let base = view.position() - view.position() % self.engine.options.segment_size;
+                self.ended.insert(Position::new(base), self.engine.log.appended());
+            }
+            Ok(())
         })?;
         self.changed_to = self.engine.log.appended();
         if self.delivers || len == 0 {

@@ -18,7 +18,9 @@ use crate::cursor::{CursorState, decode_value};
 use crate::delay::{HALF, ParkedSet};
 use crate::describe::element::{Element, Elements, hex};
 use crate::describe::entries;
-use crate::journal::{CURSORS, DELETED, TABLE, decode_deletion, read_bytes, read_file, salvage};
+use crate::journal::{
+    CURSORS, DELETED, POLICY, TABLE, decode_deletion, read_bytes, read_file, salvage,
+};
 use crate::queue::Meta;
 use crate::replication::read_membership;
 
@@ -260,6 +262,8 @@ fn add_entry(element: &mut Element, key: &str, value: &[u8]) -> Option<()> {
     if key.starts_with(DELETED) {
         let ((topic, queue), end) = decode_deletion(key, value)?;
         element.add("deleted", format!("{topic}/{queue}: below offset {end}"));
+    } else if key == POLICY {
+        element.add("policy", str::from_utf8(value).ok()?.trim_end().replace('\n', ", "));
     } else if key < CURSORS {
         element.add("state", format!("{}: {}", key.strip_prefix(TABLE).unwrap_or(key), hex(value)));
     } else {

@@ -181,12 +181,14 @@ impl Cursor {
     /// flush.
     ///
     /// # Errors
-    /// `Io` or `Full` if the changes cannot be saved: the call may be repeated. `Closed` if the
-    /// store was closed.
+    /// - `Io`, `Full`, `Unreplicated`: the changes cannot be saved. The call may be repeated.
+    /// - `LeaseLost`: the leader has changed, which may have undone the acknowledgements of this
+    ///   handle since its last commit. This is reported once, and the handle can still be used.
+    /// - `NotLeader`, `Closed`: the store is a follower, or was closed.
     pub fn commit(&self) -> Result<()> {
         match self.0.get()? {
             Local(member) => member.commit(),
-            Remote(remote) => remote.call(CursorRequest::Commit),
+            Remote(remote) => remote.commit(),
         }
     }
 

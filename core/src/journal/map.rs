@@ -10,14 +10,18 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::changes::{Changes, JOURNAL_TOPIC};
 use spanlog_engine::cleaner::Hold;
+use spanlog_engine::directory::OptionChange;
+use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{is_unreadable, with_remedy};
+use spanlog_engine::options::Options as EngineOptions;
 use spanlog_engine::retention::{Holder, Reason};
 
 use crate::journal::content::{Content, ENDLESS};
 use crate::journal::deletions::Deletions;
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, Moment, Values, change_bytes};
+use crate::journal::policy::{POLICY, apply_policy, encode_policy, has_group_options};
 use crate::journal::reading::load_file;
 use crate::journal::records::{Incoming, next_offset};
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
@@ -28,6 +32,9 @@ pub const TABLE: &str = "#";
 
 /// The key of the id of the store from which this one was last copied.
 const SOURCE: &str = "$source";
+
+/// The key of the id of the store that has led the group first.
+const ORIGIN: &str = "$origin";
 
 /// The keys of cursors begin with their topics, so they are the keys from this one on.
 pub const CURSORS: &str = "%";
@@ -40,17 +47,27 @@ pub struct Journal {
     engine: Arc<Engine>,
     /// Followers get the changes even if nothing is appended.
     replicates: AtomicBool,
+    /// The options in the map replace those of the store. The leader of a standby keeps its own.
+    adopts_policy: AtomicBool,
     /// The store copies a RocketMQ master, which has no changes to send.
     has_master: bool,
     /// The state, or the reason why the journal cannot be used.
     state: Mutex<Result<State>>,
     /// Held during a flush.
     flushing: Mutex<()>,
+    /// The entry with the group's options that was last put into force. Held while they change.
+    policy: Mutex<Vec<u8>>,
+    /// The term when the store was opened. It is random, so that no other opening has its terms.
+    first_term: u64,
 }
 
 /// Returns the id of the store from which the one with these values was last copied.
 pub fn source_of(values: &Values) -> Option<u64> {
-    Some(u64::from_be_bytes(values.get(SOURCE)?.as_slice().try_into().ok()?))
+    store_id(values, SOURCE)
+}
+
+fn store_id(values: &Values, key: &str) -> Option<u64> {
+    Some(u64::from_be_bytes(values.get(key)?.as_slice().try_into().ok()?))
 }
 
 impl Journal {
@@ -72,9 +89,12 @@ impl Journal {
         let journal = Arc::new(Self {
             engine: Arc::clone(engine),
             replicates: AtomicBool::new(false),
+            adopts_policy: AtomicBool::new(false),
             has_master: options.master.is_some(),
             state: Mutex::new(state),
             flushing: Mutex::default(),
+            policy: Mutex::default(),
+            first_term: random_number() / 2 + 1,
         });
         engine.unlogged.connect(Arc::<Self>::downgrade(&journal));
         if is_usable {
@@ -146,6 +166,65 @@ impl Journal {
         if self.has_master { Ok(()) } else { self.engine.log.check_unfenced() }
     }
 
+    /// Returns a number that changes whenever a failover may have undone changes that were not
+    /// committed, or 0 in a store without replication.
+    #[inline]
+    pub fn term(&self) -> u64 {
+        let replicates = self.replicates.load(Ordering::Relaxed);
+        if replicates { self.first_term + self.engine.log.term().0 } else { 0 }
+    }
+
+    /// Returns the outcome of a commit, unless a failover since `term` may have undone its changes.
+    pub fn check_term(&self, term: u64, committed: Result<()>) -> Result<()> {
+        if term == 0 || term == self.term() {
+            return committed;
+        }
+        Err(Error::new(ErrorKind::Unreplicated, "the leader has changed during the call"))
+    }
+
+    /// Returns the id of the store, or in a group the one that all its nodes share.
+    pub fn origin(&self) -> u64 {
+        let origin = self.read(|values| store_id(values, ORIGIN)).unwrap_or_default();
+        origin.unwrap_or_else(|| self.engine.directories.registry().store)
+    }
+
+    /// Like [`Engine::configure`]. Only a leader changes the options of its group, and it commits
+    /// them.
+    pub fn configure(&self, changes: &EngineOptions) -> Result<Vec<OptionChange>> {
+        let engine = &self.engine;
+        let term = self.term();
+        let mut applied = self.policy.lock();
+        let policy = encode_policy(engine, changes)?;
+        let is_changed = policy != encode_policy(engine, &EngineOptions::new())?;
+        if is_changed {
+            self.check_leading()?;
+            applied.clear();
+        }
+        // First, because a shorter retention may be what makes room for the commit.
+        let made = engine.configure(changes)?;
+        // Also if nothing has changed: an earlier call may have failed to commit.
+        if term != 0 && engine.log.check_unfenced().is_ok() && has_group_options(changes) {
+            self.write(&mut [(POLICY.to_owned(), Some(policy))])?;
+            drop(applied);
+            self.check_term(term, self.commit())?;
+        }
+        Ok(made)
+    }
+
+    /// Puts the options of the group into force, if the store is a follower.
+    fn follow_policy(&self) -> Result<()> {
+        let mut applied = self.policy.lock();
+        if self.check_leading().is_ok() || !self.adopts_policy.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let policy = self.with(|state| Ok(state.content.values().get(POLICY).cloned()))?;
+        if let Some(policy) = policy.filter(|policy| *policy != *applied) {
+            apply_policy(&self.engine, &policy)?;
+            *applied = policy;
+        }
+        Ok(())
+    }
+
     /// Saves changes, all or none. They survive a crash of the process when this returns. They
     /// get the old values, whose memory the caller can use for the next ones.
     ///
@@ -212,13 +291,13 @@ impl Journal {
             return Ok(());
         }
         self.check_leading()?;
-        engine.unlogged.log()?;
+        engine.log_changes()?;
         engine.confirm_appended(term)
     }
 
     /// Copies the changes to the log for followers, and returns its end.
     fn publish(&self) -> Result<Position> {
-        self.engine.unlogged.log()?;
+        self.engine.log_changes()?;
         let end = self.engine.log.appended();
         self.engine.publish_appended()?;
         Ok(end)
@@ -272,12 +351,14 @@ impl Journal {
     /// Applies the changes that have arrived with the records of another store. Returns true if
     /// there were any.
     pub fn follow(&self) -> Result<bool> {
-        self.with(|state| {
+        let has_changed = self.with(|state| {
             let before = state.content.moment.next;
             state.catch_up(&self.engine)?;
             state.apply_deletions(&self.engine)?;
             Ok(state.content.moment.next != before)
-        })
+        })?;
+        self.follow_policy()?;
+        Ok(has_changed)
     }
 
     /// Deletes the messages of queues below these offsets, durably. This works on a full disk.
@@ -299,7 +380,9 @@ impl Journal {
 
     /// Has the changes copied to the log even if nothing is appended, for followers.
     #[cfg(feature = "replication")]
-    pub fn start_replicating(&self) {
+    pub fn start_replicating(&self, options: &Options) {
+        let may_follow = options.group.is_some() || options.leader.is_some();
+        self.adopts_policy.store(may_follow, Ordering::Relaxed);
         self.replicates.store(true, Ordering::Relaxed);
     }
 
@@ -321,6 +404,9 @@ impl Journal {
                 state.has_new_deletions = true;
             } else if moment.next > next {
                 state.restart(Moment { next, ..moment });
+            } else if !state.file().has_room_for(0) {
+                // Creates the file before records fill the disk: none is deleted without it.
+                state.file().set_stale();
             }
             Ok(())
         })?;
@@ -335,6 +421,13 @@ impl Journal {
             return Ok(());
         }
         self.follow()?;
+        let origin = (ORIGIN.to_owned(), Some(self.origin().to_be_bytes().to_vec()));
+        let policy = (POLICY.to_owned(), Some(encode_policy(&self.engine, &EngineOptions::new())?));
+        self.with(|state| {
+            let mut changes = vec![origin, policy];
+            changes.retain(|(key, value)| state.content.values().get(key) != value.as_ref());
+            state.write(&self.engine, &mut changes, true)
+        })?;
         if is_new_leader {
             self.set_all_unlogged()?;
         }
@@ -464,6 +557,10 @@ impl Changes for Journal {
 }
 
 impl Hold for Journal {
+    fn check_leading(&self) -> Result<()> {
+        Self::check_leading(self)
+    }
+
     /// Keeps the records of changes unless the file has them durably.
     fn holders(&self) -> Vec<Holder> {
         let engine = &self.engine;

@@ -16,13 +16,15 @@
 //! # Lock order
 //!
 //! `Journal::flushing`, then `Journal::state`, then the locks of the engine. Every append may take
-//! `Journal::state`, so it comes after the locks of all other features.
+//! `Journal::state`, so it comes after the locks of all other features. `Journal::policy` comes
+//! before all of these.
 
 mod content;
 mod deletions;
 mod file;
 mod format;
 mod map;
+mod policy;
 mod reading;
 mod records;
 mod state;
@@ -35,5 +37,6 @@ pub(crate) use file::repair_file;
 pub use file::write_file;
 pub(crate) use format::{Change, Values};
 pub(crate) use map::{CURSORS, Journal, TABLE, source_of};
+pub(crate) use policy::POLICY;
 pub(crate) use reading::{is_intact, read_bytes, read_file, salvage};
 pub(crate) use state::journal_path;

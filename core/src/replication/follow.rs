@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{NextOffsets, Position};
 use spanlog_engine::checkpoint::OffsetTable;
+use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::millis;
 
@@ -13,12 +15,19 @@ use crate::replication::compare::find_difference;
 use crate::replication::epochs::{common_end, last_number};
 use crate::replication::incoming::append_whole;
 use crate::replication::network::Network;
-use crate::replication::node::{Node, Role, diverged};
+use crate::replication::node::{Node, Role, diverged, waiting};
 use crate::replication::protocol::{Fetch, Peer, Records, Request, Status};
 use crate::replication::report::{Replication, ReplicationState};
 
 /// The time that a fetch leaves the leader to respond after its wait for records.
 const RESPONSE_TIME: Duration = Duration::from_secs(1);
+
+/// Time between the requests of a follower without room, which waits for what it may delete.
+const FULL_PAUSE: Duration = Duration::from_millis(50);
+
+/// A follower without room tells its leader so once it has deleted nothing for this long. Until
+/// then, appends wait for it instead of failing.
+const CLEANING_TIME: Duration = Duration::from_secs(1);
 
 /// A connection to the leader, for one turn of the node.
 struct Upstream<'a> {
@@ -173,16 +182,17 @@ impl Upstream<'_> {
             position: log.flushed(),
             acknowledged: log.visible().end(),
             lacks_journal: node.member().lacks_journal,
+            wanted: Position::ZERO,
+            is_full: false,
             // The first response tells at once that the node follows.
             wait_ms: 0,
         };
+        let mut full_since = None;
         loop {
-            // policy: the request is built.
             let records: Records<'_> = self.peer.call(Request::Fetch(fetch))?;
             let changing = node.lock_in(self.turn)?;
-            // policy: `records.start` is the start of the leader's log.
-            let appended = append_whole(engine, fetch.position, records.bytes.0);
-            appended.and(log.flush_to(log.appended()))?;
+            let is_stopped = !store(engine, fetch.position, &records)?;
+            node.cleaner.follow(records.grant);
             fetch.position = log.flushed();
             engine.set_replicated(records.acknowledged.min(fetch.position));
             fetch.acknowledged = log.visible().end();
@@ -193,11 +203,49 @@ impl Upstream<'_> {
                 fetch.lacks_journal = false;
             }
             drop(changing);
+            let following =
+                Replication { state: ReplicationState::Following, ..Default::default() };
+            let report = if is_stopped { lacking_room(node) } else { following };
+            node.set_report(self.turn, Replication { leader_end: Some(records.end), ..report });
+            if is_stopped {
+                node.wait_while(FULL_PAUSE, |state| state.turn == self.turn);
+            }
+            fetch.wanted = node.cleaner.wanted();
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
             fetch.wait_ms = millis(timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4));
-            let state = ReplicationState::Following;
-            let leader_end = Some(records.end);
-            node.set_report(self.turn, Replication { state, leader_end, ..Default::default() });
+            if engine.is_full() {
+                full_since.take_if(|(start, _)| *start != log.start());
+                let since = (log.start(), Deadline::after(CLEANING_TIME));
+                fetch.is_full |= full_since.get_or_insert(since).1.remaining().is_zero();
+                fetch.wait_ms = fetch.wait_ms.min(millis(FULL_PAUSE));
+            } else {
+                full_since = None;
+                fetch.is_full = false;
+            }
         }
     }
+}
+
+/// Appends the records at `position` durably. Returns false if there is no room for them.
+fn store(engine: &Engine, position: Position, records: &Records<'_>) -> Result<bool> {
+    if position < records.grant.start {
+        return Err(Error::new(ErrorKind::Gone, "the leader has deleted the next records"));
+    }
+    let Records { bytes: Bytes(bytes), is_draining, .. } = *records;
+    let append = || append_whole(engine, position, bytes, is_draining);
+    let appended = if is_draining { engine.directories.above_refuse(append) } else { append() };
+    engine.log.flush_to(engine.log.appended())?;
+    match appended {
+        Err(error) if error.kind() == ErrorKind::Full => Ok(false),
+        Err(error) => Err(error),
+        // The leader sends nothing to a follower that is full.
+        Ok(()) => Ok(!(bytes.is_empty() && position < records.end && engine.is_full())),
+    }
+}
+
+/// Returns the report of a follower that has stopped copying for lack of space.
+fn lacking_room(node: &Node) -> Replication {
+    let refusal = node.engine.directories.check_accepting().err();
+    let refusal = refusal.unwrap_or_else(|| Error::new(ErrorKind::Full, "the disks are full"));
+    waiting(&format!("no room for the leader's records: {}", node.cleaner.explain(refusal)))
 }

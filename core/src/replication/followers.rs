@@ -24,6 +24,8 @@ pub struct Follower {
     pub last_request: (Position, i64),
     /// When it last had the leader's whole log.
     pub caught_up_ms: i64,
+    /// See [`Fetch::is_full`](super::protocol::Fetch::is_full).
+    pub is_full: bool,
 }
 
 /// The followers of a leader.
@@ -67,12 +69,25 @@ impl Followers {
         in_sync.iter().map(position).min().unwrap_or(Position::MAX_STORED)
     }
 
-    /// Returns the number of connected followers that count toward `min_followers`.
-    pub fn count(&self) -> usize {
-        match &self.in_sync {
-            Some(in_sync) => in_sync.iter().filter_map(|&one| self.position_of(one)).count(),
-            None => self.positions_by_name(|one| one.position >= one.required).len(),
-        }
+    /// Returns the number of `selected` followers that are connected and count toward
+    /// `min_followers`.
+    pub fn count(&self, selected: impl Fn(&Follower) -> bool) -> usize {
+        let Some(in_sync) = &self.in_sync else {
+            return self
+                .positions_by_name(|one| one.position >= one.required && selected(one))
+                .len();
+        };
+        let is_counted = |incarnation: &&u64| {
+            self.connected.values().any(|one| one.incarnation == **incarnation && selected(one))
+        };
+        in_sync.iter().filter(is_counted).count()
+    }
+
+    /// Returns true if appends may wait for the follower with this incarnation.
+    pub fn is_needed(&self, incarnation: u64) -> bool {
+        self.in_sync
+            .as_ref()
+            .map_or(self.min_followers > 0, |in_sync| in_sync.contains(&incarnation))
     }
 
     /// Describes the followers of a log with these ends.

@@ -20,6 +20,8 @@ pub struct Incoming {
     bytes: Vec<u8>,
     /// Position of the next byte.
     next: Position,
+    /// The threshold `refuse` does not apply.
+    is_draining: bool,
 }
 
 impl Incoming {
@@ -39,7 +41,7 @@ impl Incoming {
     }
 
     fn try_append(&mut self, engine: &Engine, position: Position, bytes: &[u8]) -> Result<()> {
-        engine.check_appendable()?;
+        check_appendable(engine, self.is_draining)?;
         self.seek(engine, position)?;
         self.next += bytes.len() as u64;
         self.bytes.extend_from_slice(bytes);
@@ -93,19 +95,32 @@ impl Incoming {
     }
 }
 
-/// Appends whole records, or the header of a padding, at the end of the log.
-pub fn append_whole(engine: &Engine, position: Position, bytes: &[u8]) -> Result<()> {
+/// Appends whole records, or the header of a padding, at the end of the log. If `is_draining`, the
+/// threshold `refuse` does not apply.
+pub fn append_whole(
+    engine: &Engine,
+    position: Position,
+    bytes: &[u8],
+    is_draining: bool,
+) -> Result<()> {
     if bytes.is_empty() {
         return Ok(());
     }
     if is_padding(bytes, left_in_segment(engine, position)) {
-        engine.check_appendable()?;
-        return engine.log.end_segment().map(drop);
+        check_appendable(engine, is_draining)?;
+        return engine.log.end_segment().map(drop).inspect_err(|error| engine.count_refusal(error));
     }
-    let mut incoming = Incoming::default();
+    let mut incoming = Incoming { is_draining, ..Incoming::default() };
     incoming.append(engine, position, bytes)?;
     let text = "the leader has sent a part of a record";
     if incoming.bytes.is_empty() { Ok(()) } else { Err(Error::new(ErrorKind::Corrupt, text)) }
+}
+
+fn check_appendable(engine: &Engine, is_draining: bool) -> Result<()> {
+    match engine.check_appendable() {
+        Err(error) if is_draining && error.kind() == ErrorKind::Full => Ok(()),
+        outcome => outcome,
+    }
 }
 
 /// Returns the length of the header of a padding or of the whole, valid records at the start of

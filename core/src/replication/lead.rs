@@ -96,13 +96,16 @@ impl<'a> Session<'a> {
         if fetch.lacks_journal && self.journal_end.is_none() && log.check_unfenced().is_ok() {
             self.journal_end = Some(node.journal.publish_all()?);
         }
-        // policy: the request of a follower has arrived.
+        let is_draining = self.note_room(fetch);
         let timeout = Duration::from_millis(fetch.wait_ms).min(MAX_WAIT);
         wait_for_records(node, fetch.position, fetch.acknowledged, timeout)?;
-        *bytes = read_repaired(node, network, fetch.position)?;
+        if is_draining || !fetch.is_full {
+            *bytes = read_repaired(node, network, fetch.position)?;
+        }
         self.sent_end = end_after(&node.engine, fetch.position, bytes);
         let records = Records {
-            start: log.start(),
+            grant: node.cleaner.grant(fetch.wanted),
+            is_draining,
             end: log.copyable(),
             acknowledged: log.acknowledged().unwrap_or(log.flushed()),
             journal_end: self.journal_end,
@@ -111,6 +114,21 @@ impl<'a> Session<'a> {
         // Otherwise all this may be from the log of another leader.
         check_leads(&node.state.lock(), true).and_then(|now| check_turn(now == turn))?;
         Ok(records)
+    }
+
+    /// Notes whether the follower is full, and returns [`Records::is_draining`].
+    fn note_room(&self, fetch: &Fetch) -> bool {
+        let node = self.node;
+        let state = &mut *node.state.lock();
+        let Role::Leader { followers, .. } = &mut state.role else { return false };
+        let is_needed = followers.is_needed(fetch.incarnation);
+        if let Some(follower) = followers.connected.get_mut(&self.address)
+            && follower.is_full != fetch.is_full
+        {
+            follower.is_full = fetch.is_full;
+            node.count_acks(state);
+        }
+        is_needed && (node.engine.is_full() || node.engine.has_full_followers())
     }
 
     /// Returns `position`, or the last position before it at which the log may be acknowledged:
@@ -155,6 +173,7 @@ impl<'a> Session<'a> {
             required: end,
             last_request: (end, now_ms),
             caught_up_ms: followers.began_ms,
+            is_full: false,
         });
         follower.advance(position, end, now_ms);
         node.count_acks(&state);

@@ -172,6 +172,7 @@ impl Node {
         let mut state = self.state.lock();
         // This ends the waits of callers that hold the locks which `set_fenced` takes.
         log.end_term();
+        self.engine.set_full_followers(false);
         let old = std::mem::replace(&mut state.role, Role::Waiting);
         state.turn += 1;
         state.report = waiting(reason);
@@ -190,7 +191,7 @@ impl Node {
         if log.check_unfenced().is_err() || log.lacks_followers() {
             return;
         }
-        let logged = self.engine.unlogged.log();
+        let logged = self.engine.log_changes();
         log.set_fenced(true);
         let drained = log.sleep_until_acknowledged(log.term(), log.appended(), DRAIN_TIME);
         if let Err(error) = logged.and(drained) {
@@ -233,7 +234,9 @@ impl Node {
     /// result cannot replace a new one.
     pub(super) fn count_acks(&self, state: &NodeState) {
         let Role::Leader { followers, takeover } = &state.role else { return };
-        let is_short = followers.count() < followers.min_followers;
+        let is_short = followers.count(|_| true) < followers.min_followers;
+        let lacks_room = followers.count(|one| !one.is_full) < followers.min_followers;
+        self.engine.set_full_followers(lacks_room && !is_short);
         self.engine.log.set_lacks_followers(is_short || takeover.is_some());
         self.engine.set_replicated(followers.replicated());
     }
@@ -256,6 +259,8 @@ impl Node {
         engine.index_to(engine.log.appended())?;
         self.journal.take_over(!is_restart)?;
         (self.set_fenced)(false);
+        // A follower must not become the leader with changes that this node never got.
+        self.journal.step(engine.clock.now_ms());
         let mut state = self.state.lock();
         if let Role::Leader { takeover, .. } = &mut state.role {
             *takeover = None;
@@ -264,8 +269,6 @@ impl Node {
         drop(state);
         self.changed.notify_all();
         log::info!("leading epoch {} from position {}", last_number(&epochs), engine.indexed());
-        // A follower must not become the leader with changes that this node never got.
-        self.journal.step(engine.clock.now_ms());
         // Readers come here now, so the log is checked for corrupt records.
         engine.log.suspects.get().inspect(|suspects| suspects.notifier.notify_always());
         Ok(())

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::cleaner::Grant;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 
 use crate::encoding::{Bytes, decode, encode};
@@ -70,6 +71,10 @@ pub struct Fetch {
     pub acknowledged: Position,
     /// See [`Membership::lacks_journal`](super::membership::Membership::lacks_journal).
     pub lacks_journal: bool,
+    /// See [`Cleaner::wanted`](spanlog_engine::cleaner::Cleaner::wanted).
+    pub wanted: Position,
+    /// The sender has no room, and cleaning makes none.
+    pub is_full: bool,
     /// How long the receiver may wait for news.
     pub wait_ms: u64,
 }
@@ -77,8 +82,11 @@ pub struct Fetch {
 /// The response to a [`Fetch`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Records<'a> {
-    /// The start and the end of the leader's log.
-    pub start: Position,
+    pub grant: Grant,
+    /// The leader only writes records that free space, and needs the follower for them. So the
+    /// threshold `refuse` does not apply.
+    pub is_draining: bool,
+    /// The end of the leader's log.
     pub end: Position,
     pub acknowledged: Position,
     /// The end of a copy of the whole journal, which was written because the follower lacks it.

@@ -44,7 +44,7 @@ impl Replicator {
             suspects: Arc::clone(&suspects),
             threads: Mutex::default(),
         };
-        node.journal.start_replicating();
+        node.journal.start_replicating(&node.options());
         if replicator.address().is_some() {
             replicator.spawn("listen", accept_all)?;
         }

@@ -12,7 +12,7 @@ use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::ReadLimits;
 
-use crate::cursor::{CursorOptions, Delivery, Lease, Member, Seek};
+use crate::cursor::{CursorOptions, Delivery, Lease, Member, Seek, Uncommitted};
 use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
 use crate::sharing::client::{Client, Handle, Restore};
@@ -69,7 +69,8 @@ pub enum CursorRequest {
     Release(Lease),
     Extend(Lease, Duration),
     Seek(Seek),
-    Commit,
+    /// Has the term that the first change since the last commit has returned.
+    Commit(u64),
     Report,
     NextDue,
     SaveOptions,
@@ -115,6 +116,8 @@ pub struct RemoteCursor {
     pub handle: Arc<Handle>,
     /// Locked during the calls that change it, so that no reclaim misses their results.
     held: Arc<TimedMutex<Held>>,
+    /// Kept here, because a new owner does not know what the old one has answered.
+    uncommitted: Uncommitted,
 }
 
 impl RemoteCursor {
@@ -133,7 +136,8 @@ impl RemoteCursor {
             Box::new(move |handle| reclaim(handle, &held))
         };
         let handle = Handle::open(client, &request, Some(restore))?;
-        Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, held })
+        let uncommitted = Uncommitted::default();
+        Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, held, uncommitted })
     }
 
     pub fn call<T: DeserializeOwned>(&self, request: CursorRequest) -> Result<T> {
@@ -168,7 +172,7 @@ impl RemoteCursor {
     /// Sends a request that changes which messages this client processes.
     pub fn change(&self, request: &CursorRequest) -> Result<()> {
         let mut held = self.handle.client.lock(&self.held)?;
-        self.handle.call::<()>(request)?;
+        self.uncommitted.add(self.handle.call(request)?);
         match *request {
             CursorRequest::Ack(lease)
             | CursorRequest::DeadLetter(lease, _)
@@ -189,6 +193,10 @@ impl RemoteCursor {
         Ok(())
     }
 
+    pub fn commit(&self) -> Result<()> {
+        self.uncommitted.commit(|term| self.call(CursorRequest::Commit(term)))
+    }
+
     pub fn watch(&self) -> Result<Arc<Handle>> {
         Handle::with_event(&self.handle.client, &OpenRequest::WatchCursor(&self.topic, &self.name))
     }
@@ -202,6 +210,8 @@ fn reclaim(handle: &Handle, held: &TimedMutex<Held>) -> Result<()> {
 
 impl Service for Member {
     fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
+        let term = self.term();
+        let changed = |outcome: Result<()>| outcome.and_then(|()| encode(&term));
         match decode(request)? {
             CursorRequest::Poll(limits) => {
                 let seen = self.events();
@@ -213,18 +223,18 @@ impl Service for Member {
                 encode(&self.wait_for_change(seen, time))
             }
             CursorRequest::Reclaim(held) => encode(&self.reclaim(held)?),
-            CursorRequest::Ack(lease) => encode(&self.ack(lease)?),
-            CursorRequest::AckUpTo(queue, end) => encode(&self.ack_up_to(queue, end)?),
+            CursorRequest::Ack(lease) => changed(self.ack(lease)),
+            CursorRequest::AckUpTo(queue, end) => changed(self.ack_up_to(queue, end)),
             CursorRequest::Nack(lease, delay, reason) => {
-                encode(&self.nack(lease, delay, reason.as_deref())?)
+                changed(self.nack(lease, delay, reason.as_deref()))
             }
-            CursorRequest::Release(lease) => encode(&self.release(lease)?),
-            CursorRequest::Extend(lease, time) => encode(&self.extend(lease, time)?),
+            CursorRequest::Release(lease) => changed(self.release(lease)),
+            CursorRequest::Extend(lease, time) => changed(self.extend(lease, time)),
             CursorRequest::DeadLetter(lease, reason) => {
-                encode(&self.dead_letter(lease, reason.as_deref())?)
+                changed(self.dead_letter(lease, reason.as_deref()))
             }
-            CursorRequest::Seek(seek) => encode(&self.seek(seek)?),
-            CursorRequest::Commit => encode(&self.commit()?),
+            CursorRequest::Seek(seek) => changed(self.seek(seek)),
+            CursorRequest::Commit(term) => encode(&self.commit_since(term)?),
             CursorRequest::Report => encode(&self.report()?),
             CursorRequest::SaveOptions => encode(&self.save_options()?),
             CursorRequest::NextDue => encode(&self.next_due_ms()),

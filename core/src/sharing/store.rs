@@ -14,7 +14,7 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::consume_queue::TagFilter;
 use spanlog_engine::directory::{OptionChange, current_directories, log_opening};
 use spanlog_engine::disk::{Clock, Deadline, Disk, OsDisk, random_number};
-use spanlog_engine::error::Result;
+use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::layout::socket_path;
 use spanlog_engine::options::{OptionScope, Table};
 use spanlog_engine::read::{KeyQuery, ReadLimits};
@@ -242,7 +242,13 @@ impl RemoteStore {
         if !changes.is_empty() && !self.client.is_first_owner() {
             let arguments = encode(&(changes,))?;
             let request = Request::Operation("configure", Bytes(&arguments));
-            log_opening(&self.client.call::<Vec<OptionChange>>(&request)?);
+            match self.client.call::<Vec<OptionChange>>(&request) {
+                // A follower that opens the files also continues with the options of its group.
+                Err(error) if error.kind() == ErrorKind::NotLeader => {
+                    log::warn!("ignoring the saved options that were given: {error}");
+                }
+                changes => log_opening(&changes?),
+            }
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ impl LocalStore {
             let text = "option durability must be group: the store waits for other nodes";
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        let mut made = self.engine.configure(&changes.for_engine())?;
+        let mut made = self.journal.configure(&changes.for_engine())?;
         made.extend(self.engine.directories.configure(
             &changes.directories,
             |directory| self.add_directory(directory),

@@ -22,6 +22,7 @@ impl LocalStore {
     }
 
     pub(crate) fn delete_topic(&self, topic: &str, force: bool) -> Result<()> {
+        let term = self.journal.term();
         if force {
             self.check_deletable(topic)?;
             self.cancel_delayed(topic, |_| true)?;
@@ -42,7 +43,7 @@ impl LocalStore {
             }
         }
         // An earlier call may have failed to flush the removal of a cursor.
-        self.cursors.commit()
+        self.journal.check_term(term, self.cursors.commit())
     }
 
     /// Deletes the messages of a topic that were appended before the call, durably.

@@ -307,6 +307,7 @@ fn set_fenced(
         }
         parking.set_fenced(is_fenced);
         ids.reset();
+        cursors.wake_all();
     }
 }
 

@@ -30,6 +30,7 @@ impl LocalStore {
 
     pub(crate) fn clean_now(&self) -> Result<()> {
         self.engine.check_writable()?;
+        self.cleaner.check_leading()?;
         self.cleaner.request();
         Ok(())
     }

@@ -17,6 +17,7 @@ impl LocalStore {
     ) -> Result<bool> {
         self.engine.check_writable()?;
         update.validate()?;
+        let term = self.journal.term();
         let is_applied = self.apply_to_state(update, call).or_else(|error| {
             let lacks_room = matches!(error.kind(), ErrorKind::Full | ErrorKind::TooLarge);
             // A client has to be able to make room, even if there is none to record its call.
@@ -24,7 +25,7 @@ impl LocalStore {
             if is_exempt { self.apply_to_state(update, None) } else { Err(error) }
         })?;
         if is_applied {
-            self.journal.complete(update.is_durable)?;
+            self.journal.check_term(term, self.journal.complete(update.is_durable))?;
         }
         Ok(is_applied)
     }

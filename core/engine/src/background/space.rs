@@ -80,6 +80,7 @@ impl Engine {
         let delay_ms = directories.probe_and_recover();
         if let Some(needed) = directories.space.needed()
             && directories.check_accepting().is_ok()
+            && !self.has_full_followers()
             && (needed <= end || self.log.retry_growth() || directories.preallocate(end).is_ok())
         {
             directories.space.set();

@@ -41,6 +41,7 @@ impl Cleaner {
         let shortage = &self.engine.directories.shortage;
         if shortage.take_stale() {
             schedule.restart();
+            self.exchange.lock().released = Position::ZERO;
         }
         if schedule.remaining.is_empty() && self.begin_round(schedule, now_ms) {
             self.progress.count_step();
@@ -101,6 +102,7 @@ impl Cleaner {
         }
         schedule.awaited_room.take_if(|awaited| self.room() >= *awaited);
         self.progress.begin_round();
+        self.negotiate(now_ms);
         self.select(schedule, now_ms)
     }
 

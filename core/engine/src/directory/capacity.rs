@@ -53,7 +53,7 @@ impl Directories {
     }
 
     /// Calls `write`, during which a directory above `refuse` takes a new segment if no other can.
-    pub(crate) fn above_refuse<T>(&self, write: impl FnOnce() -> T) -> T {
+    pub fn above_refuse<T>(&self, write: impl FnOnce() -> T) -> T {
         self.writers_above_refuse.fetch_add(1, Ordering::Relaxed);
         let outcome = write();
         self.writers_above_refuse.fetch_sub(1, Ordering::Relaxed);

@@ -33,7 +33,7 @@ const NEWS_DELAY: Duration = Duration::from_millis(1);
 /// Identifies a period in which the log is not truncated. A caller takes it before it appends: in a
 /// later term, the same position may belong to another record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Term(u64);
+pub struct Term(pub u64);
 
 /// The watermark, and the callers that wait for it.
 #[derive(Debug)]

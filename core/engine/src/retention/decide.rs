@@ -47,8 +47,11 @@ pub struct Round<'a> {
     /// Whether the caller requested the round: expired segments are then deleted at any hour and
     /// disk usage.
     pub manual: bool,
-    /// The caller no longer needs the records before this position.
+    /// The caller no longer needs the records before this position. At a follower, the leader has
+    /// released them.
     pub trim: Position,
+    /// At a follower, the start of its leader's log.
+    pub leader_start: Option<Position>,
     /// The options of the store.
     pub options: &'a Options,
     /// The store's directories. The space of deleted segments is counted as free here.
@@ -72,6 +75,8 @@ impl Round<'_> {
     ///   so no more are deleted than necessary.
     /// * Segments that end at or before [`Round::trim`] are deleted at any age.
     /// * Segments kept by a [`Holder`] are never deleted, even if disks are full.
+    /// * A follower ignores ages. It deletes the segments before [`Round::leader_start`], and while
+    ///   [`Evaluation::force`] is set, those before [`Round::trim`].
     ///
     /// Rounds are idempotent: a second call in the same state deletes no segments that the first
     /// one kept, except for those kept by the limit per round.
@@ -100,6 +105,8 @@ impl Round<'_> {
                 Reason::KeptNotOldest
             } else if self.is_read_only(segment) {
                 Reason::KeptReadOnly
+            } else if let Some(leader_start) = self.leader_start {
+                self.decide_by_leader(segment, leader_start, stored_ms, forced)
             } else {
                 let reason = if segment.base + segment.len <= self.trim {
                     Reason::Trimmed
@@ -142,6 +149,36 @@ impl Round<'_> {
         let mut holders = self.holders.iter();
         let holder = holders.find(|holder| holder.keeps(segment, age_ms, end))?;
         Some(holder.reason.clone())
+    }
+
+    /// Decides about a segment of a follower. The leader has applied the holds of the cursors.
+    fn decide_by_leader(
+        &self,
+        segment: &SegmentInfo,
+        leader_start: Position,
+        stored_ms: Option<i64>,
+        forced: u32,
+    ) -> Reason {
+        let end = segment.base + segment.len;
+        let holders = self.holders.iter().filter(|holder| holder.from < end);
+        let mut reasons = holders.map(|holder| &holder.reason);
+        // The record that has ended a parked message may not have arrived yet. A full follower
+        // cannot wait for it.
+        let is_parked = reasons.clone().any(|reason| *reason == Reason::KeptForParked);
+        let is_local = |reason: &&Reason| {
+            !matches!(reason, Reason::KeptForCursor { .. } | Reason::KeptForParked)
+        };
+        if let Some(reason) = reasons.find(is_local) {
+            reason.clone()
+        } else if end <= leader_start && !is_parked {
+            Reason::DeletedByLeader
+        } else if end > self.trim || !evaluate(&self.directories, self.options).force {
+            Reason::KeptForLeader
+        } else if forced < self.options.max_forced_per_round {
+            Reason::Forced { age_ms: stored_ms.map(|stored_ms| self.age_ms(stored_ms)) }
+        } else {
+            Reason::KeptRoundLimit
+        }
     }
 
     /// Decides about a segment by its age and by disk usage. `forced` segments were already deleted

@@ -44,6 +44,7 @@ fn at_five() -> Round<'static> {
         local_hour: 5,
         manual: false,
         trim: Position::ZERO,
+        leader_start: None,
         options,
         directories: Vec::new(),
         holders: &[],

@@ -40,6 +40,12 @@ pub enum Reason {
     },
     /// Deleted: the caller has trimmed the log.
     Trimmed,
+    /// Deleted: the store is a follower, and its leader has deleted the segment.
+    DeletedByLeader,
+    /// Kept: the store is a follower, and its leader decides what is deleted.
+    KeptForLeader,
+    /// Kept: followers have not acknowledged all of its records.
+    KeptUnacknowledged,
     /// Kept: it is the last segment, which receives appends.
     KeptLast,
     /// Kept: an earlier segment is kept, and only the oldest segments are deleted.
@@ -91,6 +97,15 @@ impl Reason {
                 ("forced", format!("deleted before it expired: disks are full, {age}"))
             }
             Self::Trimmed => ("trimmed", "deleted: the log was trimmed".to_owned()),
+            Self::DeletedByLeader => {
+                ("deleted_by_leader", "deleted: the leader has deleted it".to_owned())
+            }
+            Self::KeptForLeader => {
+                ("kept_for_leader", "kept: the leader decides what is deleted".to_owned())
+            }
+            Self::KeptUnacknowledged => {
+                ("kept_unacknowledged", "kept until followers have acknowledged it".to_owned())
+            }
             Self::KeptLast => ("kept_last", "kept: the last segment is never deleted".to_owned()),
             Self::KeptNotOldest => {
                 ("kept_not_oldest", "kept: an earlier segment is kept".to_owned())
@@ -144,6 +159,7 @@ impl Reason {
                 "cancel or decide them; they are only moved with the option deliver, and if that \
                  frees space"
             }
+            Self::KeptForLeader => "trim the leader's log, or finish the jobs that it holds",
             Self::KeptReadOnly => "give the directory another role",
             Self::KeptYoung { .. } | Self::KeptUndated => "trim the log, or lower the retention",
             _ => return None,
@@ -154,8 +170,12 @@ impl Reason {
     #[must_use]
     pub fn deletes(&self) -> bool {
         match self {
-            Self::Expired { .. } | Self::Forced { .. } | Self::Trimmed => true,
-            Self::KeptLast
+            Self::Expired { .. } | Self::Forced { .. } | Self::Trimmed | Self::DeletedByLeader => {
+                true
+            }
+            Self::KeptForLeader
+            | Self::KeptUnacknowledged
+            | Self::KeptLast
             | Self::KeptNotOldest
             | Self::KeptReadOnly
             | Self::KeptForCursor { .. }

@@ -1,0 +1,105 @@
+//! Cleaning in a replication group, where the leader decides what is deleted (decision 88).
+//!
+//! A follower deletes what its leader has deleted. If its disks are above `force`, it asks for
+//! more. The leader answers from its own options, holds and clock, and deletes nothing itself.
+
+use std::mem;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::offsets::Position;
+use crate::cleaner::{Cleaner, VacateRequest, fixed};
+use crate::disk::Deadline;
+use crate::retention::Reason;
+
+/// Time before a leader considers the same request again. Each time flushes the cursors.
+const REPEAT: Duration = Duration::from_millis(100);
+
+/// What a leader lets its followers delete.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// The start of the leader's log.
+    pub start: Position,
+    /// A follower that is above `force` may delete the segments before this position.
+    pub released: Position,
+}
+
+/// What the nodes have told each other.
+#[derive(Debug, Default)]
+pub(super) struct Exchange {
+    /// At a follower: the last grant of its leader, and [`Cleaner::wanted`].
+    pub grant: Grant,
+    wanted: Position,
+    /// At a leader: the highest request since the last round, and the answer to the last one.
+    asked: Position,
+    pub released: Position,
+    /// The last request that has started a round, and when it may do so again.
+    repeated: Option<(Position, Deadline)>,
+}
+
+impl Cleaner {
+    /// At a follower: returns the position up to which it would delete segments to get below
+    /// `force`, or 0 if it has room.
+    #[must_use]
+    pub fn wanted(&self) -> Position {
+        self.exchange.lock().wanted
+    }
+
+    /// At a follower: has the background step delete what the leader allows.
+    pub fn follow(&self, grant: Grant) {
+        if mem::replace(&mut self.exchange.lock().grant, grant) != grant {
+            self.engine.directories.shortage.request_round();
+        }
+    }
+
+    /// At a leader: returns what followers may delete now. The background step considers `wanted`,
+    /// so a later call returns the answer to it.
+    #[must_use]
+    pub fn grant(&self, wanted: Position) -> Grant {
+        let start = self.engine.log.start();
+        let mut exchange = self.exchange.lock();
+        let released = exchange.released.max(start);
+        if wanted > released {
+            exchange.asked = exchange.asked.max(wanted);
+            let is_due = |(last, next): (_, Deadline)| wanted > last || next.remaining().is_zero();
+            if exchange.repeated.is_none_or(is_due) {
+                exchange.repeated = Some((exchange.asked, Deadline::after(REPEAT)));
+                self.engine.directories.shortage.request_round();
+            }
+        }
+        Grant { start, released }
+    }
+
+    /// The part of each round that concerns other nodes.
+    pub(super) fn negotiate(&self, now_ms: i64) {
+        let asked = mem::take(&mut self.exchange.lock().asked);
+        let mut wanted = None;
+        if self.check_leading().is_ok() {
+            if asked > Position::ZERO {
+                self.release(asked, now_ms);
+            }
+        } else if self.engine.directories.shortage.is_short() {
+            let policy = self.engine.policy();
+            wanted = self.plan_for(&policy, now_ms, false, Position::MAX_STORED, &Vec::new).start;
+        }
+        self.exchange.lock().wanted = wanted.unwrap_or_default();
+    }
+
+    /// Releases the segments before `asked` that this store would delete if it were full. Moves
+    /// the parked messages that keep the others.
+    fn release(&self, asked: Position, now_ms: i64) {
+        let policy = self.engine.policy();
+        let start = self.engine.log.start();
+        let trim = if policy.may_force() { Position::MAX_STORED } else { Position::ZERO };
+        let (plan, holders) = self.plan_with_holds(&policy, now_ms, true, trim);
+        let released = plan.start.unwrap_or(start).min(asked);
+        self.exchange.lock().released = released;
+        if released < asked && plan.obstacle() == Some(&Reason::KeptForParked) {
+            let movable = self.plan_for(&policy, now_ms, true, trim, &|| fixed(&holders));
+            let limit = movable.start.unwrap_or(start);
+            let end = limit.min(asked);
+            self.vacate(VacateRequest { end, required: start, limit, is_urgent: false });
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! [`Uncommitted`]: notices that a failover may have undone the changes of a handle.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use spanlog_engine::error::{ErrorKind, Result};
+
+/// The [term](crate::journal::Journal::term) of a handle's first change since its last commit, or 0.
+#[derive(Debug, Default)]
+pub struct Uncommitted(AtomicU64);
+
+impl Uncommitted {
+    /// Records a change that was made in `term`.
+    #[inline]
+    pub fn add(&self, term: u64) {
+        if term != 0 {
+            self.0.compare_exchange(0, term, Ordering::Relaxed, Ordering::Relaxed).ok();
+        }
+    }
+
+    /// Calls `commit` with the term. It is kept after an error, unless that reports the loss.
+    pub fn commit(&self, commit: impl FnOnce(u64) -> Result<()>) -> Result<()> {
+        let term = self.0.swap(0, Ordering::Relaxed);
+        commit(term).inspect_err(|error| {
+            if term != 0 && error.kind() != ErrorKind::LeaseLost {
+                self.0.store(term, Ordering::Relaxed);
+            }
+        })
+    }
+}

@@ -1,0 +1,51 @@
+//! The options of a replication group, as an entry of the journal (decision 88).
+
+use spanlog_engine::Engine;
+use spanlog_engine::error::Result;
+use spanlog_engine::options::{OptionScope, Options, Table};
+
+/// The key of the entry.
+pub const POLICY: &str = "$policy";
+
+/// The saved options that decide which messages a group accepts and keeps. The others describe one
+/// machine, such as its disks and their thresholds.
+const GROUP_OPTIONS: [&str; 7] = [
+    "retention",
+    "delete_hours",
+    "forced_clean",
+    "id_window",
+    "max_body",
+    "record_checksum",
+    "delay_levels",
+];
+
+/// Returns true if one of the group's options is given.
+pub(super) fn has_group_options(changes: &Options) -> bool {
+    let given = changes.given_settings(OptionScope::is_saved);
+    given.iter().any(|(name, _)| GROUP_OPTIONS.contains(&name.as_str()))
+}
+
+/// Returns the value of the entry for the saved options, after `changes`.
+pub(super) fn encode_policy(engine: &Engine, changes: &Options) -> Result<Vec<u8>> {
+    let saved = engine.directories.changed_options(&*engine.policy(), changes)?;
+    let line = |name: &&str| Some(format!("{name} {}\n", saved.get(name)?));
+    Ok(GROUP_OPTIONS.iter().filter_map(line).collect::<String>().into_bytes())
+}
+
+/// Saves the options of an entry, and puts them into force. Ignores those of a later release.
+pub(super) fn apply_policy(engine: &Engine, value: &[u8]) -> Result<()> {
+    let mut changes = Options::new();
+    for (name, text) in
+        String::from_utf8_lossy(value).lines().filter_map(|line| line.split_once(' '))
+    {
+        if GROUP_OPTIONS.contains(&name)
+            && let Err(error) = changes.put(name, text)
+        {
+            log::warn!("ignoring an option of the leader: {error}");
+        }
+    }
+    for change in engine.configure(&changes)? {
+        log::warn!("the options of the group apply: {change}");
+    }
+    Ok(())
+}

@@ -296,7 +296,7 @@ fn cluster(step: &Step) -> Result<()> {
     tools::etcd(step)?;
     tools::maven(step, "tests/cluster/java", "4.9.7")?;
     tools::maven(step, "tests/cluster/java", "5.5.0")?;
-    step.sh.set_var("SPANLOG", packages::command(step)?);
+    step.sh.set_var("SPANLOG", packages::command_with_etcd(step)?);
     step.sh.change_dir("tests/cluster");
     let others = ["--ignore=test_chaos.py", "--ignore=test_etcd.py", "--ignore=test_history.py"];
     parallel_pytest(step, "4", &others)

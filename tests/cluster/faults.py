@@ -96,8 +96,12 @@ class Faults:
     def kill_serve_of_leader(self):
         return kill([self.group.leader], ["serve"])
 
+    @contextmanager
     def kill_worker_of_leader(self):
-        return kill([self.group.leader], ["worker"])
+        # It is restarted at once, because no other program appends at this node.
+        with kill([self.group.leader], ["worker"]):
+            pass
+        yield
 
     def kill_all(self):
         return kill(self.group.machines)

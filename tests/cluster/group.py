@@ -20,6 +20,7 @@ from server import HANG_TIMEOUT, wait_until
 # The default of `spanlog serve`, in seconds.
 LEASE = 3
 SEGMENT_SIZE = 32 << 10
+WORKLOAD = Path(__file__).with_name("workload.py")
 ROLES = ("serve", "worker", "reader")
 SAVED_OPTIONS = (
     f"--segment-size={SEGMENT_SIZE}",
@@ -29,10 +30,21 @@ SAVED_OPTIONS = (
 )
 
 
-class Machine(Node):
-    """A node with its worker and its reader. Their events are added to `events`."""
+def forward(stream, receive):
+    """Passes each line to a function, in a new thread."""
 
-    timeouts = ("--replication-timeout=2s",)
+    def loop():
+        with stream:
+            for line in stream:
+                # A kill can interrupt the last line.
+                if line.endswith("\n"):
+                    receive(line)
+
+    threading.Thread(target=loop, daemon=True).start()
+
+
+class Machine(Node):
+    """A node with its worker and its reader. Their events and logs are added to `events`."""
 
     def __init__(self, root, host, options, events):
         super().__init__(root)
@@ -41,33 +53,33 @@ class Machine(Node):
         if host:
             self.launcher, self.address = host.launcher, f"{host.address}:7000"
         files = certify(root.parent, self.address.split(":")[0])
-        self.options = [*options, f"--peer-listen={self.address}"]
+        self.options = [*options, f"--peer-listen={self.address}", "--replication-timeout=2s"]
         self.options += [f"--peer-{name}={path}" for name, path in files.items()]
 
     def start(self):
         """Starts the processes that are not running. Does not wait for them."""
         if not any(self.root.iterdir()):
             self.run("init", *SAVED_OPTIONS)
-        if "serve" not in self.processes:
-            self.processes["serve"] = self.process = self.spawn("--verbose", *self.options)
-        for role in ROLES[1:]:
+        for role in ROLES:
             if role not in self.processes:
-                self.processes[role] = self._spawn_workload(role)
+                self.processes[role] = self._spawn(role)
 
-    def _spawn_workload(self, role):
-        program = (os.environ["SPANLOG_PYTHON"], Path(__file__).with_name("workload.py"))
-        with self.log.open("a") as log:
-            streams = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
-            process = subprocess.Popen([*self.launcher, *program, role, self.root], **streams)
-        threading.Thread(target=self._collect, args=(process.stdout,), daemon=True).start()
+    def _spawn(self, role):
+        def add(event):
+            self._events.append(event | {"node": self.name})
+
+        def log(line):
+            add({"kind": "log", "time": time.monotonic(), "text": f"{role}: {line.rstrip()}"})
+
+        if role == "serve":
+            command = [os.environ["SPANLOG"], "serve", "-v", "--root", self.root, *self.options]
+        else:
+            command = [os.environ["SPANLOG_PYTHON"], WORKLOAD, role, self.root]
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        process = subprocess.Popen([*self.launcher, *command], text=True, **streams)
+        forward(process.stdout, log if role == "serve" else lambda line: add(json.loads(line)))
+        forward(process.stderr, log)
         return process
-
-    def _collect(self, lines):
-        with lines:
-            for line in lines:
-                # A kill can interrupt the last line.
-                if line.endswith(b"\n"):
-                    self._events.append(json.loads(line) | {"node": self.name})
 
     def ask(self, role, *command):
         """Sends a command to a program. Returns a function that tells whether it has answered."""
@@ -88,12 +100,12 @@ class Machine(Node):
                 process.send_signal(number)
         for process in killed:
             process.wait()
-            if process.stdin:
-                process.stdin.close()
+            process.stdin.close()
 
     def stop(self):
         """Shuts the machine down, beginning with `spanlog serve`."""
-        super().stop()
+        self.processes["serve"].terminate()
+        assert self.processes["serve"].wait(HANG_TIMEOUT) == 0
         self.kill()
 
     def erase(self):
@@ -135,7 +147,12 @@ class Group:
             self.machines.append(Machine(root, host, options, self.events))
             stack.callback(self.machines[-1].close)
 
+    def _list_log(self):
+        events = history.select(self.events, "log", "error")
+        return [f"{event['time']:.2f} {event['node']} {event['text']}" for event in events]
+
     def _save_history(self):
+        (self.directory / "nodes.log").write_text("\n".join(self._list_log()))
         with (self.directory / "history.jsonl").open("w") as file:
             file.writelines(f"{json.dumps(event)}\n" for event in self.events)
 
@@ -165,17 +182,16 @@ class Group:
     def wait_until(self, condition, goal):
         """Fails at once if a process has ended by itself, because it would need an operator."""
 
+        def describe(problem):
+            return "\n".join([problem, *self._list_log()[-60:]])
+
         def is_reached():
             for machine in self.machines:
                 for role, process in machine.processes.items():
-                    assert process.poll() is None, f"{role} ended:\n{machine.output[-3000:]}"
+                    assert process.poll() is None, describe(f"{role} of {machine.name} has ended")
             return condition()
 
-        def describe():
-            logs = (f"== {machine.name}\n{machine.output[-3000:]}" for machine in self.machines)
-            return "\n".join([f"waited {HANG_TIMEOUT} s for {goal}", *logs])
-
-        return wait_until(is_reached, describe)
+        return wait_until(is_reached, lambda: describe(f"timed out waiting for {goal}"))
 
     def wait_for_append(self):
         """Waits for the acknowledgement of an append that has not begun yet. Returns its event."""

@@ -20,25 +20,21 @@ class Node:
         self.root, self.process, self._ports = root, None, ExitStack()
         self.port = reserve_broker_port(self._ports) + 1
         self.address = f"127.0.0.1:{self.port}"
-        self.log = root.with_suffix(".log")
-        self.log.touch()
+        self._log = root.with_suffix(".log")
+        self._log.touch()
 
     @property
     def output(self):
         """The reports and warnings of all runs."""
-        return self.log.read_text()
-
-    def spawn(self, *options):
-        command = [*self.launcher, os.environ["SPANLOG"], "serve", "--json", *self.timeouts]
-        with self.log.open("a") as log:
-            return subprocess.Popen(
-                [*command, "--root", self.root, *options], stdout=log, stderr=log
-            )
+        return self._log.read_text()
 
     def serve(self, *options):
         """Starts the server, and waits until it has opened the store."""
         before = self.output.count('"state"')
-        self.process = self.spawn(*options)
+        command = [*self.launcher, os.environ["SPANLOG"], "serve", "--json", *self.timeouts]
+        command += ["--root", self.root]
+        with self._log.open("a") as log:
+            self.process = subprocess.Popen([*command, *options], stdout=log, stderr=log)
         wait_until(lambda: self.output.count('"state"') > before or self.process.poll())
         assert self.process.poll() is None, self.output
         return self

@@ -45,7 +45,7 @@ def persist(action):
             return action()
         except spanlog.SpanlogError as error:
             if not isinstance(error, spanlog.NotLeaderError):
-                note("error", name=type(error).__name__, text=str(error))
+                note("error", text=f"{action.__name__}: {error!r}")
             time.sleep(0.1)
 
 
@@ -70,14 +70,14 @@ class Reader:
         return self.store.read(TOPIC, offset=offset)
 
     def read(self, scan):
-        """Continues a scan of the queue. Returns false at its end."""
+        """Continues a scan of the queue. Returns true if it has reached the end."""
         offset = self._next.get(scan, 0)
         batch = self.read_at(offset)
         # Past the end, `next` would lead back.
         self._next[scan] = max(offset, batch.next)
         if len(batch):
             note("read", messages=list_messages(batch))
-        return self._next[scan] > offset
+        return batch.next >= batch.bounds.max
 
     def dump(self, last):
         """Reports all that the store has, as soon as it has the offset `last`."""
@@ -99,7 +99,7 @@ class Worker(Reader):
             time.sleep(0.05)
         for action in (self.append, self.append, self.consume, self.count):
             repeat(action, 0.04)
-        repeat(self.reread, 0.2)
+        repeat(self.reread, 0.5)
 
     def append(self):
         body = uuid.uuid4().hex[:12].encode().ljust(random.choice((0, 100, 500, 4000)), b".")
@@ -133,7 +133,7 @@ class Worker(Reader):
 
     def reread(self):
         """Reads the queue again and again, so that the owner finds corrupt records."""
-        if not self.read("old"):
+        if self.read("old"):
             del self._next["old"]
 
     def promote(self, force):
@@ -150,7 +150,7 @@ def exit_on_failure(failure):
 
 def main(role, root):
     threading.excepthook = exit_on_failure
-    logging.basicConfig(level=logging.INFO, format=f"%(asctime)s {role}: %(message)s")
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
     store = persist(lambda: spanlog.open(root, read_only=role == "reader", create=False))
     program = Reader(store) if role == "reader" else Worker(store)
     program.start()
@@ -159,7 +159,7 @@ def main(role, root):
         try:
             getattr(program, command)(*arguments)
         except spanlog.SpanlogError as error:
-            note("error", name=type(error).__name__, text=f"{command}: {error}")
+            note("error", text=f"{command}: {error!r}")
         note("answered", number=number)
     os._exit(0)
 

@@ -70,6 +70,7 @@ pub use logger::start as start_logger;
 pub use opening::StoreArgs;
 pub use options::AllFlags;
 use output::Output;
+pub use serve::cluster::ClusterArgs;
 use signal_hook::consts::SIGXFSZ;
 use signal_hook::flag;
 

@@ -1,7 +1,7 @@
 //! `spanlog serve`: serves the state of a store over HTTP, and keeps a store open, so that it leads
 //! or follows.
 
-mod cluster;
+pub mod cluster;
 mod exposition;
 mod http;
 mod monitor;

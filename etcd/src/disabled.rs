@@ -1,10 +1,12 @@
 //! Replaces `session.rs` in a build without the feature `client`.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use spanlog::Result;
 
 use crate::args::{EtcdArgs, invalid};
-use crate::keys::{Group, View};
+use crate::keys::View;
 
 pub enum Session {}
 
@@ -17,7 +19,7 @@ impl Session {
         match *self {}
     }
 
-    pub fn groups(&self) -> Vec<(String, Group)> {
+    pub fn groups(&self) -> BTreeMap<String, View> {
         match *self {}
     }
 

@@ -3,6 +3,7 @@
 use spanlog::Result;
 
 use crate::args::EtcdArgs;
+use crate::keys::Group;
 use crate::session::Session;
 
 /// The last leader that a group has elected. It may have failed since.
@@ -14,6 +15,8 @@ pub struct Leader {
     pub epoch: u64,
     /// The address that the leader has passed to [`Agent::start`](crate::Agent::start).
     pub client_address: Option<String>,
+    /// Those of all nodes of the group that are running.
+    pub client_addresses: Vec<String>,
 }
 
 /// Watches the groups under the prefix until it is dropped.
@@ -31,13 +34,12 @@ impl Leaders {
     /// Returns the leaders that etcd has last reported, sorted by group.
     #[must_use]
     pub fn get(&self) -> Vec<Leader> {
-        let groups = self.0.groups().into_iter();
-        groups
-            .map(|(group, state)| Leader {
-                group,
-                epoch: state.epoch,
-                client_address: state.client_address,
-            })
-            .collect()
+        let leaders = self.0.groups().into_iter().filter_map(|(group, view)| {
+            let Group { epoch, client_address, .. } = view.group?;
+            let nodes = view.nodes.into_values();
+            let client_addresses = nodes.filter_map(|node| node.client_address).collect();
+            Some(Leader { group, epoch, client_address, client_addresses })
+        });
+        leaders.collect()
     }
 }

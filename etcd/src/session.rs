@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::args::{EtcdArgs, invalid};
-use crate::keys::{Group, View};
+use crate::keys::View;
 
 type EtcdResult<T> = std::result::Result<T, EtcdError>;
 
@@ -90,11 +90,9 @@ impl Session {
         state.client.as_ref().map(|_| state.views.values().next().cloned().unwrap_or_default())
     }
 
-    /// Returns the last known state of each group.
-    pub fn groups(&self) -> Vec<(String, Group)> {
-        let state = self.shared.lock();
-        let views = state.views.iter();
-        views.filter_map(|(name, view)| Some((name.clone(), view.group.clone()?))).collect()
+    /// Returns the last known keys of each group.
+    pub fn groups(&self) -> BTreeMap<String, View> {
+        self.shared.lock().views.clone()
     }
 
     /// Returns the id of the lease, or 0. The lease is revoked if this is not called for as long as

@@ -279,6 +279,8 @@ fn rocketmq(step: &Step) -> Result<()> {
     tools::npm(step, "brokers/rocketmq/tests")?;
     tools::maven(step, "brokers/rocketmq/tests/java", "client")?;
     tools::maven(step, "tests/interop", "v55")?;
+    tools::maven(step, "tests/cluster/java", "5.5.0")?;
+    tools::etcd(step)?;
     step.sh.change_dir("brokers/rocketmq/tests");
     // More processes than cores, because the tests mostly wait.
     parallel_pytest(step, "6", &[])

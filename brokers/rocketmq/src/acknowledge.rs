@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use rocketmq_proxy::v2::Code;
-use rocketmq_proxy::{ChangeInvisibleDurationRequest, ForwardMessageToDeadLetterQueueRequest};
+use rocketmq_proxy::{
+    AckMessageRequest, ChangeInvisibleDurationRequest, ForwardMessageToDeadLetterQueueRequest,
+};
 use spanlog::{Cursor, Lease};
 
 use crate::broker::Broker;
@@ -15,10 +17,18 @@ use crate::subscription::Subscription;
 pub const MAX_INVISIBLE: Duration = Duration::from_secs(24 * 3600);
 
 impl Broker {
-    /// Acknowledges a message. A late acknowledgement counts too, until the next delivery.
-    pub async fn ack(&self, subscription: &Subscription, handle: &str) -> Reply<()> {
-        let _no_poll = subscription.polling.read().await;
-        apply(subscription, handle, Cursor::ack)
+    /// Acknowledges messages, so that they do not return after a failover either. A late
+    /// acknowledgement counts too, until the next delivery.
+    pub async fn ack(self: &Arc<Self>, request: &AckMessageRequest) -> Reply<Vec<Reply<()>>> {
+        let subscription = self.subscription(&request.group, &request.topic).await?;
+        let no_poll = subscription.polling.read().await;
+        let handles = request.entries.iter().map(|entry| &entry.receipt_handle);
+        let replies = handles.map(|handle| apply(&subscription, handle, Cursor::ack)).collect();
+        drop(no_poll);
+        if self.store.options().min_followers > 0 {
+            self.blocking(move |_| Ok(subscription.cursor.commit()?)).await?;
+        }
+        Ok(replies)
     }
 
     /// Sets the time until a message is delivered again. Simple consumers renew a lease in this
@@ -47,7 +57,7 @@ impl Broker {
 }
 
 /// Ends the renewal of a message, and applies `change` to it. A receipt handle is the text of a
-/// lease, so it stays valid across restarts.
+/// lease, so it stays valid across restarts and failovers.
 fn apply(
     subscription: &Subscription,
     handle: &str,

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use clap::{ArgAction, Parser};
 use spanlog::quantity::parse_duration_ms;
-use spanlog_cli::StoreArgs;
+use spanlog_cli::{ClusterArgs, StoreArgs};
+use spanlog_etcd::EtcdArgs;
 
 use crate::catalog::{Group, MAX_QUEUES, Settings, Topic};
+use crate::cluster::parse_address;
 
 type Parsed<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -21,12 +23,16 @@ pub struct Args {
     /// Address for clients; port 0 selects a free port
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:8081")]
     pub listen: SocketAddr,
+    /// With --etcd, the address at which clients and other brokers reach this one [default: that
+    /// of --listen]
+    #[arg(long, value_name = "HOST:PORT", requires = "etcd", value_parser = check_address)]
+    pub public_address: Option<String>,
     /// Create a topic or replace its settings. The store remembers them
     #[arg(long = "topic", value_name = "NAME[,queues=N]", value_parser = parse_topic)]
     pub topics: Vec<(String, Topic)>,
     /// Create a consumer group or replace its settings: fifo, from-end, max-attempts=N,
     /// retry-delay=DURATION. The store remembers them
-    #[arg(long = "group", value_name = "NAME[,SETTING...]", value_parser = parse_group)]
+    #[arg(long = "consumer-group", value_name = "NAME[,SETTING...]", value_parser = parse_group)]
     pub groups: Vec<(String, Group)>,
     /// Refuse unknown topics and groups instead of creating them
     #[arg(long)]
@@ -50,7 +56,15 @@ pub struct Args {
     #[arg(short, long, action = ArgAction::Count)]
     pub verbose: u8,
     #[command(flatten)]
+    pub etcd: EtcdArgs,
+    #[command(flatten)]
+    pub name_servers: ClusterArgs,
+    #[command(flatten)]
     pub store: StoreArgs<spanlog_cli::AllFlags>,
+}
+
+fn check_address(text: &str) -> Parsed<String> {
+    parse_address(text).map(|_| text.to_owned()).ok_or_else(|| "expected HOST:PORT".into())
 }
 
 fn parse_topic(text: &str) -> Parsed<(String, Topic)> {

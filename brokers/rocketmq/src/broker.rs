@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Acquire;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,11 +15,13 @@ use tokio_util::sync::CancellationToken;
 use crate::acl::{Acl, Permission, SUB, authorize_group, authorize_topic};
 use crate::args::Args;
 use crate::catalog::{self, DEAD_LETTER_PREFIX, Group, MAX_QUEUES, Settings, Topic};
+use crate::cluster::Cluster;
 use crate::producers::Producers;
+use crate::role::Role;
 use crate::status::{Refusal, Reply};
 use crate::subscription::{IDLE_TIMEOUT, Subscription};
 
-/// The name of the broker and of its cluster in routes.
+/// The name of the broker and of its cluster in routes, without etcd.
 pub const NAME: &str = "spanlog";
 
 /// Maximum number of subscriptions that are in use at a time. Each has a file descriptor.
@@ -26,7 +29,7 @@ const MAX_SUBSCRIPTIONS: usize = 10_000;
 
 /// A store and its clients. Everything that has to survive a restart is in the store.
 pub struct Broker {
-    pub store: Store,
+    pub store: Arc<Store>,
     /// Canceled when the broker begins to shut down.
     pub shutdown: CancellationToken,
     /// The clients that the proxy knows.
@@ -37,13 +40,19 @@ pub struct Broker {
     /// Age at which an open transaction is checked.
     pub transaction_check: Duration,
     pub acl: Option<Acl>,
+    /// `None` without etcd.
+    pub cluster: Option<Cluster>,
+    /// Locked while the broker starts or stops leading.
+    pub role: Mutex<Role>,
+    pub is_leading: AtomicBool,
     auto_create: bool,
     /// By group and topic.
     subscriptions: Mutex<HashMap<(String, String), Arc<Subscription>>>,
 }
 
 impl Broker {
-    pub fn new(store: Store, acl: Option<Acl>, args: &Args) -> Self {
+    pub fn new(store: Arc<Store>, acl: Option<Acl>, cluster: Option<Cluster>, args: &Args) -> Self {
+        let role = Role { epoch: None, topics: args.topics.clone(), groups: args.groups.clone() };
         Self {
             store,
             shutdown: CancellationToken::new(),
@@ -52,6 +61,9 @@ impl Broker {
             sent: AtomicU32::default(),
             transaction_check: args.transaction_check,
             acl,
+            cluster,
+            role: Mutex::new(role),
+            is_leading: AtomicBool::new(false),
             auto_create: !args.no_auto_create,
             subscriptions: Mutex::default(),
         }
@@ -67,12 +79,15 @@ impl Broker {
         outcome.map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?
     }
 
-    /// Runs `step` periodically until the broker shuts down.
+    /// Runs `step` periodically until the broker shuts down. Logs its errors, except repetitions.
     pub async fn repeat(self: &Arc<Self>, interval: Duration, step: fn(&Self) -> Reply<()>) {
+        let mut last = None;
         while self.shutdown.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-            if let Err(refusal) = self.blocking(step).await {
-                log::warn!("a background step failed: {}", refusal.text);
+            let problem = self.blocking(step).await.err().map(|refusal| refusal.text);
+            if let Some(text) = problem.as_ref().filter(|_| problem != last) {
+                log::warn!("a background step failed: {text}");
             }
+            last = problem;
         }
     }
 
@@ -84,6 +99,10 @@ impl Broker {
         }
         if !self.auto_create {
             return Err(Refusal::new(T::NOT_FOUND, format!("{} {name} does not exist", T::KIND)));
+        }
+        if !self.is_leading.load(Acquire) {
+            // For a route. Each leader creates the name when it is first used there.
+            return Ok(T::default());
         }
         let name = name.to_owned();
         self.blocking(move |broker| catalog::create(&broker.store, &name)).await
@@ -107,6 +126,7 @@ impl Broker {
     ) -> Reply<Arc<Subscription>> {
         let key = (group.to_string(), topic.to_string());
         authorize_group(&key.0).and(authorize_topic(&key.1, SUB))?;
+        self.check_leading().await?;
         if let Some(subscription) = self.subscriptions.lock().get(&key) {
             subscription.touch();
             return Ok(Arc::clone(subscription));
@@ -124,6 +144,12 @@ impl Broker {
         // If another request is faster, this one is closed after the lock is released.
         let opened = Arc::new(Subscription::open(&self.store, &key.0, &key.1, group)?);
         Ok(Arc::clone(self.subscriptions.lock().entry(key).or_insert_with(|| Arc::clone(&opened))))
+    }
+
+    /// Closes all subscriptions, as soon as the requests that use them have ended.
+    pub fn close_subscriptions(&self) {
+        // Closing flushes, so it follows the release of the lock.
+        let _all = std::mem::take(&mut *self.subscriptions.lock());
     }
 
     /// Renews the leases of push consumers.

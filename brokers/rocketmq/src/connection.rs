@@ -27,6 +27,8 @@ tokio::task_local! {
 /// The connection of a client.
 pub struct Connection {
     pub peer: SocketAddr,
+    /// Canceled when the broker shuts down, or the client has to reconnect to reach the leader.
+    pub closing: CancellationToken,
     /// Canceled when the connection has ended.
     pub closed: CancellationToken,
     /// Notified by each authenticated request.
@@ -50,9 +52,10 @@ struct Counted {
 }
 
 impl Connection {
-    pub fn new(peer: SocketAddr) -> Self {
+    pub fn new(peer: SocketAddr, closing: CancellationToken) -> Self {
         Self {
             peer,
+            closing,
             closed: CancellationToken::new(),
             authenticated: Notify::new(),
             unsent: Arc::default(),

@@ -45,7 +45,7 @@ impl Broker {
         request: &ReceiveMessageRequest,
     ) -> Reply<Vec<(ProxyMessageExt, Lease)>> {
         let deadline = Instant::now() + request.long_polling_timeout;
-        let _turn = self.wait_until(deadline, subscription.turn.lock()).await;
+        let _turn = Self::wait_until(deadline, subscription.turn.lock()).await;
         loop {
             let changed = subscription.changed();
             let (messages, due_ms) = self.poll(subscription, request).await?;
@@ -58,21 +58,18 @@ impl Broker {
                     () = sleep(due_ms.map_or(MAX_INVISIBLE, time_until)) => {}
                 }
             };
-            if self.wait_until(deadline, changed_or_due).await.is_none() {
+            if Self::wait_until(deadline, changed_or_due).await.is_none() {
                 return Err(Refusal::new(Code::MessageNotFound, "no new message"));
             }
         }
     }
 
-    /// Waits for `event`. Returns `None` at the deadline, or if the broker shuts down.
-    pub async fn wait_until<T>(
-        &self,
-        deadline: Instant,
-        event: impl Future<Output = T>,
-    ) -> Option<T> {
+    /// Waits for `event`. Returns `None` at the deadline, or if the connection is closing.
+    pub async fn wait_until<T>(deadline: Instant, event: impl Future<Output = T>) -> Option<T> {
+        let connection = CONNECTION.get();
         tokio::select! {
             biased;
-            () = self.shutdown.cancelled() => None,
+            () = connection.closing.cancelled() => None,
             () = sleep_until(deadline) => None,
             outcome = event => Some(outcome),
         }

@@ -13,8 +13,9 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::broker::Broker;
+use crate::connection::CONNECTION;
 use crate::message::{complete, decompress, is_compressed, keep_times};
-use crate::status::status;
+use crate::status::{Refusal, status};
 
 /// The header that identifies a client.
 pub const CLIENT_ID: &str = "x-mq-client-id";
@@ -54,16 +55,15 @@ messaging_service! {
     pull_message(v2::PullMessageRequest) -> Self::PullMessageStream => pull;
     end_transaction(v2::EndTransactionRequest) -> v2::EndTransactionResponse => decide;
     telemetry(Streaming<v2::TelemetryCommand>) -> Self::TelemetryStream => open_telemetry;
+    query_route(v2::QueryRouteRequest) -> v2::QueryRouteResponse => route;
+    query_assignment(v2::QueryAssignmentRequest) -> v2::QueryAssignmentResponse => assign;
 
-    query_route(v2::QueryRouteRequest) -> v2::QueryRouteResponse => proxy.query_route;
     heartbeat(v2::HeartbeatRequest) -> v2::HeartbeatResponse => proxy.heartbeat;
     recall_message(v2::RecallMessageRequest) -> v2::RecallMessageResponse => proxy.recall_message;
     ack_message(v2::AckMessageRequest) -> v2::AckMessageResponse => proxy.ack_message;
     update_offset(v2::UpdateOffsetRequest) -> v2::UpdateOffsetResponse => proxy.update_offset;
     get_offset(v2::GetOffsetRequest) -> v2::GetOffsetResponse => proxy.get_offset;
     query_offset(v2::QueryOffsetRequest) -> v2::QueryOffsetResponse => proxy.query_offset;
-    query_assignment(v2::QueryAssignmentRequest)
-        -> v2::QueryAssignmentResponse => proxy.query_assignment;
     forward_message_to_dead_letter_queue(v2::ForwardMessageToDeadLetterQueueRequest)
         -> v2::ForwardMessageToDeadLetterQueueResponse
         => proxy.forward_message_to_dead_letter_queue;
@@ -74,6 +74,48 @@ messaging_service! {
 }
 
 impl Grpc {
+    async fn route(
+        &self,
+        request: Request<v2::QueryRouteRequest>,
+    ) -> Answer<v2::QueryRouteResponse> {
+        let takes_lists = takes_lists(&request);
+        let mut answer = self.proxy.query_route(request).await?;
+        let v2::QueryRouteResponse { status, message_queues } = answer.get_mut();
+        self.spread(message_queues, status, takes_lists);
+        Ok(answer)
+    }
+
+    async fn assign(
+        &self,
+        request: Request<v2::QueryAssignmentRequest>,
+    ) -> Answer<v2::QueryAssignmentResponse> {
+        let takes_lists = takes_lists(&request);
+        let mut answer = self.proxy.query_assignment(request).await?;
+        let v2::QueryAssignmentResponse { status, assignments } = answer.get_mut();
+        let mut queues = assignments.drain(..).filter_map(|one| one.message_queue).collect();
+        self.spread(&mut queues, status, takes_lists);
+        assignments
+            .extend(queues.into_iter().map(|queue| v2::Assignment { message_queue: Some(queue) }));
+        Ok(answer)
+    }
+
+    /// With etcd, replaces the queues of this broker in a response by those of all groups.
+    fn spread(
+        &self,
+        queues: &mut Vec<v2::MessageQueue>,
+        outcome: &mut Option<v2::Status>,
+        takes_lists: bool,
+    ) {
+        let Some(cluster) = self.broker.cluster.as_ref().filter(|_| !queues.is_empty()) else {
+            return;
+        };
+        *queues = cluster.spread(queues, takes_lists);
+        if queues.is_empty() {
+            let refusal = Refusal::new(v2::Code::HaNotAvailable, "no group has had a leader yet");
+            *outcome = Some(status::<()>(&Err(refusal)).into());
+        }
+    }
+
     async fn send(
         &self,
         mut request: Request<v2::SendMessageRequest>,
@@ -159,7 +201,7 @@ impl Grpc {
         answer
     }
 
-    /// Adds the checks of open transactions to the stream, and ends it at shutdown.
+    /// Adds the checks of open transactions to the stream, and ends it with the connection.
     async fn open_telemetry(
         &self,
         request: Request<Streaming<v2::TelemetryCommand>>,
@@ -171,9 +213,15 @@ impl Grpc {
         let replies = replies.inspect_ok(observe).map(Some).chain(stream::iter([None]));
         let commands = stream::select(replies, checks.map(|check| Some(Ok(check))))
             .scan((), |(), item| future::ready(item))
-            .take_until(self.broker.shutdown.clone().cancelled_owned());
+            .take_until(CONNECTION.get().closing.clone().cancelled_owned());
         Ok(Response::new(commands.boxed()))
     }
+}
+
+/// Returns true if the client can use several addresses for one broker. The Python client puts them
+/// all into the header `:authority`, which is then invalid.
+fn takes_lists<T>(request: &Request<T>) -> bool {
+    request.metadata().get("x-mq-language").is_some_and(|language| language == "JAVA")
 }
 
 fn client_id<T>(request: &Request<T>) -> String {

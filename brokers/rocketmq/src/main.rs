@@ -2,7 +2,8 @@
 //!
 //! A request passes through `server` (connections), `request` (authentication, sizes), `grpc`
 //! (corrections of the proxy), the crate `rocketmq-proxy` (validation) and `services` to a method
-//! of [`Broker`], which checks the permissions.
+//! of [`Broker`], which checks the permissions. At a follower, `forward` passes the connection to
+//! the leader instead.
 #![recursion_limit = "256"]
 
 mod acknowledge;
@@ -10,8 +11,10 @@ mod acl;
 mod args;
 mod broker;
 mod catalog;
+mod cluster;
 mod connection;
 mod consume;
+mod forward;
 mod grpc;
 mod message;
 mod offsets;
@@ -19,6 +22,7 @@ mod produce;
 mod producers;
 mod proxy;
 mod request;
+mod role;
 mod server;
 mod services;
 mod status;
@@ -28,18 +32,26 @@ mod tls;
 mod transactions;
 
 use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
-use spanlog::Store;
+use spanlog::{ErrorKind, Options, Store};
 use spanlog_cli::{Failure, Outcome};
+use spanlog_etcd::{Agent, Leaders};
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::block_in_place;
+use tokio::time::sleep;
 
 use crate::acl::Acl;
 use crate::args::Args;
 use crate::broker::Broker;
+use crate::cluster::Cluster;
+use crate::role::ROLE_INTERVAL;
 use crate::tls::Tls;
 
 #[tokio::main]
@@ -63,34 +75,93 @@ async fn run(args: &Args) -> Outcome<()> {
     if !address.ip().is_loopback() && acl.is_none() {
         log::warn!("without --acl, every client that reaches {address} can send and consume");
     }
-    let broker = Arc::new(Broker::new(open_store(args)?, acl, args));
+    let public_address = public_address(args, address)?;
+    let (store, options) = open_store(args)?;
+    let mut cluster = None;
+    let mut agent = None;
+    if let Some((address, group)) = public_address.zip(options.group.clone()) {
+        agent =
+            Some(Agent::start(Arc::clone(&store), &options, &args.etcd, Some(address.clone()))?);
+        let leaders = Leaders::watch(&args.etcd)?;
+        cluster = Some(Cluster { leaders, group, address, destination: watch::Sender::default() });
+    }
+    let broker = Arc::new(Broker::new(store, acl, cluster, args));
+    if options.min_followers == 0 {
+        // Otherwise this waits for followers, and the background step has to repeat it.
+        broker.update_role()?;
+    }
     let service = proxy::service(&broker)?;
     stop_on_signal(&broker).map_err(|error| Failure::other("handle signals", &error))?;
     // Standard output may be closed.
     let _ = writeln!(io::stdout(), "listening on {address}");
-    tokio::join!(
-        server::serve(listener, tls, service, args.max_connections),
-        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::maintain),
-        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::renew_leases),
-        broker.repeat(args.transaction_check, Broker::check_transactions),
-    );
+    let serve = async {
+        tokio::join!(server::serve(listener, tls, service, args.max_connections), maintain(&broker))
+    };
+    let serve = || block_in_place(|| Handle::current().block_on(serve));
+    args.name_servers.while_registered(&broker.store, serve);
+    // A leader hands over to a follower.
+    drop(agent);
     Ok(broker.store.close()?)
 }
 
-fn open_store(args: &Args) -> Outcome<Store> {
+/// Returns the address that routes have for this broker, if it uses etcd.
+fn public_address(args: &Args, bound: SocketAddr) -> Outcome<Option<String>> {
+    match &args.public_address {
+        _ if !args.etcd.is_given() => Ok(None),
+        Some(address) => Ok(Some(address.clone())),
+        None if bound.ip().is_unspecified() => {
+            Err(Failure::usage(format!("--listen {bound} with --etcd needs --public-address")))
+        }
+        None => Ok(Some(bound.to_string())),
+    }
+}
+
+/// Returns the store, and the options with which it was opened.
+fn open_store(args: &Args) -> Outcome<(Arc<Store>, Options)> {
     let target = args.store.target()?;
     if target.options.read_only {
         return Err(Failure::usage("cannot serve a read-only store"));
+    }
+    if target.options.group.is_some() && !args.etcd.is_given() {
+        return Err(Failure::usage("--group needs --etcd; for consumers, use --consumer-group"));
     }
     if !target.options.key_index {
         // Transactions and the retries of a RocketMQ broker are found by their ids.
         log::warn!("enabling the key index, which the broker needs");
     }
-    let store = Store::open(target.root, target.options.deliver(true).key_index(true))?;
-    takeover::import(&store)?;
-    args.topics.iter().try_for_each(|(name, topic)| catalog::save(&store, name, topic))?;
-    args.groups.iter().try_for_each(|(name, group)| catalog::save(&store, name, group))?;
-    Ok(store)
+    let given = target.options.deliver(true).key_index(true);
+    let options = loop {
+        match args.etcd.prepare(&target.root, given.clone()) {
+            // It has already waited for some time.
+            Err(error) if error.kind() == ErrorKind::Offline => log::warn!("{error}"),
+            options => break options?,
+        }
+    };
+    Ok((Arc::new(Store::open(target.root, options.clone())?), options))
+}
+
+/// Runs the background steps until the broker shuts down.
+async fn maintain(broker: &Arc<Broker>) {
+    let options = broker.store.options();
+    let is_replicated = options.peer_listen.is_some() || options.leader.is_some();
+    let follow_role = async {
+        if is_replicated {
+            broker.repeat(ROLE_INTERVAL, Broker::follow_role).await;
+        }
+    };
+    let follow_leader = async {
+        let Some(cluster) = &broker.cluster else { return };
+        while broker.shutdown.run_until_cancelled(sleep(ROLE_INTERVAL)).await.is_some() {
+            cluster.update_destination();
+        }
+    };
+    tokio::join!(
+        follow_role,
+        follow_leader,
+        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::maintain),
+        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::renew_leases),
+        broker.repeat(broker.transaction_check, Broker::check_transactions),
+    );
 }
 
 fn stop_on_signal(broker: &Broker) -> io::Result<()> {

@@ -40,7 +40,7 @@ impl Broker {
                 broker.read(&pull, &connection)
             };
             let (messages, next) = self.blocking(read).await?;
-            if next != request.offset || self.wait_until(deadline, changed).await.is_none() {
+            if next != request.offset || Self::wait_until(deadline, changed).await.is_none() {
                 return Ok((messages, next));
             }
         }

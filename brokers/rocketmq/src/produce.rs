@@ -39,6 +39,7 @@ impl Broker {
             let text = "lite and priority messages are not supported";
             return Err(Refusal::new(Code::Unsupported, text));
         }
+        self.check_leading().await?;
         let queue = self.select_queue(message, self.use_topic(message.topic(), PUB).await?);
         if message.property(IS_PREPARED).is_some() {
             self.producers.add_topic(client, &entry.topic);
@@ -83,20 +84,33 @@ impl Broker {
             result.transaction_id = Some(self.store.prepare(&message)?);
         } else {
             result.queue_offset = self.store.append(&message)?.queue_offset.get();
-            result.recall_handle = deliver_at_ms.map(|_| entry.client_message_id.clone());
+            result.recall_handle =
+                deliver_at_ms.map(|_| self.recall_prefix() + &entry.client_message_id);
         }
         Ok(result)
     }
 
-    /// Cancels a delayed message. Its recall handle is its id.
-    pub async fn recall(self: &Arc<Self>, request: &RecallMessageRequest) -> Reply<()> {
+    /// Cancels a delayed message, and returns its id.
+    pub async fn recall(self: &Arc<Self>, request: &RecallMessageRequest) -> Reply<String> {
         let topic = request.topic.to_string();
-        let id = request.recall_handle.clone();
+        self.check_leading().await?;
         self.use_topic(&topic, PUB).await?;
-        match self.blocking(move |broker| Ok(broker.store.cancel(&topic, &id)?)).await? {
+        let handle = &request.recall_handle;
+        let Some(id) = handle.strip_prefix(&self.recall_prefix()).map(str::to_owned) else {
+            let text = format!("{handle} must be recalled at a broker of the group that it names");
+            return Err(Refusal::new(Code::BadRequest, text));
+        };
+        self.blocking(move |broker| match broker.store.cancel(&topic, &id)? {
             0 => Err(Refusal::new(Code::BadRequest, "the message was delivered or recalled")),
-            _ => Ok(()),
-        }
+            _ => Ok(id),
+        })
+        .await
+    }
+
+    /// Returns what precedes the id in a recall handle. Clients send a recall to their configured
+    /// endpoint, and not to the group that has the message.
+    fn recall_prefix(&self) -> String {
+        self.cluster.as_ref().map(|cluster| format!("{}/", cluster.group)).unwrap_or_default()
     }
 }
 

@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 use tonic::Status;
 
 use crate::connection::Connection;
+use crate::forward::Forwarder;
 use crate::grpc::Grpc;
 use crate::request::respond;
 use crate::tls::Tls;
@@ -29,7 +30,7 @@ const MAX_HEADER_BYTES: u32 = 8 << 10;
 /// Time that a client has for the handshake, for its first authenticated request, and for a ping.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Time that clients have to finish their requests and read the responses during a shutdown.
+/// Time that clients have to finish their requests and read the responses before a close.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves clients until the broker shuts down, then answers the requests that have begun.
@@ -65,9 +66,15 @@ async fn serve_connection(
     grpc: Arc<Grpc>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     socket.set_nodelay(true)?;
-    let connection = Arc::new(Connection::new(socket.peer_addr()?));
-    let _closed = connection.closed.drop_guard_ref();
     let shutdown = &grpc.broker.shutdown;
+    let cluster = grpc.broker.cluster.as_ref();
+    let mut forwarder = Forwarder(cluster.map(|cluster| cluster.destination.subscribe()));
+    if let Some(leader) = forwarder.connect().await {
+        let forwarded = shutdown.run_until_cancelled(forwarder.forward(socket, leader)).await;
+        return Ok(forwarded.unwrap_or(Ok(()))?);
+    }
+    let connection = Arc::new(Connection::new(socket.peer_addr()?, shutdown.child_token()));
+    let _closed = connection.closed.drop_guard_ref();
     let authenticated = connection.authenticated.notified();
     let handshake = timeout(CLIENT_TIMEOUT, tls.accept(socket));
     let Some(stream) = shutdown.run_until_cancelled(handshake).await else { return Ok(()) };
@@ -79,9 +86,11 @@ async fn serve_connection(
     tokio::select! {
         outcome = &mut served => return Ok(outcome?),
         Err(elapsed) = timeout(CLIENT_TIMEOUT, authenticated) => return Err(elapsed.into()),
-        () = shutdown.cancelled() => served.as_mut().graceful_shutdown(),
+        () = shutdown.cancelled() => {}
+        () = forwarder.wait_for_leader() => connection.closing.cancel(),
     }
-    Ok(served.await?)
+    served.as_mut().graceful_shutdown();
+    Ok(timeout(SHUTDOWN_TIMEOUT, served).await??)
 }
 
 fn protocol() -> http2::Builder<TokioExecutor> {

@@ -181,8 +181,11 @@ impl MessageService for Services {
         request: &'a proxy::RecallMessageRequest,
     ) -> ProxyServiceFuture<'a, proxy::RecallMessagePlan> {
         Box::pin(async {
-            let status = status(&self.0.recall(request).await);
-            Ok(proxy::RecallMessagePlan { status, message_id: request.recall_handle.clone() })
+            let reply = self.0.recall(request).await;
+            Ok(proxy::RecallMessagePlan {
+                status: status(&reply),
+                message_id: reply.unwrap_or_default(),
+            })
         })
     }
 }
@@ -195,6 +198,7 @@ impl TransactionService for Services {
     ) -> ProxyServiceFuture<'a, proxy::EndTransactionPlan> {
         Box::pin(async {
             authorize_topic(&request.topic.to_string(), PUB)?;
+            self.0.check_leading().await?;
             let request = request.clone();
             let reply = self.0.blocking(move |broker| broker.decide(&request)).await;
             Ok(proxy::EndTransactionPlan { status: status(&reply) })
@@ -224,10 +228,9 @@ impl ConsumerService for Services {
         request: &'a proxy::AckMessageRequest,
     ) -> ProxyServiceFuture<'a, Vec<proxy::AckMessageResultEntry>> {
         Box::pin(async {
-            let subscription = self.0.subscription(&request.group, &request.topic).await?;
+            let replies = self.0.ack(request).await?;
             let mut results = Vec::new();
-            for entry in &request.entries {
-                let reply = self.0.ack(&subscription, &entry.receipt_handle).await;
+            for (entry, reply) in request.entries.iter().zip(replies) {
                 results.push(proxy::AckMessageResultEntry {
                     status: status(&reply),
                     message_id: entry.message_id.clone(),

@@ -28,7 +28,7 @@ impl Refusal {
                 ErrorKind::TooLarge => Code::PayloadTooLarge,
                 // Clients retry after a delay.
                 ErrorKind::Full => Code::TooManyRequests,
-                ErrorKind::NotLeader => Code::HaNotAvailable,
+                ErrorKind::NotLeader | ErrorKind::Offline => Code::HaNotAvailable,
                 ErrorKind::Unreplicated => Code::SlavePersistenceTimeout,
                 _ => {
                     log::error!("{error}");

@@ -41,9 +41,8 @@ struct GroupConfig {
     retry_max_times: i32,
 }
 
-/// Adds unknown topics and groups to the catalog. Imports the consumer offsets if a broker has
-/// changed them since the last import. After a crash, the next call repeats the import.
-pub fn import(store: &Store) -> Outcome<()> {
+/// Adds unknown topics and groups to the catalog.
+pub fn import_catalog(store: &Store) -> Outcome<()> {
     store.wait_indexed()?;
     for (name, config) in read_tables(store, "topics.json")?.topic_config_table {
         add(store, &name, &Topic { queues: config.write_queue_nums })?;
@@ -59,7 +58,7 @@ pub fn import(store: &Store) -> Outcome<()> {
         }
         add(store, &name, &group)?;
     }
-    import_offsets(store)
+    Ok(())
 }
 
 fn add<T: Settings>(store: &Store, name: &str, settings: &T) -> Result<()> {
@@ -89,7 +88,9 @@ fn read<T>(store: &Store, name: &str, parse: impl Fn(&[u8]) -> Result<T>) -> Out
     Ok(None)
 }
 
-fn import_offsets(store: &Store) -> Outcome<()> {
+/// Imports the consumer offsets if a broker has changed them since the last import. After a crash,
+/// the next call repeats the import.
+pub fn import_offsets(store: &Store) -> Outcome<()> {
     let Some(all) = read(store, "consumerOffset.json", parse_consumer_offsets)? else {
         return Ok(());
     };

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
 
 use futures::{Stream, StreamExt, stream};
 use rocketmq_proxy::ingress::grpc::adapter::pull_message_response_iter;
@@ -59,6 +60,9 @@ impl Broker {
     /// Asks a random producer of its topic about each transaction that has been open for too long.
     pub fn check_transactions(&self) -> Reply<()> {
         let by_topic = self.producers.by_topic();
+        if !self.is_leading.load(Acquire) {
+            return Ok(());
+        }
         let random = RandomState::new();
         let mut open = self.store.transactions(self.transaction_check, usize::MAX)?;
         // Transactions that are never decided must not fill the producers' queues in every round.

@@ -48,7 +48,7 @@ def test_tags_and_sql_select_messages(server, clients):
 
 
 def test_two_fifo_consumers_keep_the_order_despite_failures(server, clients, subscribe):
-    server.start("--topic", "orders,queues=2", "--group", "billing,fifo,retry-delay=100ms")
+    server.start("--topic", "orders,queues=2", "--consumer-group", "billing,fifo,retry-delay=100ms")
     consumers = [subscribe(), subscribe()]
     producer = clients.producer()
     remaining = {group: [f"{group}{number}" for number in range(4)] for group in "abc"}
@@ -71,7 +71,7 @@ def test_two_fifo_consumers_keep_the_order_despite_failures(server, clients, sub
 
 
 def test_a_fifo_message_blocks_its_successor_across_a_kill(server, clients):
-    server.start("--group", "billing,fifo")
+    server.start("--consumer-group", "billing,fifo")
     producer, first = clients.producer(), clients.simple()
     producer.send("placed", group="customer")
     held = first.one()
@@ -85,7 +85,7 @@ def test_a_fifo_message_blocks_its_successor_across_a_kill(server, clients):
 
 
 def test_failed_messages_are_retried_and_then_become_dead_letters(server, clients, subscribe):
-    server.start("--group", "billing,max-attempts=3,retry-delay=1s")
+    server.start("--consumer-group", "billing,max-attempts=3,retry-delay=1s")
     producer, consumer = clients.producer(), subscribe()
     receipt = producer.send("poison", tag="paid", key="order-1")
     producer.send("transient")
@@ -105,7 +105,7 @@ def test_failed_messages_are_retried_and_then_become_dead_letters(server, client
 
 
 def test_a_fifo_dead_letter_unblocks_its_successor(server, clients):
-    server.start("--group", "billing,fifo,max-attempts=2,retry-delay=100ms")
+    server.start("--consumer-group", "billing,fifo,max-attempts=2,retry-delay=100ms")
     producer, consumer = clients.producer(), clients.push()
     producer.send("poison", group="customer")
     for message in consumer.each(2):

@@ -82,7 +82,7 @@ class Traffic:
 
 
 def test_kills_lose_no_message_and_no_acknowledgement(server, start_driver, language):
-    server.start(*SMALL_FILES, "--group", "billing,max-attempts=100")
+    server.start(*SMALL_FILES, "--consumer-group", "billing,max-attempts=100")
     traffic = Traffic([start_driver(language) for _ in range(3)])
     with repeating(traffic.receive), repeating(traffic.listen):
         with repeating(traffic.send):

@@ -162,7 +162,8 @@ def test_full_disk_refuses_producers_and_serves_consumers(server, small_disk):
     "arguments, text",
     [
         (["--topic", "t,queues=0"], "expected a number from 1 to 1024"),
-        (["--group", "g,ordered"], "ordered: expected fifo"),
+        (["--consumer-group", "g,ordered"], "ordered: expected fifo"),
+        (["--group", "g"], "--consumer-group"),
         (["--acl", "missing.yml"], "missing.yml"),
         (["--tls-cert", "missing.pem", "--tls-key", "key.pem"], "missing.pem"),
         (["--read-only"], "cannot serve a read-only store"),

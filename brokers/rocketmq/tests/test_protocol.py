@@ -164,7 +164,7 @@ def test_expired_handle_cannot_change_the_lease_of_the_next_consumer(stub):
 
 
 def test_corrupt_message_is_not_overtaken_and_its_dead_letter_is_marked(server):
-    stub = Stub(server.start("--topic", "t,queues=1", "--group", "g,fifo,max-attempts=2"))
+    stub = Stub(server.start("--topic", "t,queues=1", "--consumer-group", "g,fifo,max-attempts=2"))
     for body in (b"first", b"pay 100", b"third"):
         stub.send(body)
     with open(server.root / "commitlog" / ("0" * 20), "r+b") as segment:
@@ -178,7 +178,7 @@ def test_corrupt_message_is_not_overtaken_and_its_dead_letter_is_marked(server):
 
 
 def test_store_remembers_topics_and_groups(server):
-    server.start("--topic", "t,queues=3", "--group", "g,from-end")
+    server.start("--topic", "t,queues=3", "--consumer-group", "g,from-end")
     Stub(server).send(b"x", "automatic")
     server.kill()
     stub = Stub(server.start("--no-auto-create"))

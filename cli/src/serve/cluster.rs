@@ -9,14 +9,14 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
-use spanlog::{Options, Replication, ReplicationState, Store};
+use spanlog::{Replication, ReplicationState, Store};
 
 use super::remoting::{Connection, SUCCESS};
 use crate::broker::topics::{TABLE, Topics};
@@ -45,13 +45,15 @@ const TOPICS_PORT: u16 = 3;
 
 /// The options for a RocketMQ cluster.
 #[derive(Args, Debug)]
-#[command(next_help_heading = "RocketMQ slaves")]
+#[command(next_help_heading = "RocketMQ name servers")]
+#[command(group(ArgGroup::new("name").args(["broker_name", "group"]).multiple(true)))]
 pub struct ClusterArgs {
     /// Register with this name server, so that slaves find the leader and consumers find a slave;
     /// repeat the option for several. The leader also listens 3 ports below --peer-listen
-    #[arg(long = "name-server", value_name = "HOST:PORT", requires = "broker_name")]
+    #[arg(long = "name-server", value_name = "HOST:PORT", requires = "name")]
     name_servers: Vec<String>,
-    /// The brokerName of the slaves. Consumers see the queues under NAME-read
+    /// The brokerName of the slaves. Consumers see the queues under NAME-read [default: that of
+    /// --group]
     #[arg(long, value_name = "NAME", requires = "name_servers")]
     broker_name: Option<String>,
     /// The brokerClusterName of the slaves
@@ -74,12 +76,13 @@ struct Registrar<'a> {
 impl ClusterArgs {
     /// Returns true if the store is to be registered.
     pub fn is_given(&self) -> bool {
-        self.broker_name.is_some()
+        !self.name_servers.is_empty()
     }
 
     /// Keeps the store registered while `run` runs.
     pub fn while_registered<T>(&self, store: &Store, run: impl FnOnce() -> T) -> T {
-        let Some(name) = &self.broker_name else { return run() };
+        let name = self.broker_name.clone().or_else(|| store.options().group.clone());
+        let Some(name) = name.as_ref().filter(|_| self.is_given()) else { return run() };
         let cluster = &self.cluster;
         let is_done = &AtomicBool::new(false);
         thread::scope(|scope| {
@@ -131,14 +134,15 @@ impl Registrar<'_> {
     fn step(&mut self) -> io::Result<()> {
         let report = self.store.replication().map_err(io::Error::other)?;
         let leader = leader_address(&report);
+        let epoch = report.epoch;
         let is_recent = |at: Instant| at.elapsed().as_secs() < PERIOD_SECONDS;
         if self.last.is_some_and(|(at, address)| is_recent(at) && address == leader) {
             return Ok(());
         }
         // A new connection replaces the old one, so that the name server may restart.
-        self.held[0] = leader.map(|address| self.register_leader(address)).transpose()?;
+        self.held[0] = leader.map(|address| self.register_leader(address, epoch)).transpose()?;
         // Before the first promotion, the slaves may belong to a real master.
-        self.held[1] = if report.epoch > 0 { self.register_slave()? } else { None };
+        self.held[1] = if epoch > 0 { self.register_slave()? } else { None };
         self.last = Some((Instant::now(), leader));
         Ok(())
     }
@@ -147,13 +151,16 @@ impl Registrar<'_> {
         Connection::open(self.name_server, self.store.options().peer_timeout)
     }
 
-    fn register_leader(&self, mut address: SocketAddr) -> io::Result<Connection> {
+    fn register_leader(&self, mut address: SocketAddr, epoch: u64) -> io::Result<Connection> {
         let connection = self.connect()?;
         if address.ip().is_unspecified() {
             address.set_ip(connection.0.local_addr()?.ip());
         }
         let addresses = [below(address, MAIN_PORT), address].map(|address| address.to_string());
-        self.register(connection, self.name, &addresses, &json!({}))
+        let mut topics = versioned(&json!({}));
+        // RocketMQ 5 then ignores a deposed leader that has not noticed its successor.
+        topics["dataVersion"]["stateVersion"] = epoch.into();
+        self.register(connection, self.name, &addresses, &topics)
     }
 
     /// Registers the slave with the lowest id, if there is one.
@@ -179,7 +186,8 @@ impl Registrar<'_> {
         for topic in table.as_object_mut().into_iter().flat_map(|table| table.values_mut()) {
             topic.as_object_mut().map(|topic| topic.insert("perm".into(), READ_ONLY.into()));
         }
-        self.register(connection, &format!("{}-read", self.name), &addresses, &table).map(Some)
+        let name = format!("{}-read", self.name);
+        self.register(connection, &name, &addresses, &versioned(&table)).map(Some)
     }
 
     /// Registers a master with its main address, its HA address and its topics.
@@ -188,7 +196,7 @@ impl Registrar<'_> {
         mut connection: Connection,
         name: &str,
         [address, ha_address]: &[String; 2],
-        table: &Value,
+        topics: &Value,
     ) -> io::Result<Connection> {
         let fields = json!({
             "clusterName": self.cluster,
@@ -199,7 +207,7 @@ impl Registrar<'_> {
             "compressed": "false",
             "bodyCrc32": "0",
         });
-        let body = json!({"topicConfigSerializeWrapper": versioned(table), "filterServerList": []});
+        let body = json!({"topicConfigSerializeWrapper": topics, "filterServerList": []});
         connection.call(REGISTER_BROKER, &fields, body.to_string().as_bytes()).map(|_| connection)
     }
 }
@@ -230,7 +238,7 @@ fn serve_topics(store: &Store, listener: &mut Option<TcpListener>) -> io::Result
         Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
         accepted => accepted?,
     };
-    if !allows_plain(&store.options(), from.ip()) {
+    if !store.options().peer_allow_plain.contains(from.ip()) {
         log::debug!("refused a connection from {from}: the address is not allowed");
         return Ok(());
     }
@@ -246,8 +254,4 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let failed = |error| io::Error::other(format!("cannot listen on {address}: {error}"));
     let listener = TcpListener::bind(address).map_err(failed)?;
     listener.set_nonblocking(true).map(|()| listener)
-}
-
-fn allows_plain(options: &Options, address: IpAddr) -> bool {
-    options.peer_allow_plain.contains(address)
 }

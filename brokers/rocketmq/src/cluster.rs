@@ -1,0 +1,83 @@
+//! The brokers that etcd knows: routes over all groups, and the leader of this broker's group.
+
+use std::net::SocketAddr;
+
+use rocketmq_proxy::v2::{self, AddressScheme};
+use spanlog_etcd::{Leader, Leaders};
+use tokio::sync::watch;
+
+/// The broker to which a follower forwards its connections, with its epoch.
+pub type Destination = Option<(u64, String)>;
+
+/// The groups below one prefix of etcd.
+pub struct Cluster {
+    pub leaders: Leaders,
+    /// The name of this broker's group.
+    pub group: String,
+    /// The address at which clients reach this broker.
+    pub address: String,
+    /// `None` while this broker leads, or no other one does.
+    pub destination: watch::Sender<Destination>,
+}
+
+impl Cluster {
+    /// Publishes a change of the destination.
+    pub fn update_destination(&self) {
+        let leader = self.leaders.get().into_iter().find(|leader| leader.group == self.group);
+        let new = leader.and_then(|Leader { epoch, client_address, client_addresses, .. }| {
+            let address = client_address.filter(|address| client_addresses.contains(address))?;
+            (address != self.address).then_some((epoch, address))
+        });
+        if *self.destination.borrow() != new {
+            self.destination.send_replace(new);
+        }
+    }
+
+    /// Returns a copy of each queue for each group that has a running broker. A Java client would
+    /// not start if one of them were unreachable.
+    ///
+    /// The groups alternate, so the Python client retries in another one, and the group to which a
+    /// client hashes a FIFO message does not depend on the number of queues.
+    pub fn spread(&self, queues: &[v2::MessageQueue], takes_lists: bool) -> Vec<v2::MessageQueue> {
+        let leaders = self.leaders.get();
+        let brokers: Vec<_> = leaders.iter().filter_map(|one| broker(one, takes_lists)).collect();
+        let copies = queues.iter().flat_map(|queue| {
+            let at = |broker: &v2::Broker| v2::MessageQueue {
+                broker: Some(broker.clone()),
+                ..queue.clone()
+            };
+            brokers.iter().map(at)
+        });
+        copies.collect()
+    }
+}
+
+/// Describes a group as one broker. A client uses the first address that accepts a connection, so
+/// with the followers' addresses it continues after a failover without a new route.
+fn broker(leader: &Leader, takes_lists: bool) -> Option<v2::Broker> {
+    let mut all: Vec<_> = leader.client_addresses.iter().collect();
+    all.sort_by_key(|&address| Some(address) != leader.client_address.as_ref());
+    let scheme = scheme_of(all.first()?);
+    all.retain(|address| scheme_of(address) == scheme);
+    // The protocol has no lists of names.
+    if !takes_lists || scheme == AddressScheme::DomainName {
+        all.truncate(1);
+    }
+    let addresses = all.into_iter().map(|address| parse_address(address)).collect::<Option<_>>()?;
+    let endpoints = Some(v2::Endpoints { scheme: scheme.into(), addresses });
+    Some(v2::Broker { name: leader.group.clone(), id: 0, endpoints })
+}
+
+fn scheme_of(address: &str) -> AddressScheme {
+    match address.parse() {
+        Ok(SocketAddr::V4(_)) => AddressScheme::IPv4,
+        Ok(SocketAddr::V6(_)) => AddressScheme::IPv6,
+        Err(_) => AddressScheme::DomainName,
+    }
+}
+
+/// Parses `HOST:PORT`.
+pub fn parse_address(text: &str) -> Option<v2::Address> {
+    let (host, port) = text.rsplit_once(':').filter(|(host, _)| !host.is_empty())?;
+    Some(v2::Address { host: host.into(), port: port.parse::<u16>().ok()?.into() })
+}

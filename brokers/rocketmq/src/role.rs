@@ -1,0 +1,78 @@
+//! Follows the role of a replicated store. Only the leader takes messages and serves consumers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::time::Duration;
+
+use rocketmq_proxy::v2::Code;
+use spanlog::ReplicationState;
+use spanlog_cli::Outcome;
+
+use crate::broker::Broker;
+use crate::catalog::{self, Group, Topic};
+use crate::status::{Refusal, Reply};
+use crate::takeover;
+
+/// How often the broker looks for a change of the leader.
+pub const ROLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What the broker remembers between two checks of its role.
+pub struct Role {
+    /// The epoch that the broker leads.
+    pub epoch: Option<u64>,
+    /// The topics of the command line, until the broker has led and saved them.
+    pub topics: Vec<(String, Topic)>,
+    /// The consumer groups of the command line, likewise.
+    pub groups: Vec<(String, Group)>,
+}
+
+impl Broker {
+    /// Fails unless the broker leads. Clients then retry, if possible with another group.
+    pub async fn check_leading(self: &Arc<Self>) -> Reply<()> {
+        if !self.is_leading.load(Acquire) {
+            // The store may just have been promoted.
+            self.blocking(Self::follow_role).await?;
+        }
+        if self.is_leading.load(Acquire) {
+            return Ok(());
+        }
+        Err(Refusal::new(Code::HaNotAvailable, "this broker is not the leader of its group"))
+    }
+
+    /// Like [`Broker::update_role`], as a step.
+    pub fn follow_role(&self) -> Reply<()> {
+        self.update_role().map_err(|failure| {
+            Refusal::new(Code::HaNotAvailable, format!("cannot start to lead: {failure}"))
+        })
+    }
+
+    /// Starts or stops leading if the store has.
+    pub fn update_role(&self) -> Outcome<()> {
+        let mut role = self.role.lock();
+        let store = &self.store;
+        let report = store.replication()?;
+        // The copy of a RocketMQ master has cursors and state of its own.
+        let leads = report.state == ReplicationState::Leading || store.options().master.is_some();
+        let epoch = leads.then_some(report.epoch);
+        if epoch == role.epoch {
+            return Ok(());
+        }
+        self.is_leading.store(false, Release);
+        role.epoch = None;
+        // Another leader may change the settings of groups, and deliver their messages again.
+        self.close_subscriptions();
+        if !leads {
+            return Ok(());
+        }
+        takeover::import_catalog(store)?;
+        // The old file of another node must not rewind the consumers at a failover.
+        if report.group.is_none() || report.epoch == 1 {
+            takeover::import_offsets(store)?;
+        }
+        role.topics.iter().try_for_each(|(name, topic)| catalog::save(store, name, topic))?;
+        role.groups.iter().try_for_each(|(name, group)| catalog::save(store, name, group))?;
+        *role = Role { epoch, topics: Vec::new(), groups: Vec::new() };
+        self.is_leading.store(true, Release);
+        Ok(())
+    }
+}

@@ -1,0 +1,250 @@
+"""Groups of brokers on etcd: failover, routes over several groups, and the name server."""
+
+import json
+import re
+import runpy
+import socket
+import struct
+import sys
+import time
+from collections import Counter
+from contextlib import ExitStack, closing, suppress
+
+import grpc
+import pytest
+from clients import Driver
+from jvm import REPOSITORY, reserve_broker_port
+from protocol import Stub, bodies, pb
+from server import HANG_TIMEOUT, Server, spanlog, wait_until
+from stored import SMALL_FILES
+from test_kills import LEASE, Traffic, repeating
+
+# Last on the path, because its rocketmq.py must not hide the official client.
+CLUSTER_TESTS = REPOSITORY / "tests/cluster"
+sys.path.append(str(CLUSTER_TESTS))
+from etcd import Etcd  # noqa: E402
+
+# With this, a leader changes only when the test says so, however busy the machine is.
+LONG_LEASE = "--lease=5m"
+
+
+class Node(Server):
+    def report(self):
+        return json.loads(spanlog("replication", "--root", self.root, "--json"))
+
+    def stored(self, topic="orders"):
+        records = map(json.loads, spanlog("export", "--root", self.root).splitlines())
+        return Counter(record["body"] for record in records if record["topic"] == topic)
+
+
+class Cluster:
+    def __init__(self, home, stack):
+        self.home, self.stack, self.nodes = home, stack, []
+        self.etcd = stack.enter_context(closing(Etcd(home / "etcd"))).start()
+
+    def add_group(self, name, size, *options):
+        """Returns the nodes of a new group, leader first, when all of them are in sync."""
+        nodes = [self._start(name, options) for _ in range(size)]
+        leader = wait_for_leader(nodes)
+        return [leader, *(node for node in nodes if node is not leader)]
+
+    def _start(self, group, options):
+        home = self.home / f"node-{len(self.nodes)}"
+        home.mkdir()
+        node = self.stack.enter_context(closing(Node(home)))
+        self.nodes.append(node)
+        node.group, node.peer_port = group, reserve_broker_port(self.stack) + 1
+        peers = f"--peer-listen=127.0.0.1:{node.peer_port}", "--peer-allow-plain=127.0.0.1"
+        return node.start(*self.etcd.options, f"--group={group}", *peers, *SMALL_FILES, *options)
+
+    def driver(self, language, *nodes):
+        driver = Driver(language, ";".join(node.address for node in nodes), self.home)
+        self.stack.callback(driver.kill)
+        return driver
+
+    def remove(self, node):
+        """Kills a node, and ends its lease."""
+        node.kill()
+        key = f"/spanlog/{node.group}/nodes/127.0.0.1:{node.peer_port}"
+        lease = json.loads(self.etcd.ctl("get", "--write-out=json", key))["kvs"][0]["lease"]
+        self.etcd.ctl("lease", "revoke", f"{lease:x}")
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with ExitStack() as stack:
+        cluster = Cluster(tmp_path, stack)
+        yield cluster
+    logs = "\n".join(f"{node.address}:\n{node.stderr}" for node in cluster.nodes)
+    print(logs)
+    assert "panicked" not in logs
+
+
+def wait_for_leader(nodes):
+    """Returns the node with which all others are in sync."""
+
+    def leads(node):
+        report = node.report()
+        followers = [row for row in report["followers"] if row["is_connected"]]
+        count = sum(row["is_in_sync"] and row["is_complete"] for row in followers)
+        return report["state"] == "leading" and count == len(nodes) - 1
+
+    found = wait_until(lambda: [*filter(leads, nodes)], lambda: [one.report() for one in nodes])
+    return found[0]
+
+
+def route(node, language="PYTHON"):
+    """Returns the addresses of each group, according to `node`."""
+    stub = Stub(node, metadata=[("x-mq-language", language)])
+    endpoints = {"addresses": [{"host": "127.0.0.1", "port": node.port}]}
+    # A follower closes its connections when the leader changes.
+    with stub.channel, suppress(grpc.RpcError):
+        queues = stub.call("QueryRoute", topic={"name": "t"}, endpoints=endpoints).message_queues
+        brokers = [queue.broker for queue in queues]
+        return {one.name: [at.port for at in one.endpoints.addresses] for one in brokers}
+
+
+def expect_route(nodes, **leaders):
+    expected = {group: [leader.port] for group, leader in leaders.items()}
+    for node in nodes:
+        wait_until(lambda node=node: route(node) == expected, lambda node=node: route(node))
+
+
+def test_clients_continue_after_the_loss_of_the_leader(cluster, language):
+    leader, *followers = cluster.add_group("east", 3, "--consumer-group=billing,max-attempts=100")
+    # The Python client takes only one address.
+    endpoints = [leader, *followers] if language == "java" else followers[:1]
+    traffic = Traffic([cluster.driver(language, *endpoints) for _ in range(3)])
+    with repeating(traffic.receive), repeating(traffic.listen):
+        with repeating(traffic.send):
+            traffic.advance()
+            leader.kill()
+            traffic.advance()
+        wait_until(lambda: not traffic.missing(), traffic.missing)
+        time.sleep(LEASE + 1)
+    leader.restart()
+    wait_until(lambda: leader.report()["state"] == "following", leader.report)
+    copies = wait_for_leader([leader, *followers]).stored()
+    assert traffic.sent <= copies.keys()
+    assert [body for body, acks in traffic.received.items() if acks >= copies[body]] == []
+
+
+def test_deliveries_and_transactions_move_with_the_leadership(cluster):
+    first, *others = cluster.add_group("east", 3, LONG_LEASE, "--topic=t,queues=1")
+    stub = Stub(first)
+    for body in b"finished", b"running":
+        stub.send(body)
+    prepared = stub.send(b"prepared", message_type=pb.TRANSACTION)
+    finished, running = (stub.receive(count=1)[0].system_properties.receipt_handle for _ in "ab")
+    assert stub.ack(finished) == pb.OK
+    cluster.remove(first)
+
+    second = wait_for_leader(others)
+    expect_route(others, east=second)
+    (follower,) = (node for node in others if node is not second)
+    assert route(follower, "JAVA") == {"east": [second.port, follower.port]}
+    stub = connect_to_leader(follower)
+    assert stub.set_invisible(finished, 0) == pb.INVALID_RECEIPT_HANDLE
+    assert stub.ack(running) == pb.OK
+    assert stub.decide(prepared, pb.COMMIT) == pb.OK
+    assert bodies(stub.receive(invisible=0.1)) == [b"prepared"]
+
+    # `second` leads twice, and must not remember its deliveries.
+    first.restart()
+    for node in first, second:
+        wait_for_leader([first, *others])
+        spanlog("promote", "--root", node.root)
+        expect_route([first, *others], east=node)
+        stub = connect_to_leader(node)
+        if node is first:
+            (again,) = stub.receive()
+            assert stub.ack(again.system_properties.receipt_handle) == pb.OK
+    stub.send(b"last")
+    assert bodies(stub.receive()) == [b"last"]
+
+
+def connect_to_leader(node):
+    """Returns a connection to `node` on which the leader answers."""
+
+    def connect():
+        stub = Stub(node)
+        with suppress(grpc.RpcError):
+            return stub.try_send(b"probe", topic="other").status.code == pb.OK and stub
+
+    return wait_until(connect)
+
+
+def test_broker_without_a_leader_answers_routes_and_refuses_the_rest(cluster):
+    leader, follower = cluster.add_group("east", 2, LONG_LEASE)
+    west, _ = cluster.add_group("west", 2, LONG_LEASE)
+    cluster.remove(leader)
+    expect_route([follower, west], east=follower, west=west)
+    assert Stub(follower).try_send(b"tea").status.code == pb.HA_NOT_AVAILABLE
+    cluster.remove(follower)
+    expect_route([west], west=west)
+
+
+def test_topic_spans_two_groups(cluster, language):
+    options = LONG_LEASE, "--consumer-group=billing,fifo"
+    east, follower = cluster.add_group("east", 2, *options)
+    expect_route([follower], east=east)
+    clients = cluster.driver(language, follower)
+    clients.producer().send("before")
+    west, _ = cluster.add_group("west", 2, *options, "--topic=orders,queues=3")
+    expect_route(cluster.nodes, east=east, west=west)
+
+    # These producers get routes with different numbers of queues.
+    producers = clients.producer(), cluster.driver(language, west).producer()
+    keys = [f"key{number}" for number in range(8)]
+    for step, producer in enumerate(producers):
+        for key in keys:
+            producer.send(f"{key} {step}", group=key)
+    transactions = [f"transaction{number}" for number in range(4)]
+    for body in transactions:
+        producers[0].commit(producers[0].prepare(body))
+    stored = east.stored(), west.stored()
+    for part in stored:
+        assert {True, False} == {f"{key} 0" in part for key in keys}
+        assert all((f"{key} 0" in part) == (f"{key} 1" in part) for key in keys)
+    expected = sorted(["before", *transactions, *(f"{key} {n}" for key in keys for n in (0, 1))])
+    for consumer in clients.push(), clients.simple(group="audit"):
+        assert sorted(message.body for message in consumer.consume(len(expected))) == expected
+
+
+def test_recall_at_another_group_is_refused(cluster):
+    east, west = (Stub(cluster.add_group(name, 2, LONG_LEASE)[0]) for name in ("east", "west"))
+    due = {"seconds": int(time.time()) + 3600}
+    sent = east.send(b"tea", message_type=pb.DELAY, delivery_timestamp=due)
+    request = {"topic": {"name": "t"}, "recall_handle": sent.recall_handle}
+    assert "east" in west.call("RecallMessage", **request).status.message
+    assert east.call("RecallMessage", **request).message_id == sent.message_id
+
+
+def masters(name_server):
+    """Returns the port of the master of each broker name."""
+    header = json.dumps({"code": 106, "version": 401}).encode()
+    host, port = name_server.split(":")
+    with socket.create_connection((host, port), HANG_TIMEOUT) as connection:
+        connection.sendall(struct.pack(">ii", 4 + len(header), len(header)) + header)
+        stream = connection.makefile("rb")
+        frame_len, header_len = struct.unpack(">ii", stream.read(8))
+        body = stream.read(frame_len - 4)[header_len:].decode()
+    # RocketMQ does not quote keys that are numbers.
+    table = json.loads(re.sub(r"([{,])(\d+):", r'\1"\2":', body))["brokerAddrTable"]
+    return {name: int(row["brokerAddrs"]["0"].split(":")[1]) for name, row in table.items()}
+
+
+def test_name_server_knows_the_leader_of_each_group(cluster, tmp_path):
+    create = runpy.run_path(CLUSTER_TESTS / "rocketmq.py")["NameServer"]
+    names = cluster.stack.enter_context(closing(create("5.5.0", tmp_path / "names"))).start()
+    options = LONG_LEASE, f"--name-server={names.address}"
+    east, *others = cluster.add_group("east", 3, *options)
+    west, _ = cluster.add_group("west", 2, *options)
+
+    def expect(**leaders):
+        expected = {name: leader.peer_port - 1 for name, leader in leaders.items()}
+        wait_until(lambda: masters(names.address) == expected, lambda: masters(names.address))
+
+    expect(east=east, west=west)
+    cluster.remove(east)
+    expect(east=wait_for_leader(others), west=west)

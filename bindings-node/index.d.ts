@@ -2430,14 +2430,6 @@ export interface FollowerReport {
   lagMs: number;
 }
 
-/** What a leader lets its followers delete. */
-export interface Grant {
-  /** The start of the leader's log. */
-  start: bigint;
-  /** A follower that is above `force` may delete the segments before this position. */
-  released: bigint;
-}
-
 /** Complete state of a store. */
 export interface Inspection {
   /** Root directory of the store. */

@@ -33,7 +33,7 @@ const BIGINTS = new Set([
   // Generated from the reports (bigints):
   'acknowledged', 'appended', 'base', 'committed', 'device', 'divergedAt', 'end', 'flushed',
   'indexed', 'leaderEnd', 'max', 'min', 'next', 'offset', 'position', 'queueOffset', 'reading',
-  'released', 'scannedFrom', 'start',
+  'scannedFrom', 'start',
   // End of the generated lines.
 ]);
 

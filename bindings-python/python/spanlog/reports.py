@@ -356,19 +356,6 @@ class FollowerReport:
 
 
 @dataclass(frozen=True, slots=True)
-class Grant:
-    """What a leader lets its followers delete.
-
-    Attributes:
-        start: The start of the leader's log.
-        released: A follower that is above `force` may delete the segments before this position.
-    """
-
-    start: int
-    released: int
-
-
-@dataclass(frozen=True, slots=True)
 class Inspection:
     """Complete state of a store.
 

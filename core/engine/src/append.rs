@@ -140,9 +140,9 @@ impl Engine {
         }
     }
 
-    /// Writes the caller's [`Changes`](crate::changes::Changes) although no append follows. They may
-    /// be acknowledgements, which free space, so the threshold `refuse` does not apply. They get
-    /// half of the room that [`Engine::write_ending`] leaves for the oldest segment.
+    /// Writes the caller's [`Changes`](crate::changes::Changes) although no append follows. They
+    /// may be acknowledgements, which free space, so the threshold `refuse` does not apply. They
+    /// get half of the room that [`Engine::write_ending`] leaves for the oldest segment.
     pub fn log_changes(&self) -> Result<()> {
         if !self.unlogged.is_set() {
             return Ok(());

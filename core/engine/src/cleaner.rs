@@ -25,8 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::offsets::{NextOffsets, Position};
 use crate::base::report::path_text;
 use crate::base::sync::Mutex;
-use crate::cleaner::group::Exchange;
-use crate::cleaner::state::{Progress, Schedule};
+use crate::cleaner::state::{Exchange, Progress, Schedule};
 use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{ErrorKind, Result};
@@ -38,8 +37,8 @@ use crate::retention::{
 };
 use crate::segment::{Segment, SegmentList, resident_from};
 
-pub use group::Grant;
 pub use rounds::clean_step;
+pub use state::Grant;
 
 /// Deleted segments that are kept for reports.
 const MAX_REMEMBERED: usize = 1000;
@@ -307,8 +306,8 @@ impl Cleaner {
         (plan, found.into_inner().unwrap_or_default())
     }
 
-    /// Returns everything that keeps segments from being deleted. A plan names the first holder that
-    /// applies. The last hold comes first, because records end up there.
+    /// Returns everything that keeps segments from being deleted. A plan names the first holder
+    /// that applies. The last hold comes first, because records end up there.
     fn holders(&self) -> Vec<Holder> {
         // First, because the holds do not see later records.
         let acknowledged = self.engine.log.acknowledged();

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use spanlog_engine::error::{ErrorKind, Result};
 
-/// The [term](crate::journal::Journal::term) of a handle's first change since its last commit, or 0.
+/// The [term](crate::journal::Journal::term) of the first change since the last commit, or 0.
 #[derive(Debug, Default)]
 pub struct Uncommitted(AtomicU64);
 

@@ -18,12 +18,13 @@ const WRITTEN: [(&str, &[&str]); 3] = [
     ("markdown", &[]),
 ];
 
-/// Public structures that implement `Serialize` only for the calls of a shared store.
+/// Public structures that implement `Serialize` only for other processes or nodes.
 const NOT_REPORTS: &[&str] = &[
     "Call",
     "CursorOffsets",
     "Delivery",
     "Description",
+    "Grant",
     "DirectoryOptions",
     "Given",
     "KeyQuery",

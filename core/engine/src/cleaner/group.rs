@@ -6,37 +6,14 @@
 use std::mem;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use crate::base::offsets::Position;
+use crate::cleaner::state::Grant;
 use crate::cleaner::{Cleaner, VacateRequest, fixed};
 use crate::disk::Deadline;
 use crate::retention::Reason;
 
 /// Time before a leader considers the same request again. Each time flushes the cursors.
 const REPEAT: Duration = Duration::from_millis(100);
-
-/// What a leader lets its followers delete.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grant {
-    /// The start of the leader's log.
-    pub start: Position,
-    /// A follower that is above `force` may delete the segments before this position.
-    pub released: Position,
-}
-
-/// What the nodes have told each other.
-#[derive(Debug, Default)]
-pub(super) struct Exchange {
-    /// At a follower: the last grant of its leader, and [`Cleaner::wanted`].
-    pub grant: Grant,
-    wanted: Position,
-    /// At a leader: the highest request since the last round, and the answer to the last one.
-    asked: Position,
-    pub released: Position,
-    /// The last request that has started a round, and when it may do so again.
-    repeated: Option<(Position, Deadline)>,
-}
 
 impl Cleaner {
     /// At a follower: returns the position up to which it would delete segments to get below

@@ -1,0 +1,187 @@
+//! The leader decides about options and deletions, and a group with full disks drains.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+
+use spanlog::{
+    Clock, Cursor, CursorOptions, ErrorKind, Lease, Message, Options, Position, ReadLimits, Result,
+    Store,
+};
+use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append};
+
+use super::{HANG_TIMEOUT, Machine, elect, group, pair, suspend, wait_for, wait_for_copy};
+
+/// Segments of which a small disk has 32.
+const LARGE: [(&str, &str); 4] = [
+    ("segment_size", "256KiB"),
+    ("max_body", "64KiB"),
+    ("queue_file_size", "20000"),
+    ("forced_clean", "true"),
+];
+
+/// Number of jobs that are too many for a small disk.
+const TOO_MANY: usize = 320;
+
+fn make_small(machine: &Machine) {
+    machine.disk.set_capacity(Path::new("/"), 8 << 20);
+}
+
+fn put(store: &Store) -> Result<()> {
+    store.append(&Message::new(TOPIC, 0, &[7; 30_000])).map(drop)
+}
+
+fn workers(store: &Store) -> Cursor {
+    store.cursor("workers", TOPIC, CursorOptions::default()).unwrap()
+}
+
+fn take(cursor: &Cursor) -> Lease {
+    let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+    cursor.poll(one, HANG_TIMEOUT).unwrap().iter().next().unwrap().lease()
+}
+
+fn start(store: &Store) -> Position {
+    store.watermarks().unwrap().start
+}
+
+fn configure(store: &Store, setting: &str) -> Result<()> {
+    store.configure(&Options::parse([setting])?).map(drop)
+}
+
+fn option(store: &Store, name: &str) -> String {
+    store.options().get(name).unwrap()
+}
+
+#[test]
+fn the_options_of_the_group_fail_over_and_those_of_a_machine_do_not() {
+    let [first, second] = group::<2>();
+    let first = first.with(&[("id_window", "1h")]).open();
+    let second_machine = second.with(&[("retention", "1s")]);
+    let second = second_machine.open();
+    elect(&first, 1, &[&second]);
+    configure(&first, "retention=30d").unwrap();
+    configure(&first, "capacity=1GiB").unwrap();
+    wait_for(&second, |_| option(&second, "retention") == "30d");
+    assert_eq!(configure(&second, "retention=1h").unwrap_err().kind(), ErrorKind::NotLeader);
+    configure(&second, "move_rate=1MiB").unwrap();
+
+    // A node that restarts with its old options must not impose them on the group.
+    drop(second);
+    let second = second_machine.open();
+    suspend(&first);
+    elect(&second, 2, &[&first]);
+    let found = ["retention", "id_window", "capacity"].map(|name| option(&second, name));
+    assert_eq!(found, ["30d", "1h", "0B"]);
+}
+
+#[test]
+fn the_leader_of_a_standby_sends_the_options_that_it_is_opened_with() {
+    let [leader, standby] = pair();
+    let standby = standby.open();
+    for retention in ["1h", "2h"] {
+        let leader = leader.with(&[("retention", retention)]).open();
+        wait_for(&standby, |_| option(&standby, "retention") == retention);
+        assert_eq!(option(&leader, "retention"), retention);
+    }
+}
+
+#[test]
+fn a_follower_deletes_what_its_leader_has_deleted_whatever_its_clock_says() {
+    let [leader, follower] = pair();
+    let clock = Arc::new(Clock::manual(NOW_MS));
+    let leader = Store::open_on(leader.disk, clock, ROOT, leader.options).unwrap();
+    let follower = follower.open();
+    append(&leader, 0..90);
+    wait_for_copy(&follower, &leader);
+    let plan = follower.plan_clean(true).unwrap();
+    assert_eq!(plan.obstacle().unwrap().name(), "kept_for_leader");
+    let middle = Position::new(8192);
+    assert_eq!(follower.trim(middle).unwrap_err().kind(), ErrorKind::NotLeader);
+    assert_eq!(follower.clean(None, 1).unwrap_err().kind(), ErrorKind::NotLeader);
+    assert_eq!(follower.clean_now().unwrap_err().kind(), ErrorKind::NotLeader);
+    assert_eq!(leader.trim(middle).unwrap(), middle);
+    append(&leader, 90..91);
+    wait_for(&follower, |_| start(&follower) == middle);
+}
+
+#[test]
+fn a_small_follower_keeps_up_and_keeps_a_delayed_message() {
+    let machines = pair().map(|machine| machine.with(&LARGE));
+    make_small(&machines[1]);
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    leader
+        .append(&Message { delay_ms: 86_400_000, ..Message::new(TOPIC, 0, b"tomorrow") })
+        .unwrap();
+    (0..TOO_MANY).for_each(|_| put(&leader).unwrap());
+    wait_for(&follower, |report| report.flushed >= leader.watermarks().unwrap().appended);
+    assert!(start(&follower) > Position::ZERO);
+    assert_eq!(start(&leader), Position::ZERO);
+    follower.promote(true).unwrap();
+    assert_eq!(follower.delayed(None, 10).unwrap().len(), 1);
+}
+
+#[test]
+fn a_full_follower_keeps_held_jobs_and_resumes_once_they_are_finished() {
+    let machines = pair().map(|machine| machine.with(&LARGE));
+    make_small(&machines[1]);
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    let cursor = workers(&leader);
+    (0..TOO_MANY).for_each(|_| put(&leader).unwrap());
+    wait_for(&follower, |report| report.is_full && report.problem.is_some());
+    assert_eq!(start(&follower), Position::ZERO);
+    (0..TOO_MANY).for_each(|_| cursor.ack(take(&cursor)).unwrap());
+    wait_for(&follower, |report| report.flushed >= leader.watermarks().unwrap().appended);
+    assert_eq!(start(&leader), Position::ZERO);
+}
+
+#[test]
+fn a_group_with_full_disks_drains() {
+    for is_leader_small in [true, false] {
+        let machines = group::<2>().map(|machine| machine.with(&LARGE));
+        machines.iter().skip(usize::from(!is_leader_small)).for_each(make_small);
+        let [leader, follower] = machines.each_ref().map(Machine::open);
+        elect(&leader, 1, &[&follower]);
+        let cursor = workers(&leader);
+        let (count, error) = (0..).find_map(|count| Some((count, put(&leader).err()?))).unwrap();
+        assert_eq!(error.kind(), ErrorKind::Full);
+        // More than the rest of the last segment takes.
+        for _ in 0..10 {
+            leader.set_state("progress", Some(&[1; 30_000])).unwrap();
+        }
+        for number in 0..count {
+            let lease = take(&cursor);
+            let finished =
+                if number % 20 == 0 { cursor.dead_letter(lease, None) } else { cursor.ack(lease) };
+            finished.and_then(|()| cursor.commit()).unwrap();
+        }
+        wait_for(&leader, |_| put(&leader).is_ok());
+        wait_for(&follower, |_| start(&follower) > Position::ZERO);
+        assert_eq!(start(&leader) > Position::ZERO, is_leader_small);
+    }
+}
+
+#[test]
+fn a_commit_reports_that_the_leader_has_changed_since_the_acknowledgement() {
+    let [first, second] = group::<2>().each_ref().map(Machine::open);
+    elect(&first, 1, &[&second]);
+    append(&first, 0..2);
+    let cursor = workers(&first);
+    let idle = workers(&first);
+    let kept = take(&idle);
+    idle.commit().unwrap();
+    cursor.ack(take(&cursor)).unwrap();
+    thread::scope(|scope| {
+        let blocked = scope.spawn(|| idle.poll(ReadLimits::default(), HANG_TIMEOUT));
+        suspend(&first);
+        assert_eq!(blocked.join().unwrap().unwrap_err().kind(), ErrorKind::NotLeader);
+    });
+    assert_eq!(cursor.commit().unwrap_err().kind(), ErrorKind::NotLeader);
+
+    elect(&second, 2, &[&first]);
+    workers(&second).ack(kept).unwrap();
+    suspend(&second);
+    elect(&first, 3, &[&second]);
+    assert_eq!(cursor.commit().unwrap_err().kind(), ErrorKind::LeaseLost);
+    cursor.commit().unwrap();
+    idle.commit().unwrap();
+}

@@ -28,7 +28,7 @@ pub struct CheckedBatch {
 }
 
 impl CheckedBatch {
-    /// Wraps a batch. With `verify`, the checksums are checked too, not only the structure.
+    /// Wraps a batch. With `verify`, accessing a message also checks its checksums.
     pub fn new(batch: spanlog::Batch, verify: bool, copy: bool) -> Self {
         Self { batch, verify, copy }
     }

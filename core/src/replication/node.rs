@@ -7,8 +7,10 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
 use spanlog_engine::cleaner::Cleaner;
+use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
+use spanlog_engine::log::Log;
 
 use crate::journal::Journal;
 use crate::options::Options;
@@ -36,6 +38,8 @@ pub struct Node {
     pub(super) cleaner: Arc<Cleaner>,
     pub(super) set_fenced: SetFenced,
     pub(super) incarnation: u64,
+    /// The journal was usable when the store was opened. Reports do not wait for its lock.
+    has_journal: bool,
     /// See [`Changing`]. Never held during a call of another node.
     pub(super) changing: Mutex<Incoming>,
     /// Held only briefly.
@@ -62,6 +66,8 @@ pub(super) struct NodeState {
     pub promotion: Promotion,
     /// No peer had a copy of a corrupt record that is not acknowledged yet.
     pub has_corrupt_tail: bool,
+    /// `flushed` at the last reports, if they all found a write under way, and when that hangs.
+    writing: Option<(Position, Deadline)>,
     /// `state`, `problem`, `leader_end` and `diverged_at`, unless the node leads.
     pub report: Replication,
 }
@@ -85,6 +91,17 @@ impl NodeState {
     pub fn member(&self) -> Membership {
         self.member.clone().unwrap_or_default()
     }
+
+    /// Returns true if the log has been writing without progress for `peer_timeout`. A leader whose
+    /// disk hangs still has its lease and its followers, so nothing else would replace it.
+    fn hangs(&mut self, log: &Log) -> bool {
+        let flushed = log.flushed();
+        let timeout = self.options.peer_timeout;
+        let same = self.writing.filter(|(position, _)| *position == flushed);
+        self.writing =
+            log.is_writing().then(|| same.unwrap_or((flushed, Deadline::after(timeout))));
+        self.writing.is_some_and(|(_, deadline)| deadline.remaining().is_zero())
+    }
 }
 
 impl Node {
@@ -106,6 +123,7 @@ impl Node {
             peers: Vec::new(),
             promotion: Promotion::None,
             has_corrupt_tail: false,
+            writing: None,
             report: Replication::default(),
         };
         Self {
@@ -114,6 +132,7 @@ impl Node {
             cleaner: Arc::clone(cleaner),
             set_fenced,
             incarnation: random_id(),
+            has_journal: journal.is_usable(),
             changing: Mutex::default(),
             state: Mutex::new(state),
             changed: Condvar::new(),
@@ -303,7 +322,6 @@ impl Node {
     pub fn report(&self) -> Replication {
         let engine = &self.engine;
         let log = &engine.log;
-        let has_journal = self.journal.is_usable();
         let is_full = engine.is_full();
         let state = &mut *self.state.lock();
         let mut report = state.report.clone();
@@ -322,7 +340,8 @@ impl Node {
         }
         let member = state.member();
         let flushed = log.flushed();
-        let is_whole = has_journal && !member.lacks_journal && !state.has_corrupt_tail;
+        let can_write = self.check_log().is_ok() && !state.hangs(log);
+        let is_whole = self.has_journal && !member.lacks_journal && !state.has_corrupt_tail;
         Replication {
             group: state.options.group.clone(),
             group_id: member.group_id,
@@ -330,7 +349,7 @@ impl Node {
             epoch: state.epoch.max(last_number(&member.epochs)),
             log_epoch: epoch_at(&member.epochs, flushed).0.map_or(0, |epoch| epoch.number),
             min_followers: state.options.min_followers,
-            can_lead: is_whole && self.check_log().is_ok() && report.diverged_at.is_none(),
+            can_lead: is_whole && can_write && report.diverged_at.is_none(),
             is_full,
             promotion: state.promotion,
             flushed,

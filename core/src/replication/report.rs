@@ -56,7 +56,8 @@ pub struct Replication {
     pub log_epoch: u64,
     /// The option `min_followers`.
     pub min_followers: u32,
-    /// False if the store lacks records, cursors or state that a leader needs, or cannot write.
+    /// False if the store lacks records, cursors or state that a leader needs, or its disk has
+    /// failed or hangs.
     pub can_lead: bool,
     /// True if the store has no space for appends.
     pub is_full: bool,

@@ -31,12 +31,13 @@ use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, Ordering, compiler_fen
 use memmap2::{MmapMut, MmapRaw};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::PAGE_BYTES;
 use super::changes::Changes;
 use super::os::{
     coarse_steady_ms, detach_file, find_cached, populate, prefer_huge_pages, release_pages,
     request_pages, unmap,
 };
-use super::resident::{PAGE_BYTES, PART_BYTES, PageCache, Residency, with_read_ahead};
+use super::resident::{PART_BYTES, PageCache, Residency, with_read_ahead};
 use super::{Access, File};
 use crate::base::sync::{Mutex, MutexGuard};
 use crate::base::watermark::Published;

@@ -263,8 +263,8 @@ pub trait Disk: Send + Sync + Debug {
     fn remove(&self, path: &Path) -> Result<()>;
 }
 
-/// The smallest page size of all supported systems.
-const MIN_PAGE_BYTES: u64 = 4096;
+/// The smallest page size of all supported systems, and the smallest unit that a device reads.
+pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// An open file. Its length is fixed.
 pub trait File: Send + Sync + Debug {
@@ -352,7 +352,7 @@ pub trait File: Send + Sync + Debug {
 /// Returns the writes of [`File::write_head_last`] in order. The kernel does not interrupt a write
 /// within a page, so that one is not split.
 fn head_last(at: u64, bytes: &[u8], head: usize) -> [(u64, &[u8]); 2] {
-    let is_within_page = at % MIN_PAGE_BYTES + bytes.len() as u64 <= MIN_PAGE_BYTES;
+    let is_within_page = at % PAGE_BYTES + bytes.len() as u64 <= PAGE_BYTES;
     let head = if is_within_page { bytes.len() } else { head.min(bytes.len()) };
     let (head, rest) = bytes.split_at(head);
     [(at + head.len() as u64, rest), (at, head)]

@@ -8,8 +8,7 @@ use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 
-/// The unit in which pages are counted. The pages of the system may be larger.
-pub(super) const PAGE_BYTES: u64 = 4096;
+use super::PAGE_BYTES;
 
 /// Size of a part of a map: the system is asked about all of its pages at once.
 pub(super) const PART_BYTES: u64 = PAGE_BYTES * u64::BITS as u64;

@@ -372,7 +372,7 @@ fn clocks_return_milliseconds_since_1970() {
 /// killed there. Regression: RocketMQ kept an index entry without its tag code.
 #[test]
 fn a_killed_write_leaves_everything_or_no_complete_head() {
-    const PAGE: usize = MIN_PAGE_BYTES as usize;
+    const PAGE: usize = PAGE_BYTES as usize;
     for (at, head) in (0..PAGE).step_by(4).flat_map(|at| [(at, 8), (at, 12)]) {
         let mut file = vec![0; 4 * PAGE];
         let bytes = vec![1; PAGE + 900];

@@ -5,15 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::offsets::Position;
-use crate::disk::{Access, File, Map};
+use crate::disk::{Access, File, Map, PAGE_BYTES};
 use crate::error::Result;
 use crate::key_index::file::{
     BEGIN, BEGIN_MS, END, END_MS, ENTRY_BYTES, HASH, INDEX_HEADER_BYTES, IndexFile, SLOT_BYTES,
     Summary, USED,
 };
-
-/// Length of a page in bytes.
-const PAGE_BYTES: u64 = 4096;
 
 /// Bytes of slots that are prepared at once. This is a huge page, since new entries and lookups
 /// access slots all over the file.

@@ -271,6 +271,12 @@ impl Log {
         }
     }
 
+    /// Returns true if an append or a flush is running.
+    #[must_use]
+    pub fn is_writing(&self) -> bool {
+        self.flushing.try_lock().is_none() || self.tail.try_lock().is_none()
+    }
+
     /// Blocks until all appends that began before the call have ended.
     pub fn wait_for_appends(&self) {
         drop(self.tail.lock());

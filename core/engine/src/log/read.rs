@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::watermark::Published;
-use crate::disk::{Access, Map, Slice, is_out_of_resources};
+use crate::disk::{Access, Map, PAGE_BYTES, Slice, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Log, Suspects};
 use crate::record::{MIN_RECORD_BYTES, MessageView};
@@ -16,9 +16,6 @@ use crate::segment::{Segment, SegmentList};
 
 /// The last bytes of the log are in memory until they are flushed, so they need no check.
 const FRESH_BYTES: u64 = 256 * 1024;
-
-/// The smallest unit that a device fails to read.
-const PAGE_BYTES: u64 = 4096;
 
 /// A reader's view of the log: the segments, the start and the readable end as of its creation. It
 /// maps segments on demand and keeps them mapped.

@@ -7,7 +7,7 @@ use spanlog::{
     Assignment, CursorOptions, Disk, ErrorKind, MemDisk, Message, NodeRole, Position, QueueOffset,
     ReadLimits, RepairPlan, ReplicationState, Seek, Store, Verification,
 };
-use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, check, survivors, try_append};
 
@@ -334,4 +334,28 @@ fn a_corrupt_role_is_reported_and_does_not_prevent_reading() {
     let error = machine.try_open().unwrap_err();
     assert_eq!((error.kind(), error.path()), (ErrorKind::Corrupt, Some(path.as_path())));
     check(&machine.open_read_only(), 0..5);
+}
+
+/// It keeps its lease and its followers, so only its own report can have it replaced.
+#[test]
+fn leader_whose_disk_hangs_cannot_lead() {
+    let [first, second] = group();
+    let disk = Arc::new(FaultDisk::new(first.disk.clone()));
+    let leader = first.with(&[("peer_timeout", "1s")]).open_on(disk.clone()).unwrap();
+    let follower = second.open();
+    elect(&leader, 1, &[&follower]);
+    append(&leader, 0..1);
+    let mut has_hung = false;
+    // The pause may catch the flush of another file instead.
+    while !has_hung {
+        let pause = disk.pause(Operation::Sync);
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| leader.append(&Message::new(TOPIC, 0, b"")).unwrap());
+            pause.wait();
+            wait_for(&leader, |report| !report.can_lead || writer.is_finished());
+            has_hung = !writer.is_finished();
+            pause.wait();
+        });
+    }
+    wait_for(&leader, |report| report.can_lead);
 }

@@ -47,12 +47,12 @@ command takes no lock and changes no file, and the program of the store can star
 time. If the program opens the store with `shared`, its counters, its moves, and disks on which its
 writes hang are shown too.
 
-Otherwise the command opens the store with --shared, delivers delayed messages, and reopens the
-store if it is poisoned. SIGINT and SIGTERM close the store; the exit code is then 0.
+Otherwise the command opens the store with --shared, and delivers delayed messages. SIGINT and
+SIGTERM close the store; the exit code is then 0.
 
 With --etcd, the store is a node of a group that elects its leader, and --min-followers is 1 unless
 given. Programs in any language use the node by opening its store with the option shared, before or
-after this command. A leader that gets a signal hands over to another node first.
+after this command. A leader that gets a signal hands over first. A poisoned store is reopened.
 
 Without --etcd, only the replication options of the store's owner apply. If another process has
 opened the store first, this command takes over when that process ends. With --read-only it never
@@ -191,10 +191,11 @@ impl Server<'_> {
                 report => report?,
             };
             self.print(&report)?;
+            let is_unwell = self.args.etcd.is_given() && !report.can_lead;
             // Once is enough: if another program owns the store, reopening it here does not help.
-            if !report.can_lead && self.poisoned != Some(report.incarnation) {
+            if is_unwell && self.poisoned != Some(report.incarnation) {
                 sleep(RETRY);
-                if store.metrics().is_ok_and(|metrics| metrics.is_poisoned) {
+                if store.flush().is_err_and(|error| error.kind() == ErrorKind::Poisoned) {
                     log::warn!("reopening the store, which is poisoned");
                     self.poisoned = Some(report.incarnation);
                     break;

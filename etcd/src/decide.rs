@@ -278,7 +278,7 @@ impl Decider {
         decision
     }
 
-    /// Returns the group with the followers that have caught up, and without those that have failed.
+    /// Returns the group with the followers that have caught up, and without the failed ones.
     fn with_current_members(&self, facts: Facts<'_>, group: &Group, term: &Term) -> Group {
         let Facts { view, report, now_ms } = facts;
         let mut next = Group { min_followers: report.min_followers, ..group.clone() };

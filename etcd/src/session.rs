@@ -5,6 +5,7 @@
 //! expired token.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
@@ -254,7 +255,8 @@ impl Shared {
                 let lease = std::mem::take(&mut self.lock().lease);
                 if lease != 0 {
                     log::warn!("the store does not answer: this node leaves its group for now");
-                    within(limit, client.lease_revoke(lease)).await?;
+                    // It may have ended already, and otherwise ends soon.
+                    let _ = within(limit, client.lease_revoke(lease)).await;
                 }
                 within(limit, client.get(&*self.scope, None)).await?;
             }
@@ -302,11 +304,14 @@ fn read(path: &Path) -> Result<String> {
 /// Returns the innermost cause. The texts around it say only "transport error".
 fn describe(error: &EtcdError) -> String {
     let outer: &dyn std::error::Error = match error {
-        EtcdError::GRpcStatus(status) => status,
+        EtcdError::GRpcStatus(status) => match status.source() {
+            Some(cause) => cause,
+            None => return status.message().to_owned(),
+        },
         EtcdError::TransportError(error) => error,
         EtcdError::IoError(error) => error,
         error => error,
     };
-    let causes = std::iter::successors(Some(outer), |error| error.source());
+    let causes = std::iter::successors(Some(outer), |&error| error.source());
     causes.last().unwrap_or(outer).to_string()
 }

@@ -8,6 +8,7 @@ from contextlib import ExitStack
 
 import pytest
 from etcd import Etcd
+from hosts import find_obstacle
 from server import HANG_TIMEOUT, wait_until
 
 # No lease ends during a test, so what happens does not wait for one, nor depend on the load.
@@ -154,25 +155,61 @@ def test_a_node_stays_in_its_group_when_a_program_owns_its_store(create_etcd, cr
     assert b"another process connects the store to etcd" in refused.stderr
 
     # The program knows nothing of the group.
-    agent = node.process
-    program = node.serve().process
-    try:
-        node.process = agent
-        node.stop()
-        wait_until(lambda: node.report()["group"] is None)
-        node.serve(*flags(node, etcd))
-        wait_for_members(etcd, nodes)
-        wait_until(lambda: run(node, "promote").returncode == 0)
-        append(nodes, "first")
+    program = create_node("program")
+    program.root = node.root
+    program.serve()
+    node.stop()
+    wait_until(lambda: '"group":null' in program.output)
+    node.serve(*flags(node, etcd))
+    wait_for_members(etcd, nodes)
+    wait_until(lambda: run(node, "promote").returncode == 0)
+    append(nodes, "first")
 
-        # The agent still runs, but must not keep a store that hangs in the lead.
-        program.send_signal(signal.SIGSTOP)
-        append([other for other in nodes if other is not node], "second")
-    finally:
-        program.kill()
-        program.wait()
+    # The agent still runs, but must not keep a store that hangs in the lead.
+    program.process.send_signal(signal.SIGSTOP)
+    append([other for other in nodes if other is not node], "second")
+    program.kill()
     wait_for_members(etcd, nodes)
     append(nodes, "third")
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        "fsync,fdatasync,msync:error=EIO",
+        "fsync,fdatasync,msync:delay_enter=600s",
+        "pwrite64,pwritev,getxattr,lgetxattr,fgetxattr:error=EIO",
+    ],
+)
+def test_a_leader_with_a_sick_disk_is_replaced_and_returns(create_etcd, create_node, fault):
+    # Attaching to a process needs root too.
+    if obstacle := find_obstacle():
+        pytest.skip(obstacle)
+    etcd = create_etcd()
+    nodes = [create_node(name) for name in "abc"]
+    for node in nodes:
+        node.timeouts = ("--peer-timeout=5s", "--replication-timeout=2s")
+        node.serve(*flags(node, etcd), SMALL_SEGMENTS, LONG_LEASE)
+    wait_for_members(etcd, nodes)
+    append(nodes, "first")
+    leader = find_leader(nodes)
+    writer = [os.environ["SPANLOG"], "append", "--root", leader.root, "--topic=other", "x"]
+    writers = []
+
+    def has_failed_over():
+        if not writers or writers[-1].poll() is not None:
+            writers.append(subprocess.Popen(writer))
+        return state(etcd)["leader"] != leader.address
+
+    options = (f"--trace={fault.split(':')[0]}", f"--inject={fault}", f"-p{leader.process.pid}")
+    with subprocess.Popen(["strace", "-fqo/dev/null", *options]) as strace:
+        try:
+            wait_until(has_failed_over)
+        finally:
+            strace.kill()
+    writers[-1].wait(HANG_TIMEOUT)
+    append(nodes, "second")
+    wait_for_members(etcd, nodes)
 
 
 def test_only_force_helps_after_etcd_has_lost_its_keys(create_etcd, create_node):

@@ -287,7 +287,7 @@ fn rocketmq(step: &Step) -> Result<()> {
 }
 
 fn chaos(step: &Step) -> Result<()> {
-    tools::system(step, &[tools::IP])?;
+    tools::system(step, &[tools::IP, tools::STRACE])?;
     demo::use_group(step)?;
     step.sh.change_dir("tests/cluster");
     // With -rP, the log shows the measured times.

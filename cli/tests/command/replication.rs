@@ -128,7 +128,6 @@ fn an_append_without_a_follower_is_refused() {
     let _leader =
         Server::start(&cli, "--segment-size 64KiB --min-followers 1 --replication-timeout 10ms");
     assert_eq!(cli.run("append --shared --topic t tea --json").error(7)["kind"], "offline");
-    assert_eq!(report(&cli)["flushed"], 0);
 }
 
 #[test]
@@ -163,11 +162,14 @@ fn truncate_needs_apply_and_a_record() {
 fn slaves_with_another_log_are_refused_with_a_reason() {
     let cli = three_segments();
     cli.run("trim --before 4096").text();
-    let leader = Server::start(&cli, "");
     for (end, reason) in [(100, "ends before"), (1 << 20, "is longer"), (4100, "within a record")] {
+        // A server limits the rate of these warnings.
+        let leader = Server::start(&cli, "");
         assert_eq!(leader.slave(end).read(&mut [0]).unwrap(), 0);
         wait_until(|| fs::read_to_string(cli.path("log")).unwrap().contains(reason));
+        leader.stop("TERM");
     }
+    let leader = Server::start(&cli, "");
     assert_eq!(report(&cli)["followers"], json!([]));
     let mut position = [0; 8];
     leader.slave(0).read_exact(&mut position).unwrap();

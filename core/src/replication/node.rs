@@ -92,11 +92,11 @@ impl NodeState {
         self.member.clone().unwrap_or_default()
     }
 
-    /// Returns true if the log has been writing without progress for `peer_timeout`. A leader whose
-    /// disk hangs still has its lease and its followers, so nothing else would replace it.
+    /// Returns true if the log has been writing without progress for half of `peer_timeout`. A
+    /// leader whose disk hangs still has its lease and followers, so nothing else would replace it.
     fn hangs(&mut self, log: &Log) -> bool {
         let flushed = log.flushed();
-        let timeout = self.options.peer_timeout;
+        let timeout = self.options.peer_timeout / 2;
         let same = self.writing.filter(|(position, _)| *position == flushed);
         self.writing =
             log.is_writing().then(|| same.unwrap_or((flushed, Deadline::after(timeout))));
@@ -323,6 +323,7 @@ impl Node {
         let engine = &self.engine;
         let log = &engine.log;
         let is_full = engine.is_full();
+        let has_disk = !log.is_end_offline();
         let state = &mut *self.state.lock();
         let mut report = state.report.clone();
         match &mut state.role {
@@ -340,7 +341,7 @@ impl Node {
         }
         let member = state.member();
         let flushed = log.flushed();
-        let can_write = self.check_log().is_ok() && !state.hangs(log);
+        let can_write = has_disk && self.check_log().is_ok() && !state.hangs(log);
         let is_whole = self.has_journal && !member.lacks_journal && !state.has_corrupt_tail;
         Replication {
             group: state.options.group.clone(),

@@ -271,6 +271,13 @@ impl Log {
         }
     }
 
+    /// Returns true if the last segment is in a directory that is offline.
+    #[must_use]
+    pub fn is_end_offline(&self) -> bool {
+        let directory = self.snapshot().last().map(|last| last.directory());
+        directory.and_then(|id| self.directories.drive(id)).is_some_and(|drive| !drive.is_online())
+    }
+
     /// Returns true if an append or a flush is running.
     #[must_use]
     pub fn is_writing(&self) -> bool {

@@ -123,13 +123,29 @@ fn an_owner_that_waits_for_followers_is_not_unresponsive() {
     let listen = Some(([127, 0, 0, 1], 0).into());
     let mut leader = options().peer_listen(listen).min_followers(1);
     leader.set("peer_allow_plain", "127.0.0.1").unwrap();
-    let owner = Store::open(&dir, leader.replication_timeout(20 * SHORT)).unwrap();
+    let _owner = Store::open(&dir, leader.replication_timeout(20 * SHORT)).unwrap();
     let client = answered(|| Store::open(&dir, options().owner_timeout(5 * SHORT)));
     let kind = answered(|| match client.append(&Message::new("jobs", 0, b"job")) {
         Err(error) if error.kind() != ErrorKind::Unresponsive => Ok(error.kind()),
         outcome => outcome.map(|_| panic!("no follower has the message")),
     });
     assert_eq!(kind, ErrorKind::Offline);
+}
+
+/// The new owner is a new node, which may have followed another leader in between.
+#[test]
+fn a_commit_reports_that_a_replicated_store_has_a_new_owner() {
+    let dir = tempdir().unwrap();
+    let mut leader = options().peer_listen(Some(([127, 0, 0, 1], 0).into()));
+    leader.set("peer_allow_plain", "127.0.0.1").unwrap();
+    let owner = Store::open(&dir, leader.clone()).unwrap();
+    let client = Store::open(&dir, leader).unwrap();
+    let cursor = workers(&client);
+    put(&client, "job");
+    cursor.ack(lease(&cursor, LONG).unwrap().0).unwrap();
+    owner.close().unwrap();
+    assert_eq!(kind(cursor.commit()), ErrorKind::LeaseLost);
+    cursor.commit().unwrap();
 }
 
 #[test]

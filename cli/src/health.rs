@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use serde::{Serialize, Serializer};
-use spanlog::{DirectoryReport, ErrorKind, Loss, Replication, ReplicationState, Role};
+use spanlog::{DirectoryReport, ErrorKind, Loss, Replication, Role};
 
 use crate::failure::{Cause, Failure};
 use crate::losses;
@@ -313,25 +313,15 @@ impl Health {
         }
         // The files only have the saved role.
         let replication = reports.replication.as_ref().filter(|_| reports.is_from_owner);
-        if let Some(report) = replication
-            && !matches!(report.state, ReplicationState::Leading | ReplicationState::Following)
-        {
-            let title = format!("replication is in the state {}", report.state);
-            self.add(Kind::Replication, title, report.problem.clone().unwrap_or_default());
-            self.advise("show the details", "replication");
-        } else if let Some(report) = replication.filter(|report| lacks_followers(report)) {
-            let detail =
-                format!("appends need {}", counted(report.min_followers.into(), "follower"));
-            self.add(Kind::Replication, "too few followers are in sync", detail);
+        if let Some(Replication { state, problem: Some(problem), .. }) = replication {
+            self.add(
+                Kind::Replication,
+                format!("replication has a problem while {state}"),
+                problem,
+            );
             self.advise("show the details", "replication");
         }
     }
-}
-
-fn lacks_followers(report: &Replication) -> bool {
-    let followers = report.followers.iter();
-    let in_sync = followers.filter(|follower| follower.is_connected && follower.is_in_sync);
-    report.state == ReplicationState::Leading && in_sync.count() < report.min_followers as usize
 }
 
 /// Returns the reason why appends are refused, if they are.

@@ -82,7 +82,7 @@ fn parse_address(text: &str) -> Result<String> {
 
 fn parse_lease(text: &str) -> Result<Duration> {
     match parse_duration_ms(text)? {
-        ms @ 1000..=3_600_000 if ms % 1000 == 0 => Ok(Duration::from_millis(ms)),
+        ms @ 1000..=3_600_000 if ms.is_multiple_of(1000) => Ok(Duration::from_millis(ms)),
         _ => Err(invalid("expected whole seconds from 1s to 1h")),
     }
 }

@@ -170,7 +170,9 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         // Waiting for the thread would panic inside another runtime.
-        self.runtime.take().map(Runtime::shutdown_background);
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 

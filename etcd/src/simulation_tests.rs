@@ -167,7 +167,9 @@ impl World {
     fn kill(&mut self, at: usize) {
         let incarnation = std::mem::take(&mut self.machines[at].incarnation);
         self.machines[at].links.clear();
-        self.machines.iter_mut().for_each(|machine| drop(machine.links.remove(&incarnation)));
+        for machine in &mut self.machines {
+            machine.links.remove(&incarnation);
+        }
     }
 
     fn is_running(&self, at: usize) -> bool {
@@ -227,7 +229,9 @@ impl World {
         let view = is_online.then_some(&machine.view);
         let decision = machine.decider.as_mut().unwrap().decide(view, &report, now_ms);
         let revision = machine.view.revision;
-        decision.assignment.into_iter().for_each(|assignment| machine.assign(assignment));
+        if let Some(assignment) = decision.assignment {
+            machine.assign(assignment);
+        }
         if let Some(group) = decision.swap {
             let is_late = self.is_hostile && self.below(4) == 0;
             if is_late {

@@ -49,8 +49,12 @@ pub struct Journal {
     replicates: AtomicBool,
     /// The options in the map replace those of the store. The leader of a standby keeps its own.
     adopts_policy: AtomicBool,
+    /// A change of the options has begun, and was not committed yet.
+    commits_policy: AtomicBool,
     /// The store copies a RocketMQ master, which has no changes to send.
     has_master: bool,
+    /// The file was missing when the store was opened, and the log no longer has all changes.
+    pub was_lost: bool,
     /// The state, or the reason why the journal cannot be used.
     state: Mutex<Result<State>>,
     /// Held during a flush.
@@ -86,11 +90,15 @@ impl Journal {
             other => Ok(other?),
         };
         let is_usable = state.is_ok() && !engine.options.read_only;
+        let queue = engine.queues.find(JOURNAL_TOPIC, 0);
+        let has_expired = queue.is_some_and(|queue| queue.bounds().min > QueueOffset::ZERO);
         let journal = Arc::new(Self {
             engine: Arc::clone(engine),
             replicates: AtomicBool::new(false),
             adopts_policy: AtomicBool::new(false),
+            commits_policy: AtomicBool::new(false),
             has_master: options.master.is_some(),
+            was_lost: is_usable && has_expired && engine.disk.stat(&path)?.is_none(),
             state: Mutex::new(state),
             flushing: Mutex::default(),
             policy: Mutex::default(),
@@ -202,11 +210,18 @@ impl Journal {
         }
         // First, because a shorter retention may be what makes room for the commit.
         let made = engine.configure(changes)?;
-        // Also if nothing has changed: an earlier call may have failed to commit.
-        if term != 0 && engine.log.check_unfenced().is_ok() && has_group_options(changes) {
+        if term == 0 || engine.log.check_unfenced().is_err() || !has_group_options(changes) {
+            return Ok(made);
+        }
+        // An earlier call may have failed to commit. Otherwise a client that only repeats the
+        // options must not wait for followers.
+        let is_saved = self.read(|values| values.get(POLICY) == Some(&policy))?;
+        if !is_saved || self.commits_policy.load(Ordering::Relaxed) {
+            self.commits_policy.store(true, Ordering::Relaxed);
             self.write(&mut [(POLICY.to_owned(), Some(policy))])?;
             drop(applied);
             self.check_term(term, self.commit())?;
+            self.commits_policy.store(false, Ordering::Relaxed);
         }
         Ok(made)
     }
@@ -386,14 +401,22 @@ impl Journal {
         self.replicates.store(true, Ordering::Relaxed);
     }
 
+    /// Replaces a journal that cannot be used by an empty one. Requires: the log is fenced, and the
+    /// caller has saved that it needs the leader's whole map.
+    #[cfg(feature = "replication")]
+    pub fn start_again(&self) -> Result<()> {
+        let engine = &self.engine;
+        log::warn!("replacing the corrupt cursors and state with those of the leader");
+        super::file::write_file(engine.disk.as_ref(), &journal_path(&engine.root), Values::new())?;
+        *self.state.lock() = Ok(State::open(engine)?);
+        Ok(())
+    }
+
     /// Prepares for following a leader, durably. The log may have been truncated: other records of
     /// changes will take those offsets, and the first of them replace the whole map. If the log has
     /// no such record, the entries of the map are changes that the group never got.
     #[cfg(feature = "replication")]
     pub fn start_following(&self) -> Result<()> {
-        if !self.is_usable() {
-            return Ok(());
-        }
         self.engine.index_appended();
         let next = next_offset(&self.engine);
         self.with(|state| {

@@ -136,6 +136,10 @@ impl Upstream<'_> {
         // These may describe records that are gone, at positions that others will take.
         log.flush_to(log.appended())?;
         remove_stale_snapshot(engine)?;
+        if !node.journal.is_usable() {
+            node.save(&changing, |member| member.lacks_journal = true)?;
+            node.journal.start_again()?;
+        }
         node.journal.start_following()?;
         node.save(&changing, |member| {
             member.group_id = self.status.group_id;

@@ -71,6 +71,9 @@ impl Replica {
             node.step_down(&node.changing.lock(), reason);
         }
         node.state.lock().member = member?;
+        if node.journal.was_lost && !is_alone && !is_leader && options.master.is_none() {
+            node.save(&node.changing.lock(), |member| member.lacks_journal = true)?;
+        }
         Ok(())
     }
 

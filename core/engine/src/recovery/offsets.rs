@@ -40,8 +40,10 @@ impl Survey {
         let mut checked = if checks_files { self.queues.all() } else { Vec::new() };
         // The others are rebuilt on first use.
         checked.retain(|queue| queue.open().is_ok());
+        // Later records are not missing: they are indexed when they are acknowledged again.
+        let visible = self.acknowledged.map_or(end, |acknowledged| acknowledged.min(end));
         for queue in &checked {
-            if let Some(found) = queue.end_in_files(end)? {
+            if let Some(found) = queue.end_in_files(visible)? {
                 raise(&mut ends, &(queue.topic().to_owned(), queue.id()), found);
             }
         }

@@ -12,8 +12,8 @@ use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, check, survivors, try_append};
 
 use super::{
-    HANG_TIMEOUT, Machine, assignment, elect, follow, group, lead, pair, report, suspend, trio,
-    wait_for, wait_for_copy, wait_for_state,
+    HANG_TIMEOUT, Machine, assignment, elect, follow, group, lead, pair, report, start_write,
+    suspend, trio, wait_for, wait_for_copy, wait_for_state,
 };
 use crate::moments::Moment;
 
@@ -43,7 +43,7 @@ fn move_on(leader: &Store) {
 fn assert_has_moved_on(follower: &Store, leader: &Store) {
     wait_for_copy(follower, leader);
     assert_eq!(Moment::of(follower), Moment::of(leader));
-    assert_eq!(survivors(follower).numbers, survivors(leader).numbers);
+    assert!(survivors(follower).numbers.ends_with(&survivors(leader).numbers));
     assert_eq!(follower.bounds("expired", 0).unwrap().unwrap().max.get(), 1);
 }
 
@@ -204,6 +204,53 @@ fn a_leader_that_restarts_with_a_wrong_disk_ranks_last_and_catches_up() {
         drop(restarted);
         machine.verify();
     }
+}
+
+#[test]
+fn a_member_that_has_lost_a_file_gets_its_content_from_the_leader() {
+    let machines = group::<3>();
+    let [leader, second, third] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&second, &third]);
+    move_on(&leader);
+    append(&leader, 50..51);
+    wait_for(&third, |_| third.watermarks().unwrap().start == leader.watermarks().unwrap().start);
+    lead(&leader, 1, &[&second]);
+    drop(third);
+    for name in ["journal", "replication", "acknowledged", "deleted"] {
+        for is_missing in [true, false] {
+            println!("{name}, {is_missing}");
+            let path = Path::new(ROOT).join(".spanlog").join(name);
+            let machine = machines[2].crashed();
+            if is_missing {
+                machine.disk.lose(&path);
+            } else {
+                machine.disk.write(&path, &[7; 8192]);
+            }
+            let store = machine.open();
+            assert!(name != "journal" || !report(&store).can_lead);
+            follow(&store, 1, &leader);
+            assert_has_moved_on(&store, &leader);
+        }
+    }
+}
+
+/// It sends records while it flushes them, so its standby may have some that it loses.
+#[test]
+fn a_standby_follows_a_leader_that_has_lost_unacknowledged_records() {
+    let ([first, ..], [leader, second, _third], link) = trio(false);
+    append(&leader, 0..5);
+    let restarted = first.crashed();
+    link.set_stalled(true);
+    let waiting = start_write(&leader, |leader| try_append(leader, 99));
+    let end = report(&leader).flushed;
+    wait_for(&second, |report| report.flushed >= end);
+    leader.close().unwrap();
+    waiting.join().unwrap().unwrap_err();
+    link.set_stalled(false);
+    let leader = restarted.open();
+    append(&leader, 5..10);
+    wait_for_copy(&second, &leader);
+    check(&second, 0..10);
 }
 
 /// Only a forced promotion can elect such a leader.

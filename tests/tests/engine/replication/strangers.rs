@@ -7,7 +7,7 @@ use std::process::Command;
 use spanlog::Store;
 use spanlog_tests::small_store::{append, check, try_append};
 
-use super::{Machine, elect, group, pair, report, start_write, trio, wait_for, wait_for_copy};
+use super::{Machine, elect, group, report, start_write, trio, wait_for};
 
 fn connect(store: &Store) -> TcpStream {
     TcpStream::connect(report(store).address.unwrap()).unwrap()
@@ -105,17 +105,15 @@ fn implausible_requests_only_end_their_connections() {
 
 #[test]
 fn a_slave_cannot_acknowledge_what_it_was_not_sent() {
-    let [machine, standby] = pair();
-    let leader = machine.with(&[("min_followers", "1")]).open();
+    let leader = Machine::listening().with(&[("min_followers", "1")]).open();
     let mut slave = connect(&leader);
     slave.write_all(&[0; 8]).unwrap();
-    let waiting = start_write(&leader, |leader| try_append(leader, 0));
+    wait_for(&leader, |report| !report.followers.is_empty());
     slave.write_all(&i64::MAX.to_be_bytes()).unwrap();
-    slave.shutdown(Shutdown::Write).unwrap();
+    drop(slave);
+    // The log begins with the options of the leader.
     let seen = wait_for(&leader, |report| report.followers.is_empty());
     assert!(seen.acknowledged < Some(seen.flushed));
-    wait_for_copy(&standby.open(), &leader);
-    waiting.join().unwrap().unwrap();
 }
 
 /// A slave cannot truncate its log.

@@ -1,23 +1,24 @@
 //! Records that a leader has written, but that its followers have not acknowledged: no reader sees
 //! them, and a failover removes them from open stores.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use spanlog::{
-    Boundary, CursorOptions, ErrorKind, KeyQuery, Message, Position, QueueOffset, ReadLimits,
+    Boundary, CursorOptions, Disk, ErrorKind, KeyQuery, Message, Position, QueueOffset, ReadLimits,
     ReplicationState, Result, Seek, Store, StoreCopy,
 };
 use spanlog_tests::fault_disk::FaultDisk;
-use spanlog_tests::small_store::{TOPIC, append, check, try_append};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, check, try_append};
 
 use super::healing::follow_with_power_failures;
 use super::{
     HANG_TIMEOUT, Machine, elect, elect_linked, follow, group, lead, log_from, report, start_write,
     suspend, trio, wait_for, wait_for_copy,
 };
-use crate::moments::Moment;
+use crate::moments::{History, Moment};
 
 const SECOND: QueueOffset = QueueOffset::new(1);
 
@@ -202,6 +203,42 @@ fn a_failover_removes_all_traces_of_unacknowledged_writes_from_open_stores() {
     machines[..2].iter().for_each(Machine::verify);
 }
 
+/// That file is not flushed, so a power failure can leave it behind everything that is.
+#[test]
+fn an_old_acknowledged_position_only_hides_messages_until_the_group_is_back() {
+    let machines = group::<2>();
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    let path = Path::new(ROOT).join(".spanlog/acknowledged");
+    let old = machines[0].disk.read(&path).unwrap().unwrap();
+    let mut history = History::new(&leader, 3);
+    (0..40).for_each(|_| history.step(&leader));
+    keyed(&leader, "a").unwrap();
+    let id = leader.prepare(&Message::new("decided", 0, b"")).unwrap();
+    leader.rollback(&id).unwrap();
+    leader.prepare(&Message::new("open", 0, b"")).unwrap();
+    wait_for_copy(&follower, &leader);
+    for store in [&leader, &follower] {
+        store.wait_indexed().unwrap();
+        store.wait_keys_indexed().unwrap();
+    }
+    let expected = Moment::of(&leader);
+    let machines = machines.map(|machine| machine.with_disk(machine.disk.kill()));
+    drop((leader, follower));
+
+    machines.iter().for_each(|machine| machine.disk.write(&path, &old));
+    let stores = machines.each_ref().map(Machine::open);
+    for (leader, follower, epoch) in [(&stores[0], &stores[1], 2), (&stores[1], &stores[0], 3)] {
+        elect(leader, epoch, &[follower]);
+        assert_sees(leader, &["a"]);
+        assert_eq!(Moment::of(leader), expected);
+        assert!(leader.append(&Message::new("keyed", 0, b"").id("a")).unwrap().is_duplicate);
+        assert_eq!(leader.transactions(Duration::ZERO, 9).unwrap().len(), 1);
+    }
+    drop(stores);
+    machines.iter().for_each(Machine::verify);
+}
+
 #[test]
 fn a_new_leader_shows_its_last_records_only_when_its_followers_have_them() {
     let (_, [old, new, third], link) = trio(true);
@@ -237,6 +274,11 @@ fn a_duplicate_of_an_unacknowledged_message_is_not_acknowledged() {
     link.set_stalled(false);
     wait_for_copy(&follower, &leader);
     assert_sees(&follower, &["a"]);
+
+    link.set_stalled(true);
+    keyed(&leader, "b").unwrap_err();
+    leader.close().unwrap();
+    first.verify();
 }
 
 /// Retention moves a parked message to the end of the log, where a failover can remove it.

@@ -88,7 +88,7 @@ impl ConsumeQueue {
             return Ok(());
         }
         let mut changed = Vec::new();
-        if let Some(filler) = state.first_filler {
+        if let Some(filler) = self.first_filler(state)? {
             // A rebuild may have left stale entries, and RocketMQ reads a file from its start.
             let (first, end) = self.files.covered();
             if first < state.first && state.first < end {
@@ -104,6 +104,17 @@ impl ConsumeQueue {
         state.first_filler = None;
         self.forget_first(state, count);
         Ok(())
+    }
+
+    /// Returns the filler for the offsets before the entries in memory, if the files may lack it.
+    fn first_filler(&self, state: &Unwritten) -> Result<Option<IndexEntry>> {
+        let is_first = state.first > 0 && state.first == self.min.load(Ordering::Acquire);
+        if state.first_filler.is_some() || !is_first || self.files.get(state.first - 1)?.is_some() {
+            return Ok(state.first_filler);
+        }
+        // A power failure has kept the file of a queue that began here, but not its content.
+        let first = IndexEntry::decode(&state.entries).unwrap_or(IndexEntry::FILLER);
+        Ok(Some(IndexEntry::filler_before(first, self.files.segment_len())))
     }
 
     /// Removes `count` entries from memory, which the files contain.

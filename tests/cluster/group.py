@@ -108,6 +108,11 @@ class Machine(Node):
         assert self.processes["serve"].wait(HANG_TIMEOUT) == 0
         self.kill()
 
+    def close(self):
+        super().close()
+        # The disk is unmounted next, and would be missing after a failed test.
+        self.take_snapshot()
+
     def erase(self):
         run("find", self.root, "-mindepth", "1", "-delete")
 

@@ -17,7 +17,6 @@ use crate::args::Args;
 use crate::catalog::{self, DEAD_LETTER_PREFIX, Group, MAX_QUEUES, Settings, Topic};
 use crate::cluster::Cluster;
 use crate::producers::Producers;
-use crate::role::Role;
 use crate::status::{Refusal, Reply};
 use crate::subscription::{IDLE_TIMEOUT, Subscription};
 
@@ -48,6 +47,16 @@ pub struct Broker {
     auto_create: bool,
     /// By group and topic.
     subscriptions: Mutex<HashMap<(String, String), Arc<Subscription>>>,
+}
+
+/// What the broker remembers between two checks of its role.
+pub struct Role {
+    /// The epoch that the broker leads.
+    pub epoch: Option<u64>,
+    /// The topics of the command line, until the broker has led and saved them.
+    pub topics: Vec<(String, Topic)>,
+    /// The consumer groups of the command line, likewise.
+    pub groups: Vec<(String, Group)>,
 }
 
 impl Broker {

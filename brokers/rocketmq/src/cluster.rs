@@ -23,14 +23,16 @@ pub struct Cluster {
 impl Cluster {
     /// Publishes a change of the destination.
     pub fn update_destination(&self) {
-        let leader = self.leaders.get().into_iter().find(|leader| leader.group == self.group);
-        let new = leader.and_then(|Leader { epoch, client_address, client_addresses, .. }| {
-            let address = client_address.filter(|address| client_addresses.contains(address))?;
-            (address != self.address).then_some((epoch, address))
+        self.destination.send_if_modified(|current| {
+            let old = std::mem::replace(current, self.find_destination());
+            old != *current
         });
-        if *self.destination.borrow() != new {
-            self.destination.send_replace(new);
-        }
+    }
+
+    fn find_destination(&self) -> Destination {
+        let leader = self.leaders.get().into_iter().find(|leader| leader.group == self.group)?;
+        let address = leader.client_address.filter(|address| *address != self.address)?;
+        leader.client_addresses.contains(&address).then_some((leader.epoch, address))
     }
 
     /// Returns a copy of each queue for each group that has a running broker. A Java client would

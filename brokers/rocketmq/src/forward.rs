@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::cluster::Destination;
+use crate::cluster::{Cluster, Destination};
 
 /// Time that the leader has to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -19,9 +19,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(2);
 
 /// Decides which broker serves one connection. Without etcd, it has no receiver.
-pub struct Forwarder(pub Option<watch::Receiver<Destination>>);
+pub struct Forwarder(Option<watch::Receiver<Destination>>);
 
 impl Forwarder {
+    pub fn new(cluster: Option<&Cluster>) -> Self {
+        Self(cluster.map(|cluster| {
+            // Otherwise a new leader could pass the connection to the old one, and get it back.
+            cluster.update_destination();
+            cluster.destination.subscribe()
+        }))
+    }
+
     /// Connects to the leader. Returns `None` if this broker has to serve the client: it answers
     /// queries for routes even if it does not lead.
     pub async fn connect(&mut self) -> Option<TcpStream> {

@@ -8,23 +8,13 @@ use rocketmq_proxy::v2::Code;
 use spanlog::ReplicationState;
 use spanlog_cli::Outcome;
 
-use crate::broker::Broker;
-use crate::catalog::{self, Group, Topic};
+use crate::broker::{Broker, Role};
+use crate::catalog;
 use crate::status::{Refusal, Reply};
 use crate::takeover;
 
 /// How often the broker looks for a change of the leader.
 pub const ROLE_INTERVAL: Duration = Duration::from_millis(100);
-
-/// What the broker remembers between two checks of its role.
-pub struct Role {
-    /// The epoch that the broker leads.
-    pub epoch: Option<u64>,
-    /// The topics of the command line, until the broker has led and saved them.
-    pub topics: Vec<(String, Topic)>,
-    /// The consumer groups of the command line, likewise.
-    pub groups: Vec<(String, Group)>,
-}
 
 impl Broker {
     /// Fails unless the broker leads. Clients then retry, if possible with another group.

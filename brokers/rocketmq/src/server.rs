@@ -67,8 +67,7 @@ async fn serve_connection(
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     socket.set_nodelay(true)?;
     let shutdown = &grpc.broker.shutdown;
-    let cluster = grpc.broker.cluster.as_ref();
-    let mut forwarder = Forwarder(cluster.map(|cluster| cluster.destination.subscribe()));
+    let mut forwarder = Forwarder::new(grpc.broker.cluster.as_ref());
     if let Some(leader) = forwarder.connect().await {
         let forwarded = shutdown.run_until_cancelled(forwarder.forward(socket, leader)).await;
         return Ok(forwarded.unwrap_or(Ok(()))?);

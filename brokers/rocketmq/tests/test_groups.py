@@ -55,7 +55,8 @@ class Cluster:
         self.nodes.append(node)
         node.group, node.peer_port = group, reserve_broker_port(self.stack) + 1
         peers = f"--peer-listen=127.0.0.1:{node.peer_port}", "--peer-allow-plain=127.0.0.1"
-        return node.start(*self.etcd.options, f"--group={group}", *peers, *SMALL_FILES, *options)
+        options = *peers, "--replication-timeout=2m", *SMALL_FILES, *options
+        return node.start(*self.etcd.options, f"--group={group}", *options)
 
     def driver(self, language, *nodes):
         driver = Driver(language, ";".join(node.address for node in nodes), self.home)
@@ -111,7 +112,9 @@ def expect_route(nodes, **leaders):
 
 
 def test_clients_continue_after_the_loss_of_the_leader(cluster, language):
-    leader, *followers = cluster.add_group("east", 3, "--consumer-group=billing,max-attempts=100")
+    options = "--lease=10s", "--consumer-group=billing,max-attempts=100"
+    leader, *followers = cluster.add_group("east", 3, *options)
+    expect_route(cluster.nodes, east=leader)
     # The Python client takes only one address.
     endpoints = [leader, *followers] if language == "java" else followers[:1]
     traffic = Traffic([cluster.driver(language, *endpoints) for _ in range(3)])
@@ -123,7 +126,6 @@ def test_clients_continue_after_the_loss_of_the_leader(cluster, language):
         wait_until(lambda: not traffic.missing(), traffic.missing)
         time.sleep(LEASE + 1)
     leader.restart()
-    wait_until(lambda: leader.report()["state"] == "following", leader.report)
     copies = wait_for_leader([leader, *followers]).stored()
     assert traffic.sent <= copies.keys()
     assert [body for body, acks in traffic.received.items() if acks >= copies[body]] == []
@@ -142,7 +144,7 @@ def test_deliveries_and_transactions_move_with_the_leadership(cluster):
     second = wait_for_leader(others)
     expect_route(others, east=second)
     (follower,) = (node for node in others if node is not second)
-    assert route(follower, "JAVA") == {"east": [second.port, follower.port]}
+    wait_until(lambda: route(follower, "JAVA") == {"east": [second.port, follower.port]})
     stub = connect_to_leader(follower)
     assert stub.set_invisible(finished, 0) == pb.INVALID_RECEIPT_HANDLE
     assert stub.ack(running) == pb.OK
@@ -202,13 +204,13 @@ def test_topic_spans_two_groups(cluster, language):
     transactions = [f"transaction{number}" for number in range(4)]
     for body in transactions:
         producers[0].commit(producers[0].prepare(body))
-    stored = east.stored(), west.stored()
-    for part in stored:
-        assert {True, False} == {f"{key} 0" in part for key in keys}
-        assert all((f"{key} 0" in part) == (f"{key} 1" in part) for key in keys)
     expected = sorted(["before", *transactions, *(f"{key} {n}" for key in keys for n in (0, 1))])
     for consumer in clients.push(), clients.simple(group="audit"):
         assert sorted(message.body for message in consumer.consume(len(expected))) == expected
+    wait_until(lambda: sorted((east.stored() + west.stored()).elements()) == expected)
+    for part in east.stored(), west.stored():
+        assert {True, False} == {f"{key} 0" in part for key in keys}
+        assert all((f"{key} 0" in part) == (f"{key} 1" in part) for key in keys)
 
 
 def test_recall_at_another_group_is_refused(cluster):

@@ -139,6 +139,7 @@ impl Upstream<'_> {
         if !node.journal.is_usable() {
             node.save(&changing, |member| member.lacks_journal = true)?;
             node.journal.start_again()?;
+            node.state.lock().has_journal = true;
         }
         node.journal.start_following()?;
         node.save(&changing, |member| {

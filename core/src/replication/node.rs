@@ -38,8 +38,6 @@ pub struct Node {
     pub(super) cleaner: Arc<Cleaner>,
     pub(super) set_fenced: SetFenced,
     pub(super) incarnation: u64,
-    /// The journal was usable when the store was opened. Reports do not wait for its lock.
-    has_journal: bool,
     /// See [`Changing`]. Never held during a call of another node.
     pub(super) changing: Mutex<Incoming>,
     /// Held only briefly.
@@ -66,6 +64,8 @@ pub(super) struct NodeState {
     pub promotion: Promotion,
     /// No peer had a copy of a corrupt record that is not acknowledged yet.
     pub has_corrupt_tail: bool,
+    /// The journal is usable. Reports do not wait for its lock.
+    pub has_journal: bool,
     /// `flushed` at the last reports, if they all found a write under way, and when that hangs.
     writing: Option<(Position, Deadline)>,
     /// `state`, `problem`, `leader_end` and `diverged_at`, unless the node leads.
@@ -123,6 +123,7 @@ impl Node {
             peers: Vec::new(),
             promotion: Promotion::None,
             has_corrupt_tail: false,
+            has_journal: journal.is_usable(),
             writing: None,
             report: Replication::default(),
         };
@@ -132,7 +133,6 @@ impl Node {
             cleaner: Arc::clone(cleaner),
             set_fenced,
             incarnation: random_id(),
-            has_journal: journal.is_usable(),
             changing: Mutex::default(),
             state: Mutex::new(state),
             changed: Condvar::new(),
@@ -342,7 +342,7 @@ impl Node {
         let member = state.member();
         let flushed = log.flushed();
         let can_write = has_disk && self.check_log().is_ok() && !state.hangs(log);
-        let is_whole = self.has_journal && !member.lacks_journal && !state.has_corrupt_tail;
+        let is_whole = state.has_journal && !member.lacks_journal && !state.has_corrupt_tail;
         Replication {
             group: state.options.group.clone(),
             group_id: member.group_id,

@@ -133,8 +133,6 @@ impl Verification {
             first_gaps = Some(survey.snapshot.gaps());
             survey = Survey::read_only(&disk, root, &options.for_engine())?;
         }
-        // As after a crash, the indexes then lack the last records.
-        survey.clean &= survey.acknowledged.is_none_or(|end| end >= survey.flushed());
         // Loaded after the saved watermarks were read, so that they cannot be ahead of it.
         let limit = limit();
         let is_closed = survey.clean && limit.is_none() && !survey.has_unacknowledged();

@@ -684,9 +684,9 @@ table::operations! {
 
     /// Makes this store the leader. Does nothing if it is the leader already.
     ///
-    /// In a [`group`](crate::Options::group), this is a planned switchover: the leader completes its
-    /// appends and hands over, and the call returns when this store leads. Outside a group, nothing
-    /// can stop the old leader, so `force` is required.
+    /// In a [`group`](crate::Options::group), this is a planned switchover: the leader completes
+    /// its appends and hands over, and the call returns when this store leads. Outside a group,
+    /// nothing can stop the old leader, so `force` is required.
     ///
     /// A store opened with `read_only` and `shared` asks the owner, and never becomes it.
     ///

@@ -96,8 +96,8 @@
 //! - **Holds.** A [`Hold`](cleaner::Hold) keeps the segments of needed records from being deleted.
 //! - **The fence.** A [fenced](crate::log::Log::set_fenced) log refuses messages, and only accepts
 //!   the bytes of another log. The error is `NotLeader`.
-//! - **Acknowledgements.** After [`Engine::require_acks`], readers and appends wait until the caller
-//!   says that other nodes have the records.
+//! - **Acknowledgements.** After [`Engine::require_acks`], readers and appends wait until the
+//!   caller says that other nodes have the records.
 //! - **Steps.** The caller decides where the [steps](background::Step) run: on
 //!   [`Workers`](background::Workers), together with steps of its own, or in its own loop.
 #![deny(unsafe_code)]

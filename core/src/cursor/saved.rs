@@ -32,7 +32,7 @@ pub struct SavedCursors {
 impl SavedCursors {
     /// Loads the cursors. Truncates them to the ends of their queues, before new messages are
     /// stored there. If the end of the log may be offline, no messages are stored, and the cursors
-    /// are not changed.
+    /// are not changed. Neither are those of a node that has yet to learn what is acknowledged.
     pub fn recover(engine: &Engine, journal: &Arc<Journal>) -> Result<Self> {
         if engine.options.read_only {
             let error = Error::new(ErrorKind::Invalid, "the store was opened read-only");
@@ -46,7 +46,7 @@ impl SavedCursors {
                 Self::unusable(journal, error)
             }
         };
-        if engine.log.no_appends().is_none() {
+        if engine.log.no_appends().is_none() && engine.log.acknowledged().is_none() {
             truncate(saved.entries.values(), journal, &engine.queues)?;
         }
         Ok(saved)

@@ -34,6 +34,7 @@ impl ParkingState {
         is_selected: impl Fn(u32) -> bool,
         count: &mut u64,
     ) -> Result<()> {
+        self.wait_acknowledged(self.last_copy_end)?;
         self.read_destinations()?;
         let all = self.destinations.blocks.iter();
         let selected = all.filter(|((other, queue), _)| other == topic && is_selected(*queue));

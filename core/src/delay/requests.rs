@@ -148,6 +148,7 @@ impl ParkingState {
         is_wanted: impl Fn(&ParkedMessage) -> bool,
     ) -> Result<Vec<u64>> {
         self.engine.check_writable()?;
+        self.wait_acknowledged(self.last_copy_end)?;
         self.refresh()?;
         let scan = |offsets: &[u64]| {
             let mut found = Vec::new();

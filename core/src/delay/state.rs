@@ -58,6 +58,8 @@ pub struct ParkingState {
     ended: BTreeMap<Position, Position>,
     /// The position of the snapshot from which the log was replayed, or that a replay wrote.
     replayed_from: Position,
+    /// The end of the last copy. Its message is in the set again once it is acknowledged.
+    pub(super) last_copy_end: Position,
     /// What the last rounds of moves appended, with no other records between the rounds.
     pub(super) moved: Range<Position>,
     /// The last request for moves that would have freed too little, and `changed_to` at the time.
@@ -82,6 +84,7 @@ impl ParkingState {
             changed_to: Position::ZERO,
             ended: BTreeMap::new(),
             replayed_from: Position::ZERO,
+            last_copy_end: Position::ZERO,
             moved: Range::default(),
             futile: None,
             saved_bytes: 0,
@@ -187,7 +190,7 @@ impl ParkingState {
     }
 
     /// Fails unless the records below `end` can no longer be truncated.
-    fn wait_acknowledged(&self, end: Position) -> Result<()> {
+    pub(super) fn wait_acknowledged(&self, end: Position) -> Result<()> {
         let log = &self.engine.log;
         if log.acknowledged().is_none_or(|acknowledged| end <= acknowledged) {
             return Ok(());

@@ -100,7 +100,9 @@ impl ParkingState {
         let first = oldest.and_then(|(_, lane)| self.set.ids(lane..=lane).next());
         let Some(id @ (lane, offset)) = first else { return Ok(None) };
         if lane >= TIMER {
-            return self.end(id, append_delivered_or_moved).map(Some);
+            let len = self.end(id, append_delivered_or_moved)?;
+            self.last_copy_end = self.changed_to;
+            return Ok(Some(len));
         }
         // Moving a message with a delay level would postpone it.
         let mut is_due = true;

@@ -309,7 +309,6 @@ fn membership(mut element: Element, disk: &dyn Disk, path: &Path) -> Result<Elem
     element.add("is_leader", member.is_leader);
     element.add("min_followers", member.min_followers);
     element.add("former_leader", member.former_leader.unwrap_or_default());
-    element.add("lacks_journal", member.lacks_journal);
     for epoch in &member.epochs {
         element.add(
             "epoch",

@@ -13,8 +13,8 @@ use spanlog_engine::cleaner::Hold;
 use spanlog_engine::directory::OptionChange;
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{is_unreadable, with_remedy};
-use spanlog_engine::options::Options as EngineOptions;
+use spanlog_engine::layout::{discard, is_unreadable, with_remedy};
+use spanlog_engine::options::{OnDamage, Options as EngineOptions};
 use spanlog_engine::retention::{Holder, Reason};
 
 use crate::journal::content::{Content, ENDLESS};
@@ -23,7 +23,7 @@ use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, Moment, Values, change_bytes};
 use crate::journal::policy::{POLICY, apply_policy, encode_policy, has_group_options};
 use crate::journal::reading::load_file;
-use crate::journal::records::{Incoming, next_offset};
+use crate::journal::records::{INCOMPLETE, Incoming, next_offset};
 use crate::journal::state::{State, flush_log, journal_path, try_flush_log};
 use crate::options::Options;
 
@@ -51,10 +51,10 @@ pub struct Journal {
     adopts_policy: AtomicBool,
     /// A change of the options has begun, and was not committed yet.
     commits_policy: AtomicBool,
+    /// The map cannot be used, or has the entry [`INCOMPLETE`]. Only kept in a node.
+    is_incomplete: AtomicBool,
     /// The store copies a RocketMQ master, which has no changes to send.
     has_master: bool,
-    /// The file was missing when the store was opened, and the log no longer has all changes.
-    pub was_lost: bool,
     /// The state, or the reason why the journal cannot be used.
     state: Mutex<Result<State>>,
     /// Held during a flush.
@@ -85,20 +85,24 @@ impl Journal {
             {
                 let error = with_remedy(error);
                 log::warn!("cannot load the cursors and the state: {error}");
-                Err(error)
+                if options.replicates() && options.on_damage == OnDamage::Truncate {
+                    // The log or the leader has them.
+                    discard(engine.disk.as_ref(), &path)?;
+                    Ok(State::open(engine)?)
+                } else {
+                    Err(error)
+                }
             }
             other => Ok(other?),
         };
         let is_usable = state.is_ok() && !engine.options.read_only;
-        let queue = engine.queues.find(JOURNAL_TOPIC, 0);
-        let has_expired = queue.is_some_and(|queue| queue.bounds().min > QueueOffset::ZERO);
         let journal = Arc::new(Self {
             engine: Arc::clone(engine),
             replicates: AtomicBool::new(false),
             adopts_policy: AtomicBool::new(false),
             commits_policy: AtomicBool::new(false),
+            is_incomplete: AtomicBool::new(state.is_err()),
             has_master: options.master.is_some(),
-            was_lost: is_usable && has_expired && engine.disk.stat(&path)?.is_none(),
             state: Mutex::new(state),
             flushing: Mutex::default(),
             policy: Mutex::default(),
@@ -128,7 +132,18 @@ impl Journal {
         let state = guard.as_mut().map_err(|error| error.duplicate())?;
         let outcome = change(state);
         self.engine.unlogged.set(state.content.has_unlogged());
+        if self.engine.log.acknowledged().is_some() {
+            let is_incomplete = state.content.values().contains_key(INCOMPLETE);
+            self.is_incomplete.store(is_incomplete, Ordering::Relaxed);
+        }
         outcome
+    }
+
+    /// Returns true if the map lacks changes whose records were deleted or are corrupt. Takes no
+    /// lock.
+    #[cfg(feature = "replication")]
+    pub fn is_incomplete(&self) -> bool {
+        self.is_incomplete.load(Ordering::Relaxed)
     }
 
     /// Calls `visit` with the current values. In a store opened read-only, they belong to the last
@@ -401,22 +416,14 @@ impl Journal {
         self.replicates.store(true, Ordering::Relaxed);
     }
 
-    /// Replaces a journal that cannot be used by an empty one. Requires: the log is fenced, and the
-    /// caller has saved that it needs the leader's whole map.
-    #[cfg(feature = "replication")]
-    pub fn start_again(&self) -> Result<()> {
-        let engine = &self.engine;
-        log::warn!("replacing the corrupt cursors and state with those of the leader");
-        super::file::write_file(engine.disk.as_ref(), &journal_path(&engine.root), Values::new())?;
-        *self.state.lock() = Ok(State::open(engine)?);
-        Ok(())
-    }
-
     /// Prepares for following a leader, durably. The log may have been truncated: other records of
     /// changes will take those offsets, and the first of them replace the whole map. If the log has
     /// no such record, the entries of the map are changes that the group never got.
     #[cfg(feature = "replication")]
     pub fn start_following(&self) -> Result<()> {
+        if !self.is_usable() {
+            return Ok(());
+        }
         self.engine.index_appended();
         let next = next_offset(&self.engine);
         self.with(|state| {
@@ -438,16 +445,16 @@ impl Journal {
 
     /// Prepares for the first append of a leader. After a change of the leader, the whole map goes
     /// to the log, because other nodes may have changes that this one never got.
+    /// Requires: [`Journal::follow`] has applied the whole log.
     #[cfg(feature = "replication")]
     pub fn take_over(&self, is_new_leader: bool) -> Result<()> {
         if !self.is_usable() {
             return Ok(());
         }
-        self.follow()?;
         let origin = (ORIGIN.to_owned(), Some(self.origin().to_be_bytes().to_vec()));
         let policy = (POLICY.to_owned(), Some(encode_policy(&self.engine, &EngineOptions::new())?));
         self.with(|state| {
-            let mut changes = vec![origin, policy];
+            let mut changes = vec![origin, policy, (INCOMPLETE.to_owned(), None)];
             changes.retain(|(key, value)| state.content.values().get(key) != value.as_ref());
             state.write(&self.engine, &mut changes, true)
         })?;

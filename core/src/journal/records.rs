@@ -12,6 +12,10 @@ use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use crate::journal::content::Content;
 use crate::journal::format::{Change, decode_changes};
 
+/// The key of an entry that marks a map which lacks changes. The next copy of a whole map removes
+/// it.
+pub(super) const INCOMPLETE: &str = "$incomplete";
+
 const FIRST: u8 = 1;
 const LAST: u8 = 2;
 
@@ -82,12 +86,17 @@ impl Incoming {
     }
 
     /// Calls `apply` with each group that can be read now, and the offset after it. Groups that
-    /// were deleted or lost are skipped: the file has them, unless the power failed as well.
+    /// were deleted or lost are skipped: the file has them, unless the power failed as well. In a
+    /// node that can get them from another one, [`INCOMPLETE`] takes their place.
     pub fn read(&mut self, engine: &Engine, mut apply: impl FnMut(Vec<Change>, u64)) -> Result<()> {
         let Some(queue) = engine.queues.find(JOURNAL_TOPIC, 0) else { return Ok(()) };
         engine.index_queue(queue, u64::MAX);
         let end = queue.bounds().max.get();
         let mut limits = ReadLimits::default();
+        let gap = || {
+            let is_node = engine.log.acknowledged().is_some();
+            Vec::from_iter(is_node.then(|| (INCOMPLETE.to_owned(), Some(Vec::new()))))
+        };
         while self.next < end {
             let from = QueueOffset::new(self.next);
             let batch = match read_queue(engine, (JOURNAL_TOPIC, 0), from, limits) {
@@ -95,6 +104,7 @@ impl Incoming {
                     if limits.max_messages == 1 {
                         log::warn!("skipping changes of cursors and state: {error}");
                         *self = Self::at(self.next + 1);
+                        apply(gap(), self.next);
                     }
                     limits.max_messages = 1;
                     continue;
@@ -102,12 +112,22 @@ impl Incoming {
                 other => other?,
             };
             for stored in batch.iter() {
-                if let Some(changes) = self.add(&stored) {
-                    apply(changes, self.next);
+                let offset = stored.queue_offset().get();
+                if offset > self.next {
+                    apply(gap(), offset);
+                }
+                match self.add(&stored) {
+                    Ok(None) => {}
+                    Ok(Some(changes)) => apply(changes, self.next),
+                    Err(error) => {
+                        log::warn!("skipping changes of cursors and state: {error}");
+                        apply(gap(), self.next);
+                    }
                 }
             }
             if self.next < batch.next().get() {
                 *self = Self::at(batch.next().get());
+                apply(gap(), self.next);
             }
             if self.next == from.get() {
                 // The rest is not visible yet.
@@ -118,19 +138,19 @@ impl Incoming {
     }
 
     /// Adds a record, and returns the group that it completes.
-    fn add(&mut self, stored: &Stored<'_>) -> Option<Vec<Change>> {
+    fn add(&mut self, stored: &Stored<'_>) -> Result<Option<Vec<Change>>> {
         let offset = stored.queue_offset().get();
         let earlier = self.parts.take().filter(|_| offset == self.next);
         self.next = offset + 1;
-        let skip = |error: &_| log::warn!("skipping changes of cursors and state: {error}");
-        let view = stored.decode_verified().inspect_err(skip).ok()?;
-        let (&flags, part) = view.stored_body().split_first()?;
-        let mut parts = if flags & FIRST == 0 { earlier? } else { Vec::new() };
+        let view = stored.decode_verified()?;
+        let Some((&flags, part)) = view.stored_body().split_first() else { return Ok(None) };
+        let parts = if flags & FIRST == 0 { earlier } else { Some(Vec::new()) };
+        let Some(mut parts) = parts else { return Ok(None) };
         parts.extend(part);
         if flags & LAST == 0 {
             self.parts = Some(parts);
-            return None;
+            return Ok(None);
         }
-        decode_changes(&parts)
+        Ok(decode_changes(&parts))
     }
 }

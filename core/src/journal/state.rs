@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::changes::JOURNAL_TOPIC;
 use spanlog_engine::error::{ErrorKind, Result};
 use spanlog_engine::layout::{JOURNAL, private_dir};
 
@@ -130,6 +131,9 @@ impl State {
     pub fn catch_up(&mut self, engine: &Engine) -> Result<()> {
         let Self { content, file, incoming, has_new_deletions, .. } = self;
         incoming.read(engine, |mut changes, next| {
+            if changes.is_empty() {
+                return;
+            }
             let position = content.moment.position.max(engine.log.visible().end());
             let moment = Moment { position, next };
             *has_new_deletions |=
@@ -169,7 +173,12 @@ fn end_of_log(engine: &Engine) -> Moment {
     if engine.log.no_appends().is_some() {
         return ENDLESS;
     }
-    Moment { position: engine.log.appended(), next: next_offset(engine) }
+    let mut next = next_offset(engine);
+    if engine.log.acknowledged().is_some() {
+        // Offsets may be reserved for records that will be acknowledged, or arrive, again.
+        next = engine.queues.find(JOURNAL_TOPIC, 0).map_or(0, |queue| queue.bounds().max.get());
+    }
+    Moment { position: engine.log.appended(), next }
 }
 
 /// Makes the log durable up to `position`, as far as it is online.

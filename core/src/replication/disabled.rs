@@ -60,6 +60,10 @@ impl Replica {
         Err(unsupported("assign a role"))
     }
 
+    pub fn is_copy(&self) -> bool {
+        false
+    }
+
     pub fn is_replicated(&self) -> bool {
         false
     }

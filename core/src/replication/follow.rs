@@ -9,7 +9,6 @@ use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::millis;
 
-use crate::delay::remove_stale_snapshot;
 use crate::encoding::Bytes;
 use crate::replication::compare::find_difference;
 use crate::replication::epochs::{common_end, last_number};
@@ -133,14 +132,7 @@ impl Upstream<'_> {
         if end < log.appended() {
             engine.truncate(end)?;
         }
-        // These may describe records that are gone, at positions that others will take.
         log.flush_to(log.appended())?;
-        remove_stale_snapshot(engine)?;
-        if !node.journal.is_usable() {
-            node.save(&changing, |member| member.lacks_journal = true)?;
-            node.journal.start_again()?;
-            node.state.lock().has_journal = true;
-        }
         node.journal.start_following()?;
         node.save(&changing, |member| {
             member.group_id = self.status.group_id;
@@ -165,12 +157,22 @@ impl Upstream<'_> {
                 break;
             }
         }
-        let changing = node.lock_in(self.turn)?;
-        node.save(&changing, |member| member.lacks_journal = true)?;
+        let _changing = node.lock_in(self.turn)?;
         log::info!("the leader's log begins at {start}: starting again there");
         node.cleaner.restart_at(start, &offsets)?;
         (node.set_fenced)(true);
         Ok(())
+    }
+
+    /// Returns true if the journal needs a whole copy. If `is_likely`, first applies the records
+    /// that have arrived, which is otherwise left to the background.
+    fn lacks_journal(&self, is_likely: bool) -> Result<bool> {
+        let journal = &self.node.journal;
+        if !is_likely || !journal.is_usable() {
+            return Ok(false);
+        }
+        journal.follow()?;
+        Ok(journal.is_incomplete())
     }
 
     /// Fetches records for as long as that works.
@@ -186,7 +188,7 @@ impl Upstream<'_> {
             port,
             position: log.flushed(),
             acknowledged: log.visible().end(),
-            lacks_journal: node.member().lacks_journal,
+            lacks_journal: self.lacks_journal(true)?,
             wanted: Position::ZERO,
             is_full: false,
             // The first response tells at once that the node follows.
@@ -201,12 +203,6 @@ impl Upstream<'_> {
             fetch.position = log.flushed();
             engine.set_replicated(records.acknowledged.min(fetch.position));
             fetch.acknowledged = log.visible().end();
-            if fetch.lacks_journal
-                && records.journal_end.is_some_and(|end| end <= fetch.acknowledged)
-            {
-                node.save(&changing, |member| member.lacks_journal = false)?;
-                fetch.lacks_journal = false;
-            }
             drop(changing);
             let following =
                 Replication { state: ReplicationState::Following, ..Default::default() };
@@ -215,6 +211,7 @@ impl Upstream<'_> {
             if is_stopped {
                 node.wait_while(FULL_PAUSE, |state| state.turn == self.turn);
             }
+            fetch.lacks_journal = self.lacks_journal(node.journal.is_incomplete())?;
             fetch.wanted = node.cleaner.wanted();
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
             fetch.wait_ms = millis(timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4));

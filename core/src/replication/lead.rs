@@ -31,15 +31,15 @@ const MAX_WAIT: Duration = Duration::from_secs(4);
 pub struct Session<'a> {
     node: &'a Node,
     address: SocketAddr,
-    /// See [`Records::journal_end`].
-    journal_end: Option<Position>,
+    /// The end of the last copy of the whole journal that was written for the follower.
+    journal_end: Position,
     /// The end of the records that were sent last.
     sent_end: Position,
 }
 
 impl<'a> Session<'a> {
     pub fn new(node: &'a Node, address: SocketAddr) -> Self {
-        Self { node, address, journal_end: None, sent_end: Position::ZERO }
+        Self { node, address, journal_end: Position::ZERO, sent_end: Position::ZERO }
     }
 
     /// Answers requests until the connection fails.
@@ -93,8 +93,9 @@ impl<'a> Session<'a> {
         }
         let name = fetch.store_id.to_string();
         self.acknowledge(turn, fetch.position, (fetch.incarnation, name), fetch.port)?;
-        if fetch.lacks_journal && self.journal_end.is_none() && log.check_unfenced().is_ok() {
-            self.journal_end = Some(node.journal.publish_all()?);
+        let needs_journal = fetch.lacks_journal && fetch.acknowledged >= self.journal_end;
+        if needs_journal && log.check_unfenced().is_ok() {
+            self.journal_end = node.journal.publish_all()?;
         }
         let is_draining = self.note_room(fetch);
         let timeout = Duration::from_millis(fetch.wait_ms).min(MAX_WAIT);
@@ -108,7 +109,6 @@ impl<'a> Session<'a> {
             is_draining,
             end: log.copyable(),
             acknowledged: log.acknowledged().unwrap_or(log.flushed()),
-            journal_end: self.journal_end,
             bytes: Bytes(bytes),
         };
         // Otherwise all this may be from the log of another leader.

@@ -7,8 +7,10 @@ use spanlog_engine::base::crc::checksum;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Disk;
 use spanlog_engine::error::{Error, ErrorKind, Result};
+use spanlog_engine::layout::{REPLICATION, private_dir};
 
 use crate::encoding::decode;
+use crate::options::Options;
 
 /// The first bytes of the file.
 const MAGIC: &[u8] = b"SPLR\0\0\0\x02";
@@ -39,8 +41,6 @@ pub struct Membership {
     pub min_followers: u32,
     /// With `is_leader`: the address that it followed before its promotion.
     pub former_leader: Option<String>,
-    /// Its log began after that of the group, and has no copy of the whole journal yet.
-    pub lacks_journal: bool,
     /// The last epochs of the leader's log, oldest first. A follower may not have reached them all.
     pub epochs: Vec<Epoch>,
 }
@@ -78,6 +78,18 @@ pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Option<Membership
     member.map(Some).ok_or_else(corrupt)
 }
 
+/// Returns true if other nodes have all that the store at `root` has acknowledged, so that it can
+/// discard what is corrupt and fetch it again.
+pub fn has_copy(disk: &dyn Disk, root: &Path, options: &Options) -> bool {
+    // A standby that was promoted may still have the option `leader`.
+    let follows = || {
+        let saved = read_membership(disk, &private_dir(root).join(REPLICATION));
+        saved.is_ok_and(|member| member.is_none_or(|member| !member.is_leader))
+    };
+    let is_member = options.group.is_some() && options.min_followers > 0;
+    options.replicates() && (is_member || options.leader.is_some() && follows())
+}
+
 #[cfg(all(test, feature = "replication"))]
 mod tests {
     use super::*;
@@ -90,13 +102,12 @@ mod tests {
             is_leader: true,
             min_followers: 4,
             former_leader: Some("a:1".into()),
-            lacks_journal: false,
             epochs: vec![Epoch { number: 5, id: 6, start: Position::new(7) }],
         };
         let bytes = member.encode().unwrap();
         assert_eq!(
             bytes[..bytes.len() - 4],
-            *b"SPLR\0\0\0\x02\xAC\x02\x01\x04\x01\x03a:1\0\x01\x05\x06\x07"
+            *b"SPLR\0\0\0\x02\xAC\x02\x01\x04\x01\x03a:1\x01\x05\x06\x07"
         );
     }
 }

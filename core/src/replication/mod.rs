@@ -1,14 +1,14 @@
 //! Replication of the log to other stores (`docs/replication.md`, decision 85).
 //!
-//! **This module copies bytes and decides nothing.** In a group, a coordinator assigns the roles and
-//! the followers that are in sync; otherwise the options and the operator do.
+//! **This module copies bytes and decides nothing.** In a group, a coordinator assigns the roles
+//! and the followers that are in sync; otherwise the options and the operator do.
 //!
 //! `replica` gives a `node` its role, and `replicator` its threads. A follower fetches records
 //! (`follow`), and each request acknowledges what it has flushed. The leader answers (`lead`), and
-//! tells the engine what its `followers` have: only that is visible to readers. `epochs` finds where
-//! two logs part, `repair` replaces corrupt records, and `master` and `slave` speak RocketMQ's HA
-//! protocol. Without the Cargo feature `replication`, only `assignment`, `membership` and
-//! `report` remain.
+//! tells the engine what its `followers` have: only that is visible to readers. `epochs` finds
+//! where two logs part, `repair` replaces corrupt records, and `master` and `slave` speak
+//! RocketMQ's HA protocol. Without the Cargo feature `replication`, only `assignment`, `membership`
+//! and `report` remain.
 //!
 //! # Lock order
 //!
@@ -49,6 +49,6 @@ mod report;
 mod slave;
 
 pub use assignment::{Assignment, NodeRole};
-pub use membership::read_membership;
+pub use membership::{has_copy, read_membership};
 pub use replica::Replica;
 pub use report::{FollowerReport, Promotion, Replication, ReplicationState};

@@ -64,8 +64,6 @@ pub(super) struct NodeState {
     pub promotion: Promotion,
     /// No peer had a copy of a corrupt record that is not acknowledged yet.
     pub has_corrupt_tail: bool,
-    /// The journal is usable. Reports do not wait for its lock.
-    pub has_journal: bool,
     /// `flushed` at the last reports, if they all found a write under way, and when that hangs.
     writing: Option<(Position, Deadline)>,
     /// `state`, `problem`, `leader_end` and `diverged_at`, unless the node leads.
@@ -123,7 +121,6 @@ impl Node {
             peers: Vec::new(),
             promotion: Promotion::None,
             has_corrupt_tail: false,
-            has_journal: journal.is_usable(),
             writing: None,
             report: Replication::default(),
         };
@@ -276,6 +273,14 @@ impl Node {
         let epochs = self.member().epochs;
         let is_restart = epochs.last_chunk().is_some_and(|[old, new]| old.number == new.number);
         engine.index_to(engine.log.appended())?;
+        if self.journal.is_usable() {
+            self.journal.follow()?;
+        }
+        let is_forced = self.state.lock().promotion == Promotion::Forced;
+        if self.journal.is_incomplete() && self.options().group.is_some() && !is_forced {
+            let text = "cannot lead: the store lacks changes of the cursors or of the state";
+            return Err(Error::new(ErrorKind::Corrupt, text).at(&engine.root));
+        }
         self.journal.take_over(!is_restart)?;
         (self.set_fenced)(false);
         // A follower must not become the leader with changes that this node never got.
@@ -323,6 +328,7 @@ impl Node {
         let engine = &self.engine;
         let log = &engine.log;
         let is_full = engine.is_full();
+        let has_gaps = !log.snapshot().gaps_in(log.start()..log.flushed()).is_empty();
         let has_disk = !log.is_end_offline();
         let state = &mut *self.state.lock();
         let mut report = state.report.clone();
@@ -342,7 +348,8 @@ impl Node {
         let member = state.member();
         let flushed = log.flushed();
         let can_write = has_disk && self.check_log().is_ok() && !state.hangs(log);
-        let is_whole = state.has_journal && !member.lacks_journal && !state.has_corrupt_tail;
+        let is_whole = !has_gaps && !self.journal.is_incomplete() && !state.has_corrupt_tail;
+        let is_right = is_whole && report.diverged_at.is_none();
         Replication {
             group: state.options.group.clone(),
             group_id: member.group_id,
@@ -350,7 +357,7 @@ impl Node {
             epoch: state.epoch.max(last_number(&member.epochs)),
             log_epoch: epoch_at(&member.epochs, flushed).0.map_or(0, |epoch| epoch.number),
             min_followers: state.options.min_followers,
-            can_lead: is_whole && can_write && report.diverged_at.is_none(),
+            can_lead: can_write && (is_right || state.promotion == Promotion::Forced),
             is_full,
             promotion: state.promotion,
             flushed,

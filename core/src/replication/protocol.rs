@@ -69,7 +69,7 @@ pub struct Fetch {
     pub position: Position,
     /// What it knows to be acknowledged.
     pub acknowledged: Position,
-    /// See [`Membership::lacks_journal`](super::membership::Membership::lacks_journal).
+    /// It needs a copy of the whole journal, although it has applied all that is acknowledged.
     pub lacks_journal: bool,
     /// See [`Cleaner::wanted`](spanlog_engine::cleaner::Cleaner::wanted).
     pub wanted: Position,
@@ -89,8 +89,6 @@ pub struct Records<'a> {
     /// The end of the leader's log.
     pub end: Position,
     pub acknowledged: Position,
-    /// The end of a copy of the whole journal, which was written because the follower lacks it.
-    pub journal_end: Option<Position>,
     /// Whole records, the header of a padding, or nothing.
     #[serde(borrow)]
     pub bytes: Bytes<'a>,

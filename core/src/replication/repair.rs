@@ -58,13 +58,15 @@ fn read_records(engine: &Engine, position: Position, end: Position) -> Result<Ve
 /// necessary.
 pub fn read_repaired(node: &Node, network: &Network, position: Position) -> Result<Vec<u8>> {
     let engine = &node.engine;
+    let turn = node.state.lock().turn;
     let read = || read_records(engine, position, engine.log.copyable());
     match read() {
         Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) => {
             let repaired = repair(node, network, position);
-            if repaired.is_err() && position >= engine.log.visible().end() {
-                node.state.lock().has_corrupt_tail = true;
-            }
+            let mut state = node.state.lock();
+            let is_tail = state.turn == turn && position >= engine.log.visible().end();
+            state.has_corrupt_tail |= repaired.is_err() && is_tail;
+            drop(state);
             let advice = |failure| error.with_advice(&format!("it cannot be repaired: {failure}"));
             repaired.map_err(advice)?;
             read()

@@ -71,9 +71,6 @@ impl Replica {
             node.step_down(&node.changing.lock(), reason);
         }
         node.state.lock().member = member?;
-        if node.journal.was_lost && !is_alone && !is_leader && options.master.is_none() {
-            node.save(&node.changing.lock(), |member| member.lacks_journal = true)?;
-        }
         Ok(())
     }
 
@@ -145,7 +142,8 @@ impl Replica {
             member.is_leader = true;
             member.min_followers = min_followers;
             member.former_leader = former;
-            member.lacks_journal = false;
+            // Its epochs are no longer those of a group.
+            member.group_id = 0;
         })?;
         node.engine.require_acks(min_followers > 0)?;
         node.lead(changing, None)
@@ -197,9 +195,8 @@ impl Replica {
         }
         let network = Network::new(&options)?;
         self.become_member(&changing)?;
-        self.connect(network)?;
-        node.state.lock().options = Arc::new(options);
-        Ok(())
+        let old = std::mem::replace(&mut node.state.lock().options, Arc::new(options));
+        self.connect(network).inspect_err(|_| node.state.lock().options = old)
     }
 
     /// See [`Store::assign`](crate::Store::assign).
@@ -229,10 +226,7 @@ impl Replica {
                 node.step_down(&changing, "beginning an epoch");
                 node.check_log()?;
                 if !resumes {
-                    node.begin_epoch(&changing, epoch, |member| {
-                        member.group_id = group_id;
-                        member.lacks_journal = false;
-                    })?;
+                    node.begin_epoch(&changing, epoch, |member| member.group_id = group_id)?;
                     node.state.lock().led = Some(epoch);
                 }
                 node.lead(&changing, Some(in_sync.clone()))
@@ -338,6 +332,11 @@ impl Replica {
     /// Returns true if the store is a leader or follower, or has been one.
     pub fn is_replicated(&self) -> bool {
         self.node.state.lock().member.is_some()
+    }
+
+    /// Returns true if the store is a member of a group, or a standby.
+    pub fn is_copy(&self) -> bool {
+        self.node.state.lock().member.as_ref().is_some_and(|member| !member.is_leader)
     }
 
     /// See [`Store::append_log`](crate::Store::append_log).

@@ -1,8 +1,8 @@
 //! Serves the log to a RocketMQ slave. `master.rs` describes the protocol.
 //!
 //! A slave cannot truncate its log, and tells nothing about it but its end. So in a group it only
-//! gets acknowledged bytes, which every later leader has too. It gets them in frames that end with a record: a slave whose end is
-//! within a record has another log.
+//! gets acknowledged bytes, which every later leader has too. It gets them in frames that end with
+//! a record: a slave whose end is within a record has another log.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -24,7 +24,7 @@ use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::replication::Replica;
+use crate::replication::{Replica, has_copy};
 use crate::store::ids::Ids;
 use crate::store::task::Task;
 
@@ -62,7 +62,7 @@ impl LocalStore {
         root: &Path,
         options: &Options,
     ) -> Result<Self> {
-        let options = &with_implied(options)?;
+        let options = &with_implied(options, has_copy(disk.as_ref(), root, options))?;
         let start = |rewind| {
             // First, so that an invalid certificate or an occupied port creates no store.
             let network = Replica::network(options)?;
@@ -272,7 +272,7 @@ impl Drop for LocalStore {
 }
 
 /// Returns the options with the values that replication implies.
-fn with_implied(options: &Options) -> Result<Options> {
+fn with_implied(options: &Options, has_copy: bool) -> Result<Options> {
     if options.replicates() && !options.background {
         let text = "option background is false: it must be true for replication";
         return Err(Error::new(ErrorKind::Invalid, text));
@@ -281,7 +281,6 @@ fn with_implied(options: &Options) -> Result<Options> {
     if options.min_followers > 0 || options.group.is_some() && !options.read_only {
         options = options.durability(Durability::Group);
     }
-    let has_copy = options.replicates() && (options.group.is_some() || options.leader.is_some());
     if has_copy && options.on_damage == OnDamage::Refuse {
         // The rest is fetched again.
         options.on_damage = OnDamage::Truncate;
@@ -306,6 +305,10 @@ fn set_fenced(
             log::warn!("cannot load the cursors of the old leader: {error}");
         }
         parking.set_fenced(is_fenced);
+        // A forced promotion, or a disk, may have lost messages that the cursors have passed.
+        if !is_fenced && let Err(error) = cursors.truncate() {
+            log::warn!("cannot limit the cursors to their queues: {error}");
+        }
         ids.reset();
         cursors.wake_all();
     }

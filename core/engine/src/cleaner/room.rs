@@ -22,9 +22,9 @@ fn lacks_space(error: &Error) -> bool {
 }
 
 impl Cleaner {
-    /// Waits until there are enough followers, and calls `write`. While it fails for lack of space, lets
-    /// cleaning free some and calls it again. Requires: it can be repeated after an error, and the
-    /// caller holds no lock of the engine or of a [`Hold`](crate::cleaner::Hold).
+    /// Waits until there are enough followers, and calls `write`. While it fails for lack of space,
+    /// lets cleaning free some and calls it again. Requires: it can be repeated after an error, and
+    /// the caller holds no lock of the engine or of a [`Hold`](crate::cleaner::Hold).
     ///
     /// # Errors
     /// Those of `write`. It only fails with `Full` if a round of cleaning that began after the call

@@ -5,6 +5,7 @@
 //! one short lock, copies the records once and publishes `appended`. Readers load a watermark and
 //! never take the append lock. A log that is copied to other nodes also has `acknowledged`.
 
+mod acknowledge;
 mod acks;
 mod append;
 mod commit_log;

@@ -32,12 +32,14 @@ impl Engine {
     /// anything can be appended.
     ///
     /// # Errors
-    /// `Invalid` if the directory is online and has segments, or has returned since the opening.
-    /// `Full` if its readable segments fit nowhere, or an error of a disk.
+    /// `Invalid` if the directory is online and has segments, or has returned since the opening;
+    /// or if segments would be lost, unless `may_lose`. `Full` if its readable segments fit
+    /// nowhere, or an error of a disk.
     pub fn remove_directory(
         &self,
         path: &Path,
         was_clean: bool,
+        may_lose: bool,
         resume: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
         self.directories.probe();
@@ -51,7 +53,13 @@ impl Engine {
             }
             if !directory.is_online() {
                 self.rescue(directory)?;
-                return self.abandoned_with(Some(directory.id), was_clean);
+                let abandoned = self.abandoned_with(Some(directory.id), was_clean)?;
+                if may_lose || abandoned.lost.is_empty() && abandoned.doubtful.is_empty() {
+                    return Ok(abandoned);
+                }
+                let text =
+                    "other nodes have the messages of the directory: replace the whole store";
+                return Err(Error::new(ErrorKind::Invalid, text).at(&directory.path));
             }
             if !self.segments_in(directory).is_empty() {
                 let text = "the directory still contains segments: drain it first";

@@ -406,3 +406,65 @@ fn leader_whose_disk_hangs_cannot_lead() {
     }
     wait_for(&leader, |report| report.can_lead);
 }
+
+/// Recovery once limited the cursors to the messages that it knew to be acknowledged, for good.
+#[test]
+fn finished_jobs_stay_finished_if_the_acknowledged_position_is_lost() {
+    let machines = group::<2>();
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    append(&leader, 0..5);
+    drop(leader.cursor("workers", TOPIC, CursorOptions::default()).unwrap());
+    leader.reset_cursor(TOPIC, "workers", Seek::End).unwrap();
+    leader.wait_indexed().unwrap();
+    let before = Moment::of(&leader);
+    let killed = machines.each_ref().map(|machine| machine.with_disk(machine.disk.kill()));
+    drop((leader, follower));
+    killed[0].disk.flip(format!("{ROOT}/.spanlog/acknowledged").as_ref(), 7, 1).unwrap();
+    let [leader, follower] = killed.each_ref().map(Machine::open);
+    elect(&leader, 2, &[&follower]);
+    assert_eq!(Moment::of(&leader), before);
+}
+
+/// Otherwise its next takeover would replace the cursors and the state of all nodes.
+#[test]
+fn member_with_a_bad_journal_gets_the_leaders_before_it_can_lead() {
+    let path = format!("{ROOT}/.spanlog/journal");
+    for is_missing in [true, false] {
+        let machines = group::<2>();
+        let [leader, follower] = machines.each_ref().map(Machine::open);
+        elect(&leader, 1, &[&follower]);
+        append(&leader, 0..5);
+        move_on(&leader);
+        append(&leader, 50..51);
+        let start = leader.watermarks().unwrap().start;
+        wait_for(&follower, |_| follower.watermarks().unwrap().start == start);
+        drop(follower);
+        if is_missing {
+            machines[1].disk.remove(path.as_ref()).unwrap();
+        } else {
+            machines[1].disk.write(path.as_ref(), &[0xAA; 8192]);
+        }
+        let follower = machines[1].open();
+        assert!(!report(&follower).can_lead);
+        elect(&leader, 1, &[&follower]);
+        wait_for(&follower, |report| report.can_lead);
+        assert_has_moved_on(&follower, &leader);
+    }
+}
+
+/// A follower may truncate what is corrupt, because it fetches it again. Its options stay the same.
+#[test]
+fn promoted_standby_does_not_truncate_corrupt_records() {
+    let [first, second] = pair();
+    let leader = first.open();
+    let standby = second.open();
+    append(&leader, 0..1);
+    wait_for_copy(&standby, &leader);
+    drop(leader);
+    standby.promote(true).unwrap();
+    let receipt = standby.append(&Message::new(TOPIC, 0, b"the only copy")).unwrap();
+    drop(standby);
+    flip(&second, receipt.position);
+    assert_eq!(second.try_open().unwrap_err().kind(), ErrorKind::Corrupt);
+}

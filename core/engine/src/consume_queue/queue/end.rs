@@ -46,8 +46,8 @@ impl ConsumeQueue {
         self.entry_bounds().max.max(QueueOffset::new(self.reserved.load(Ordering::Acquire)))
     }
 
-    /// Releases the offsets that were assigned but not indexed. Requires: the log is fenced, and the
-    /// index lock is held.
+    /// Releases the offsets that were assigned but not indexed. Requires: the log is fenced, and
+    /// the index lock is held.
     pub(crate) fn release_unindexed(&self) {
         self.next.0.store(self.reserved_end().get(), Ordering::Relaxed);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use spanlog::{
     Assignment, CursorOptions, Disk, ErrorKind, MemDisk, Message, NodeRole, Position, QueueOffset,
-    ReadLimits, RepairPlan, ReplicationState, Seek, Store, Verification,
+    ReadLimits, RepairPlan, Replication, ReplicationState, Seek, Store, Verification,
 };
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::rounds::stride;
@@ -47,32 +47,35 @@ fn assert_has_moved_on(follower: &Store, leader: &Store) {
     assert_eq!(follower.bounds("expired", 0).unwrap().unwrap().max.get(), 1);
 }
 
-/// Runs [`follow`] and [`wait_for_copy`] with a power failure at each disk operation. Calls `check`
-/// with the node after it has restarted, and has caught up.
-pub fn follow_with_power_failures(machine: &Machine, leader: &Store, check: impl Fn(&Store)) {
-    let epoch = report(leader).epoch;
-    for nth in (1..).step_by(stride(19)) {
-        println!("operation {nth}");
-        let memory = Arc::new(machine.disk.kill());
-        let disk = Arc::new(FaultDisk::new(memory.clone()));
-        let store = machine.open_on(disk.clone()).unwrap();
-        let role = NodeRole::Follower { address: report(leader).address.unwrap(), name: "".into() };
-        disk.fail_from(nth);
-        drop(store.assign(&assignment(&store, epoch, role)));
-        let end = report(leader).flushed;
-        wait_for(&store, |report| {
-            let is_done = report.log_epoch == epoch && report.acknowledged >= Some(end);
-            !disk.fired().is_empty() || is_done && report.can_lead
-        });
-        if disk.fired().is_empty() {
-            return assert!(nth > 1);
-        }
-        drop(store);
+/// Follows `leader` on a copy of the disk, which fails from its `nth` operation on. Returns that
+/// disk, and the number of operations until it failed or the node caught up.
+fn follow_until_failure(machine: &Machine, leader: &Store, nth: u64) -> (Arc<MemDisk>, u64) {
+    let Replication { epoch, address, flushed, .. } = report(leader);
+    let memory = Arc::new(machine.disk.kill());
+    let disk = Arc::new(FaultDisk::new(memory.clone()));
+    let store = machine.open_on(disk.clone()).unwrap();
+    let role = NodeRole::Follower { address: address.unwrap(), name: String::new() };
+    let before = disk.total();
+    disk.fail_from(nth);
+    drop(store.assign(&assignment(&store, epoch, role)));
+    wait_for(&store, |report| {
+        let is_done = report.log_epoch == epoch && report.acknowledged >= Some(flushed);
+        !disk.fired().is_empty() || is_done && report.can_lead
+    });
+    (memory, disk.total() - before)
+}
 
+/// Follows `leader` with a power failure at each disk operation. Calls `check` with the node after
+/// it has restarted, and has caught up.
+pub fn follow_with_power_failures(machine: &Machine, leader: &Store, check: impl Fn(&Store)) {
+    let (_, operations) = follow_until_failure(machine, leader, u32::MAX.into());
+    for nth in (1..operations).step_by(stride(19)) {
+        println!("operation {nth}");
+        let (memory, _) = follow_until_failure(machine, leader, nth);
         let mut random = fastrand::Rng::with_seed(nth);
         let restarted = machine.with_disk(memory.crash(&mut || random.bool()));
         let store = restarted.open();
-        follow(&store, epoch, leader);
+        follow(&store, report(leader).epoch, leader);
         wait_for_copy(&store, leader);
         check(&store);
         drop(store);

@@ -39,6 +39,8 @@ fn every_change_that_has_returned_survives_a_power_failure_of_all_nodes() {
         let mut history = History::new(&stores[0], seed);
         for epoch in 2..8 {
             (0..rng.u8(..30)).for_each(|_| history.step(&stores[0]));
+            // Commits the new cursor too, if there was no step.
+            stores[0].set_state("epoch", Some(&[epoch as u8])).unwrap();
             let expected = Moment::of(&stores[0]);
             machines = machines.map(|one| one.with_disk(one.disk.crash(&mut || rng.bool())));
             drop(stores);

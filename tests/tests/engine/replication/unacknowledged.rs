@@ -315,7 +315,9 @@ fn a_parked_message_survives_the_removal_of_its_moved_copy() {
 #[test]
 fn the_cost_of_a_truncation_does_not_depend_on_the_length_of_the_log() {
     let calls = [1, 150].map(|segments| {
-        let machines = group::<2>().map(|machine| machine.with(&[("probe_interval", "1h")]));
+        let quiet =
+            ["probe_interval", "clean_interval", "checkpoint_interval"].map(|name| (name, "1h"));
+        let machines = group::<2>().map(|machine| machine.with(&quiet));
         let disk = Arc::new(FaultDisk::new(machines[0].disk.clone()));
         let old = Arc::new(machines[0].open_on(disk.clone()).unwrap());
         let new = machines[1].open();

@@ -91,6 +91,7 @@ impl ParkedSet {
 
     /// Applies the indexed records after [`ParkedSet::position`].
     pub fn replay(mut self, engine: &Engine) -> Result<Self> {
+        self.remove_deleted(engine);
         let end = engine.indexed();
         let mut from = self.oldest(engine)?.map_or(end, |(oldest, _)| oldest.max(self.position));
         // The parked messages by a hash of their id. Built when the first record needs it.
@@ -116,6 +117,15 @@ impl ParkedSet {
         }
         self.position = end;
         Ok(self)
+    }
+
+    /// A follower that has started again never gets the records that have ended these messages.
+    fn remove_deleted(&mut self, engine: &Engine) {
+        for (lane, queue) in lanes(engine) {
+            let min = queue.bounds().min.get();
+            let deleted: Vec<_> = self.ids(lane..=lane).take_while(|id| id.1 < min).collect();
+            deleted.into_iter().for_each(|id| self.remove(id));
+        }
     }
 
     fn apply(

@@ -105,6 +105,36 @@ fn a_follower_deletes_what_its_leader_has_deleted_whatever_its_clock_says() {
 }
 
 #[test]
+fn a_follower_that_has_started_again_keeps_no_segment_for_its_old_delayed_messages() {
+    let machines = pair();
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    let park = |key| {
+        let keys = [key];
+        let message = Message::new(TOPIC, 0, b"tomorrow").keys(&keys);
+        leader.append(&Message { delay_ms: 86_400_000, ..message }).unwrap();
+    };
+    let cancel_and_trim = |key| {
+        assert_eq!(leader.cancel(TOPIC, key).unwrap(), 1);
+        append(&leader, 0..100);
+        leader.trim(leader.watermarks().unwrap().appended).unwrap()
+    };
+    park("old");
+    append(&leader, 0..100);
+    wait_for_copy(&follower, &leader);
+    // This makes the follower save its parked messages.
+    assert_eq!(follower.delayed(None, 10).unwrap().len(), 1);
+    follower.close().unwrap();
+    cancel_and_trim("old");
+
+    let follower = machines[1].open();
+    park("new");
+    wait_for_copy(&follower, &leader);
+    let before = start(&follower);
+    assert!(cancel_and_trim("new") > before);
+    wait_for(&follower, |_| start(&follower) > before);
+}
+
+#[test]
 fn a_small_follower_keeps_up_and_keeps_a_delayed_message() {
     let machines = pair().map(|machine| machine.with(&LARGE));
     make_small(&machines[1]);

@@ -86,7 +86,6 @@ def demonstrate(group):
     group.etcd.kill()
     time.sleep(LEASE + 1)
     confirm_appends(group, start)
-    group.etcd.start()
 
     say("Compare what the programs have seen with what each node has")
     if broken := group.finish():

@@ -19,7 +19,7 @@ from server import HANG_TIMEOUT, wait_until
 
 # The default of `spanlog serve`, in seconds.
 LEASE = 3
-SEGMENT_SIZE = 32 << 10
+SEGMENT_SIZE = 64 << 10
 WORKLOAD = Path(__file__).with_name("workload.py")
 ROLES = ("serve", "worker", "reader")
 SAVED_OPTIONS = (
@@ -198,31 +198,37 @@ class Group:
 
         return wait_until(is_reached, lambda: describe(f"timed out waiting for {goal}"))
 
-    def wait_for_append(self):
+    def wait_for_append(self, kind="appended"):
         """Waits for the acknowledgement of an append that has not begun yet. Returns its event."""
         now = time.monotonic()
         return self.wait_until(
-            lambda: (event := self.find_last("appended")) and event["began"] > now and event,
+            lambda: (event := self.find_last(kind)) and event["began"] > now and event,
             "an append",
         )
 
     def wait_until_healthy(self):
-        """Waits until appends succeed, all followers are in sync, and all logs are the same."""
+        """Waits until etcd and appends work, all followers are in sync, and all logs are equal."""
 
         def is_in_sync():
             followers = self.leader.report()["followers"]
             flags = ("is_connected", "is_in_sync", "is_complete")
             return sum(all(map(row.get, flags)) for row in followers) == len(self.machines) - 1
 
+        self.etcd.start()
         self.wait_for_append()
         self.wait_until(is_in_sync, "all followers to be in sync")
         end = self.wait_for_append()["position"]
         self.wait_until(lambda: self._has_equal_logs(end), f"equal logs before position {end}")
 
+    def _has_equal_starts(self):
+        return len({min(os.listdir(machine.root / "commitlog")) for machine in self.machines}) == 1
+
     def _has_equal_logs(self, end):
+        """Followers take a while to delete what their leader has deleted, which is ignored."""
         with suppress(FileNotFoundError):
             logs = [read_log(machine.root, end) for machine in self.machines]
-            return all(log == logs[0] for log in logs)
+            shortest = min(logs, key=len)
+            return shortest and all(log.items() >= shortest.items() for log in logs)
         return False
 
     def call(self, machine, role, *command):
@@ -241,6 +247,10 @@ class Group:
         """Reads all that each node has, and stops the group. Returns the broken rules."""
         self.note("ended")
         self.wait_until_healthy()
+        self.wait_until(self._has_equal_starts, "all nodes to delete the same segments")
+        # All delays are equal, so this one ends last.
+        delayed = [self.wait_for_append("delayed")]
+        self.wait_until(lambda: not history.find_undelivered(self.events, delayed), "a delivery")
         ((last, _),) = self.wait_for_append()["messages"]
         for machine in self.machines:
             for role in ROLES[1:]:

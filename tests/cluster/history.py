@@ -3,17 +3,18 @@
 Each event has a `kind`, a `node`, and the `time` at which its call had returned. `messages` are
 pairs of a queue offset and a body. All processes have the same clock.
 
-| kind      | meaning                                                                    |
-|-----------|----------------------------------------------------------------------------|
-| appended  | an append was acknowledged                                                 |
-| refused   | an append of `body` failed with an error that says that nothing was written |
-| read      | a reader got messages                                                      |
-| delivered | a poll that `began` in `epoch` or later returned jobs                      |
-| committed | jobs were acknowledged and committed, in `epoch` or earlier                |
-| counted   | a durable update raised the counter in the state to `count`                |
-| trimmed   | the messages before `offset` may be deleted                                |
-| ended     | each final event has to cover what happened before this one                |
-| final     | all `messages` of a node from the offset `first` on, and its `count`       |
+| kind | meaning |
+|---|---|
+| appended | an append was acknowledged |
+| delayed | an append of `body` with a delay was acknowledged |
+| refused | an append of `body` failed with an error that says that nothing was written |
+| read | a reader got messages |
+| delivered | a poll that `began` in `epoch` or later returned jobs |
+| committed | jobs were acknowledged and committed, in `epoch` or earlier |
+| counted | a durable update raised the counter in the state to `count` |
+| trimmed | the messages before `offset` may be deleted |
+| ended | each final event has to cover what happened before this one |
+| final | all `messages` of a node from the offset `first` on, and its `count` |
 """
 
 from collections import Counter, defaultdict
@@ -47,6 +48,11 @@ def find_ambiguous(pairs):
     for key, value in pairs:
         values[key].add(value)
     return [(key, found) for key, found in sorted(values.items()) if len(found) > 1]
+
+
+def find_undelivered(events, delayed):
+    bodies = {body for _, body in collect_messages(events)}
+    return [event["body"] for event in delayed if event["body"] not in bodies]
 
 
 def find_refused(events):
@@ -91,6 +97,7 @@ def check(events):
     found = {
         "an acknowledged message is lost": find_missing(events, "appended"),
         "a message that was read is removed": find_missing(events, "read", "delivered"),
+        "a delayed message is lost": find_undelivered(events, select_before_end(events, "delayed")),
         "an offset has two messages": find_ambiguous(messages),
         "a message is stored twice": find_ambiguous((body, offset) for offset, body in messages),
         "a refused message is stored": find_refused(events),

@@ -35,9 +35,9 @@ def test_follower_survives_kills_and_replaces_its_master(create_broker, create_n
     sent += client.send(names, "orders", range(65, 90), size=50_000)
     master.kill()
     assert {message["status"] for message in sent} == {"SEND_OK"}
+    assert_equal_logs(follower, master, segments=5)
     assert follower.run("promote", "--force")[0]["state"] == "leading"
     assert follower.bodies() == bodies(sent)
-    assert_equal_logs(follower, master, segments=5)
 
     ends = {message["queue"]: message["offset"] + 1 for message in sent}
     acknowledgements = follower.append("abcd", "--shared")
@@ -79,7 +79,6 @@ def test_follower_compares_its_log_with_the_masters(create_broker, create_node):
         assert node.run("truncate", f"--at={position}", "--apply")[0]["records"] == 3
         node.serve(*options).wait_for("following")
         wait_until(lambda node=node: node.bodies()[-len(kept) :] == kept)
-    for node in (empty, behind):
-        wait_until(lambda node=node: node.report()["flushed"] == positions[longer])
-        wait_until(lambda node=node: node.bodies() == kept)
-        assert_equal_logs(node, master, segments=4)
+    wait_until(lambda: "begins at 131072" in (behind.report()["problem"] or ""))
+    wait_until(lambda: empty.bodies() == kept)
+    assert_equal_logs(empty, master, segments=4)

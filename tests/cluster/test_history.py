@@ -42,6 +42,8 @@ SKIPPED, STATE = "a job is never delivered", "an update of the state is lost"
         ([event("appended", 8, (3, "jug"))], [LOST, SKIPPED]),
         ([event("appended", 8, POT)], [SKIPPED]),
         ([event("appended", 11, (3, "jug"))], []),
+        ([event("delayed", 3, body="pot")], []),
+        ([event("delayed", 3, body="jug")], ["a delayed message is lost"]),
         ([event("read", 11, (2, "jug"))], ["an offset has two messages"]),
         ([final(TEA, CUPS, POT, (3, "tea"))], ["a message is stored twice"]),
         ([event("read", 11, (3, "spoon"))], ["a refused message is stored"]),

@@ -103,14 +103,17 @@ class Worker(Reader):
 
     def append(self):
         body = uuid.uuid4().hex[:12].encode().ljust(random.choice((0, 100, 500, 4000)), b".")
-        began = time.monotonic()
+        began, delay = time.monotonic(), 1 if random.random() < 0.15 else None
         try:
-            receipt = self.store.append(TOPIC, body)
+            receipt = self.store.append(TOPIC, body, delay=delay)
         except REFUSALS:
             note("refused", body=describe(body))
             raise
-        messages = [(receipt.queue_offset, describe(body))]
-        note("appended", began=began, messages=messages, position=receipt.position)
+        if delay:
+            note("delayed", began=began, body=describe(body))
+        else:
+            messages = [(receipt.queue_offset, describe(body))]
+            note("appended", began=began, messages=messages, position=receipt.position)
 
     @functools.cached_property
     def cursor(self):

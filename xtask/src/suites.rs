@@ -75,6 +75,9 @@ const PARALLEL_SUITES: usize = 2;
 /// The files of `bindings-node/test` that belong to the suite `bundlers`.
 const BUNDLER_TESTS: [&str; 2] = ["hosts.test.js", "platforms.test.js"];
 
+/// The files of `tests/cluster` that belong to the suite `chaos`.
+const ETCD_TESTS: [&str; 3] = ["test_chaos.py", "test_etcd.py", "test_history.py"];
+
 /// Returns a line for each suite.
 pub fn list() -> String {
     let line = |suite: &Suite| {
@@ -290,8 +293,9 @@ fn chaos(step: &Step) -> Result<()> {
     tools::system(step, &[tools::IP, tools::STRACE])?;
     demo::use_group(step)?;
     step.sh.change_dir("tests/cluster");
-    // With -rP, the log shows the measured times.
-    parallel_pytest(step, "3", &["-rP", "test_chaos.py", "test_etcd.py", "test_history.py"])
+    // The long tests run side by side, and the log shows the times that they have measured.
+    let options = ["--dist=loadgroup", "-rP"];
+    parallel_pytest(step, "3", &[&options[..], &ETCD_TESTS].concat())
 }
 
 fn cluster(step: &Step) -> Result<()> {
@@ -300,8 +304,7 @@ fn cluster(step: &Step) -> Result<()> {
     tools::maven(step, "tests/cluster/java", "5.5.0")?;
     step.sh.set_var("SPANLOG", packages::command_with_etcd(step)?);
     step.sh.change_dir("tests/cluster");
-    let others = ["--ignore=test_chaos.py", "--ignore=test_etcd.py", "--ignore=test_history.py"];
-    parallel_pytest(step, "4", &others)
+    parallel_pytest(step, "4", ETCD_TESTS.map(|name| ["--ignore", name]).as_flattened())
 }
 
 fn monitoring(step: &Step) -> Result<()> {

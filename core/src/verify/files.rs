@@ -128,10 +128,11 @@ fn unusable(file: &StoreFile, path: &Path, survey: &Survey, error: Error) -> Res
     Ok(vec![finding.repairable_if(is_repairable)])
 }
 
-/// Returns true if spanlog closed the store and no broker has appended since. Brokers do not update
-/// spanlog's own files.
+/// Returns true if spanlog closed the store with all records indexed, and no broker has appended
+/// since. Brokers do not update spanlog's own files.
 fn has_last_records(survey: &Survey, end: Position) -> bool {
     survey.watermarks.as_ref().is_some_and(|saved| saved.clean && end <= saved.flushed)
+        && !survey.has_unacknowledged()
 }
 
 /// Returns true if the same holds, and the store is still closed and has all of its segments.

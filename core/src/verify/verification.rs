@@ -135,7 +135,7 @@ impl Verification {
         }
         // Loaded after the saved watermarks were read, so that they cannot be ahead of it.
         let limit = limit();
-        let is_closed = survey.clean && limit.is_none();
+        let is_closed = survey.clean && limit.is_none() && !survey.has_unacknowledged();
         let start = survey.start(survey.flushed());
         let mut report = Report::new(start, indexed_end(&survey), is_closed);
         report.result.was_closed = survey.clean;
@@ -446,7 +446,7 @@ fn indexed_end(survey: &Survey) -> Position {
     // An offset table without a last record was invalidated by recovery.
     let table = survey.offset_table.as_ref().filter(|table| table.last.is_some());
     match (survey.clean, &survey.watermarks) {
-        (true, _) => Position::new(u64::MAX),
+        (true, _) => survey.acknowledged.unwrap_or(Position::new(u64::MAX)),
         (false, Some(_)) => table.map_or(Position::ZERO, |table| table.position),
         (false, None) => Position::new(survey.rocketmq.queue_position.unsigned_abs()),
     }

@@ -250,6 +250,11 @@ impl Survey {
         self.watermarks.as_ref().map_or(Position::ZERO, |saved| saved.flushed)
     }
 
+    /// Returns true if the log ends with records that are not acknowledged, and so not indexed.
+    pub fn has_unacknowledged(&self) -> bool {
+        self.acknowledged.is_some_and(|end| end < self.flushed())
+    }
+
     /// Returns the end of the log if spanlog closed the store cleanly.
     pub fn clean_end(&self) -> Option<Position> {
         let is_clean = |saved: &&SavedWatermarks| self.clean && saved.clean;

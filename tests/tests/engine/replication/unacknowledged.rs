@@ -107,6 +107,22 @@ fn no_reader_on_any_node_sees_a_message_before_it_is_acknowledged() {
 }
 
 #[test]
+fn a_store_that_is_closed_with_such_a_message_passes_verification() {
+    let (machines, [leader, second, _third], link) = trio(true);
+    keyed(&leader, "a").unwrap();
+    wait_for_copy(&second, &leader);
+    let position = report(&leader).flushed;
+    link.set_stalled(true);
+    let waiting = start_write(&leader, |leader| keyed(leader, "secret"));
+    wait_for(&second, |report| report.flushed > position);
+    for (store, machine) in [(&second, &machines[1]), (&leader, &machines[0])] {
+        store.close().unwrap();
+        machine.verify();
+    }
+    waiting.join().unwrap().unwrap_err();
+}
+
+#[test]
 fn a_client_of_a_shared_store_does_not_see_it_either() {
     let root = tempfile::tempdir().unwrap();
     let [first, second] = group();

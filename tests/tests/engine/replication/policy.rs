@@ -113,25 +113,27 @@ fn a_follower_that_has_started_again_keeps_no_segment_for_its_old_delayed_messag
         let message = Message::new(TOPIC, 0, b"tomorrow").keys(&keys);
         leader.append(&Message { delay_ms: 86_400_000, ..message }).unwrap();
     };
-    let cancel_and_trim = |key| {
+    let cancel = |key| {
         assert_eq!(leader.cancel(TOPIC, key).unwrap(), 1);
         append(&leader, 0..100);
-        leader.trim(leader.watermarks().unwrap().appended).unwrap()
     };
+    let trim = || leader.trim(leader.watermarks().unwrap().appended).unwrap();
     park("old");
     append(&leader, 0..100);
     wait_for_copy(&follower, &leader);
     // This makes the follower save its parked messages.
     assert_eq!(follower.delayed(None, 10).unwrap().len(), 1);
     follower.close().unwrap();
-    cancel_and_trim("old");
+    cancel("old");
+    trim();
 
     let follower = machines[1].open();
     park("new");
+    cancel("new");
     wait_for_copy(&follower, &leader);
-    let before = start(&follower);
-    assert!(cancel_and_trim("new") > before);
-    wait_for(&follower, |_| start(&follower) > before);
+    let trimmed = trim();
+    append(&leader, 0..1);
+    wait_for(&follower, |_| start(&follower) == trimmed);
 }
 
 #[test]

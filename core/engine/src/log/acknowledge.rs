@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::base::notifier::Notifier;
 use crate::base::offsets::Position;
-use crate::base::sync::wait_while;
+use crate::base::sync::{MutexGuard, wait_while};
 use crate::disk::{Access, Deadline, Disk};
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
@@ -120,7 +120,7 @@ impl Log {
     /// Says up to which position enough other nodes have the log. It may be lower than before.
     /// Requires: a record ends there, or it is past the end of the log.
     pub(crate) fn set_replicated(&self, position: Position) {
-        let state = &mut *self.acks.state.lock();
+        let mut state = self.acks.state.lock();
         state.replicated = position;
         self.raise_acknowledged(state);
     }
@@ -142,15 +142,15 @@ impl Log {
     /// Called when `flushed` has advanced.
     pub(super) fn note_flushed(&self) {
         if self.acknowledged().is_some() {
-            let state = &mut *self.acks.state.lock();
-            self.raise_acknowledged(state);
+            let state = self.acks.state.lock();
             if state.timeout.is_some() && state.offered_end < self.flushed() {
                 self.acks.changed.notify_all();
             }
+            self.raise_acknowledged(state);
         }
     }
 
-    fn raise_acknowledged(&self, state: &mut State) {
+    fn raise_acknowledged<'a>(&'a self, mut state: MutexGuard<'a, State>) {
         let position = state.replicated.min(self.flushed());
         if position <= self.acks.watermark.load() {
             return;
@@ -162,18 +162,26 @@ impl Log {
             log::debug!("other processes do not see the latest messages yet: {error}");
         }
         self.acks.watermark.publish(position);
-        for (_, waiter) in state.waiters.extract_if(.., |(end, _)| *end <= position) {
-            waiter.notify_always();
+        if state.timeout.is_none() {
+            return;
+        }
+        let mut woken: Vec<_> = state.waiters.extract_if(.., |(end, _)| *end <= position).collect();
+        if woken.len() > 1 {
+            // Writers tend to append again at once. The next round waits until all of them could,
+            // or it would begin with the first one alone.
+            state.wakers += 1;
+            drop(state);
+            woken.drain(..).for_each(|(_, waiter)| waiter.notify_always());
+            state = self.acks.state.lock();
+            state.wakers -= 1;
         }
         // One of the others begins the next round.
-        if state.round_end <= position
-            && let Some((_, waiter)) = state.waiters.pop()
-        {
-            waiter.notify_always();
+        if state.round_end <= self.acks.watermark.load() {
+            woken.extend(state.waiters.pop());
         }
-        if state.timeout.is_some() {
-            self.acks.changed.notify_all();
-        }
+        drop(state);
+        woken.into_iter().for_each(|(_, waiter)| waiter.notify_always());
+        self.acks.changed.notify_all();
     }
 
     /// Returns once the records below `end`, which were appended in `term`, are acknowledged. One
@@ -183,11 +191,16 @@ impl Log {
     /// `Unreplicated` after the timeout or at the end of the term; those of [`Log::flush_to`].
     #[inline]
     pub fn wait_acknowledged(&self, term: Term, end: Position) -> Result<()> {
-        // In this order, the watermark is one of the term.
-        if end <= self.acks.watermark.load() && self.term() == term {
+        if self.is_acknowledged(term, end) {
             return Ok(());
         }
         self.sleep_until_acknowledged(term, end, Duration::MAX)
+    }
+
+    #[inline]
+    fn is_acknowledged(&self, term: Term, end: Position) -> bool {
+        // In this order, the watermark is one of the term.
+        end <= self.acks.watermark.load() && self.term() == term
     }
 
     /// Like [`Log::wait_acknowledged`], but waits at most for `limit`.
@@ -213,7 +226,7 @@ impl Log {
                 let text = "the store was closed or stopped leading before followers acknowledged";
                 return Err(Error::new(ErrorKind::Unreplicated, text));
             }
-            if state.round_end <= acknowledged {
+            if state.round_end <= acknowledged && state.wakers == 0 {
                 let round_end = self.appended().max(end);
                 state.round_end = round_end;
                 drop(state);
@@ -232,6 +245,9 @@ impl Log {
                 state.waiters.push((end, Arc::clone(&waiter)));
                 drop(state);
                 waiter.wait(deadline.remaining());
+                if self.is_acknowledged(term, end) {
+                    return Ok(());
+                }
                 state = self.acks.state.lock();
             }
         }

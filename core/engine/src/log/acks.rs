@@ -56,6 +56,8 @@ pub(super) struct State {
     pub waiters: Vec<(Position, Arc<Notifier>)>,
     /// The end of the records that are being flushed and copied. Later ones gather meanwhile.
     pub round_end: Position,
+    /// Number of threads that are waking the writers of the last round.
+    pub wakers: usize,
     /// The staged bytes of the last flush, which followers get while it runs, and their end.
     pub offered: Vec<(Position, Vec<u8>)>,
     pub offered_end: Position,

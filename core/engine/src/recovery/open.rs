@@ -132,8 +132,13 @@ impl Survey {
         if is_complete && let Some(saved) = &survey.watermarks {
             survey.inventory.check_not_emptied(saved.start..saved.flushed)?;
         }
+        // RocketMQ may have deleted the first segments. A leader would have its followers do so
+        // too.
+        let start = survey.watermarks.as_ref().map(|saved| saved.start..survey.first_base());
+        let is_node = survey.acknowledged.is_some() && !options.read_only && is_complete;
+        let start = start.filter(|start| is_node && !start.is_empty());
         if !options.allow_offline
-            && let Some(gap) = survey.inventory.gaps.first()
+            && let Some(gap) = survey.inventory.gaps.first().or(start.as_ref())
         {
             let text = "segments are missing: check that all directories are listed";
             return Err(Error::new(ErrorKind::Offline, text)

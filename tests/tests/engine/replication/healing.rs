@@ -471,3 +471,15 @@ fn promoted_standby_does_not_truncate_corrupt_records() {
     flip(&second, receipt.position);
     assert_eq!(second.try_open().unwrap_err().kind(), ErrorKind::Corrupt);
 }
+
+/// As the leader, it would have the other nodes delete their copies.
+#[test]
+fn member_without_its_first_segment_does_not_open() {
+    let machines = group::<2>();
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    append(&leader, 0..50);
+    drop(follower);
+    machines[1].disk.remove(format!("{ROOT}/commitlog/{:020}", 0).as_ref()).unwrap();
+    assert_eq!(machines[1].try_open().unwrap_err().kind(), ErrorKind::Offline);
+}

@@ -6,7 +6,7 @@ import time
 from contextlib import ExitStack, contextmanager
 
 import history
-from group import LEASE, ROLES, SEGMENT_SIZE
+from group import LEASE, ROLES, SEGMENT_SIZE, SEGMENTS
 from hosts import run
 
 
@@ -45,7 +45,7 @@ def fill_disk(machine):
 def list_records(machine):
     """Returns the path, the offset and the bytes of each record in the log."""
     records = []
-    for path in sorted((machine.root / "commitlog").glob("0" + "[0-9]" * 19)):
+    for path in sorted((machine.root / "commitlog").glob(SEGMENTS)):
         data, offset = path.read_bytes(), 0
         while data[offset + 4 : offset + 8] == bytes.fromhex("daa320a7"):
             end = offset + max(8, int.from_bytes(data[offset : offset + 4]))
@@ -227,7 +227,7 @@ class Faults:
 
             def is_trimmed():
                 group.call(group.leader, "worker", "trim", last["position"])
-                return int(list_records(group.leader)[0][0].name) > end - SEGMENT_SIZE
+                return group.leader.find_start() > end - SEGMENT_SIZE
 
             group.wait_until(is_trimmed, "the deletion of segments")
             yield
@@ -268,8 +268,9 @@ class Faults:
         return history.measure_outage(self.group.events, start)
 
 
-# Appends continue at first, so these faults have to outlast the lease.
+# Appends may continue at first, so these faults have to outlast the lease.
 LINGERING = [
+    Faults.kill_serve_of_leader,
     Faults.cut_leader_from_etcd,
     Faults.cut_follower_from_etcd,
     Faults.kill_etcd_member,
@@ -281,7 +282,6 @@ TRANSIENT = [
     *LINGERING,
     Faults.kill_leader,
     Faults.kill_follower,
-    Faults.kill_serve_of_leader,
     Faults.kill_worker_of_leader,
     Faults.pause_leader,
     Faults.pause_follower,

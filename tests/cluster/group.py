@@ -21,6 +21,7 @@ from server import HANG_TIMEOUT, wait_until
 LEASE = 3
 SEGMENT_SIZE = 64 << 10
 WORKLOAD = Path(__file__).with_name("workload.py")
+SEGMENTS = "[0-9]" * 20
 ROLES = ("serve", "worker", "reader")
 SAVED_OPTIONS = (
     f"--segment-size={SEGMENT_SIZE}",
@@ -71,13 +72,21 @@ class Machine(Node):
         def log(line):
             add({"kind": "log", "time": time.monotonic(), "text": f"{role}: {line.rstrip()}"})
 
+        def receive(line):
+            if role == "serve":
+                is_open.set()
+                log(line)
+            else:
+                add(json.loads(line))
+
         if role == "serve":
+            is_open = self.is_open = threading.Event()
             command = [os.environ["SPANLOG"], "serve", "-v", "--root", self.root, *self.options]
         else:
             command = [os.environ["SPANLOG_PYTHON"], WORKLOAD, role, self.root]
         streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
         process = subprocess.Popen([*self.launcher, *command], text=True, **streams)
-        forward(process.stdout, log if role == "serve" else lambda line: add(json.loads(line)))
+        forward(process.stdout, receive)
         forward(process.stderr, log)
         return process
 
@@ -112,6 +121,10 @@ class Machine(Node):
         super().close()
         # The disk is unmounted next, and would be missing after a failed test.
         self.take_snapshot()
+
+    def find_start(self):
+        """Returns the position of the first segment."""
+        return min(int(path.name) for path in (self.root / "commitlog").glob(SEGMENTS))
 
     def erase(self):
         run("find", self.root, "-mindepth", "1", "-delete")
@@ -215,13 +228,15 @@ class Group:
             return sum(all(map(row.get, flags)) for row in followers) == len(self.machines) - 1
 
         self.etcd.start()
+        for machine in self.machines:
+            self.wait_until(machine.is_open.is_set, f"{machine.name} to open its store")
         self.wait_for_append()
         self.wait_until(is_in_sync, "all followers to be in sync")
         end = self.wait_for_append()["position"]
         self.wait_until(lambda: self._has_equal_logs(end), f"equal logs before position {end}")
 
     def _has_equal_starts(self):
-        return len({min(os.listdir(machine.root / "commitlog")) for machine in self.machines}) == 1
+        return len({machine.find_start() for machine in self.machines}) == 1
 
     def _has_equal_logs(self, end):
         """Followers take a while to delete what their leader has deleted, which is ignored."""

@@ -2197,20 +2197,6 @@ export type Offset = bigint | number;
 
 // Generated from the reports (interfaces):
 
-/** The role that a coordinator gives to a member of a group, with `Store.assign`. */
-export interface Assignment {
-  /** The [incarnation](crate.Replication.incarnation) for which it is meant. */
-  incarnation: number;
-  /** A number from 1 to 2^53 - 1 that identifies the group. */
-  groupId: number;
-  /** The epoch. Only one incarnation may ever lead it. */
-  epoch: number;
-  /** What the store does in the epoch. */
-  role: NodeRole;
-  /** The addresses of the other nodes, from which corrupt records are fetched. */
-  peers: string[];
-}
-
 /** The range of offsets of a queue. */
 export interface Bounds {
   /** Offset of the first message that still exists; equal to `max` if there is none. */
@@ -2685,18 +2671,6 @@ export interface MoveReport {
   blocked?: string;
 }
 
-/** What a member of a group does. */
-export type NodeRole =
-  /** It accepts appends, once its followers have its whole log. */
-  | 'leader'
-  /** It copies the leader's log, and removes its own records that the leader lacks. */
-  | 'follower'
-  /**
-   * It does neither. A leader first waits up to a second for running appends. It may lead the same
-   * epoch again, unless it has followed since.
-   */
-  | 'waiting';
-
 /** A change of a saved option, or of a directory. */
 export interface OptionChange {
   /** Name of the option, or `directory` and a path. */
@@ -2952,7 +2926,10 @@ export interface Replication {
   logEpoch: number;
   /** The option `minFollowers`. */
   minFollowers: number;
-  /** False if the store lacks records, cursors or state that a leader needs, or cannot write. */
+  /**
+   * False if the store lacks records, cursors or state that a leader needs, or its disk has failed
+   * or hangs.
+   */
   canLead: boolean;
   /** True if the store has no space for appends. */
   isFull: boolean;

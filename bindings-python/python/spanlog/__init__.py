@@ -91,7 +91,6 @@ from .errors import (
     VersionError,
 )
 from .reports import (
-    Assignment,
     Bounds,
     CleanPlan,
     CursorQueue,
@@ -133,7 +132,6 @@ from .worker import Worker
 
 # `cargo xtask gen` updates this list, and the imports of the reports.
 __all__ = [
-    "Assignment",
     "Batch",
     "Bounds",
     "CleanPlan",

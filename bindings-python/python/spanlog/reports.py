@@ -101,25 +101,6 @@ class Delivery:
 
 
 @dataclass(frozen=True, slots=True)
-class Assignment:
-    """The role that a coordinator gives to a member of a group, with `Store.assign`.
-
-    Attributes:
-        incarnation: The [incarnation](crate.Replication.incarnation) for which it is meant.
-        group_id: A number from 1 to 2^53 - 1 that identifies the group.
-        epoch: The epoch. Only one incarnation may ever lead it.
-        role: What the store does in the epoch.
-        peers: The addresses of the other nodes, from which corrupt records are fetched.
-    """
-
-    incarnation: int
-    group_id: int
-    epoch: int
-    role: NodeRole
-    peers: list[str]
-
-
-@dataclass(frozen=True, slots=True)
 class Bounds:
     """The range of offsets of a queue.
 
@@ -644,14 +625,6 @@ class MoveReport:
     blocked: str | None
 
 
-# What a member of a group does.
-NodeRole = Literal[
-    "leader",
-    "follower",
-    "waiting",
-]
-
-
 @dataclass(frozen=True, slots=True)
 class OptionChange:
     """A change of a saved option, or of a directory.
@@ -876,8 +849,8 @@ class Replication:
         log_epoch: The latest epoch that its log has reached. The log with the highest one, and then
             with the highest `flushed`, is the most advanced.
         min_followers: The option `min_followers`.
-        can_lead: False if the store lacks records, cursors or state that a leader needs, or cannot
-            write.
+        can_lead: False if the store lacks records, cursors or state that a leader needs, or its
+            disk has failed or hangs.
         is_full: True if the store has no space for appends.
         promotion: Whether a caller of `promote` waits.
         address: The address on which the store accepts connections.

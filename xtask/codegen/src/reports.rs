@@ -20,13 +20,14 @@ const WRITTEN: [(&str, &[&str]); 3] = [
 
 /// Public structures that implement `Serialize` only for other processes or nodes.
 const NOT_REPORTS: &[&str] = &[
+    "Assignment",
     "Call",
     "CursorOffsets",
     "Delivery",
     "Description",
-    "Grant",
     "DirectoryOptions",
     "Given",
+    "Grant",
     "KeyQuery",
     "Lease",
     "Page",

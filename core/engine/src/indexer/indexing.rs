@@ -222,7 +222,12 @@ impl Indexing {
     ) -> Result<Position> {
         let hashes = &mut self.hashes;
         let mut outcome = Ok(());
+        // A peer's copy will replace a corrupt record, and may have other keys.
+        let is_repaired = log.acknowledged().is_some();
         let walked = log.walk_chunk(range.start, &mut |view| {
+            if is_repaired && view.verify().is_err() {
+                keys.mark_incomplete();
+            }
             if outcome.is_ok() {
                 hashes.clear();
                 hash_record(view, hashes);
@@ -234,7 +239,7 @@ impl Indexing {
             Ok(chunk) => return Ok(chunk.end),
             Err(error) => error,
         };
-        if error.kind() == ErrorKind::Offline {
+        if error.kind() == ErrorKind::Offline || is_repaired && error.kind() == ErrorKind::Corrupt {
             // The index lacks the records of this range, so the next open has to rebuild it.
             keys.mark_incomplete();
         }

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spanlog::{
-    Assignment, CursorOptions, Disk, ErrorKind, MemDisk, Message, NodeRole, Position, QueueOffset,
-    ReadLimits, RepairPlan, Replication, ReplicationState, Seek, Store, Verification,
+    Assignment, CursorOptions, Disk, ErrorKind, KeyQuery, MemDisk, Message, NodeRole, Position,
+    QueueOffset, ReadLimits, RepairPlan, Replication, ReplicationState, Seek, Store, Verification,
 };
 use spanlog_tests::fault_disk::{FaultDisk, Operation};
 use spanlog_tests::rounds::stride;
@@ -146,6 +146,39 @@ fn a_corrupt_record_is_fetched_from_a_peer_when_it_is_read() {
     for machine in machines {
         machine.crashed().verify();
     }
+}
+
+#[test]
+fn keys_that_were_indexed_from_a_corrupt_record_are_indexed_again() {
+    let machines = group::<2>();
+    let disk = &machines[1].disk;
+    let read = |path: &str| disk.read(path.as_ref()).unwrap().unwrap();
+    let segment = format!("{ROOT}/commitlog/{:020}", 0);
+    let catalogue = format!("{ROOT}/.spanlog/keys");
+    let leader = machines[0].open();
+    let mut catalogues = Vec::new();
+    for (epoch, key) in [(1, "cups"), (2, "teapot")] {
+        let follower = machines[1].open();
+        elect(&leader, epoch, &[&follower]);
+        leader.append(&Message::new("keyed", 0, b"").keys(&[key])).unwrap();
+        append(&leader, 0..3);
+        wait_for_copy(&follower, &leader);
+        follower.close().unwrap();
+        catalogues.push(read(&catalogue));
+    }
+    let bytes = read(&segment);
+    let key = bytes.windows(6).position(|window| window == b"teapot").unwrap();
+    disk.flip(segment.as_ref(), key as u64, 1).unwrap();
+    // The keys of the second round have to be read from the log again, as after a crash.
+    disk.replace(catalogue.as_ref(), &catalogues[0]).unwrap();
+
+    let follower = machines[1].open();
+    follower.wait_indexed().unwrap();
+    follow(&follower, 2, &leader);
+    wait_for(&follower, |_| read(&segment) == bytes);
+    follower.close().unwrap();
+    machines[1].verify();
+    assert_eq!(machines[1].open().query("keyed", "teapot", &KeyQuery::default()).unwrap().len(), 1);
 }
 
 #[test]

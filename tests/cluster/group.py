@@ -235,8 +235,10 @@ class Group:
         end = self.wait_for_append()["position"]
         self.wait_until(lambda: self._has_equal_logs(end), f"equal logs before position {end}")
 
-    def _has_equal_starts(self):
-        return len({machine.find_start() for machine in self.machines}) == 1
+    def _has_deleted(self):
+        """A follower may have less than a leader that took over while it was still deleting."""
+        start = self.leader.find_start()
+        return all(machine.find_start() >= start for machine in self.machines)
 
     def _has_equal_logs(self, end):
         """Followers take a while to delete what their leader has deleted, which is ignored."""
@@ -262,7 +264,7 @@ class Group:
         """Reads all that each node has, and stops the group. Returns the broken rules."""
         self.note("ended")
         self.wait_until_healthy()
-        self.wait_until(self._has_equal_starts, "all nodes to delete the same segments")
+        self.wait_until(self._has_deleted, "the followers to delete what the leader has deleted")
         # All delays are equal, so this one ends last.
         delayed = [self.wait_for_append("delayed")]
         self.wait_until(lambda: not history.find_undelivered(self.events, delayed), "a delivery")

@@ -14,7 +14,7 @@ use crate::replication::compare::find_difference;
 use crate::replication::epochs::{common_end, last_number};
 use crate::replication::incoming::append_whole;
 use crate::replication::network::Network;
-use crate::replication::node::{Node, Role, diverged, waiting};
+use crate::replication::node::{CurrentRole, Node, diverged, waiting};
 use crate::replication::protocol::{Fetch, Peer, Records, Request, Status};
 use crate::replication::report::{Replication, ReplicationState};
 
@@ -50,7 +50,7 @@ pub fn follow_leader(
     let handle = peer.stream.handle();
     let mut state = node.state.lock();
     let is_current = state.turn == turn;
-    if let (true, Role::Follower { stream, .. }) = (is_current, &mut state.role) {
+    if let (true, CurrentRole::Follower { stream, .. }) = (is_current, &mut state.role) {
         *stream = Some(peer.stream.handle());
     }
     drop(state);

@@ -15,7 +15,7 @@ use crate::replication::epochs::is_restart_at;
 use crate::replication::followers::Follower;
 use crate::replication::incoming::{end_after, valid_len};
 use crate::replication::network::{Network, Stream};
-use crate::replication::node::{Node, NodeState, Role, diverged};
+use crate::replication::node::{CurrentRole, Node, NodeState, diverged};
 use crate::replication::protocol::{
     FETCH_BYTES, Fetch, MAX_REQUEST_BYTES, Records, Request, Status, receive, send,
 };
@@ -120,7 +120,7 @@ impl<'a> Session<'a> {
     fn note_room(&self, fetch: &Fetch) -> bool {
         let node = self.node;
         let state = &mut *node.state.lock();
-        let Role::Leader { followers, .. } = &mut state.role else { return false };
+        let CurrentRole::Leader { followers, .. } = &mut state.role else { return false };
         let is_needed = followers.is_needed(fetch.incarnation);
         if let Some(follower) = followers.connected.get_mut(&self.address)
             && follower.is_full != fetch.is_full
@@ -164,7 +164,9 @@ impl<'a> Session<'a> {
         let now_ms = node.engine.clock.steady_ms();
         let mut state = node.state.lock();
         check_turn(state.turn == turn)?;
-        let Role::Leader { followers, .. } = &mut state.role else { return check_turn(false) };
+        let CurrentRole::Leader { followers, .. } = &mut state.role else {
+            return check_turn(false);
+        };
         let follower = followers.connected.entry(self.address).or_insert(Follower {
             incarnation,
             name,
@@ -186,7 +188,7 @@ impl<'a> Session<'a> {
 impl Drop for Session<'_> {
     fn drop(&mut self) {
         let mut state = self.node.state.lock();
-        if let Role::Leader { followers, .. } = &mut state.role
+        if let CurrentRole::Leader { followers, .. } = &mut state.role
             && followers.connected.remove(&self.address).is_some()
         {
             self.node.count_acks(&state);
@@ -196,7 +198,7 @@ impl Drop for Session<'_> {
 
 /// Returns the turn of a leader. Fails in other nodes, or unless `is_expected`.
 pub(super) fn check_leads(state: &NodeState, is_expected: bool) -> Result<u64> {
-    check_turn(is_expected && matches!(state.role, Role::Leader { .. })).map(|()| state.turn)
+    check_turn(is_expected && matches!(state.role, CurrentRole::Leader { .. })).map(|()| state.turn)
 }
 
 fn check_turn(is_current: bool) -> Result<()> {

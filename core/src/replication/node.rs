@@ -52,7 +52,7 @@ pub(super) struct NodeState {
     pub options: Arc<Options>,
     /// What is saved. `None` if the store was never replicated.
     pub member: Option<Membership>,
-    pub role: Role,
+    pub role: CurrentRole,
     /// Counts the changes of the role. A thread that works for an earlier one ends.
     pub turn: u64,
     /// The highest epoch that was assigned.
@@ -71,7 +71,7 @@ pub(super) struct NodeState {
 }
 
 #[derive(Debug)]
-pub(super) enum Role {
+pub(super) enum CurrentRole {
     Waiting,
     Leader {
         followers: Followers,
@@ -114,7 +114,7 @@ impl Node {
         let state = NodeState {
             options: Arc::new(options.clone()),
             member: None,
-            role: Role::Leader { followers: Followers::default(), takeover: None },
+            role: CurrentRole::Leader { followers: Followers::default(), takeover: None },
             turn: 0,
             epoch: 0,
             led: None,
@@ -189,15 +189,15 @@ impl Node {
         // This ends the waits of callers that hold the locks which `set_fenced` takes.
         log.end_term();
         self.engine.set_full_followers(false);
-        let old = std::mem::replace(&mut state.role, Role::Waiting);
+        let old = std::mem::replace(&mut state.role, CurrentRole::Waiting);
         state.turn += 1;
         state.report = waiting(reason);
         drop(state);
         self.changed.notify_all();
         match old {
-            Role::Leader { .. } => (self.set_fenced)(true),
-            Role::Follower { stream: Some(stream), .. } => stream.shutdown(),
-            Role::Follower { .. } | Role::Waiting => {}
+            CurrentRole::Leader { .. } => (self.set_fenced)(true),
+            CurrentRole::Follower { stream: Some(stream), .. } => stream.shutdown(),
+            CurrentRole::Follower { .. } | CurrentRole::Waiting => {}
         }
     }
 
@@ -239,7 +239,7 @@ impl Node {
         let began_ms = self.engine.clock.steady_ms();
         let followers = Followers { in_sync, min_followers, began_ms, ..Followers::default() };
         log.begin_term(state.options.replication_timeout);
-        state.role = Role::Leader { followers, takeover: Some(log.appended()) };
+        state.role = CurrentRole::Leader { followers, takeover: Some(log.appended()) };
         state.report = waiting("the followers do not have the whole log yet");
         self.count_acks(&state);
         drop(state);
@@ -249,7 +249,7 @@ impl Node {
     /// Tells the log what the followers have. Requires: the lock of `state` is held, so that an old
     /// result cannot replace a new one.
     pub(super) fn count_acks(&self, state: &NodeState) {
-        let Role::Leader { followers, takeover } = &state.role else { return };
+        let CurrentRole::Leader { followers, takeover } = &state.role else { return };
         let is_short = followers.count(|_| true) < followers.min_followers;
         let lacks_room = followers.count(|one| !one.is_full) < followers.min_followers;
         self.engine.set_full_followers(lacks_room && !is_short);
@@ -260,7 +260,7 @@ impl Node {
     /// Returns true if [`Node::take_over`] has something to do.
     pub(super) fn can_take_over(&self, state: &NodeState) -> bool {
         let visible = self.engine.log.visible().end();
-        matches!(state.role, Role::Leader { takeover: Some(end), .. } if end <= visible)
+        matches!(state.role, CurrentRole::Leader { takeover: Some(end), .. } if end <= visible)
     }
 
     /// Begins to accept appends, if the followers have acknowledged the whole log. Only then is it
@@ -286,7 +286,7 @@ impl Node {
         // A follower must not become the leader with changes that this node never got.
         self.journal.step(engine.clock.now_ms());
         let mut state = self.state.lock();
-        if let Role::Leader { takeover, .. } = &mut state.role {
+        if let CurrentRole::Leader { takeover, .. } = &mut state.role {
             *takeover = None;
         }
         self.count_acks(&state);
@@ -306,7 +306,7 @@ impl Node {
         }
         let kind = |report: &Replication| (report.state, report.problem.is_some());
         let is_new = kind(&state.report) != kind(&new) && !self.engine.is_closed();
-        if let (true, Role::Follower { address, .. }) = (is_new, &state.role) {
+        if let (true, CurrentRole::Follower { address, .. }) = (is_new, &state.role) {
             match &new.problem {
                 Some(problem) => log::warn!("cannot follow {address}: {problem}"),
                 None => log::info!("following {address}"),
@@ -333,7 +333,7 @@ impl Node {
         let state = &mut *self.state.lock();
         let mut report = state.report.clone();
         match &mut state.role {
-            Role::Leader { followers, takeover } => {
+            CurrentRole::Leader { followers, takeover } => {
                 if takeover.is_none() {
                     let problem =
                         log.lacks_followers().then(|| "too few followers are in sync".into());
@@ -342,8 +342,8 @@ impl Node {
                 let now_ms = engine.clock.steady_ms();
                 report.followers = followers.report(log.visible().end(), log.copyable(), now_ms);
             }
-            Role::Follower { address, .. } => report.leader = Some(address.clone()),
-            Role::Waiting => {}
+            CurrentRole::Follower { address, .. } => report.leader = Some(address.clone()),
+            CurrentRole::Waiting => {}
         }
         let member = state.member();
         let flushed = log.flushed();

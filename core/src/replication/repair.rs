@@ -18,7 +18,7 @@ use crate::replication::epochs::epoch_at;
 use crate::replication::incoming::{end_after, left_in_segment, valid_len};
 use crate::replication::membership::Epoch;
 use crate::replication::network::Network;
-use crate::replication::node::{Node, Role};
+use crate::replication::node::{CurrentRole, Node};
 use crate::replication::protocol::{FETCH_BYTES, Peer, Request};
 
 /// Pause after each [`FETCH_BYTES`] of a scrub, which so reads at most 16 MiB per second.
@@ -127,14 +127,14 @@ fn sources(node: &Node) -> Vec<String> {
     let state = node.state.lock();
     let mut addresses = Vec::new();
     match &state.role {
-        Role::Leader { followers, .. } => {
+        CurrentRole::Leader { followers, .. } => {
             for (address, follower) in &followers.connected {
                 let listens = follower.port.map(|port| SocketAddr::new(address.ip(), port));
                 addresses.extend(listens.map(|address| address.to_string()));
             }
         }
-        Role::Follower { address, .. } => addresses.push(address.clone()),
-        Role::Waiting => {}
+        CurrentRole::Follower { address, .. } => addresses.push(address.clone()),
+        CurrentRole::Waiting => {}
     }
     for peer in &state.peers {
         if !addresses.contains(peer) {

@@ -16,7 +16,7 @@ use crate::replication::assignment::{Assignment, NodeRole};
 use crate::replication::epochs::last_number;
 use crate::replication::membership::{MAX_NUMBER, read_membership};
 use crate::replication::network::Network;
-use crate::replication::node::{Changing, Node, Role, waiting};
+use crate::replication::node::{Changing, CurrentRole, Node, waiting};
 use crate::replication::protocol::Peer;
 use crate::replication::replicator::Replicator;
 use crate::replication::report::{Promotion, Replication};
@@ -169,7 +169,7 @@ impl Replica {
         node.step_down(changing, "connecting to the leader");
         node.engine.log.set_leader(Some(name));
         let mut state = node.state.lock();
-        state.role = Role::Follower { address: address.to_owned(), stream: None };
+        state.role = CurrentRole::Follower { address: address.to_owned(), stream: None };
         state.led = None;
         state.has_corrupt_tail = false;
         let turn = state.turn;
@@ -207,14 +207,16 @@ impl Replica {
         node.engine.check_writable()?;
         let checked = self.check_assignment(assignment);
         let mut state = node.state.lock();
-        if let (Err(error), Role::Waiting) = (&checked, &state.role) {
+        if let (Err(error), CurrentRole::Waiting) = (&checked, &state.role) {
             state.report = waiting(error.message());
         }
         checked?;
         let is_same_epoch = std::mem::replace(&mut state.epoch, epoch) == epoch;
         state.peers.clone_from(&assignment.peers);
         match (&assignment.role, &mut state.role) {
-            (NodeRole::Leader { in_sync }, Role::Leader { followers, .. }) if is_same_epoch => {
+            (NodeRole::Leader { in_sync }, CurrentRole::Leader { followers, .. })
+                if is_same_epoch =>
+            {
                 followers.in_sync = Some(in_sync.clone());
                 node.count_acks(&state);
                 drop(state);
@@ -231,11 +233,10 @@ impl Replica {
                 }
                 node.lead(&changing, Some(in_sync.clone()))
             }
-            (NodeRole::Follower { address, .. }, Role::Follower { address: current, .. })
-                if is_same_epoch && address == current =>
-            {
-                Ok(())
-            }
+            (
+                NodeRole::Follower { address, .. },
+                CurrentRole::Follower { address: current, .. },
+            ) if is_same_epoch && address == current => Ok(()),
             (NodeRole::Follower { address, name }, _) => {
                 drop(state);
                 self.follow(&changing, address, name, Some((group_id, epoch)))
@@ -287,7 +288,7 @@ impl Replica {
             return self.await_promotion(force);
         }
         let changing = node.changing.lock();
-        if matches!(node.state.lock().role, Role::Leader { .. }) {
+        if matches!(node.state.lock().role, CurrentRole::Leader { .. }) {
             return Ok(());
         }
         if !force {
@@ -310,12 +311,12 @@ impl Replica {
         let timeout = node.options().replication_timeout;
         node.state.lock().promotion = if force { Promotion::Forced } else { Promotion::Planned };
         node.wait_while(timeout, |state| {
-            !matches!(state.role, Role::Leader { takeover: None, .. })
+            !matches!(state.role, CurrentRole::Leader { takeover: None, .. })
         });
         let mut state = node.state.lock();
         state.promotion = Promotion::None;
         node.engine.check_open()?;
-        if matches!(state.role, Role::Leader { takeover: None, .. }) {
+        if matches!(state.role, CurrentRole::Leader { takeover: None, .. }) {
             return Ok(());
         }
         let problem = state.report.problem.as_deref().unwrap_or("it may not be in sync");

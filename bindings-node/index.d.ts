@@ -2980,14 +2980,26 @@ export interface Restoration {
   missing: Loss[];
 }
 
-/**  */
+/** How a directory is used. */
 export type Role =
-  /**  */
-  | 'waiting'
-  /**  */
-  | 'leader'
-  /**  */
-  | 'follower';
+  /** Receives new segments. */
+  | 'read-write'
+  /**
+   * Receives no new segments, and the store moves its segments to the other directories. Once
+   * empty, the directory can be removed from the store.
+   */
+  | 'draining'
+  /**
+   * The directory is never changed; for file systems that are mounted read-only. Its segments are
+   * never deleted, and neither are any later ones, so use `Role.Draining` if the directory is
+   * writable.
+   */
+  | 'read-only'
+  /**
+   * For large, slow disks: receives the segments of read-write directories after `coldAfter`, or
+   * earlier if their disk is above `clean`. Receives new segments only if those cannot.
+   */
+  | 'cold';
 
 /** The decision about one segment. */
 export interface SegmentDecision {

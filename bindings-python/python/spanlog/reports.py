@@ -911,11 +911,12 @@ class Restoration:
     missing: list[Loss]
 
 
-# 
+# How a directory is used.
 Role = Literal[
-    "waiting",
-    "leader",
-    "follower",
+    "read-write",
+    "draining",
+    "read-only",
+    "cold",
 ]
 
 

@@ -35,8 +35,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// # Errors
 /// `Corrupt` or `Io` if the first record is damaged.
 fn read_records(engine: &Engine, position: Position, end: Position) -> Result<Vec<u8>> {
+    if position >= end {
+        return Ok(Vec::new());
+    }
     let mut max_bytes = FETCH_BYTES;
-    while position < end {
+    loop {
         let mut bytes = engine.log.read_copyable(position, max_bytes.min(end - position))?;
         let len = valid_len(engine, position, &bytes)?;
         if len > 0 {
@@ -51,7 +54,6 @@ fn read_records(engine: &Engine, position: Position, end: Position) -> Result<Ve
         }
         max_bytes = size;
     }
-    Ok(Vec::new())
 }
 
 /// Returns the records at `position` that followers may copy, verified. Repairs the first one if

@@ -42,7 +42,17 @@ impl Cluster {
     /// client hashes a FIFO message does not depend on the number of queues.
     pub fn spread(&self, queues: &[v2::MessageQueue], takes_lists: bool) -> Vec<v2::MessageQueue> {
         let leaders = self.leaders.get();
-        let brokers: Vec<_> = leaders.iter().filter_map(|one| broker(one, takes_lists)).collect();
+        let mut brokers: Vec<_> =
+            leaders.iter().filter_map(|one| broker(one, takes_lists)).collect();
+        // The threads of a Python consumer repeat their acknowledgements at a dead address for
+        // minutes. The address that the client asked, such as a load balancer, outlives a leader.
+        if let [only] = &mut brokers[..]
+            && leaders.len() == 1
+            && only.name == self.group
+            && !takes_lists
+        {
+            only.endpoints = queues.iter().find_map(|queue| queue.broker.clone()?.endpoints);
+        }
         let copies = queues.iter().flat_map(|queue| {
             let at = |broker: &v2::Broker| v2::MessageQueue {
                 broker: Some(broker.clone()),

@@ -94,7 +94,7 @@ def wait_for_leader(nodes):
     return found[0]
 
 
-def route(node, language="PYTHON"):
+def route(node, language="JAVA"):
     """Returns the addresses of each group, according to `node`."""
     stub = Stub(node, metadata=[("x-mq-language", language)])
     endpoints = {"addresses": [{"host": "127.0.0.1", "port": node.port}]}
@@ -106,9 +106,12 @@ def route(node, language="PYTHON"):
 
 
 def expect_route(nodes, **leaders):
-    expected = {group: [leader.port] for group, leader in leaders.items()}
+    def first_ports(node):
+        return {group: ports[0] for group, ports in (route(node) or {}).items()}
+
+    expected = {group: leader.port for group, leader in leaders.items()}
     for node in nodes:
-        wait_until(lambda node=node: route(node) == expected, lambda node=node: route(node))
+        wait_until(lambda node=node: first_ports(node) == expected, lambda node=node: route(node))
 
 
 def test_clients_continue_after_the_loss_of_the_leader(cluster, language):
@@ -144,7 +147,7 @@ def test_deliveries_and_transactions_move_with_the_leadership(cluster):
     second = wait_for_leader(others)
     expect_route(others, east=second)
     (follower,) = (node for node in others if node is not second)
-    wait_until(lambda: route(follower, "JAVA") == {"east": [second.port, follower.port]})
+    wait_until(lambda: route(follower) == {"east": [second.port, follower.port]})
     stub = connect_to_leader(follower)
     assert stub.set_invisible(finished, 0) == pb.INVALID_RECEIPT_HANDLE
     assert stub.ack(running) == pb.OK
@@ -184,6 +187,16 @@ def test_broker_without_a_leader_answers_routes_and_refuses_the_rest(cluster):
     assert Stub(follower).try_send(b"tea").status.code == pb.HA_NOT_AVAILABLE
     cluster.remove(follower)
     expect_route([west], west=west)
+
+
+def test_client_without_lists_keeps_its_address_while_there_is_one_group(cluster):
+    east, follower = cluster.add_group("east", 2, LONG_LEASE)
+    expect_route([follower], east=east)
+    assert route(follower, "PYTHON") == {"east": [follower.port]}
+    # A load balancer might now lead to either group.
+    west, _ = cluster.add_group("west", 2, LONG_LEASE)
+    expect_route([follower], east=east, west=west)
+    assert route(follower, "PYTHON") == {"east": [east.port], "west": [west.port]}
 
 
 def test_topic_spans_two_groups(cluster, language):

@@ -344,7 +344,7 @@ SPANLOG_API bool spanlog_error_range(const spanlog_error *error, uint64_t *from,
  * full or locked, a directory is offline, or the process lacks a resource such as a file
  * descriptor.
  *
- * Returns false for SPANLOG_STATUS_NOT_LEADER, which lasts until the store is promoted, and for
+ * Returns false for SPANLOG_STATUS_NOT_LEADER, which lasts until the store leads, and for
  * SPANLOG_STATUS_UNREPLICATED and SPANLOG_STATUS_UNRESPONSIVE, after which another append can
  * store the message twice.
  */

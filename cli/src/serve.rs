@@ -51,8 +51,9 @@ Otherwise the command opens the store with --shared, and delivers delayed messag
 SIGTERM close the store; the exit code is then 0.
 
 With --etcd, the store is a node of a group that elects its leader, and --min-followers is 1 unless
-given. Programs in any language use the node by opening its store with the option shared, before or
-after this command. A leader that gets a signal hands over first. A poisoned store is reopened.
+given. Programs in any language use the node by opening its store with the options shared and
+create=false. A leader that gets a signal hands over first. A poisoned store is reopened. A store
+that has lost files or a disk is copied again, once another node is known to have all messages.
 
 Without --etcd, only the replication options of the store's owner apply. If another process has
 opened the store first, this command takes over when that process ends. With --read-only it never
@@ -149,19 +150,18 @@ impl Server<'_> {
     /// Opens the store, unless a signal arrives first.
     fn open(&mut self) -> Outcome<Option<Store>> {
         while !self.interrupt.is_set() {
-            let Target { root, options, .. } = &self.target;
-            match self.args.etcd.prepare(root, options.clone()) {
-                Err(error) if error.kind() == ErrorKind::Offline => log::warn!("{error}"),
-                options => {
-                    self.target.options = options?;
-                    match self.target.clone().open(self.output) {
-                        // The disk may recover, and another command may have locked the store.
-                        Err(failure) if self.poisoned.is_some() => {
-                            log::warn!("cannot reopen the store yet: {failure}");
-                        }
-                        outcome => return outcome.map(Some),
-                    }
+            let opened = if self.args.etcd.is_given() {
+                let Target { root, options, .. } = &mut self.target;
+                self.args.etcd.open(root, options, &|| self.interrupt.is_set()).map_err(Into::into)
+            } else {
+                self.target.clone().open(self.output).map(Some)
+            };
+            match opened {
+                // The disk may recover, and another command may have locked the store.
+                Err(failure) if self.poisoned.is_some() => {
+                    log::warn!("cannot reopen the store yet: {failure}");
                 }
+                outcome => return outcome,
             }
             sleep(RETRY);
         }

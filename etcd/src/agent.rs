@@ -37,8 +37,8 @@ struct Worker {
 }
 
 impl Agent {
-    /// Starts the agent of a store that was opened with `options`, which are those of
-    /// [`EtcdArgs::prepare`]. While the node leads, the others send clients to `client_address`.
+    /// Starts the agent of a store that was opened with `options`, as by
+    /// [`EtcdArgs::open`]. While the node leads, the others send clients to `client_address`.
     ///
     /// # Errors
     /// `Invalid` or `Io` if the options or their files cannot be used, and `Locked` if the store
@@ -125,9 +125,14 @@ impl Worker {
 
     /// Makes and applies one decision. Returns true if it was to change the group.
     fn step(&mut self) -> Result<bool> {
-        let view = self.session.view();
+        let mut view = self.session.view();
         let report = join(&self.store, &self.options)?;
         let lease = self.session.keep_lease();
+        if let Some(view) = &mut view {
+            // A late write for an earlier owner of the store is not another node with this name.
+            view.nodes
+                .retain(|_, node| node.lease != lease || node.incarnation == report.incarnation);
+        }
         let now_ms = self.start.elapsed().as_millis() as u64;
         let Decision { assignment, swap, node } =
             self.decider.decide(view.as_ref(), &report, now_ms);
@@ -139,7 +144,6 @@ impl Worker {
         {
             let members: Vec<&String> = group.in_sync.keys().collect();
             log::info!("epoch {}: {} leads, in sync are {members:?}", group.epoch, group.leader);
-            self.decider.swapped(group, &report, now_ms);
         }
         if let Some(node) = node.filter(|_| lease != 0) {
             self.publish(&view, &Node { lease, ..node });

@@ -41,18 +41,20 @@ pub struct Decider {
     patience_ms: u64,
     /// The last incarnation of this node that etcd has had.
     registered: u64,
-    term: Option<Term>,
+    leadership: Option<Leadership>,
+    /// The revision that the last swap of this node expects. It may still succeed until the key has
+    /// a later one, whatever etcd has answered.
+    swap_revision: Option<i64>,
     /// Makes a leader hand over, and keeps other nodes from taking over.
     pub is_stopping: bool,
 }
 
 /// What a leader remembers of its epoch.
 #[derive(Clone, Debug)]
-struct Term {
+struct Leadership {
     /// The assignment without the followers.
     assignment: Assignment,
-    /// The followers that appends wait for, and when each was last connected. Only
-    /// [`Decider::swapped`] removes any.
+    /// The followers that appends wait for, and when each was last connected.
     awaited: BTreeMap<u64, u64>,
 }
 
@@ -66,20 +68,30 @@ struct Facts<'a> {
 
 impl Decider {
     pub fn new(name: String, client_address: Option<String>, lease_ms: u64) -> Self {
-        let patience_ms = lease_ms * 2 / 3;
-        Self { name, client_address, patience_ms, registered: 0, term: None, is_stopping: false }
+        Self {
+            name,
+            client_address,
+            patience_ms: lease_ms * 2 / 3,
+            registered: 0,
+            leadership: None,
+            swap_revision: None,
+            is_stopping: false,
+        }
     }
 
     /// Decides from a report that is newer than the view. There is no view while etcd is down.
     pub fn decide(&mut self, view: Option<&View>, report: &Replication, now_ms: u64) -> Decision {
-        self.term.take_if(|term| term.assignment.incarnation != report.incarnation);
+        self.leadership
+            .take_if(|leadership| leadership.assignment.incarnation != report.incarnation);
         let Some(view) = view else {
             // This also ends a switchover that etcd could not complete.
             return Decision {
-                assignment: self.term.as_ref().map(Term::assign),
+                assignment: self.leadership.as_ref().map(Leadership::assign),
                 ..Decision::default()
             };
         };
+        // An earlier agent of the store may have sent one.
+        self.swap_revision.get_or_insert(view.revision);
         let node = self.describe(view, report);
         let mut view = view.clone();
         match view.nodes.get_mut(&self.name) {
@@ -89,25 +101,16 @@ impl Decider {
             }
             // The later of two nodes keeps the name: usually it has replaced the other.
             Some(_) if self.registered == node.incarnation => {
-                self.term = None;
+                self.leadership = None;
                 return wait(report, format!("another node has the address {}", self.name));
             }
             _ => {}
         }
-        Decision { node: Some(node), ..self.select_role(Facts { view: &view, report, now_ms }) }
-    }
-
-    /// Notes that this node has written `group`. No earlier swap can succeed any more.
-    pub fn swapped(&mut self, group: &Group, report: &Replication, now_ms: u64) {
-        let old = self.term.take().filter(|term| term.assignment.epoch == group.epoch);
-        if group.leader == self.name {
-            let mut term = Term::new(group, report, now_ms);
-            let seen = old.map(|term| term.awaited).unwrap_or_default();
-            for (incarnation, seen_ms) in &mut term.awaited {
-                *seen_ms = *seen.get(incarnation).unwrap_or(&now_ms);
-            }
-            self.term = Some(term);
+        let decision = self.select_role(Facts { view: &view, report, now_ms });
+        if decision.swap.is_some() {
+            self.swap_revision = Some(view.revision);
         }
+        Decision { node: Some(node), ..decision }
     }
 
     fn describe(&self, view: &View, report: &Replication) -> Node {
@@ -138,7 +141,7 @@ impl Decider {
         {
             return self.lead(facts, group);
         }
-        self.term = None;
+        self.leadership = None;
         let may_lead =
             report.can_lead && !self.is_stopping && view.has(&self.name, report.incarnation);
         if view.group.as_ref().is_some_and(|group| !is_mine(group)) {
@@ -232,29 +235,33 @@ impl Decider {
     /// Keeps the set up to date, and hands over if another node should lead.
     fn lead(&mut self, facts: Facts<'_>, group: &Group) -> Decision {
         let Facts { view, report, now_ms } = facts;
-        let mut term = match self.term.take() {
-            Some(term) if term.assignment.epoch == group.epoch => term,
-            // A swap of an earlier agent may be under way, with members that this one cannot know.
-            _ if report.epoch == group.epoch => {
+        let may_swap_late = self.swap_revision >= Some(view.revision);
+        let mut leadership = match self.leadership.take() {
+            Some(leadership) if leadership.assignment.epoch == group.epoch => leadership,
+            // That swap may add members that this agent does not know.
+            _ if may_swap_late && report.epoch == group.epoch => {
                 return Decision { swap: Some(group.clone()), ..Decision::default() };
             }
-            _ => Term::new(group, report, now_ms),
+            _ => Leadership::new(group, report, now_ms),
         };
         let mut wanted = followers(group);
         let others = view.nodes.values().map(|node| node.incarnation);
         wanted.extend(others.filter(|&incarnation| is_prompt(report, incarnation)));
-        for &incarnation in &wanted {
-            term.awaited.entry(incarnation).or_insert(now_ms);
+        if !may_swap_late {
+            leadership.awaited.retain(|incarnation, _| wanted.contains(incarnation));
         }
-        for (&incarnation, seen_ms) in &mut term.awaited {
+        for &incarnation in &wanted {
+            leadership.awaited.entry(incarnation).or_insert(now_ms);
+        }
+        for (&incarnation, seen_ms) in &mut leadership.awaited {
             if connected(report, incarnation).is_some() {
                 *seen_ms = now_ms;
             }
         }
-        term.assignment.peers = self.peers(view, group);
+        leadership.assignment.peers = self.peers(view, group);
 
-        let mut next = self.with_current_members(facts, group, &term);
-        let mut has_changed = next != *group || term.awaited.len() > wanted.len();
+        let mut next = self.with_current_members(facts, group, &leadership);
+        let mut has_changed = next != *group || leadership.awaited.len() > wanted.len();
         let is_complete = |&incarnation: &u64| {
             connected(report, incarnation).is_some_and(|follower| follower.is_complete)
         };
@@ -265,21 +272,27 @@ impl Decider {
             let floor = Progress { log_epoch: report.log_epoch, position: end.get() };
             next.floor = floor.max(group.floor);
         }
-        let mut decision = Decision { assignment: Some(term.assign()), ..Decision::default() };
+        let mut decision =
+            Decision { assignment: Some(leadership.assign()), ..Decision::default() };
         if let Some(name) = self.planned_successor(facts, group) {
             decision = wait(report, format!("{name} is taking over"));
             decision.swap = Some(succeed(view, &next, name));
-        } else if let Some(name) = self.rescuer(facts, group, &term) {
+        } else if let Some(name) = self.rescuer(facts, group, &leadership) {
             decision.swap = Some(succeed(view, group, name));
         } else if has_changed {
             decision.swap = Some(next);
         }
-        self.term = Some(term);
+        self.leadership = Some(leadership);
         decision
     }
 
     /// Returns the group with the followers that have caught up, and without the failed ones.
-    fn with_current_members(&self, facts: Facts<'_>, group: &Group, term: &Term) -> Group {
+    fn with_current_members(
+        &self,
+        facts: Facts<'_>,
+        group: &Group,
+        leadership: &Leadership,
+    ) -> Group {
         let Facts { view, report, now_ms } = facts;
         let mut next = Group { min_followers: report.min_followers, ..group.clone() };
         for (name, node) in &view.nodes {
@@ -292,7 +305,7 @@ impl Decider {
         }
         let is_alive = |_: &str, incarnation| match connected(report, incarnation) {
             Some(follower) => follower.lag_ms <= self.patience_ms,
-            None => term.absence_ms(incarnation, now_ms) <= PROMPT_MS,
+            None => leadership.absence_ms(incarnation, now_ms) <= PROMPT_MS,
         };
         let is_registered = |name: &str, incarnation| view.has(name, incarnation);
         for is_kept in [&is_alive as &dyn Fn(&str, u64) -> bool, &is_registered] {
@@ -320,14 +333,23 @@ impl Decider {
     }
 
     /// Returns a member on the other side of a partition that has left this node too few followers.
-    fn rescuer<'a>(&self, facts: Facts<'a>, group: &'a Group, term: &Term) -> Option<&'a String> {
+    fn rescuer<'a>(
+        &self,
+        facts: Facts<'a>,
+        group: &'a Group,
+        leadership: &Leadership,
+    ) -> Option<&'a String> {
         let Facts { view, report, now_ms } = facts;
         let delay_ms = |&incarnation: &u64| match connected(report, incarnation) {
             Some(follower) => follower.lag_ms,
-            None => term.absence_ms(incarnation, now_ms),
+            None => leadership.absence_ms(incarnation, now_ms),
         };
-        let alive = term.awaited.keys().map(delay_ms).filter(|&ms| ms <= self.patience_ms);
-        if group.is_quorum(alive.count() + 1) || !group.is_quorum(term.assignment.peers.len()) {
+        // Otherwise slow machines would hand over again and again before any follower connects.
+        let failed_epochs = group.epoch.saturating_sub(group.floor.log_epoch).saturating_sub(1);
+        let patience_ms = self.patience_ms << failed_epochs.min(3);
+        let alive = leadership.awaited.keys().map(delay_ms).filter(|&ms| ms <= patience_ms);
+        if group.is_quorum(alive.count() + 1) || !group.is_quorum(leadership.assignment.peers.len())
+        {
             return None;
         }
         let heirs = view.heirs(group).filter(|(name, node)| {
@@ -338,7 +360,7 @@ impl Decider {
     }
 }
 
-impl Term {
+impl Leadership {
     fn new(group: &Group, report: &Replication, now_ms: u64) -> Self {
         let awaited = followers(group).into_iter().map(|incarnation| (incarnation, now_ms));
         Self { assignment: assignment(group, report), awaited: awaited.collect() }

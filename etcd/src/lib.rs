@@ -1,7 +1,7 @@
 //! Automatic failover for replicated spanlog stores. etcd decides who leads a group and who is in
 //! sync; the stores only copy bytes.
 //!
-//! Open a store with the options of [`EtcdArgs::prepare`], and start an [`Agent`] for it.
+//! Open a store with [`EtcdArgs::open`], and start an [`Agent`] for it.
 //! [`Leaders`] finds the leaders of all groups. They need the feature `client`.
 //!
 //! `keys` defines what etcd holds, and `decide` has all rules, without any I/O. `agent` applies its
@@ -16,7 +16,7 @@ mod args;
 mod decide;
 mod keys;
 mod leaders;
-mod prepare;
+mod open;
 #[cfg_attr(not(feature = "client"), path = "disabled.rs")]
 mod session;
 #[cfg(test)]

@@ -24,6 +24,9 @@ use tokio::time::{sleep, timeout};
 use crate::args::{EtcdArgs, invalid};
 use crate::keys::View;
 
+/// The limit of requests stops growing after all members have failed this often.
+const MAX_ROUNDS: u32 = 3;
+
 type EtcdResult<T> = std::result::Result<T, EtcdError>;
 
 /// A connection with its own thread. Its methods block, and also work inside another runtime.
@@ -38,6 +41,8 @@ struct Shared {
     /// The start of the keys that are mirrored and written.
     scope: String,
     lease: Duration,
+    /// Number of members of etcd.
+    members: u32,
     state: Mutex<State>,
     /// Notified when a write has failed.
     failed: Notify,
@@ -53,7 +58,7 @@ struct State {
     lease: i64,
     /// When the lease was last asked for.
     kept_at: Option<Instant>,
-    /// Number of connections that have failed since a member last answered.
+    /// Rises when a connection fails, and falls when a member answers.
     failures: u32,
 }
 
@@ -64,7 +69,9 @@ impl Session {
         let scope = group.map_or(prefix.clone(), |group| format!("{prefix}{group}/"));
         let state =
             Mutex::new(State { kept_at: group.map(|_| Instant::now()), ..State::default() });
-        let shared = Shared { prefix, scope, lease: args.lease, state, failed: Notify::new() };
+        let members = args.etcd.len() as u32;
+        let failed = Notify::new();
+        let shared = Shared { prefix, scope, lease: args.lease, members, state, failed };
         let mut builder = Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("spanlog-etcd").enable_all().build();
         let runtime = runtime.map_err(|error| {
@@ -144,7 +151,7 @@ impl Session {
         F: Future<Output = EtcdResult<T>> + Send + 'static,
     {
         let client = self.shared.lock().client.clone()?;
-        let outcome = self.call(within(self.shared.lease / 2, request(client)));
+        let outcome = self.call(within(self.shared.limit() * 2, request(client)));
         let mut state = self.shared.lock();
         // A slow etcd is no sign of a hanging store.
         state.kept_at = state.kept_at.map(|_| Instant::now());
@@ -181,16 +188,25 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns how often all members have failed recently, up to [`MAX_ROUNDS`].
+    fn rounds(&self) -> u32 {
+        self.lock().failures / self.members
+    }
+
+    /// Returns the time that a request may take. A busy etcd gets more in each round.
+    fn limit(&self) -> Duration {
+        self.lease / 4 * (self.rounds() + 1)
+    }
+
     async fn run(self: Arc<Self>, urls: Vec<String>, options: ConnectOptions) {
         // Not all nodes start with the same member.
         for url in urls.iter().cycle().skip(process::id() as usize % urls.len()) {
-            // A busy etcd gets more time in each round.
-            let rounds = (self.lock().failures / urls.len() as u32).min(3);
+            let rounds = self.rounds();
             sleep(self.lease / 12 * rounds).await;
-            let outcome = self.connect(url, &options, self.lease / 4 * (rounds + 1)).await;
+            let outcome = self.connect(url, &options).await;
             let mut state = self.lock();
             state.client = None;
-            state.failures = state.failures.saturating_add(1);
+            state.failures = (state.failures + 1).min(MAX_ROUNDS * self.members);
             if let Err(error) = outcome {
                 let level = if rounds == 0 { log::Level::Warn } else { log::Level::Debug };
                 log::log!(level, "cannot use etcd at {url}: {}", describe(&error));
@@ -198,27 +214,22 @@ impl Shared {
         }
     }
 
-    /// Uses one member until a request fails or takes longer than `limit`.
-    async fn connect(
-        &self,
-        url: &str,
-        options: &ConnectOptions,
-        limit: Duration,
-    ) -> EtcdResult<()> {
-        let client = within(limit, Client::connect([url], Some(options.clone()))).await?;
+    /// Uses one member until a request fails or takes too long.
+    async fn connect(&self, url: &str, options: &ConnectOptions) -> EtcdResult<()> {
+        let client = within(self.limit(), Client::connect([url], Some(options.clone()))).await?;
         tokio::select! {
-            outcome = self.mirror(client.clone(), limit) => outcome,
-            outcome = self.heartbeat(client, limit) => outcome,
+            outcome = self.mirror(client.clone()) => outcome,
+            outcome = self.heartbeat(client) => outcome,
             () = self.failed.notified() => Ok(()),
         }
     }
 
-    async fn mirror(&self, mut client: Client, limit: Duration) -> EtcdResult<()> {
+    async fn mirror(&self, mut client: Client) -> EtcdResult<()> {
         let options = GetOptions::new().with_prefix();
-        let found = within(limit, client.get(&*self.scope, Some(options))).await?;
+        let found = within(self.limit(), client.get(&*self.scope, Some(options))).await?;
         let revision = found.header().map_or(0, |header| header.revision());
         let options = WatchOptions::new().with_prefix().with_start_revision(revision + 1);
-        let mut stream = within(limit, client.watch(&*self.scope, Some(options))).await?;
+        let mut stream = within(self.limit(), client.watch(&*self.scope, Some(options))).await?;
         {
             let mut state = self.lock();
             state.views.clear();
@@ -248,34 +259,37 @@ impl Shared {
     }
 
     /// Sends requests that only a member with a quorum answers. A watch alone would be silent.
-    async fn heartbeat(&self, mut client: Client, limit: Duration) -> EtcdResult<()> {
+    async fn heartbeat(&self, mut client: Client) -> EtcdResult<()> {
         loop {
             let is_kept = self.lock().kept_at.is_some_and(|at| at.elapsed() < self.lease);
             if is_kept {
-                within(limit, self.renew(&mut client)).await?;
+                self.renew(&mut client).await?;
             } else {
                 let lease = std::mem::take(&mut self.lock().lease);
                 if lease != 0 {
                     log::warn!("the store does not answer: this node leaves its group for now");
                     // It may have ended already, and otherwise ends soon.
-                    let _ = within(limit, client.lease_revoke(lease)).await;
+                    let _ = within(self.limit(), client.lease_revoke(lease)).await;
                 }
-                within(limit, client.get(&*self.scope, None)).await?;
+                within(self.limit(), client.get(&*self.scope, None)).await?;
             }
             sleep(self.lease / 3).await;
-            self.lock().failures = 0;
+            let mut state = self.lock();
+            state.failures = state.failures.saturating_sub(self.members);
         }
     }
 
     async fn renew(&self, client: &mut Client) -> EtcdResult<()> {
         let lease = self.lock().lease;
         if lease != 0 {
-            match client.lease_keep_alive(lease).await {
+            match within(self.limit(), client.lease_keep_alive(lease)).await {
                 Err(EtcdError::LeaseKeepAliveError(_)) => self.lock().lease = 0,
                 outcome => return outcome.map(drop),
             }
         }
-        let granted = client.lease_grant(self.lease.as_secs() as i64, None).await?;
+        // Unlike a renewal, this waits for the disks of etcd.
+        let grant = client.lease_grant(self.lease.as_secs() as i64, None);
+        let granted = within(self.lease.max(self.limit() * 2), grant).await?;
         self.lock().lease = granted.id();
         Ok(())
     }

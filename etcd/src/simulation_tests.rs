@@ -51,6 +51,7 @@ struct Machine {
     sick_ms: u64,
     full_ms: u64,
     promoted_ms: u64,
+    connected_ms: u64,
 }
 
 #[derive(Default)]
@@ -68,6 +69,10 @@ struct World {
     has_lost: bool,
     /// Makes watches and swaps slow.
     is_hostile: bool,
+    /// The time that every swap takes.
+    swap_delay_ms: u64,
+    /// The time that a follower needs to connect to a new leader.
+    connect_ms: u64,
     /// The planted fault: followers believe that one node is a quorum.
     is_careless: bool,
 }
@@ -199,14 +204,12 @@ impl World {
         }
     }
 
-    fn swap(&mut self, revision: i64, group: Group) -> bool {
-        let is_current = revision == self.etcd.revision;
-        if is_current {
+    fn swap(&mut self, revision: i64, group: Group) {
+        if revision == self.etcd.revision {
             self.etcd.revision += 1;
             self.etcd.group = Some(group);
             self.writes += 1;
         }
-        is_current
     }
 
     fn step_agent(&mut self, at: usize) {
@@ -230,16 +233,18 @@ impl World {
         let decision = machine.decider.as_mut().unwrap().decide(view, &report, now_ms);
         let revision = machine.view.revision;
         if let Some(assignment) = decision.assignment {
+            if assignment.epoch != machine.disk.epoch {
+                machine.connected_ms = now_ms + self.connect_ms;
+            }
             machine.assign(assignment);
         }
         if let Some(group) = decision.swap {
             let is_late = self.is_hostile && self.below(4) == 0;
-            if is_late {
-                let due_ms = now_ms + self.below(4000);
-                self.late.push((due_ms, revision, group.clone()));
-            }
-            if !is_late && self.swap(revision, group.clone()) {
-                self.machines[at].decider.as_mut().unwrap().swapped(&group, &report, now_ms);
+            let delay_ms = if is_late { self.below(4000) } else { self.swap_delay_ms };
+            if delay_ms > 0 {
+                self.late.push((now_ms + delay_ms, revision, group));
+            } else {
+                self.swap(revision, group);
             }
         }
         if let Some(node) = decision.node {
@@ -255,7 +260,8 @@ impl World {
         let most = 1 + self.below(40) as usize;
         let is_reachable = self.is_running(from);
         let [follower, leader] = self.machines.get_disjoint_mut([at, from]).unwrap();
-        let is_cut = follower.isolated_ms.max(leader.isolated_ms) > now_ms;
+        let is_cut =
+            follower.isolated_ms.max(leader.isolated_ms).max(follower.connected_ms) > now_ms;
         let is_leader = leader.in_sync().is_some() && leader.disk.epoch == follower.disk.epoch;
         if !is_reachable || is_cut || !is_leader {
             return;
@@ -303,15 +309,16 @@ impl World {
             3 => machine.sick_ms = end_ms,
             4 => machine.full_ms = end_ms,
             5 => machine.promoted_ms = end_ms,
-            6 => machine.backup = machine.disk.clone(),
+            6 | 13 => machine.backup = machine.disk.clone(),
             7 => machine.decider.as_mut().unwrap().is_stopping = true,
             8 => self.start_agent(at),
             9 => self.kill(at),
             10 => (0..count).for_each(|at| self.kill(at)),
-            11 if wrong < self.min_followers as usize => {
+            11 | 12 if wrong < self.min_followers as usize => {
                 machine.disk = std::mem::take(&mut machine.backup);
                 machine.is_wrong = true;
-                self.kill(at);
+                let killed = if fault == 11 { at..at + 1 } else { 0..count };
+                killed.for_each(|at| self.kill(at));
             }
             _ => {}
         }
@@ -395,6 +402,24 @@ fn appends_resume_within_the_lease_and_two_seconds_after_any_failure() {
             }
         }
     }
+}
+
+#[test]
+fn appends_resume_although_every_swap_times_out() {
+    for at in 0..3 {
+        let mut world = World { swap_delay_ms: LEASE_MS, ..World::new(0, 3, 1) };
+        world.kill(at);
+        assert!(world.acknowledges_within(4 * LEASE_MS), "node {at}");
+    }
+}
+
+#[test]
+fn a_leader_remains_although_followers_are_slow_to_connect() {
+    let mut world = World { connect_ms: 2 * LEASE_MS, ..World::new(0, 3, 1) };
+    let leader = world.leader();
+    world.kill(leader);
+    world.start(leader);
+    assert!(world.acknowledges_within(8 * LEASE_MS));
 }
 
 #[test]

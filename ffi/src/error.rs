@@ -140,7 +140,7 @@ pub extern "C" fn spanlog_error_range(
 /// full or locked, a directory is offline, or the process lacks a resource such as a file
 /// descriptor.
 ///
-/// Returns false for SPANLOG_STATUS_NOT_LEADER, which lasts until the store is promoted, and for
+/// Returns false for SPANLOG_STATUS_NOT_LEADER, which lasts until the store leads, and for
 /// SPANLOG_STATUS_UNREPLICATED and SPANLOG_STATUS_UNRESPONSIVE, after which another append can
 /// store the message twice.
 #[unsafe(no_mangle)]

@@ -207,6 +207,13 @@ class Faults:
     def flip_bit_in_last_record(self):
         return self._damage(self._flip_last_record)
 
+    def _lose_segment(self, machine):
+        paths = sorted((machine.root / "commitlog").glob(SEGMENTS))
+        self.random.choice(paths).unlink()
+
+    def lose_segment(self):
+        return self._damage(self._lose_segment)
+
     def erase_disk(self):
         return self._damage(lambda machine: machine.erase())
 
@@ -297,7 +304,9 @@ WRONG_DISKS = [
     Faults.restore_old_disk,
     Faults.insert_disk_of_other_node,
 ]
+# The node does not open, so it could not vote in an election that other faults have caused.
+LOST_FILES = [Faults.lose_segment]
 PLANNED = [Faults.switch_over, Faults.shut_down_leader, Faults.trim_past_follower]
 # Appends have to resume while one of these lasts.
-SINGLE = TRANSIENT + FULL_DISKS + WRONG_DISKS + PLANNED
+SINGLE = TRANSIENT + FULL_DISKS + WRONG_DISKS + LOST_FILES + PLANNED
 MULTIPLE = [Faults.kill_all, Faults.kill_all_and_damage_disk, Faults.storm]

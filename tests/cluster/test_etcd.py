@@ -2,8 +2,10 @@
 
 import json
 import os
+import shutil
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
@@ -65,7 +67,7 @@ def run(node, *arguments):
 
 def append(nodes, body):
     """Appends at the leader, which can change on a busy machine, and waits for all readers."""
-    arguments = ("append", "--topic=orders", f"--id={body}", body)
+    arguments = ("append", "--topic=orders", f"--id={body[:20]}", body)
     wait_until(lambda: run(find_leader(nodes), *arguments).returncode == 0)
     wait_until(lambda: all(body in node.bodies() for node in nodes))
 
@@ -210,6 +212,41 @@ def test_a_leader_with_a_sick_disk_is_replaced_and_returns(create_etcd, create_n
     writers[-1].wait(HANG_TIMEOUT)
     append(nodes, "second")
     wait_for_members(etcd, nodes)
+
+
+def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
+    create_etcd, create_node, tmp_path
+):
+    etcd = create_etcd()
+    nodes = [create_node(name) for name in "abc"]
+
+    def serve(node):
+        disks = [f"--directory={tmp_path}/{node.root.name}-{disk}" for disk in (1, 2)]
+        return node.serve(*flags(node, etcd), SMALL_SEGMENTS, "--lease=2s", *disks)
+
+    wait_for_members(etcd, [serve(node) for node in nodes])
+    bodies = [letter * 40_000 for letter in "abcdef"]
+    for body in bodies:
+        append(nodes, body)
+    wait_for_members(etcd, nodes)
+    for node in nodes:
+        node.process.send_signal(signal.SIGSTOP)
+    for node in nodes:
+        node.kill()
+    shutil.rmtree(tmp_path / "a-1")
+    segments = sorted((tmp_path / "a-2").glob("0*"))
+
+    # As far as it can know, the other nodes have lost even more.
+    with ThreadPoolExecutor() as pool:
+        started = pool.submit(serve, nodes[0])
+        wait_until(lambda: nodes[0].output.count("waiting for another node") > 1)
+        assert segments and all(path.exists() for path in segments)
+        for node in nodes[1:]:
+            serve(node)
+        started.result()
+    wait_for_members(etcd, nodes)
+    wait_until(lambda: nodes[0].bodies() == bodies)
+    assert not (tmp_path / "a-1").exists()
 
 
 def test_only_force_helps_after_etcd_has_lost_its_keys(create_etcd, create_node):

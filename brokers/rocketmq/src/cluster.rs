@@ -1,6 +1,8 @@
 //! The brokers that etcd knows: routes over all groups, and the leader of this broker's group.
 
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use rocketmq_proxy::v2::{self, AddressScheme};
 use spanlog_etcd::{Leader, Leaders};
@@ -18,9 +20,16 @@ pub struct Cluster {
     pub address: String,
     /// `None` while this broker leads, or no other one does.
     pub destination: watch::Sender<Destination>,
+    /// The epoch that the store knows. `leaders` may still have an earlier one.
+    pub epoch: AtomicU64,
 }
 
 impl Cluster {
+    pub fn new(leaders: Leaders, group: String, address: String) -> Self {
+        let destination = watch::Sender::default();
+        Self { leaders, group, address, destination, epoch: AtomicU64::new(0) }
+    }
+
     /// Publishes a change of the destination.
     pub fn update_destination(&self) {
         self.destination.send_if_modified(|current| {
@@ -32,7 +41,10 @@ impl Cluster {
     fn find_destination(&self) -> Destination {
         let leader = self.leaders.get().into_iter().find(|leader| leader.group == self.group)?;
         let address = leader.client_address.filter(|address| *address != self.address)?;
-        leader.client_addresses.contains(&address).then_some((leader.epoch, address))
+        // An earlier leader would pass the connection back.
+        let is_current = leader.epoch >= self.epoch.load(Relaxed);
+        (is_current && leader.client_addresses.contains(&address))
+            .then_some((leader.epoch, address))
     }
 
     /// Returns a copy of each queue for each group that has a running broker. A Java client would

@@ -37,14 +37,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
-use spanlog::{ErrorKind, Options, Store};
+use spanlog::{Options, Store};
 use spanlog_cli::{Failure, Outcome};
 use spanlog_etcd::{Agent, Leaders};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
-use tokio::task::block_in_place;
+use tokio::task::{block_in_place, spawn_blocking};
 use tokio::time::sleep;
 
 use crate::acl::Acl;
@@ -83,7 +82,7 @@ async fn run(args: &Args) -> Outcome<()> {
         agent =
             Some(Agent::start(Arc::clone(&store), &options, &args.etcd, Some(address.clone()))?);
         let leaders = Leaders::watch(&args.etcd)?;
-        cluster = Some(Cluster { leaders, group, address, destination: watch::Sender::default() });
+        cluster = Some(Cluster::new(leaders, group, address));
     }
     let broker = Arc::new(Broker::new(store, acl, cluster, args));
     if options.min_followers == 0 {
@@ -94,13 +93,15 @@ async fn run(args: &Args) -> Outcome<()> {
     stop_on_signal(&broker).map_err(|error| Failure::other("handle signals", &error))?;
     // Standard output may be closed.
     let _ = writeln!(io::stdout(), "listening on {address}");
-    let serve = async {
-        tokio::join!(server::serve(listener, tls, service, args.max_connections), maintain(&broker))
+    // A leader hands over at once, however long its clients take to disconnect.
+    let leave_group = async {
+        broker.shutdown.cancelled().await;
+        spawn_blocking(move || drop(agent)).await
     };
+    let serve = server::serve(listener, tls, service, args.max_connections);
+    let serve = async { drop(tokio::join!(serve, maintain(&broker), leave_group)) };
     let serve = || block_in_place(|| Handle::current().block_on(serve));
     args.name_servers.while_registered(&broker.store, serve);
-    // A leader hands over to a follower.
-    drop(agent);
     Ok(broker.store.close()?)
 }
 
@@ -129,15 +130,13 @@ fn open_store(args: &Args) -> Outcome<(Arc<Store>, Options)> {
         // Transactions and the retries of a RocketMQ broker are found by their ids.
         log::warn!("enabling the key index, which the broker needs");
     }
-    let given = target.options.deliver(true).key_index(true);
-    let options = loop {
-        match args.etcd.prepare(&target.root, given.clone()) {
-            // It has already waited for some time.
-            Err(error) if error.kind() == ErrorKind::Offline => log::warn!("{error}"),
-            options => break options?,
-        }
+    let mut options = target.options.deliver(true).key_index(true);
+    let store = if args.etcd.is_given() {
+        args.etcd.open(&target.root, &mut options, &|| false)?.expect("it is never canceled")
+    } else {
+        Store::open(target.root, options.clone())?
     };
-    Ok((Arc::new(Store::open(target.root, options.clone())?), options))
+    Ok((Arc::new(store), options))
 }
 
 /// Runs the background steps until the broker shuts down.

@@ -1,17 +1,20 @@
 //! Follows the role of a replicated store. Only the leader takes messages and serves consumers.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
-use spanlog::ReplicationState;
+use spanlog::{Error, ErrorKind, ReplicationState};
 use spanlog_cli::Outcome;
 
 use crate::broker::{Broker, Role};
 use crate::catalog;
 use crate::status::{Refusal, Reply};
 use crate::takeover;
+
+/// The key of the state that exists once a broker has led the group.
+const HAS_LED: &str = "rocketmq/has-led";
 
 /// How often the broker looks for a change of the leader.
 pub const ROLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,6 +44,14 @@ impl Broker {
         let mut role = self.role.lock();
         let store = &self.store;
         let report = store.replication()?;
+        if let Some(cluster) = &self.cluster {
+            cluster.epoch.store(report.epoch, Relaxed);
+            let is_poisoned = |error: Error| error.kind() == ErrorKind::Poisoned;
+            if !report.can_lead && store.flush().is_err_and(is_poisoned) {
+                log::error!("the store is poisoned: stopping, so that a restart can recover it");
+                self.shutdown.cancel();
+            }
+        }
         // The copy of a RocketMQ master has cursors and state of its own.
         let leads = report.state == ReplicationState::Leading || store.options().master.is_some();
         let epoch = leads.then_some(report.epoch);
@@ -55,9 +66,12 @@ impl Broker {
             return Ok(());
         }
         takeover::import_catalog(store)?;
-        // The old file of another node must not rewind the consumers at a failover.
-        if report.group.is_none() || report.epoch == 1 {
+        if report.group.is_none() {
             takeover::import_offsets(store)?;
+        } else if store.state(HAS_LED)?.is_none() {
+            // Only once: the old file of another node must not rewind the consumers at a failover.
+            takeover::import_offsets(store)?;
+            store.set_state(HAS_LED, Some(b""))?;
         }
         role.topics.iter().try_for_each(|(name, topic)| catalog::save(store, name, topic))?;
         role.groups.iter().try_for_each(|(name, group)| catalog::save(store, name, group))?;

@@ -448,7 +448,7 @@ impl Cleaner {
     fn delete_first(&self, decision: &SegmentDecision, now_ms: i64) -> Result<()> {
         let engine = &self.engine;
         let start = end_of(decision);
-        if start > engine.log.acknowledged().unwrap_or(engine.log.appended()) {
+        if start > engine.log.acknowledged_end() {
             return Ok(());
         }
         let persisted = engine.persist_below(start);

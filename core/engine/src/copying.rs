@@ -4,11 +4,14 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use crate::base::offsets::Position;
+use crate::base::offsets::{Position, QueueOffset};
+use crate::consume_queue::IndexEntry;
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::layout::{ACKNOWLEDGED, SAVED, private_dir};
 use crate::log::salvage;
+use crate::read::is_light_topic;
+use crate::record::{Content, MessageView, classify_structure};
 
 impl Engine {
     pub(crate) fn acknowledged_path(&self) -> PathBuf {
@@ -19,7 +22,7 @@ impl Engine {
     /// thread appends.
     pub fn require_acks(&self, are_required: bool) -> Result<()> {
         let log = &self.log;
-        if are_required == log.acknowledged().is_some() {
+        if are_required == log.requires_acks() {
             return Ok(());
         }
         self.check_writable()?;
@@ -32,7 +35,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Says up to which position enough other nodes have the log, and wakes readers. The position
+    /// Sets the position up to which enough other nodes have the log, and wakes readers. It
     /// may be lower than before. Requires: a record ends there, or it is past the end of the log.
     pub fn set_replicated(&self, position: Position) {
         self.log.set_replicated(position);
@@ -54,6 +57,44 @@ impl Engine {
             self.directories.space.set();
             self.directories.shortage.has_full_followers.store(are_full, Ordering::Relaxed);
         }
+    }
+
+    /// Rewrites the index entry at `offset` from the log if it is corrupt, and likewise its
+    /// neighbors. Reads the log from the previous message on, or from the start without one.
+    pub fn repair_entries(&self, topic: &str, id: u32, offset: QueueOffset) -> Result<()> {
+        let Some(queue) = self.queues.find(topic, id) else { return Ok(()) };
+        let is_at = |view: &MessageView<'_>| view.topic() == topic && view.queue() == id;
+        let mut position = self.log.start();
+        if let Some(previous) = offset.get().checked_sub(1)
+            && let Some((_, entry)) = queue.next_entry(previous, offset.get())?
+            && let Ok(bytes) = self.log.read_raw(entry.position..entry.end())
+            && let Content::Record(view) = classify_structure(&bytes, entry.position.get())
+            && is_at(&view)
+            && view.queue_offset() == previous
+        {
+            position = entry.position;
+        }
+        let end = self.indexed();
+        let mut is_done = self.queues.is_batch_topic(topic) || is_light_topic(topic);
+        while position < end && !is_done {
+            self.check_writable()?;
+            let mut found = Vec::new();
+            let chunk = self.log.walk_chunk(position, &mut |view| {
+                if is_at(view) && view.has_index_entry() && view.verify().is_ok() {
+                    let entry = IndexEntry::of(view, &self.options.delay_levels);
+                    found.push((view.queue_offset(), entry));
+                }
+            })?;
+            for (at, entry) in found {
+                let was_corrupt = queue.repair_entry(at, entry)?;
+                if was_corrupt {
+                    log::warn!("replaced the corrupt index entry {at} of queue {topic}/{id}");
+                }
+                is_done |= at + 1 == queue.next() || at >= offset.get() && !was_corrupt;
+            }
+            position = chunk.end;
+        }
+        Ok(())
     }
 
     /// Removes the records from `end` on, and releases their queue offsets. They are saved in a

@@ -46,7 +46,7 @@ impl SavedCursors {
                 Self::unusable(journal, error)
             }
         };
-        if engine.log.no_appends().is_none() && engine.log.acknowledged().is_none() {
+        if engine.log.no_appends().is_none() && !engine.log.requires_acks() {
             truncate(saved.entries.values(), journal, &engine.queues)?;
         }
         Ok(saved)

@@ -19,7 +19,7 @@ impl ParkingState {
     /// Saves the snapshot. If a broker uses the store too, updates its files first.
     pub fn close(&mut self) -> Result<()> {
         let is_parking = self.delivers && lanes(&self.engine).next().is_some();
-        let is_leading = self.engine.log.check_unfenced().is_ok();
+        let is_leading = !self.engine.log.is_fenced();
         let topics = self.engine.root.join("config/topics.json");
         let has_broker = (is_parking || is_leading) && self.engine.disk.stat(&topics)?.is_some();
         if has_broker && is_leading {

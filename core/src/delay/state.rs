@@ -53,12 +53,12 @@ pub struct ParkingState {
     pub(super) delivers: bool,
     /// No record after this position has ended a parked message.
     pub(super) changed_to: Position,
-    /// The segments with parked messages whose end followers may not have yet: by the base of each,
-    /// the position after the last record that has ended one. A failover would park them again.
+    /// For each segment, by its base: the end of the last record that ended one of its parked
+    /// messages. The segment is kept until that is acknowledged: a failover would park them again.
     ended: BTreeMap<Position, Position>,
     /// The position of the snapshot from which the log was replayed, or that a replay wrote.
     replayed_from: Position,
-    /// The end of the last copy. Its message is in the set again once it is acknowledged.
+    /// The end of the last record that moved a message. `set` lacks it until that is acknowledged.
     pub(super) last_copy_end: Position,
     /// What the last rounds of moves appended, with no other records between the rounds.
     pub(super) moved: Range<Position>,
@@ -73,7 +73,7 @@ impl ParkingState {
     pub fn new(engine: &Arc<Engine>, may_deliver: bool) -> Self {
         let options = &engine.options;
         let log = &engine.log;
-        let may_append = log.no_appends().is_none() && log.check_unfenced().is_ok();
+        let may_append = log.no_appends().is_none() && !log.is_fenced();
         Self {
             engine: Arc::clone(engine),
             set: ParkedSet::default(),
@@ -110,7 +110,7 @@ impl ParkingState {
             if self.set.next(lane) < queue.next() {
                 let log = &self.engine.log;
                 // Reports must not wait for followers. The step that delivers looks again.
-                self.engine.flush_and_index_to(log.acknowledged().unwrap_or(log.appended()))?;
+                self.engine.flush_and_index_to(log.acknowledged_end())?;
                 let bounds = queue.bounds();
                 self.set.extend(lane, bounds.min.get()..bounds.max.get());
             }
@@ -122,7 +122,7 @@ impl ParkingState {
     pub(super) fn awaits_acks(&self) -> bool {
         let is_behind =
             |(lane, queue): (u64, &Arc<ConsumeQueue>)| self.set.next(lane) < queue.next();
-        self.engine.log.acknowledged().is_some() && lanes(&self.engine).any(is_behind)
+        self.engine.log.requires_acks() && lanes(&self.engine).any(is_behind)
     }
 
     fn replay(&mut self) -> Result<()> {

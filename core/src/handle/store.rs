@@ -12,8 +12,9 @@ use spanlog_engine::recovery::{Recovery, Rewind};
 use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::per_process::PerProcess;
 use crate::options::{Options, check_shared, share_as_saved, with_saved};
+use crate::replication::saved_group_id;
 use crate::sharing::RemoteStore;
-use crate::store::{LocalStore, Task, destroy};
+use crate::store::{LocalStore, Task, destroy, discard_log};
 
 /// An open store.
 ///
@@ -251,6 +252,32 @@ impl Store {
         options: &Options,
     ) -> Result<()> {
         destroy(disk.as_ref(), root.as_ref(), options)
+    }
+
+    /// Returns the id of the group whose log the closed store at `root` has, if any. This also
+    /// works if the store is too damaged to open.
+    ///
+    /// # Errors
+    /// `Corrupt`, `Version` or `Io` if the file with the id cannot be used.
+    pub fn saved_group_id(disk: &dyn Disk, root: impl AsRef<Path>) -> Result<Option<u64>> {
+        saved_group_id(disk, root.as_ref())
+    }
+
+    /// Deletes the log, the indexes and the journal of a node that is too damaged to open, so that
+    /// it copies them again. Requires: another node has all acknowledged messages.
+    ///
+    /// The store keeps its group, and its options and directories if their files are intact. It
+    /// no longer uses directories that are offline or read-only. Returns the options with which to
+    /// open it. After an interruption, opening fails with `Corrupt`; call this again.
+    ///
+    /// # Errors
+    /// As [`Store::destroy`], but `Offline` only if no directory remains.
+    pub fn discard_log(
+        disk: &dyn Disk,
+        root: impl AsRef<Path>,
+        options: &Options,
+    ) -> Result<Options> {
+        discard_log(disk, root.as_ref(), options)
     }
 
     /// Truncates the log of the closed store at `root`, so that it ends at `position`. A record

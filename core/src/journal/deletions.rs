@@ -45,7 +45,7 @@ pub(super) fn save_deletions(engine: &Engine, ends: Deletions) -> Result<()> {
     }
     // Otherwise a power failure could assign the deleted offsets again.
     let log = &engine.log;
-    engine.flush_and_index_to(log.acknowledged().unwrap_or(log.appended()))?;
+    engine.flush_and_index_to(log.acknowledged_end())?;
     log.flush_to(log.appended())?;
     engine.directories.write_with_reserve(|| engine.set_deletions(ends.clone()))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::{Position, QueueOffset};
@@ -11,6 +11,7 @@ use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::changes::{Changes, JOURNAL_TOPIC};
 use spanlog_engine::cleaner::Hold;
 use spanlog_engine::directory::OptionChange;
+#[cfg(feature = "replication")]
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{discard, is_unreadable, with_remedy};
@@ -45,8 +46,6 @@ const MAX_BYTES: usize = 256 << 20;
 /// The journal of an open store. Thread-safe.
 pub struct Journal {
     engine: Arc<Engine>,
-    /// Followers get the changes even if nothing is appended.
-    replicates: AtomicBool,
     /// The options in the map replace those of the store. The leader of a standby keeps its own.
     adopts_policy: AtomicBool,
     /// A change of the options has begun, and was not committed yet.
@@ -61,8 +60,8 @@ pub struct Journal {
     flushing: Mutex<()>,
     /// The entry with the group's options that was last put into force. Held while they change.
     policy: Mutex<Vec<u8>>,
-    /// The term when the store was opened. It is random, so that no other opening has its terms.
-    first_term: u64,
+    /// Added to the log's term, or 0 without replication. Random, so that openings differ.
+    first_term: AtomicU64,
 }
 
 /// Returns the id of the store from which the one with these values was last copied.
@@ -76,8 +75,9 @@ fn store_id(values: &Values, key: &str) -> Option<u64> {
 
 impl Journal {
     /// Opens the journal, and makes it agree with the log. If its file is bad, the store can still
-    /// be opened, and the calls of the journal fail. Requires: nothing was appended yet.
-    pub fn open(engine: &Arc<Engine>, options: &Options) -> Result<Arc<Self>> {
+    /// be opened. The calls of the journal then fail, unless the store `is_member` of a group or
+    /// follows a leader. Requires: nothing was appended yet.
+    pub fn open(engine: &Arc<Engine>, options: &Options, is_member: bool) -> Result<Arc<Self>> {
         let path = journal_path(&engine.root);
         let state = match State::open(engine) {
             Err(error)
@@ -85,7 +85,7 @@ impl Journal {
             {
                 let error = with_remedy(error);
                 log::warn!("cannot load the cursors and the state: {error}");
-                if options.replicates() && options.on_damage == OnDamage::Truncate {
+                if is_member || options.replicates() && options.on_damage == OnDamage::Truncate {
                     // The log or the leader has them.
                     discard(engine.disk.as_ref(), &path)?;
                     Ok(State::open(engine)?)
@@ -98,7 +98,6 @@ impl Journal {
         let is_usable = state.is_ok() && !engine.options.read_only;
         let journal = Arc::new(Self {
             engine: Arc::clone(engine),
-            replicates: AtomicBool::new(false),
             adopts_policy: AtomicBool::new(false),
             commits_policy: AtomicBool::new(false),
             is_incomplete: AtomicBool::new(state.is_err()),
@@ -106,7 +105,7 @@ impl Journal {
             state: Mutex::new(state),
             flushing: Mutex::default(),
             policy: Mutex::default(),
-            first_term: random_number() / 2 + 1,
+            first_term: AtomicU64::new(0),
         });
         engine.unlogged.connect(Arc::<Self>::downgrade(&journal));
         if is_usable {
@@ -132,7 +131,7 @@ impl Journal {
         let state = guard.as_mut().map_err(|error| error.duplicate())?;
         let outcome = change(state);
         self.engine.unlogged.set(state.content.has_unlogged());
-        if self.engine.log.acknowledged().is_some() {
+        if self.engine.log.requires_acks() {
             let is_incomplete = state.content.values().contains_key(INCOMPLETE);
             self.is_incomplete.store(is_incomplete, Ordering::Relaxed);
         }
@@ -164,7 +163,7 @@ impl Journal {
         if engine.options.read_only {
             engine.check_open()?;
             state.read_again(engine).map_err(with_remedy)
-        } else if engine.log.check_unfenced().is_err() {
+        } else if engine.log.is_fenced() {
             state.catch_up(engine)?;
             // Reading works on a failed disk too. The next step tries again, and reports it.
             drop(state.apply_deletions(engine));
@@ -193,8 +192,8 @@ impl Journal {
     /// committed, or 0 in a store without replication.
     #[inline]
     pub fn term(&self) -> u64 {
-        let replicates = self.replicates.load(Ordering::Relaxed);
-        if replicates { self.first_term + self.engine.log.term().0 } else { 0 }
+        let first = self.first_term.load(Ordering::Relaxed);
+        if first != 0 { first + self.engine.log.term().0 } else { 0 }
     }
 
     /// Returns the outcome of a commit, unless a failover since `term` may have undone its changes.
@@ -225,7 +224,7 @@ impl Journal {
         }
         // First, because a shorter retention may be what makes room for the commit.
         let made = engine.configure(changes)?;
-        if term == 0 || engine.log.check_unfenced().is_err() || !has_group_options(changes) {
+        if term == 0 || engine.log.is_fenced() || !has_group_options(changes) {
             return Ok(made);
         }
         // An earlier call may have failed to commit. Otherwise a client that only repeats the
@@ -317,7 +316,7 @@ impl Journal {
         let engine = &self.engine;
         let term = engine.log.term();
         self.flush()?;
-        if engine.log.acknowledged().is_none() {
+        if !engine.log.requires_acks() {
             return Ok(());
         }
         self.check_leading()?;
@@ -365,9 +364,9 @@ impl Journal {
         });
         let Ok(needs_flush) = needs_flush else { return };
         let mut outcome = Ok(());
-        if self.engine.log.check_unfenced().is_err() {
+        if self.engine.log.is_fenced() {
             outcome = self.follow().map(drop);
-        } else if self.replicates.load(Ordering::Relaxed) && self.engine.unlogged.is_set() {
+        } else if self.term() != 0 && self.engine.unlogged.is_set() {
             outcome = self.publish().map(drop);
         }
         if needs_flush {
@@ -413,7 +412,7 @@ impl Journal {
     pub fn start_replicating(&self, options: &Options) {
         let may_follow = options.group.is_some() || options.leader.is_some();
         self.adopts_policy.store(may_follow, Ordering::Relaxed);
-        self.replicates.store(true, Ordering::Relaxed);
+        self.first_term.store(random_number() / 2 + 1, Ordering::Relaxed);
     }
 
     /// Prepares for following a leader, durably. The log may have been truncated: other records of

@@ -94,7 +94,7 @@ impl Incoming {
         let end = queue.bounds().max.get();
         let mut limits = ReadLimits::default();
         let gap = || {
-            let is_node = engine.log.acknowledged().is_some();
+            let is_node = engine.log.requires_acks();
             Vec::from_iter(is_node.then(|| (INCOMPLETE.to_owned(), Some(Vec::new()))))
         };
         while self.next < end {

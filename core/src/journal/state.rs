@@ -174,7 +174,7 @@ fn end_of_log(engine: &Engine) -> Moment {
         return ENDLESS;
     }
     let mut next = next_offset(engine);
-    if engine.log.acknowledged().is_some() {
+    if engine.log.requires_acks() {
         // Offsets may be reserved for records that will be acknowledged, or arrive, again.
         next = engine.queues.find(JOURNAL_TOPIC, 0).map_or(0, |queue| queue.bounds().max.get());
     }

@@ -60,7 +60,7 @@ impl Replica {
         Err(unsupported("assign a role"))
     }
 
-    pub fn is_copy(&self) -> bool {
+    pub fn forbids_gaps(&self) -> bool {
         false
     }
 

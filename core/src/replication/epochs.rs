@@ -1,4 +1,4 @@
-//! What the epochs of two logs tell about them (compare Kafka's KIP-101).
+//! Compares two logs by their epochs (see Kafka's KIP-101).
 
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::random_number;
@@ -21,9 +21,11 @@ pub fn last_number(epochs: &[Epoch]) -> u64 {
 /// Adds a new epoch to a log that ends at `end`.
 pub fn begin(epochs: &mut Vec<Epoch>, number: u64, end: Position) {
     // A restart leaves no empty epoch behind. A change of the leader stays visible.
-    let is_restart = |pair: &[Epoch]| pair[0].number == pair[1].number && pair[1].start == end;
     epochs.retain(|epoch| epoch.start <= end);
-    if epochs.last_chunk::<2>().is_some_and(|pair| is_restart(pair)) {
+    if let Some([old, new]) = epochs.last_chunk()
+        && old.number == new.number
+        && new.start == end
+    {
         epochs.pop();
     }
     epochs.push(Epoch { number, id: random_id(), start: end });

@@ -37,7 +37,7 @@ struct Upstream<'a> {
 }
 
 /// Copies the log of the leader at `address`, until an error occurs or the role changes. `group` is
-/// the id of the group and its epoch. Returns if the log has diverged.
+/// the id of the group and its epoch. Returns `Ok` only if the log has diverged.
 pub fn follow_leader(
     node: &Node,
     network: &Network,
@@ -49,8 +49,9 @@ pub fn follow_leader(
     let peer = Peer::connect(network, address)?;
     let handle = peer.stream.handle();
     let mut state = node.state.lock();
-    let is_current = state.turn == turn;
-    if let (true, CurrentRole::Follower { stream, .. }) = (is_current, &mut state.role) {
+    if state.turn == turn
+        && let CurrentRole::Follower { stream, .. } = &mut state.role
+    {
         *stream = Some(peer.stream.handle());
     }
     drop(state);
@@ -102,8 +103,8 @@ impl Upstream<'_> {
         Ok(())
     }
 
-    /// Makes the log a prefix of the leader's, and saves its epochs. Instead returns the position
-    /// at which they differ if acknowledged records would be removed.
+    /// Makes the log a prefix of the leader's, and saves its epochs. If that would remove
+    /// acknowledged records, changes nothing and returns the position at which the logs differ.
     fn adopt_epochs(&mut self) -> Result<Option<Position>> {
         let node = self.node;
         let engine = &node.engine;
@@ -113,12 +114,13 @@ impl Upstream<'_> {
         let is_member = member.group_id != 0 && member.group_id == self.status.group_id;
         let is_comparable = acknowledged >= self.status.start || acknowledged == log.start();
         let common = match common_end(&member.epochs, &self.status.epochs) {
-            Some(end) => end,
+            Some(end) if end >= acknowledged || acknowledged <= self.status.start => end,
             // It would be deleted, and nothing shows that it is an old copy of the leader's log.
             None if !is_comparable && !is_member => log.start(),
-            None => {
+            // The saved epochs may be older than the log, so only the bytes can tell.
+            end => {
                 let source = &mut |at| Ok(self.peer.call::<Bytes>(Request::Read(at))?.0.to_vec());
-                let known = node.state.lock().report.diverged_at;
+                let known = end.or(node.state.lock().report.diverged_at);
                 find_difference(engine, self.status.start, known, source)?.unwrap_or(acknowledged)
             }
         };
@@ -191,7 +193,7 @@ impl Upstream<'_> {
             lacks_journal: self.lacks_journal(true)?,
             wanted: Position::ZERO,
             is_full: false,
-            // The first response tells at once that the node follows.
+            // Do not wait at first, so that the node reports `following` at once.
             wait_ms: 0,
         };
         let mut full_since = None;

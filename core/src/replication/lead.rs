@@ -80,9 +80,13 @@ impl<'a> Session<'a> {
         let log = &node.engine.log;
         let state = node.state.lock();
         let epoch = state.member.as_ref().and_then(|member| member.epochs.last());
-        let turn = check_leads(&state, epoch.is_some_and(|epoch| epoch.id == fetch.epoch_id))?;
+        let turn = check_leads(&state)?;
+        check_turn(epoch.is_some_and(|epoch| epoch.id == fetch.epoch_id))?;
         drop(state);
-        if fetch.position > log.copyable() || fetch.incarnation == 0 {
+        if fetch.incarnation == 0 || fetch.acknowledged > fetch.position {
+            return Err(Error::new(ErrorKind::Invalid, "the follower's request is implausible"));
+        }
+        if fetch.position > log.copyable() {
             let error =
                 Error::new(ErrorKind::Invalid, "the follower's log is longer than this one");
             return Err(error.with_offset(fetch.position.get()).with_limit(log.copyable().get()));
@@ -94,7 +98,7 @@ impl<'a> Session<'a> {
         let name = fetch.store_id.to_string();
         self.acknowledge(turn, fetch.position, (fetch.incarnation, name), fetch.port)?;
         let needs_journal = fetch.lacks_journal && fetch.acknowledged >= self.journal_end;
-        if needs_journal && log.check_unfenced().is_ok() {
+        if needs_journal && !log.is_fenced() {
             self.journal_end = node.journal.publish_all()?;
         }
         let is_draining = self.note_room(fetch);
@@ -112,7 +116,7 @@ impl<'a> Session<'a> {
             bytes: Bytes(bytes),
         };
         // Otherwise all this may be from the log of another leader.
-        check_leads(&node.state.lock(), true).and_then(|now| check_turn(now == turn))?;
+        check_turn(node.state.lock().turn == turn)?;
         Ok(records)
     }
 
@@ -196,9 +200,9 @@ impl Drop for Session<'_> {
     }
 }
 
-/// Returns the turn of a leader. Fails in other nodes, or unless `is_expected`.
-pub(super) fn check_leads(state: &NodeState, is_expected: bool) -> Result<u64> {
-    check_turn(is_expected && matches!(state.role, CurrentRole::Leader { .. })).map(|()| state.turn)
+/// Returns the turn of a leader. Fails in other nodes.
+pub(super) fn check_leads(state: &NodeState) -> Result<u64> {
+    check_turn(matches!(state.role, CurrentRole::Leader { .. })).map(|()| state.turn)
 }
 
 fn check_turn(is_current: bool) -> Result<()> {
@@ -212,7 +216,7 @@ fn status(node: &Node) -> Result<Status> {
     let gaps = log.snapshot().gaps_in(log.start()..log.appended());
     let start = gaps.last().map_or(log.start(), |gap| gap.end);
     let state = node.state.lock();
-    check_leads(&state, true)?;
+    check_leads(&state)?;
     let member = state.member();
     let segment_len = node.engine.options.segment_size;
     Ok(Status { group_id: member.group_id, epochs: member.epochs, segment_len, start })
@@ -272,7 +276,7 @@ pub(super) fn wait_for_records(
     timeout: Duration,
 ) -> Result<()> {
     let log = &node.engine.log;
-    if log.acknowledged().is_some() {
+    if log.requires_acks() {
         log.wait_for_copy(position, known, timeout);
         return node.engine.check_open();
     }

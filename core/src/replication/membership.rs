@@ -18,8 +18,8 @@ const MAGIC: &[u8] = b"SPLR\0\0\0\x02";
 /// The highest epoch number and id. All languages and JSON represent it exactly.
 pub const MAX_NUMBER: u64 = (1 << 53) - 1;
 
-/// A part of the log that one leader has written between opening and closing its store. Two logs
-/// that have the same epoch are equal up to where it ends in the shorter one.
+/// A part of the log that one leader has written without a restart or another leader in between.
+/// Two logs that have the same epoch are equal up to where it ends in the shorter one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Epoch {
     /// Counts the changes of the leader. A leader without a group keeps it when it restarts.
@@ -78,9 +78,15 @@ pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Option<Membership
     member.map(Some).ok_or_else(corrupt)
 }
 
+/// Returns the id of the group whose log the store at `root` has, if any.
+pub fn saved_group_id(disk: &dyn Disk, root: &Path) -> Result<Option<u64>> {
+    let member = read_membership(disk, &private_dir(root).join(REPLICATION))?;
+    Ok(member.map(|member| member.group_id).filter(|&id| id != 0))
+}
+
 /// Returns true if other nodes have all that the store at `root` has acknowledged, so that it can
 /// discard what is corrupt and fetch it again.
-pub fn has_copy(disk: &dyn Disk, root: &Path, options: &Options) -> bool {
+pub fn can_refetch(disk: &dyn Disk, root: &Path, options: &Options) -> bool {
     // A standby that was promoted may still have the option `leader`.
     let follows = || {
         let saved = read_membership(disk, &private_dir(root).join(REPLICATION));

@@ -49,6 +49,6 @@ mod report;
 mod slave;
 
 pub use assignment::{Assignment, NodeRole};
-pub use membership::{has_copy, read_membership};
+pub use membership::{can_refetch, read_membership, saved_group_id};
 pub use replica::Replica;
 pub use report::{FollowerReport, Promotion, Replication, ReplicationState};

@@ -90,6 +90,11 @@ impl NodeState {
         self.member.clone().unwrap_or_default()
     }
 
+    /// Returns the turn of a leader that has taken over.
+    pub fn leading_turn(&self) -> Option<u64> {
+        matches!(self.role, CurrentRole::Leader { takeover: None, .. }).then_some(self.turn)
+    }
+
     /// Returns true if the log has been writing without progress for half of `peer_timeout`. A
     /// leader whose disk hangs still has its lease and followers, so nothing else would replace it.
     fn hangs(&mut self, log: &Log) -> bool {
@@ -204,7 +209,7 @@ impl Node {
     /// Refuses further appends, and gives the followers a moment to get all that the leader has.
     pub(super) fn drain(&self, _: &Changing<'_>) {
         let log = &self.engine.log;
-        if log.check_unfenced().is_err() || log.lacks_followers() {
+        if log.is_fenced() || log.lacks_followers() {
             return;
         }
         let logged = self.engine.log_changes();
@@ -294,7 +299,9 @@ impl Node {
         self.changed.notify_all();
         log::info!("leading epoch {} from position {}", last_number(&epochs), engine.indexed());
         // Readers come here now, so the log is checked for corrupt records.
-        engine.log.suspects.get().inspect(|suspects| suspects.notifier.notify_always());
+        if let Some(suspects) = engine.log.suspects.get() {
+            suspects.notifier.notify_always();
+        }
         Ok(())
     }
 
@@ -306,7 +313,7 @@ impl Node {
         }
         let kind = |report: &Replication| (report.state, report.problem.is_some());
         let is_new = kind(&state.report) != kind(&new) && !self.engine.is_closed();
-        if let (true, CurrentRole::Follower { address, .. }) = (is_new, &state.role) {
+        if is_new && let CurrentRole::Follower { address, .. } = &state.role {
             match &new.problem {
                 Some(problem) => log::warn!("cannot follow {address}: {problem}"),
                 None => log::info!("following {address}"),

@@ -10,18 +10,20 @@ use std::time::Duration;
 use spanlog_engine::Engine;
 use spanlog_engine::base::bytes::read_i32;
 use spanlog_engine::base::offsets::Position;
+use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::log::Suspects;
+use spanlog_engine::log::{Suspect, Suspects};
 
 use crate::encoding::Bytes;
 use crate::replication::epochs::epoch_at;
+use crate::replication::followers::Follower;
 use crate::replication::incoming::{end_after, left_in_segment, valid_len};
 use crate::replication::membership::Epoch;
 use crate::replication::network::Network;
 use crate::replication::node::{CurrentRole, Node};
 use crate::replication::protocol::{FETCH_BYTES, Peer, Request};
 
-/// Pause after each [`FETCH_BYTES`] of a scrub, which so reads at most 16 MiB per second.
+/// Pause after each [`FETCH_BYTES`] of a scrub, which limits it to 16 MiB per second.
 const SCRUB_PAUSE: Duration = Duration::from_millis(62);
 
 /// Time between the end of a scrub and the next one. A new leader begins one at once.
@@ -110,6 +112,9 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
     let mut peer = Peer::connect(network, address)?;
     let (epoch, _) = epoch_at(&node.member().epochs, position);
     let Bytes(bytes) = peer.call(Request::Copy(position, epoch))?;
+    if is_within_record(engine, position) {
+        return Err(Error::new(ErrorKind::Invalid, "no record begins at the position"));
+    }
     let _changing = node.changing.lock();
     let (epoch_now, epoch_end) = epoch_at(&node.member().epochs, position);
     let limit = epoch_end.min(engine.log.flushed()).since(position);
@@ -124,13 +129,25 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
     Ok(())
 }
 
+/// Returns true if a record that begins earlier contains `position`. A peer or a corrupt index
+/// entry can name such a position, and then nothing there is corrupt.
+fn is_within_record(engine: &Engine, position: Position) -> bool {
+    let base = position + left_in_segment(engine, position);
+    let base = Position::new(base.get() - engine.options.segment_size);
+    engine.log.record_around(base, position).is_ok_and(|record| record.start < position)
+}
+
 /// Returns the addresses of the other nodes. Those with a connection come first.
 fn sources(node: &Node) -> Vec<String> {
     let state = node.state.lock();
     let mut addresses = Vec::new();
     match &state.role {
         CurrentRole::Leader { followers, .. } => {
-            for (address, follower) in &followers.connected {
+            // In a group, a stranger that may read must not supply records.
+            let is_trusted = |one: &Follower| {
+                followers.in_sync.as_ref().is_none_or(|set| set.contains(&one.incarnation))
+            };
+            for (address, follower) in followers.connected.iter().filter(|one| is_trusted(one.1)) {
                 let listens = follower.port.map(|port| SocketAddr::new(address.ip(), port));
                 addresses.extend(listens.map(|address| address.to_string()));
             }
@@ -148,44 +165,90 @@ fn sources(node: &Node) -> Vec<String> {
 
 /// Scrubs the log and repairs the `suspects`, until the store is closed.
 pub fn scrub(node: &Node, network: &Network, suspects: &Suspects) {
-    let log = &node.engine.log;
+    let engine = &node.engine;
+    let log = &engine.log;
     // The next position of the running scrub, and its end.
-    let mut remaining = Position::ZERO..log.visible().end();
+    let mut remaining = Position::ZERO..Position::ZERO;
+    let mut next_scrub = Deadline::after(Duration::ZERO);
+    let mut led_turn = None;
     // The corrupt records that were logged.
     let mut unrepaired = BTreeSet::new();
-    while !node.engine.is_closed() {
-        let mut positions = suspects.take();
-        positions.extend(&unrepaired);
+    while !engine.is_closed() {
+        let reported = suspects.take();
+        let mut corrupt = confirm_records(engine, &reported, &unrepaired);
+        // One corrupt record makes others likely, and a new leader gets the readers.
+        let turn = node.state.lock().leading_turn();
+        if !corrupt.is_empty() || turn.is_some() && turn != led_turn {
+            next_scrub = Deadline::after(Duration::ZERO);
+        }
+        led_turn = turn;
+        if remaining.is_empty() && next_scrub.remaining().is_zero() {
+            remaining = Position::ZERO..log.visible().end();
+            next_scrub = Deadline::after(SCRUB_INTERVAL);
+        }
         remaining.start = remaining.start.max(log.start());
         let pause_at = remaining.start + FETCH_BYTES;
         while remaining.start < remaining.end.min(pause_at) {
             let position = remaining.start;
-            remaining.start = check_records(&node.engine, position).unwrap_or_else(|next| {
-                positions.insert(position);
+            remaining.start = check_records(engine, position).unwrap_or_else(|next| {
+                corrupt.insert(position);
                 next
             });
         }
-        for position in positions {
-            // A reader may have asked for any position.
-            let is_gone = !(log.start()..log.visible().end()).contains(&position);
-            let outcome =
-                if is_gone { Ok(Vec::new()) } else { read_repaired(node, network, position) };
-            match outcome {
+        corrupt.extend(&unrepaired);
+        for position in corrupt {
+            match repair_range(node, network, position) {
+                Ok(()) => drop(unrepaired.remove(&position)),
                 Err(error) if unrepaired.insert(position) => log::warn!("{error}"),
                 Err(_) => {}
-                Ok(_) => drop(unrepaired.remove(&position)),
             }
         }
-        if !remaining.is_empty() {
-            suspects.notifier.wait(SCRUB_PAUSE);
-        } else if !unrepaired.is_empty() {
-            suspects.notifier.wait(RETRY_PAUSE);
-        } else {
-            // One corrupt record makes others likely.
-            suspects.notifier.wait(SCRUB_INTERVAL);
-            remaining = Position::ZERO..log.visible().end();
+        suspects.set_unrepaired(!unrepaired.is_empty());
+        for suspect in reported {
+            if let Suspect::Entry(topic, id, offset) = suspect
+                && let Err(error) = engine.repair_entries(&topic, id, offset)
+            {
+                log::debug!("cannot repair an index entry of {topic}/{id}: {error}");
+            }
+        }
+        let mut pause = if remaining.is_empty() { next_scrub.remaining() } else { SCRUB_PAUSE };
+        if !unrepaired.is_empty() {
+            pause = pause.min(RETRY_PAUSE);
+        }
+        suspects.notifier.wait(pause);
+    }
+}
+
+/// Returns the positions of the `reported` records that are corrupt, except for the `known` ones.
+fn confirm_records(
+    engine: &Engine,
+    reported: &BTreeSet<Suspect>,
+    known: &BTreeSet<Position>,
+) -> BTreeSet<Position> {
+    let mut corrupt = BTreeSet::new();
+    for suspect in reported {
+        if let Suspect::Record(position) = *suspect
+            && !known.contains(&position)
+            && check_records(engine, position).is_err()
+            && !is_within_record(engine, position)
+        {
+            corrupt.insert(position);
         }
     }
+    corrupt
+}
+
+/// Repairs the records from `position` on, up to the first one that needs no repair.
+fn repair_range(node: &Node, network: &Network, mut position: Position) -> Result<()> {
+    let engine = &node.engine;
+    while position < engine.log.visible().end() && !engine.is_closed() {
+        if check_records(engine, position).is_ok() {
+            break;
+        }
+        let bytes = read_repaired(node, network, position)?;
+        position = end_after(engine, position, &bytes);
+    }
+    Ok(())
 }
 
 /// Verifies some records, and returns the position after them. If the first one is damaged, the

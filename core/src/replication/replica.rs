@@ -64,9 +64,9 @@ impl Replica {
             member => member,
         };
         let is_leader = matches!(&member, Ok(Some(member)) if member.is_leader);
-        let is_alone = matches!(member, Ok(None)) && engine.log.acknowledged().is_none();
-        let stays = if options.read_only { is_leader || is_alone } else { is_alone };
-        if !stays || options.replicates() {
+        let is_alone = matches!(member, Ok(None)) && !engine.log.requires_acks();
+        let stays_unfenced = is_alone || options.read_only && is_leader;
+        if !stays_unfenced || options.replicates() {
             let reason = "the store is replicated, and was not opened with the options for that";
             node.step_down(&node.changing.lock(), reason);
         }
@@ -74,8 +74,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes on the role that the options and the saved one imply. Instead returns what has to be
-    /// done first, if anything.
+    /// Takes the role that the options and the saved state imply. Returns a `Rewind` instead if the
+    /// store must first be reopened.
     pub fn start(&self, network: Option<Network>) -> Result<Option<Rewind>> {
         let node = &self.node;
         let options = node.options();
@@ -83,11 +83,13 @@ impl Replica {
         if options.read_only || is_new && network.is_none() {
             return Ok(None);
         }
-        let ask =
-            |(network, address): (&Network, &String)| Peer::connect(network, address)?.status();
         let source = options.source();
-        let leader = source.as_ref().filter(|_| options.leader.is_some());
-        let status = network.as_ref().zip(leader).and_then(|at| ask(at).ok());
+        let status = match (&network, &source) {
+            (Some(network), Some(address)) if options.leader.is_some() => {
+                Peer::connect(network, address).and_then(|mut peer| peer.status()).ok()
+            }
+            _ => None,
+        };
         if let Some(status) = &status
             && status.segment_len != node.engine.options.segment_size
             && node.engine.log.snapshot().last().is_none()
@@ -95,7 +97,9 @@ impl Replica {
             return Ok(Some(Rewind::SegmentLen(status.segment_len)));
         }
         let changing = node.changing.lock();
-        network.map(|network| self.connect(network)).transpose()?;
+        if let Some(network) = network {
+            self.connect(network)?;
+        }
         let member = node.member();
         let number = last_number(&member.epochs);
         // A promoted node keeps leading with its old options, until its old leader is promoted.
@@ -205,12 +209,14 @@ impl Replica {
         let Assignment { group_id, epoch, .. } = *assignment;
         let changing = node.changing.lock();
         node.engine.check_writable()?;
-        let checked = self.check_assignment(assignment);
-        let mut state = node.state.lock();
-        if let (Err(error), CurrentRole::Waiting) = (&checked, &state.role) {
-            state.report = waiting(error.message());
+        if let Err(error) = self.check_assignment(assignment) {
+            let mut state = node.state.lock();
+            if matches!(state.role, CurrentRole::Waiting) {
+                state.report = waiting(error.message());
+            }
+            return Err(error);
         }
-        checked?;
+        let mut state = node.state.lock();
         let is_same_epoch = std::mem::replace(&mut state.epoch, epoch) == epoch;
         state.peers.clone_from(&assignment.peers);
         match (&assignment.role, &mut state.role) {
@@ -271,8 +277,8 @@ impl Replica {
         }
         let saved = if member.group_id == group_id { last_number(&member.epochs) } else { 0 };
         let begins = matches!(assignment.role, NodeRole::Leader { .. }) && state.led != Some(epoch);
-        if epoch < state.epoch.max(saved) || begins && epoch == saved {
-            let known = state.epoch.max(saved);
+        let known = state.epoch.max(saved);
+        if epoch < known || begins && epoch == saved {
             let text =
                 format!("cannot take a role in epoch {epoch}: the store knows epoch {known}");
             return refuse(ErrorKind::Invalid, &text);
@@ -310,13 +316,11 @@ impl Replica {
         let node = &self.node;
         let timeout = node.options().replication_timeout;
         node.state.lock().promotion = if force { Promotion::Forced } else { Promotion::Planned };
-        node.wait_while(timeout, |state| {
-            !matches!(state.role, CurrentRole::Leader { takeover: None, .. })
-        });
+        node.wait_while(timeout, |state| state.leading_turn().is_none());
         let mut state = node.state.lock();
         state.promotion = Promotion::None;
         node.engine.check_open()?;
-        if matches!(state.role, CurrentRole::Leader { takeover: None, .. }) {
+        if state.leading_turn().is_some() {
             return Ok(());
         }
         let problem = state.report.problem.as_deref().unwrap_or("it may not be in sync");
@@ -336,7 +340,7 @@ impl Replica {
     }
 
     /// Returns true if the store is a member of a group, or a standby.
-    pub fn is_copy(&self) -> bool {
+    pub fn forbids_gaps(&self) -> bool {
         self.node.state.lock().member.as_ref().is_some_and(|member| !member.is_leader)
     }
 
@@ -365,7 +369,7 @@ impl Replica {
         assert!(node.engine.is_closed(), "the threads end only if the store is closed");
         let changing = node.changing.lock();
         // No follower would get the records that closing the store appends.
-        if node.engine.log.acknowledged().is_some() || node.engine.log.check_unfenced().is_err() {
+        if node.engine.log.requires_acks() || node.engine.log.is_fenced() {
             node.step_down(&changing, "the store is closed");
         }
         drop(changing);

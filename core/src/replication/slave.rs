@@ -32,7 +32,7 @@ pub fn serve_slave(
     end: Position,
 ) -> Result<()> {
     let log = &node.engine.log;
-    let turn = check_leads(&node.state.lock(), true)?;
+    let turn = check_leads(&node.state.lock())?;
     // An empty slave accepts the start of any segment.
     let first = log.snapshot().segments().first().map_or(log.start(), |first| first.base());
     let next = if end == Position::ZERO { first } else { end };

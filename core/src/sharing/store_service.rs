@@ -26,7 +26,7 @@ impl Service for LocalStore {
         match decode(request)? {
             Request::Describe => {
                 // An append may wait for followers both before and after it writes.
-                let waits = self.engine.log.acknowledged().is_some();
+                let waits = self.engine.log.requires_acks();
                 let time = if waits { 2 * options.replication_timeout } else { Duration::ZERO };
                 encode(&Description {
                     recovery: self.recovery.clone(),
@@ -129,7 +129,7 @@ impl LocalStore {
         repeated: Option<Position>,
     ) -> Result<Receipt> {
         // Records that are not acknowledged cannot be searched.
-        if repeated.is_some() && self.engine.log.acknowledged().is_some() {
+        if repeated.is_some() && self.engine.log.requires_acks() {
             self.secure_earlier_records()?;
         }
         if let Some(from) = repeated

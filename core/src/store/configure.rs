@@ -16,7 +16,7 @@ impl LocalStore {
         let has_durability = given.iter().any(|(name, _)| name == "durability");
         if has_durability
             && changes.durability != Durability::Group
-            && self.engine.log.acknowledged().is_some()
+            && self.engine.log.requires_acks()
         {
             let text = "option durability must be group: the store waits for other nodes";
             return Err(Error::new(ErrorKind::Invalid, text));

@@ -3,25 +3,24 @@
 use std::path::{Path, PathBuf};
 
 use spanlog_engine::directory::{
-    aside_dirs, check_ownership, default_directory, read_registry, refuse_segment_directory,
-    remove_unnamed_files, resolve, split_lists,
+    Policy, Registry, aside_dirs, check_ownership, default_directory, read_registry,
+    refuse_segment_directory, remove_unnamed_files, resolve, split_lists, with_reserve,
+    write_registry,
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{DESTROYING, LOCK, StoreFile, private_dir, with_remedy};
+use spanlog_engine::layout::{DESTROYING, FileKind, LOCK, StoreFile, private_dir, with_remedy};
+use spanlog_engine::options::Role;
 
 use crate::options::Options;
 
 /// See [`Store::destroy`](crate::Store::destroy).
 pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
-    let stat = disk.stat(root)?;
-    let none = || Error::new(ErrorKind::Invalid, "no store found").at(root);
-    let root = stat.filter(|stat| stat.kind == EntryKind::Directory).ok_or_else(none)?.canonical;
-    refuse_segment_directory(disk, &root)?;
+    let root = find_root(disk, root)?;
     let directories = directories(disk, &root, options).map_err(with_remedy)?;
     let exists = |path: &Path| Ok::<_, Error>(disk.stat(path)?.is_some());
     if directories.is_empty() && !exists(&root.join(LOCK))? && !exists(&marker_path(&root))? {
-        return Err(none());
+        return Err(not_found(&root));
     }
     let lock = disk.lock(&root.join(LOCK))?;
     // From here on the store cannot be opened. Destroying it again resumes the deletion.
@@ -29,6 +28,7 @@ pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
     disk.replace(&marker_path(&root), b"")?;
     for dir in &directories {
         remove_segments(disk, dir)?;
+        remove_directory(disk, dir)?;
     }
     remove_unnamed(disk, &private_dir(&root))?;
     for file in StoreFile::ALL {
@@ -36,6 +36,99 @@ pub fn destroy(disk: &dyn Disk, root: &Path, options: &Options) -> Result<()> {
     }
     drop(lock);
     remove_if_empty(disk, &root)
+}
+
+/// See [`Store::discard_log`](crate::Store::discard_log).
+pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Options> {
+    let root = find_root(disk, root)?;
+    let _lock = disk.lock(&root.join(LOCK))?;
+    let mut registry = match read_registry(disk, &root) {
+        Err(error) if error.kind() == ErrorKind::Corrupt => None,
+        registry => registry?,
+    };
+    let directories = keep_usable(disk, &root, options, registry.as_mut())?;
+    let mut kept = vec![FileKind::Lock, FileKind::Replication, FileKind::Saved];
+    // From here on the store counts as corrupt, so that an interrupted call is repeated.
+    with_reserve(disk, &root, || disk.replace(&marker_path(&root), b"log"))?;
+    for dir in &directories {
+        remove_segments(disk, dir)?;
+        if registry.is_none() {
+            disk.set_label(dir, None)?;
+        }
+        disk.sync_dir(dir)?;
+    }
+    if let Some(registry) = &registry {
+        write_registry(disk, &root, registry)?;
+        kept.push(FileKind::Registry);
+        kept.extend(Policy::read::<Options>(disk, &root).is_ok().then_some(FileKind::Policy));
+    }
+    for file in StoreFile::ALL.iter().filter(|file| !kept.contains(&file.kind)) {
+        if file.kind == FileKind::Destroying {
+            disk.sync_dir(&root)?;
+            disk.sync_dir(&private_dir(&root))?;
+        }
+        remove_files(disk, &file.dir(&root), file.depth(), file)?;
+    }
+    disk.sync_dir(&private_dir(&root))?;
+    let mut options = options.clone();
+    if registry.is_some_and(|registry| !registry.directories.is_empty()) {
+        options.directories.clear();
+    }
+    Ok(options)
+}
+
+/// Returns the directories that a damaged store can write, and removes the others from `registry`.
+fn keep_usable(
+    disk: &dyn Disk,
+    root: &Path,
+    options: &Options,
+    registry: Option<&mut Registry>,
+) -> Result<Vec<PathBuf>> {
+    let default = default_directory(root);
+    let requested = split_lists(disk, &options.directories, registry.as_deref())?;
+    let mut usable = Vec::new();
+    let mut had_default = disk.stat(&default)?.is_some();
+    if let Some(registry) = registry {
+        // An interrupted call may have removed some of the requested directories already.
+        let was_interrupted = disk.stat(&marker_path(root))?.is_some();
+        let listed = if was_interrupted { &[][..] } else { &requested };
+        let found = resolve(disk, root, listed, Some(registry), false)?;
+        let known = std::mem::take(&mut registry.directories);
+        had_default = known.is_empty() || known.iter().any(|one| one.path == default);
+        for directory in found.into_iter().filter(|one| known.iter().any(|old| old.id == one.id)) {
+            if directory.is_online() && directory.role != Role::ReadOnly {
+                usable.push(directory.path.clone());
+                registry.directories.push(directory);
+            } else {
+                let path = directory.path.display();
+                log::warn!("no longer using {path}: mount a new disk, or remove it from options");
+            }
+        }
+    } else if requested.is_empty() {
+        usable.extend(had_default.then_some(default));
+    } else {
+        for directory in &requested {
+            usable.extend(disk.stat(&directory.path)?.map(|stat| stat.canonical));
+        }
+    }
+    // Otherwise the log would move to the disk of the root, which may be a small one.
+    if usable.is_empty() && requested.is_empty() && !had_default {
+        let text = "no directory of the store is online or known: give them as an option";
+        return Err(Error::new(ErrorKind::Offline, text).at(root));
+    }
+    usable.iter().try_for_each(|dir| check_ownership(disk, root, dir, true))?;
+    Ok(usable)
+}
+
+fn find_root(disk: &dyn Disk, root: &Path) -> Result<PathBuf> {
+    let stat = disk.stat(root)?.filter(|stat| stat.kind == EntryKind::Directory);
+    let root = stat.ok_or_else(|| not_found(root))?.canonical;
+    refuse_segment_directory(disk, &root)?;
+    Ok(root)
+}
+
+fn not_found(root: &Path) -> Error {
+    Error::new(ErrorKind::Invalid, "no store found").at(root)
 }
 
 /// Returns the store's segment directories.
@@ -77,6 +170,11 @@ fn remove_segments(disk: &dyn Disk, dir: &Path) -> Result<()> {
             disk.remove(&dir.join(entry.name))?;
         }
     }
+    Ok(())
+}
+
+/// Removes what the store has in a segment directory besides its segments.
+fn remove_directory(disk: &dyn Disk, dir: &Path) -> Result<()> {
     disk.set_label(dir, None)?;
     for aside in aside_dirs(dir) {
         if store_dir_exists(disk, &aside, 1)? {

@@ -34,7 +34,7 @@ impl LocalStore {
         let was_waiting = self.engine.log.no_appends().is_some();
         let resume = || self.journal.abandon_end().and_then(|()| self.cursors.truncate());
         // A follower with a gap would acknowledge records that it lacks.
-        let may_lose = !self.replica.is_copy();
+        let may_lose = !self.replica.forbids_gaps();
         let outcome = self.engine.remove_directory(path, self.recovery.was_clean, may_lose, resume);
         if was_waiting && self.engine.log.no_appends().is_none() {
             self.parking.restart();

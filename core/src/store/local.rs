@@ -10,10 +10,10 @@ use spanlog_engine::background::{
 use spanlog_engine::base::notifier::Notifier;
 use spanlog_engine::base::sync::Mutex;
 use spanlog_engine::cleaner::{Cleaner, Hold, clean_step};
-use spanlog_engine::directory::ROCKETMQ_SEGMENT_BYTES;
+use spanlog_engine::directory::{ROCKETMQ_SEGMENT_BYTES, with_reserve};
 use spanlog_engine::disk::{Clock, Disk, Lock};
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::with_remedy;
+use spanlog_engine::layout::{ACKNOWLEDGED, LOCK, private_dir, with_remedy};
 use spanlog_engine::mover::{Mover, move_step};
 use spanlog_engine::options::{Durability, OnDamage};
 use spanlog_engine::read::ReadOnlyView;
@@ -24,7 +24,7 @@ use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::replication::{Replica, has_copy};
+use crate::replication::{Replica, can_refetch, saved_group_id};
 use crate::store::ids::Ids;
 use crate::store::task::Task;
 
@@ -62,7 +62,7 @@ impl LocalStore {
         root: &Path,
         options: &Options,
     ) -> Result<Self> {
-        let options = &with_implied(options, has_copy(disk.as_ref(), root, options))?;
+        let options = &with_implied(options, can_refetch(disk.as_ref(), root, options))?;
         let start = |rewind| {
             // First, so that an invalid certificate or an occupied port creates no store.
             let network = Replica::network(options)?;
@@ -92,8 +92,14 @@ impl LocalStore {
         rewind: Option<Rewind>,
     ) -> Result<Self> {
         options.validate()?;
+        // Also without the options of replication, which another process may supply later.
+        let is_member =
+            !options.read_only && saved_group_id(disk.as_ref(), root).is_ok_and(|id| id.is_some());
+        if is_member {
+            replace_lost_watermark(disk.as_ref(), root)?;
+        }
         let load = |engine: &Arc<Engine>| {
-            let journal = Journal::open(engine, options)?;
+            let journal = Journal::open(engine, options, is_member)?;
             let cursors = SavedCursors::recover(engine, &journal)?;
             Ok((journal, cursors))
         };
@@ -271,8 +277,18 @@ impl Drop for LocalStore {
     }
 }
 
+/// Without its file, all records would count as acknowledged. With an empty one, none does.
+fn replace_lost_watermark(disk: &dyn Disk, root: &Path) -> Result<()> {
+    let path = private_dir(root).join(ACKNOWLEDGED);
+    if disk.stat(&path)?.is_some() {
+        return Ok(());
+    }
+    let _lock = disk.lock(&root.join(LOCK))?;
+    with_reserve(disk, root, || disk.replace(&path, b""))
+}
+
 /// Returns the options with the values that replication implies.
-fn with_implied(options: &Options, has_copy: bool) -> Result<Options> {
+fn with_implied(options: &Options, can_refetch: bool) -> Result<Options> {
     if options.replicates() && !options.background {
         let text = "option background is false: it must be true for replication";
         return Err(Error::new(ErrorKind::Invalid, text));
@@ -281,7 +297,7 @@ fn with_implied(options: &Options, has_copy: bool) -> Result<Options> {
     if options.min_followers > 0 || options.group.is_some() && !options.read_only {
         options = options.durability(Durability::Group);
     }
-    if has_copy && options.on_damage == OnDamage::Refuse {
+    if can_refetch && options.on_damage == OnDamage::Refuse {
         // The rest is fetched again.
         options.on_damage = OnDamage::Truncate;
     }

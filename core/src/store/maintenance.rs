@@ -18,7 +18,7 @@ impl LocalStore {
         self.engine.check_open()?;
         // No append has returned for the others, and a backup must not wait for followers.
         let log = &self.engine.log;
-        self.engine.flush_and_index_to(log.acknowledged().unwrap_or(log.appended()))?;
+        self.engine.flush_and_index_to(log.acknowledged_end())?;
         self.engine.write_few_entries();
         Ok(())
     }

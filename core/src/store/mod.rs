@@ -47,6 +47,6 @@ mod tests;
 #[cfg(test)]
 mod watch_tests;
 
-pub(crate) use destroy::destroy;
+pub(crate) use destroy::{destroy, discard_log};
 pub(crate) use local::LocalStore;
 pub use task::Task;

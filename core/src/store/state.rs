@@ -59,7 +59,12 @@ impl LocalStore {
     /// already, so nothing wakes it for them.
     pub(super) fn with_expiry(&self, mut clean: Step) -> Step {
         let journal = Arc::clone(&self.journal);
+        let engine = Arc::clone(&self.engine);
         Box::new(move |now_ms| {
+            // An update would wait for them, and they may be waiting for room.
+            if engine.log.lacks_followers() {
+                return clean(now_ms);
+            }
             let mut has_more = false;
             let outcome = journal.update(|values| {
                 let changes = table::remove_expired(values, now_ms);

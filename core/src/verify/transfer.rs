@@ -116,7 +116,8 @@ impl<'a> StoreCopy<'a> {
         for loss in losses.iter().filter(|loss| !loss.is_offline && start < loss.positions.end) {
             log::warn!("the copy may lack what its source does: {loss}");
         }
-        let scan = Scan::new(snapshot, start).limited_to(limit);
+        let mut scan = Scan::new(snapshot, start);
+        scan.set_limit(limit);
         let end = source.watermarks()?.appended;
         Ok(Self {
             source,

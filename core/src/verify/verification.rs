@@ -139,9 +139,10 @@ impl Verification {
         let start = survey.start(survey.flushed());
         let mut report = Report::new(start, indexed_end(&survey), is_closed);
         report.result.was_closed = survey.clean;
-        let scan = Scan::new(survey.snapshot.clone(), start);
+        let mut scan = Scan::new(survey.snapshot.clone(), start);
+        scan.set_limit(limit.unwrap_or(Published::all()));
         let mut verification = Self {
-            scan: scan.limited_to(limit.unwrap_or(Published::all())),
+            scan,
             queues: QueueAudit::begin(&survey.queues, &mut report)?,
             keys: KeyAudit::begin(&survey, &mut report)?,
             report,

@@ -23,7 +23,7 @@ const CRATES: [&str; 10] = [
 const FEATURES: [&str; 5] = ["cursor", "delay", "filter", "queue", "replication"];
 
 /// What a feature may use of another one.
-const EXCEPTIONS: [(&str, &str); 2] = [("cursor", "filter"), ("replication", "delay::record")];
+const EXCEPTIONS: [(&str, &str); 1] = [("cursor", "filter")];
 
 /// The modules that each module imports, by their paths within the crate.
 type Imports = BTreeMap<String, BTreeSet<String>>;
@@ -201,14 +201,14 @@ fn loops_of_folders_are_detected() {
 #[test]
 fn imports_between_features_are_detected() {
     let found = |text| {
-        let files = [("replication/node", text), ("delay/record", ""), ("delay/state", "")];
+        let files = [("replication/node", text), ("delay/state", "")];
         between_features(&imports_of(&files))
     };
     assert_eq!(
         found("use crate::delay::state::S;"),
         ["replication::node must not use delay::state"]
     );
-    assert_eq!(found("use crate::delay::record::R;"), [""; 0]);
+    assert_eq!(found("use std::fmt;"), [""; 0]);
 }
 
 #[test]

@@ -92,7 +92,7 @@ impl Engine {
         if log.visible().end() < end {
             log.flush_to(end)?;
         }
-        if log.visible().end() < end && log.check_unfenced().is_ok() {
+        if log.visible().end() < end && !log.is_fenced() {
             // The caller may hold locks, so it does not wait for followers to come back.
             let limit = if log.lacks_followers() { Duration::ZERO } else { Duration::MAX };
             log.sleep_until_acknowledged(term, end, limit)?;

@@ -41,7 +41,7 @@ pub struct Grant {
     pub released: Position,
 }
 
-/// What the nodes have told each other.
+/// The requests and grants that leader and followers exchange.
 #[derive(Debug, Default)]
 pub(super) struct Exchange {
     /// At a follower: the last grant of its leader, and `Cleaner::wanted`.

@@ -32,9 +32,11 @@ pub use directories::{Directories, ROCKETMQ_SEGMENT_BYTES};
 pub use inventory::{Fault, Inventory, remove_unnamed_files};
 pub use policy::{OptionChange, Policy};
 pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
+pub use reserve::with_reserve;
 pub use resolve::{current_directories, resolve, split_lists};
 pub use root::{
     check_ownership, default_directory, read_registry, refuse_segment_directory, registry_path,
+    write_registry,
 };
 pub use space::{Shortage, SpaceSignal};
 pub use watermarks::SavedWatermarks;
@@ -42,6 +44,5 @@ pub use watermarks::SavedWatermarks;
 pub(crate) use aside::files_aside;
 pub(crate) use drive::{CALL_LIMIT, Pending};
 pub(crate) use registry::{Abandoned, STORE_VERSION, is_lost, parse_label, without_segments};
-pub(crate) use reserve::with_reserve;
 pub(crate) use root::refuse_dledger_root;
 pub(crate) use space::Meter;

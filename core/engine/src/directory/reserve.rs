@@ -61,7 +61,7 @@ impl Directories {
 }
 
 /// Like [`Directories::write_with_reserve`], for the store at `root` before it is open.
-pub(crate) fn with_reserve<T>(
+pub fn with_reserve<T>(
     disk: &dyn Disk,
     root: &Path,
     mut write: impl FnMut() -> Result<T>,

@@ -42,7 +42,7 @@ pub fn read_registry(disk: &dyn Disk, root: &Path) -> Result<Option<Registry>> {
 
 /// Writes the registry atomically and durably if it changed. Paths of directories inside the root
 /// are stored relative to it, so that a copy of the store refers to its own directories.
-pub(crate) fn write_registry(disk: &dyn Disk, root: &Path, registry: &Registry) -> Result<()> {
+pub fn write_registry(disk: &dyn Disk, root: &Path, registry: &Registry) -> Result<()> {
     let mut named = registry.clone();
     for entry in &mut named.directories {
         if let Ok(below) = entry.path.strip_prefix(root) {

@@ -223,9 +223,9 @@ impl Indexing {
         let hashes = &mut self.hashes;
         let mut outcome = Ok(());
         // A peer's copy will replace a corrupt record, and may have other keys.
-        let is_repaired = log.acknowledged().is_some();
+        let can_be_repaired = log.requires_acks() || log.suspects.get().is_some();
         let walked = log.walk_chunk(range.start, &mut |view| {
-            if is_repaired && view.verify().is_err() {
+            if can_be_repaired && view.verify().is_err() {
                 keys.mark_incomplete();
             }
             if outcome.is_ok() {
@@ -239,7 +239,9 @@ impl Indexing {
             Ok(chunk) => return Ok(chunk.end),
             Err(error) => error,
         };
-        if error.kind() == ErrorKind::Offline || is_repaired && error.kind() == ErrorKind::Corrupt {
+        if error.kind() == ErrorKind::Offline
+            || can_be_repaired && error.kind() == ErrorKind::Corrupt
+        {
             // The index lacks the records of this range, so the next open has to rebuild it.
             keys.mark_incomplete();
         }

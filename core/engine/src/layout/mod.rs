@@ -76,7 +76,7 @@ pub const DELETIONS: &str = "deleted";
 pub const REPLICATION: &str = "replication";
 
 /// The position up to which a replicated log is acknowledged, under `.spanlog/`.
-pub(crate) const ACKNOWLEDGED: &str = "acknowledged";
+pub const ACKNOWLEDGED: &str = "acknowledged";
 
 /// The directory of bytes that were saved before they were truncated or overwritten, under
 /// `.spanlog/`.

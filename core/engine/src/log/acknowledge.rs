@@ -13,8 +13,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::log::Log;
 use crate::log::acks::{State, Term, UNLIMITED, encode, read_acknowledged};
 
-/// How long [`Log::wait_for_copy`] prefers new records to the news that earlier ones were
-/// acknowledged. A busy leader so needs one round trip for both.
+/// How long [`Log::wait_for_copy`] waits for new records before it reports only a new watermark, so
+/// that a busy leader sends both in one response.
 const NEWS_DELAY: Duration = Duration::from_millis(1);
 
 impl Log {
@@ -24,6 +24,19 @@ impl Log {
     #[must_use]
     pub fn acknowledged(&self) -> Option<Position> {
         Some(self.acks.watermark.load()).filter(|&position| position != UNLIMITED)
+    }
+
+    /// Returns true if readers see records only once they are acknowledged.
+    #[inline]
+    #[must_use]
+    pub fn requires_acks(&self) -> bool {
+        self.acknowledged().is_some()
+    }
+
+    /// Returns `acknowledged`, or `appended` if the log waits for no other node.
+    #[must_use]
+    pub fn acknowledged_end(&self) -> Position {
+        self.acknowledged().unwrap_or(self.appended())
     }
 
     /// Hides the records from `position` on until they are acknowledged, and saves that at `path`.
@@ -117,7 +130,7 @@ impl Log {
         Ok(())
     }
 
-    /// Says up to which position enough other nodes have the log. It may be lower than before.
+    /// Sets the position up to which enough other nodes have the log. It may be lower than before.
     /// Requires: a record ends there, or it is past the end of the log.
     pub(crate) fn set_replicated(&self, position: Position) {
         let mut state = self.acks.state.lock();
@@ -127,7 +140,7 @@ impl Log {
 
     /// Called when a flush has taken the `staged` bytes up to `end`.
     pub(super) fn offer(&self, staged: &[(Position, Vec<u8>)], end: Position) {
-        if self.acknowledged().is_none() || staged.is_empty() {
+        if !self.requires_acks() || staged.is_empty() {
             return;
         }
         let mut state = self.acks.state.lock();
@@ -141,7 +154,7 @@ impl Log {
 
     /// Called when `flushed` has advanced.
     pub(super) fn note_flushed(&self) {
-        if self.acknowledged().is_some() {
+        if self.requires_acks() {
             let state = self.acks.state.lock();
             if state.timeout.is_some() && state.offered_end < self.flushed() {
                 self.acks.changed.notify_all();

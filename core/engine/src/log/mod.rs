@@ -35,7 +35,7 @@ pub use raw::not_the_end;
 pub use read::{LogReader, Span};
 pub use recover::{Damaged, Scan, StopReason};
 pub use salvage::{rewrite, written_after};
-pub use suspects::Suspects;
+pub use suspects::{Suspect, Suspects};
 pub use tail::erase;
 
 pub(crate) use fill::{MIN_FILLER_BYTES, filler};

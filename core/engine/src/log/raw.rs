@@ -20,10 +20,17 @@ impl Log {
         self.is_fenced.store(is_fenced, Ordering::Relaxed);
     }
 
+    /// Returns true if the log is fenced.
+    #[inline]
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.is_fenced.load(Ordering::Relaxed)
+    }
+
     /// Fails with `NotLeader` if the log is fenced.
     #[inline]
     pub fn check_unfenced(&self) -> Result<()> {
-        if self.is_fenced.load(Ordering::Relaxed) {
+        if self.is_fenced() {
             return Err(self.not_leader());
         }
         Ok(())
@@ -184,7 +191,7 @@ impl Log {
     pub(crate) fn truncate(&self, end: Position) -> Result<()> {
         let _flushing = self.flushing.lock();
         let mut tail = self.lock_tail()?;
-        assert!(self.check_unfenced().is_err(), "only a fenced log is truncated");
+        assert!(self.is_fenced(), "only a fenced log is truncated");
         assert!(self.visible().end() <= end && end <= tail.end, "no reader has seen the records");
         self.set_replicated(Position::ZERO);
         *tail = Tail::at(end);

@@ -10,7 +10,7 @@ use crate::base::offsets::Position;
 use crate::base::watermark::Published;
 use crate::disk::{Access, Map, PAGE_BYTES, Slice, is_out_of_resources};
 use crate::error::{Error, ErrorKind, Result};
-use crate::log::{Log, Suspects};
+use crate::log::{Log, Suspect, Suspects};
 use crate::record::{MIN_RECORD_BYTES, MessageView};
 use crate::segment::{Segment, SegmentList};
 
@@ -109,7 +109,7 @@ impl LogReader {
     /// Has the record at `position` repaired, if that is possible.
     pub(crate) fn suspect(&self, position: Position) {
         if let Some(suspects) = &self.suspects {
-            suspects.add(position);
+            suspects.add(Suspect::Record(position));
         }
     }
 

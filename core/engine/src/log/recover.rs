@@ -68,13 +68,7 @@ impl Scan {
     }
 
     /// Limits the scan to what readers may see, for a log that is being written.
-    #[must_use]
-    pub fn limited_to(self, limit: Published) -> Self {
-        Self { limit, ..self }
-    }
-
-    /// Like [`Scan::limited_to`].
-    pub(crate) fn set_limit(&mut self, limit: Published) {
+    pub fn set_limit(&mut self, limit: Published) {
         self.limit = limit;
     }
 

@@ -17,7 +17,7 @@ impl Log {
         let flushed = self.flushed();
         let start = self.start();
         // After `Log::restart_at`, there may be no segment that shows where the log is.
-        let is_new = flushed == start && self.acknowledged().is_some();
+        let is_new = flushed == start && self.requires_acks();
         let flushed = if is_new { Position::ZERO } else { flushed };
         let watermarks = {
             let mut saved = self.saved.lock();

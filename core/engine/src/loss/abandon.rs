@@ -93,7 +93,7 @@ impl Engine {
             last.is_some_and(|last| last.directory() == directory.id)
         };
         // The log of a follower must not get a padding that its leader does not have.
-        if self.log.no_appends().is_none() && holds_end() && self.log.check_unfenced().is_ok() {
+        if self.log.no_appends().is_none() && holds_end() && !self.log.is_fenced() {
             match self.log.end_segment() {
                 Err(error) if error.kind() == ErrorKind::Full => return Err(error),
                 Err(error) => log::warn!("cannot end the last segment: {error}"),

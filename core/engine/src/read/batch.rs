@@ -327,7 +327,7 @@ pub(super) const QUEUE: usize = 12;
 pub(super) const QUEUE_OFFSET: usize = 20;
 
 /// Returns true for RocketMQ's light queues, which refer to records of other topics.
-pub(super) fn is_light_topic(topic: &str) -> bool {
+pub(crate) fn is_light_topic(topic: &str) -> bool {
     topic.starts_with("%LMQ%")
 }
 

@@ -19,3 +19,5 @@ pub use queue::{end_of_lost, read_queue};
 pub use read_only::{ReadOnlyView, retry_reading};
 pub use seek_time::{Boundary, offset_at, position_before};
 pub use watch::Watcher;
+
+pub(crate) use batch::is_light_topic;

@@ -11,7 +11,7 @@ use crate::disk::is_out_of_resources;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorKind, Result};
 use crate::layout::QUEUES;
-use crate::log::LogReader;
+use crate::log::{LogReader, Suspect};
 use crate::options::OnDamage;
 use crate::read::batch::{Batch, QUEUE, QUEUE_OFFSET, ReadLimits, ReadStatus, is_light_topic};
 use crate::record::MIN_RECORD_BYTES;
@@ -223,6 +223,7 @@ impl Batch {
             Err(error) if error.kind() == ErrorKind::Invalid => {
                 let path = error.path().unwrap_or(&engine.root);
                 let at = error.offset().unwrap_or_default();
+                self.suspect_entry(engine, offset);
                 corrupt(engine, "the index entry points to an invalid position", path, at)?;
                 return Ok(true);
             }
@@ -238,6 +239,9 @@ impl Batch {
             Some(true) => self.add(offset, span),
             Some(false) => {}
             None => {
+                // Either of them can be wrong.
+                self.reader.suspect(entry.position);
+                self.suspect_entry(engine, offset);
                 let path = self.reader.segment(span).path();
                 let text = "the index entry does not match the record";
                 corrupt(engine, text, path, entry.position.get())?;
@@ -267,7 +271,16 @@ impl Batch {
     fn missing_entry(&self, engine: &Engine, offset: QueueOffset) -> Result<()> {
         let queue = self.queue.as_ref().expect("the batch is read from a queue");
         let dir = engine.root.join(QUEUES).join(queue.topic()).join(queue.id().to_string());
+        self.suspect_entry(engine, offset);
         corrupt(engine, "the queue lacks an index entry", &dir, offset.get())
+    }
+
+    /// Has an index entry of the batch's queue repaired, if the store repairs anything.
+    #[cold]
+    fn suspect_entry(&self, engine: &Engine, offset: QueueOffset) {
+        if let Some((suspects, queue)) = engine.log.suspects.get().zip(self.queue.as_ref()) {
+            suspects.add(Suspect::Entry(queue.topic().to_owned(), queue.id(), offset));
+        }
     }
 
     /// Returns true if the record contains the queue and the offset at which it was found.

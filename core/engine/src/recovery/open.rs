@@ -132,13 +132,13 @@ impl Survey {
         if is_complete && let Some(saved) = &survey.watermarks {
             survey.inventory.check_not_emptied(saved.start..saved.flushed)?;
         }
-        // RocketMQ may have deleted the first segments. A leader would have its followers do so
-        // too.
-        let start = survey.watermarks.as_ref().map(|saved| saved.start..survey.first_base());
+        // Missing first segments are normal, because RocketMQ deletes them. In a node they are an
+        // error: as the leader, it would make its followers delete their copies.
         let is_node = survey.acknowledged.is_some() && !options.read_only && is_complete;
-        let start = start.filter(|start| is_node && !start.is_empty());
+        let missing = survey.watermarks.as_ref().map(|saved| saved.start..survey.first_base());
+        let missing = missing.filter(|range| is_node && !range.is_empty());
         if !options.allow_offline
-            && let Some(gap) = survey.inventory.gaps.first().or(start.as_ref())
+            && let Some(gap) = survey.inventory.gaps.first().or(missing.as_ref())
         {
             let text = "segments are missing: check that all directories are listed";
             return Err(Error::new(ErrorKind::Offline, text)
@@ -199,7 +199,7 @@ impl Survey {
         let (log, mut floors) = self.open_progress_files(log, expected)?;
         self.reserve_offsets(&report, checks_files, floors.as_mut())?;
         self.hide_unacknowledged(&log)?;
-        let indexer = Indexer::new(log.acknowledged().unwrap_or(log.appended()), last);
+        let indexer = Indexer::new(log.acknowledged_end(), last);
         let checkpoints = Checkpoints::new(floors, built_with_gaps);
         let engine = Arc::new(self.into_engine(clock, log, keys, indexer, checkpoints));
         engine.directories.set_meter(Arc::<Engine>::downgrade(&engine));
@@ -444,7 +444,7 @@ fn prepare(engine: &Engine, stuck: Stuck) -> Result<()> {
         engine.log.open_last_file();
     }
     let is_staged = engine.log.write_path() == WritePath::Staged;
-    if engine.log.has_suspect_tail() || is_staged || engine.log.acknowledged().is_some() {
+    if engine.log.has_suspect_tail() || is_staged || engine.log.requires_acks() {
         engine.log.flush_to(engine.log.appended())?;
     }
     Ok(())

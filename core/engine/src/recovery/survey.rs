@@ -64,9 +64,9 @@ pub struct Survey {
 
 /// Returns an error if the deletion of the store was begun and not finished.
 fn refuse_partly_destroyed(disk: &dyn Disk, root: &Path) -> Result<()> {
-    let marker = private_dir(root).join(DESTROYING);
-    if disk.stat(&marker)?.is_none() {
-        return Ok(());
+    let Some(marker) = disk.read(&private_dir(root).join(DESTROYING))? else { return Ok(()) };
+    if !marker.is_empty() {
+        return Err(Error::new(ErrorKind::Corrupt, "discarding the log was interrupted").at(root));
     }
     let text = "destroying the store was interrupted; destroy it again to finish";
     Err(Error::new(ErrorKind::Invalid, text).at(root))

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use spanlog::{
     Assignment, CursorOptions, Disk, ErrorKind, KeyQuery, MemDisk, Message, NodeRole, Position,
@@ -25,7 +26,7 @@ fn flip(machine: &Machine, position: Position) {
 }
 
 /// Changes messages, cursors, state and topics, and deletes the segments of all these changes.
-fn move_on(leader: &Store) {
+pub fn move_on(leader: &Store) {
     leader.append(&Message::new("expired", 0, b"")).unwrap();
     leader.append(&Message::new("drafts", 0, b"")).unwrap();
     leader.delete_topic("drafts", false).unwrap();
@@ -40,7 +41,7 @@ fn move_on(leader: &Store) {
 }
 
 #[track_caller]
-fn assert_has_moved_on(follower: &Store, leader: &Store) {
+pub fn assert_has_moved_on(follower: &Store, leader: &Store) {
     wait_for_copy(follower, leader);
     assert_eq!(Moment::of(follower), Moment::of(leader));
     assert!(survivors(follower).numbers.ends_with(&survivors(leader).numbers));
@@ -149,6 +150,76 @@ fn a_corrupt_record_is_fetched_from_a_peer_when_it_is_read() {
 }
 
 #[test]
+fn a_corrupt_header_or_index_entry_is_repaired_when_it_is_read() {
+    let machines = group::<2>();
+    let stores = machines.each_ref().map(Machine::open);
+    elect(&stores[0], 1, &[&stores[1]]);
+    let position = try_append(&stores[0], 0).unwrap().position.get();
+    append(&stores[0], 1..40);
+    wait_for_copy(&stores[1], &stores[0]);
+    // Closing writes the index entries.
+    drop(stores);
+    let stores = machines.each_ref().map(Machine::open);
+    elect(&stores[0], 2, &[&stores[1]]);
+    let segment = format!("{ROOT}/commitlog/{:020}", 0);
+    let queue = format!("{ROOT}/consumequeue/{TOPIC}/1/{:020}", 0);
+    // Size, queue, queue offset and position; then position and size of three entries.
+    let in_header = [3, 15, 27, 35].map(|at| (&segment, position + at));
+    let in_entries = [7, 11, 20 + 1, 20 + 7, 40 + 11].map(|at| (&queue, at));
+    for (machine, store) in machines.iter().zip(&stores) {
+        let is_whole = |_: &Replication| survivors(store).numbers.len() == 40;
+        for (path, at) in in_header.into_iter().chain(in_entries) {
+            println!("{path} at {at}");
+            machine.disk.flip(path.as_ref(), at, 4).unwrap();
+            wait_for(store, is_whole);
+        }
+        machine.disk.corrupt(queue.as_ref(), 20, &[0; 100]).unwrap();
+        wait_for(store, is_whole);
+    }
+    drop(stores);
+    machines.iter().for_each(Machine::verify);
+}
+
+/// A copy ends with its epoch, so this takes several.
+#[test]
+fn a_scrub_repairs_a_long_range() {
+    let machines = group::<2>();
+    let stores = machines.each_ref().map(Machine::open);
+    for epoch in 1..5 {
+        elect(&stores[0], epoch.into(), &[&stores[1]]);
+        append(&stores[0], epoch * 2..epoch * 2 + 2);
+    }
+    append(&stores[0], 10..40);
+    wait_for_copy(&stores[1], &stores[0]);
+    let segment = Path::new(ROOT).join(format!("commitlog/{:020}", 0));
+    let read = || machines[1].disk.read(&segment).unwrap().unwrap();
+    let intact = read();
+    // Otherwise the follower might not have applied the first records of the journal yet.
+    stores[1].state("any").unwrap();
+    machines[1].disk.corrupt(&segment, 0, &[0; 3500]).unwrap();
+    lead(&stores[1], 5, &[&stores[0]]);
+    follow(&stores[0], 5, &stores[1]);
+    wait_for(&stores[1], |_| read()[..3500] == intact[..3500]);
+}
+
+#[test]
+fn a_corrupt_rollback_does_not_open_its_transaction_again() {
+    let machines = group::<2>();
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    let id = leader.prepare(&Message::new("decided", 0, b"")).unwrap();
+    leader.rollback(&id).unwrap();
+    let end = leader.watermarks().unwrap().appended.get();
+    append(&leader, 0..40);
+    wait_for_copy(&follower, &leader);
+    let segment = format!("{ROOT}/commitlog/{:020}", 0);
+    machines[1].disk.flip(segment.as_ref(), end - 2, 1).unwrap();
+    let open = || follower.transactions(Duration::ZERO, 9);
+    wait_for(&follower, |_| open().is_ok());
+    assert_eq!(open().unwrap().len(), 0);
+}
+
+#[test]
 fn keys_that_were_indexed_from_a_corrupt_record_are_indexed_again() {
     let machines = group::<2>();
     let disk = &machines[1].disk;
@@ -239,34 +310,6 @@ fn a_leader_that_restarts_with_a_wrong_disk_ranks_last_and_catches_up() {
         wait_for(&restarted, |_| survivors(&restarted).numbers.len() == 40);
         drop(restarted);
         machine.verify();
-    }
-}
-
-#[test]
-fn a_member_that_has_lost_a_file_gets_its_content_from_the_leader() {
-    let machines = group::<3>();
-    let [leader, second, third] = machines.each_ref().map(Machine::open);
-    elect(&leader, 1, &[&second, &third]);
-    move_on(&leader);
-    append(&leader, 50..51);
-    wait_for(&third, |_| third.watermarks().unwrap().start == leader.watermarks().unwrap().start);
-    lead(&leader, 1, &[&second]);
-    drop(third);
-    for name in ["journal", "replication", "acknowledged", "deleted"] {
-        for is_missing in [true, false] {
-            println!("{name}, {is_missing}");
-            let path = Path::new(ROOT).join(".spanlog").join(name);
-            let machine = machines[2].crashed();
-            if is_missing {
-                machine.disk.lose(&path);
-            } else {
-                machine.disk.write(&path, &[7; 8192]);
-            }
-            let store = machine.open();
-            assert!(name != "journal" || !report(&store).can_lead);
-            follow(&store, 1, &leader);
-            assert_has_moved_on(&store, &leader);
-        }
     }
 }
 
@@ -503,16 +546,4 @@ fn promoted_standby_does_not_truncate_corrupt_records() {
     drop(standby);
     flip(&second, receipt.position);
     assert_eq!(second.try_open().unwrap_err().kind(), ErrorKind::Corrupt);
-}
-
-/// As the leader, it would have the other nodes delete their copies.
-#[test]
-fn member_without_its_first_segment_does_not_open() {
-    let machines = group::<2>();
-    let [leader, follower] = machines.each_ref().map(Machine::open);
-    elect(&leader, 1, &[&follower]);
-    append(&leader, 0..50);
-    drop(follower);
-    machines[1].disk.remove(format!("{ROOT}/commitlog/{:020}", 0).as_ref()).unwrap();
-    assert_eq!(machines[1].try_open().unwrap_err().kind(), ErrorKind::Offline);
 }

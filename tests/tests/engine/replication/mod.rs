@@ -4,6 +4,7 @@
 mod healing;
 mod journal;
 mod link;
+mod lost_files;
 mod policy;
 mod raw;
 mod roles;

@@ -203,6 +203,11 @@ fn a_failover_removes_all_traces_of_unacknowledged_writes_from_open_stores() {
     assert!(watch.wait(HANG_TIMEOUT).unwrap());
     assert_eq!(bodies(&batch), ["a"]);
     follow_with_power_failures(&killed, &new, check_copy);
+    killed.disk.lose(&Path::new(ROOT).join(".spanlog/acknowledged"));
+    let without_watermark = killed.open();
+    follow(&without_watermark, 2, &new);
+    wait_for_copy(&without_watermark, &new);
+    check_copy(&without_watermark);
 
     // What a leader keeps in memory must not be left from the removed records either.
     elect(&old, 3, &[&new]);

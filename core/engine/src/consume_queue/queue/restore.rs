@@ -1,4 +1,4 @@
-//! Changes the entries of a queue for a segment that is restored.
+//! Changes the entries of a queue for a segment that is restored, and repairs corrupt ones.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -64,6 +64,17 @@ impl ConsumeQueue {
             let bytes: Vec<_> = entries.iter().flat_map(|entry| entry.encode()).collect();
             self.files.write_durably(first, &bytes)
         })
+    }
+
+    /// Writes `entry` durably if the files have another one at `offset`. Returns true if they did.
+    pub(crate) fn repair_entry(&self, offset: u64, entry: IndexEntry) -> Result<bool> {
+        self.open()?;
+        let _state = self.state.0.lock();
+        let in_files = self.min.load(Ordering::Acquire)..self.written.load(Ordering::Acquire);
+        if !in_files.contains(&offset) || self.files.get(offset)? == Some(entry) {
+            return Ok(false);
+        }
+        self.files.write_durably(offset, &entry.encode()).map(|()| true)
     }
 
     /// Makes the queue start at `offset`, unless it starts earlier. Returns true if that changed

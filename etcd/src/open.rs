@@ -1,0 +1,128 @@
+//! Opens the store of a node, and gives it a new log if its own is damaged.
+
+use std::path::{self, Path};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use spanlog::{Error, ErrorKind, Options, OsDisk, Result, Store};
+
+use crate::args::EtcdArgs;
+use crate::keys::{SEGMENT_SIZE, View};
+use crate::session::Session;
+
+/// Number of leases for which a damaged store is kept, because a disk may be mounted late.
+const GRACE_LEASES: u32 = 5;
+
+const POLL: Duration = Duration::from_millis(20);
+
+impl EtcdArgs {
+    /// Opens the store of a node, and updates `options` to those that it was opened with: it is
+    /// shared, `min_followers` is 1 unless given, and a new store gets the segment size of its
+    /// group. Waits for etcd if necessary, and returns `None` once `is_canceled` returns true.
+    ///
+    /// If the store has lost files or a disk, this waits until another node is known to have all
+    /// acknowledged messages, and then [discards its log](Store::discard_log).
+    ///
+    /// # Errors
+    /// `Invalid` for wrong options, and those of [`Store::open`].
+    pub fn open(
+        &self,
+        root: &Path,
+        options: &mut Options,
+        is_canceled: &dyn Fn() -> bool,
+    ) -> Result<Option<Store>> {
+        *options = self.complete(options.clone())?;
+        let disk = OsDisk::new();
+        let mut has_copy = false;
+        while !is_canceled() {
+            let error = match self.try_open(root, options, is_canceled) {
+                Err(error) if is_damage(&error) => error,
+                outcome => return outcome,
+            };
+            let Ok(Some(group_id)) = Store::saved_group_id(&disk, root) else { return Err(error) };
+            if has_copy {
+                log::warn!("discarding the log, to copy it from the group: {error}");
+                *options = Store::discard_log(&disk, root, options)?;
+                return self.try_open(root, options, is_canceled);
+            }
+            log::warn!("the store is damaged; waiting for another node with the log: {error}");
+            let session = Session::start(self, Some(self.group(options)?))?;
+            has_copy = self.watch_for_copy(&session, group_id, is_canceled);
+        }
+        Ok(None)
+    }
+
+    fn complete(&self, mut options: Options) -> Result<Options> {
+        if options.min_followers == 0 && options.given.of("min_followers") != Some(true) {
+            options = options.min_followers(1);
+        }
+        // The owner of the store may have another working directory.
+        let files = [&mut options.peer_cert, &mut options.peer_key, &mut options.peer_ca];
+        for file in files.into_iter().flatten() {
+            *file = path::absolute(&*file).map_err(|error| Error::io("resolve", file, error))?;
+        }
+        options.validate()?;
+        Ok(options.shared(true))
+    }
+
+    fn try_open(
+        &self,
+        root: &Path,
+        options: &mut Options,
+        is_canceled: &dyn Fn() -> bool,
+    ) -> Result<Option<Store>> {
+        // This also finds mistakes in the options for etcd before the store is changed.
+        let session = Session::start(self, Some(self.group(options)?))?;
+        if options.segment_size == 0 && Options::saved(root)?.is_none() {
+            let Some(size) = segment_size(&session, is_canceled) else { return Ok(None) };
+            options.segment_size = size;
+        }
+        drop(session);
+        Store::open(root, options.clone()).map(Some)
+    }
+
+    /// Waits for the grace period. Returns true if the group had a member with all acknowledged
+    /// messages for the last two leases. The key of a node that has ended does not last so long.
+    fn watch_for_copy(
+        &self,
+        session: &Session,
+        group_id: u64,
+        is_canceled: &dyn Fn() -> bool,
+    ) -> bool {
+        let start = Instant::now();
+        let mut last_without = start;
+        while start.elapsed() < self.lease * GRACE_LEASES && !is_canceled() {
+            session.keep_lease();
+            if !session.view().is_some_and(|view| has_heir(&view, group_id)) {
+                last_without = Instant::now();
+            }
+            sleep(POLL);
+        }
+        last_without.elapsed() > self.lease * 2
+    }
+}
+
+/// Returns true if opening may have failed because files of the store are missing or corrupt.
+/// Without its registry, a store takes its own directories for those of another one.
+fn is_damage(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::Foreign)
+}
+
+fn has_heir(view: &View, group_id: u64) -> bool {
+    let group = view.group.as_ref().filter(|group| group.group_id == group_id);
+    group.is_some_and(|group| view.heirs(group).next().is_some())
+}
+
+/// Returns the segment size of the group, or 0 if this store is the first and may select it.
+fn segment_size(session: &Session, is_canceled: &dyn Fn() -> bool) -> Option<u64> {
+    while !is_canceled() {
+        let lease = session.keep_lease();
+        match session.view().map(|view| view.segment_size) {
+            Some(Some(size @ 1..)) => return Some(size),
+            // The others wait until the agent has written the size, or the lease has ended.
+            Some(None) if lease != 0 && session.swap(SEGMENT_SIZE, 0, &0, lease) => return Some(0),
+            _ => sleep(POLL),
+        }
+    }
+    None
+}

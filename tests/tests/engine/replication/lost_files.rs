@@ -1,0 +1,150 @@
+//! Members of a group that have lost files or disks. No operator acts.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use spanlog::{Disk, ErrorKind, Store};
+
+use spanlog_tests::fault_disk::FaultDisk;
+use spanlog_tests::rounds::stride;
+use spanlog_tests::small_store::{ROOT, append, bare_options, files, survivors};
+
+use super::healing::{assert_has_moved_on, move_on};
+use super::{GROUP_ID, Machine, elect, follow, group, lead, report, wait_for, wait_for_copy};
+
+/// Returns a leader, its follower, and the machine of a third member, which has been stopped.
+fn stop_member(directories: &[&str]) -> (Arc<Store>, Arc<Store>, Machine) {
+    let [first, second, mut third] = group();
+    third.options.directories = directories.iter().map(|path| Path::new(path).into()).collect();
+    let [leader, second, stopped] = [&first, &second, &third].map(Machine::open);
+    elect(&leader, 1, &[&second, &stopped]);
+    move_on(&leader);
+    append(&leader, 50..120);
+    let start = leader.watermarks().unwrap().start;
+    wait_for(&stopped, |_| stopped.watermarks().unwrap().start == start);
+    lead(&leader, 1, &[&second]);
+    (leader, second, third)
+}
+
+/// Opens the store as `spanlog serve --etcd` does while the group is healthy.
+fn open_or_discard(machine: &Machine) -> Store {
+    machine.try_open().unwrap_or_else(|error| {
+        let damage = [ErrorKind::Corrupt, ErrorKind::Offline, ErrorKind::Foreign];
+        assert!(damage.contains(&error.kind()), "{error}");
+        let disk = machine.disk.as_ref();
+        assert_eq!(Store::saved_group_id(disk, ROOT).unwrap(), Some(GROUP_ID), "{error}");
+        let options = Store::discard_log(disk, ROOT, &machine.options).unwrap();
+        Machine { options, ..machine.clone() }.try_open().unwrap()
+    })
+}
+
+fn assert_catches_up(store: &Store, leader: &Store) {
+    follow(store, 1, leader);
+    // A scrub may still have to replace records.
+    let start = leader.watermarks().unwrap().start;
+    let first = leader.read_log(start, usize::MAX).unwrap();
+    wait_for(store, |_| store.read_log(start, usize::MAX).is_ok_and(|bytes| bytes == first));
+    assert_has_moved_on(store, leader);
+    assert_eq!(survivors(store).numbers, survivors(leader).numbers);
+}
+
+#[test]
+fn a_member_gets_the_content_of_any_file_that_it_has_lost() {
+    let (leader, _second, stopped) = stop_member(&[]);
+    for (path, _) in files(stopped.disk.as_ref(), ROOT.as_ref()) {
+        let is_segment = path.parent().unwrap().ends_with("commitlog");
+        let is_private = path.parent().unwrap().ends_with(".spanlog");
+        if !is_segment && !is_private {
+            continue;
+        }
+        for is_missing in [true, false] {
+            println!("{}, {is_missing}", path.display());
+            let machine = stopped.crashed();
+            if is_missing {
+                machine.disk.lose(&path);
+            } else {
+                machine.disk.write(&path, &[7; 2000]);
+            }
+            let store = open_or_discard(&machine);
+            assert!(!path.ends_with("journal") || !report(&store).can_lead);
+            assert_catches_up(&store, &leader);
+        }
+    }
+}
+
+/// As the leader, it would have the other nodes delete their copies.
+#[test]
+fn a_member_without_its_first_segment_does_not_open() {
+    let (leader, _second, stopped) = stop_member(&[]);
+    let start = leader.watermarks().unwrap().start.get();
+    stopped.disk.lose(format!("{ROOT}/commitlog/{start:020}").as_ref());
+    assert_eq!(stopped.try_open().unwrap_err().kind(), ErrorKind::Offline);
+}
+
+#[test]
+fn old_epochs_do_not_make_an_equal_log_diverged() {
+    let machines = group::<2>();
+    let [first, second] = machines.each_ref().map(Machine::open);
+    let path = Path::new(ROOT).join(".spanlog/replication");
+    elect(&first, 1, &[&second]);
+    let old = machines[0].disk.read(&path).unwrap().unwrap();
+    elect(&second, 2, &[&first]);
+    append(&second, 0..40);
+    wait_for_copy(&first, &second);
+    drop(first);
+    machines[0].disk.write(&path, &old);
+    let first = machines[0].open();
+    follow(&first, 2, &second);
+    wait_for_copy(&first, &second);
+}
+
+/// A program that shares the store can open it before `spanlog serve` does.
+#[test]
+fn a_corrupt_journal_is_replaced_whoever_opens_the_store() {
+    let (leader, _second, stopped) = stop_member(&[]);
+    stopped.disk.write(&Path::new(ROOT).join(".spanlog/journal"), &[7; 2000]);
+    let program = Machine { options: bare_options().background(true), ..stopped.clone() }.open();
+    program.join_group(&stopped.options).unwrap();
+    assert_catches_up(&program, &leader);
+}
+
+#[test]
+fn a_member_that_has_lost_a_disk_continues_on_the_others() {
+    let (leader, _second, stopped) = stop_member(&["/a/log", "/b/log", "/c/log"]);
+    stopped.disk.lose("/b/log".as_ref());
+    let store = open_or_discard(&stopped);
+    assert_catches_up(&store, &leader);
+    // It may be a mount point without its disk.
+    assert_eq!(stopped.disk.stat("/b/log".as_ref()).unwrap(), None);
+    for dir in ["/a/log", "/c/log"] {
+        assert!(!files(stopped.disk.as_ref(), dir.as_ref()).is_empty());
+    }
+}
+
+#[test]
+fn the_log_does_not_move_to_the_root_when_all_disks_are_lost() {
+    let (_leader, _second, mut stopped) = stop_member(&["/a/log"]);
+    stopped.disk.lose("/a/log".as_ref());
+    stopped.options.directories.clear();
+    let error = Store::discard_log(stopped.disk.as_ref(), ROOT, &stopped.options).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Offline);
+}
+
+#[test]
+fn discarding_a_log_survives_a_power_failure_at_any_point() {
+    let (leader, _second, stopped) = stop_member(&["/a/log", "/b/log", "/c/log"]);
+    stopped.disk.lose("/b/log".as_ref());
+    for nth in (1..).step_by(stride(5)) {
+        println!("operation {nth}");
+        let memory = Arc::new(stopped.disk.kill());
+        let disk = FaultDisk::new(memory.clone());
+        disk.fail_from(nth);
+        drop(Store::discard_log(&disk, ROOT, &stopped.options));
+        let mut random = fastrand::Rng::with_seed(nth);
+        let machine = stopped.with_disk(memory.crash(&mut || random.bool()));
+        assert_catches_up(&open_or_discard(&machine), &leader);
+        if disk.fired().is_empty() {
+            break;
+        }
+    }
+}

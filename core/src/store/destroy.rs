@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use spanlog_engine::directory::{
-    Policy, Registry, aside_dirs, check_ownership, default_directory, read_registry,
-    refuse_segment_directory, remove_unnamed_files, resolve, split_lists, with_reserve,
-    write_registry,
+    Policy, Registry, aside_dirs, check_ownership, default_directory, is_labeled_for,
+    read_registry, refuse_segment_directory, remove_unnamed_files, resolve, split_lists,
+    with_reserve, write_registry,
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
@@ -108,7 +108,12 @@ fn keep_usable(
         usable.extend(had_default.then_some(default));
     } else {
         for directory in &requested {
-            usable.extend(disk.stat(&directory.path)?.map(|stat| stat.canonical));
+            // A mistyped option must not delete the segments of another store.
+            if let Some(stat) = disk.stat(&directory.path)?
+                && is_labeled_for(disk, root, &stat.canonical)?
+            {
+                usable.push(stat.canonical);
+            }
         }
     }
     // Otherwise the log would move to the disk of the root, which may be a small one.

@@ -35,8 +35,8 @@ pub use registry::{NO_QUEUE_FILES, QUEUE_VERSION, Registry};
 pub use reserve::with_reserve;
 pub use resolve::{current_directories, resolve, split_lists};
 pub use root::{
-    check_ownership, default_directory, read_registry, refuse_segment_directory, registry_path,
-    write_registry,
+    check_ownership, default_directory, is_labeled_for, read_registry, refuse_segment_directory,
+    registry_path, write_registry,
 };
 pub use space::{Shortage, SpaceSignal};
 pub use watermarks::SavedWatermarks;

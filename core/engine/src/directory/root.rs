@@ -199,6 +199,12 @@ pub fn check_ownership(disk: &dyn Disk, root: &Path, dir: &Path, is_requested: b
     Err(Error::new(ErrorKind::Foreign, text).at(dir))
 }
 
+/// Returns true if `dir` belongs to the store at `root`, as far as that shows without a registry.
+pub fn is_labeled_for(disk: &dyn Disk, root: &Path, dir: &Path) -> Result<bool> {
+    let label = disk.label(dir)?.unwrap_or_default();
+    Ok(dir.starts_with(root) || root_of_label(&label).is_some_and(|owner| owner == root))
+}
+
 /// Returns true if the store was copied without its labels. An empty directory inside the root is
 /// then really empty, and not a mount point whose disk is offline.
 pub(super) fn labels_are_lost(disk: &dyn Disk, root: &Path, registry: &Registry) -> Result<bool> {

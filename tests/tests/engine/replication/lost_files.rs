@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use spanlog::{Disk, ErrorKind, Store};
+use spanlog::{Clock, Disk, ErrorKind, Store};
 
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::rounds::stride;
@@ -128,6 +128,21 @@ fn the_log_does_not_move_to_the_root_when_all_disks_are_lost() {
     stopped.options.directories.clear();
     let error = Store::discard_log(stopped.disk.as_ref(), ROOT, &stopped.options).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Offline);
+}
+
+#[test]
+fn without_a_registry_only_directories_of_this_store_are_emptied() {
+    let (leader, _second, mut stopped) = stop_member(&["/a/log", "/b/log"]);
+    stopped.disk.lose(&Path::new(ROOT).join(".spanlog/store"));
+    assert_catches_up(&open_or_discard(&stopped.crashed()), &leader);
+
+    let clock = Arc::new(Clock::system());
+    let other = Store::open_on(stopped.disk.clone(), clock, "/other", bare_options()).unwrap();
+    append(&other, 0..5);
+    stopped.options.directories[1] = Path::new("/other/commitlog").into();
+    let before = files(stopped.disk.as_ref(), "/other".as_ref());
+    Store::discard_log(stopped.disk.as_ref(), ROOT, &stopped.options).unwrap();
+    assert_eq!(files(stopped.disk.as_ref(), "/other".as_ref()), before);
 }
 
 #[test]

@@ -346,3 +346,23 @@ fn contradictory_options_are_refused() {
     let _listening = leader.open();
     assert_eq!(leader.with_disk(Default::default()).try_open().unwrap_err().kind(), ErrorKind::Io);
 }
+
+#[test]
+fn metrics_show_role_epoch_and_lag() {
+    let (_, [leader, second, _third], link) = trio(true);
+    let has = |store: &Store, line: &str| {
+        let text = store.metrics().unwrap().metrics_text();
+        text.contains(&format!("\nspanlog_replication_{line}\n"))
+    };
+    let acknowledged = try_append(&leader, 0).unwrap().end;
+    assert!(has(&leader, "state{state=\"leading\"} 1") && has(&leader, "epoch 1"));
+    assert!(has(&second, "state{state=\"following\"} 1") && has(&second, "epoch 1"));
+    assert!(has(&leader, "followers{in_sync=\"true\"} 2") && has(&leader, "lag_bytes 0"));
+
+    link.set_stalled(true);
+    let waiting = start_write(&leader, |leader| try_append(leader, 1));
+    let lag = report(&leader).flushed - acknowledged;
+    assert!(lag > 0 && has(&leader, &format!("lag_bytes {lag}")));
+    link.set_stalled(false);
+    waiting.join().unwrap().unwrap();
+}

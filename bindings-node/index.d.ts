@@ -2400,6 +2400,8 @@ export type FindingKind =
 export interface FollowerReport {
   /** The address from which it has connected, or an empty text. */
   address: string;
+  /** The address on which it listens, if it does and is connected. */
+  listenAddress?: string;
   /** Its incarnation; 0 for a RocketMQ slave. */
   incarnation: number;
   /** The position that it has acknowledged. */
@@ -2933,6 +2935,11 @@ export interface Replication {
   canLead: boolean;
   /** True if the store has no space for appends. */
   isFull: boolean;
+  /**
+   * True in a group whose coordinator has not confirmed the role for five seconds: etcd or `spanlog
+   * serve` is down. The store keeps its role, but no failover is possible.
+   */
+  lacksCoordinator: boolean;
   /** Whether a caller of `promote` waits. */
   promotion: Promotion;
   /** The address on which the store accepts connections. */

@@ -111,7 +111,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The store on {{ $labels.instance }} neither leads nor follows, or lacks followers
+          summary: The store on {{ $labels.instance }} has no role, or lacks followers or etcd
           description: "`spanlog replication` has the reason."
 
       - alert: SpanlogFollowerOutOfSync

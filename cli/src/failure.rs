@@ -101,9 +101,9 @@ impl Cause {
                  messages, `spanlog repair` repairs the store",
             ),
             (ErrorKind::Offline, false) => Some(
-                "`spanlog disks` shows what is missing; --allow-offline reads up to the missing \
-                 messages; `spanlog disks remove DIR --abandon` gives up a lost directory, after \
-                 which reads skip them",
+                "`spanlog disks` shows what is missing. If it is a directory, --allow-offline \
+                 reads up to the missing messages, and `spanlog disks remove DIR --abandon` gives \
+                 it up, after which reads skip them",
             ),
             (ErrorKind::NotLeader, false) => {
                 Some("`spanlog replication` shows the leader; append there")

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use serde::{Serialize, Serializer};
-use spanlog::{DirectoryReport, ErrorKind, Loss, Replication, Role};
+use spanlog::{DirectoryReport, ErrorKind, Loss, Replication, ReplicationState, Role};
 
 use crate::failure::{Cause, Failure};
 use crate::losses;
@@ -37,7 +37,7 @@ pub enum Kind {
     Full,
     /// Segments should move, but cannot.
     MoveBlocked,
-    /// The store neither leads nor follows.
+    /// The store neither leads nor follows, or lacks followers or its coordinator.
     Replication,
     /// A consume queue cannot be written.
     Index,
@@ -311,8 +311,11 @@ impl Health {
             self.add(Kind::MoveBlocked, "segments cannot be moved", why);
             self.advise("if the other disks lack space, add one", "disks add DIR");
         }
-        // The files only have the saved role.
-        let replication = reports.replication.as_ref().filter(|_| reports.is_from_owner);
+        let replication = live_replication(reports);
+        if replication.is_some_and(|report| report.lacks_coordinator) {
+            let detail = "etcd does not answer, or `spanlog serve --etcd` does not run";
+            self.add(Kind::Replication, "no failover is possible", detail);
+        }
         if let Some(Replication { state, problem: Some(problem), .. }) = replication {
             self.add(
                 Kind::Replication,
@@ -328,7 +331,14 @@ impl Health {
 pub fn refusal(reports: &Reports) -> Option<&str> {
     let is_full = reports.metrics.as_ref().is_some_and(|metrics| metrics.is_full);
     let no_space = is_full.then_some("no directory has space for a new segment");
-    reports.inspection.refused.as_deref().or(no_space)
+    let leader = live_replication(reports).filter(|one| one.state == ReplicationState::Leading);
+    let no_followers = leader.and_then(|report| report.problem.as_deref());
+    reports.inspection.refused.as_deref().or(no_space).or(no_followers)
+}
+
+/// Returns the report of the store's owner. The files only have the saved role.
+fn live_replication(reports: &Reports) -> Option<&Replication> {
+    reports.replication.as_ref().filter(|_| reports.is_from_owner)
 }
 
 /// Says in a few words what happens to an append.

@@ -119,7 +119,8 @@ pub fn summary(report: &Replication) -> String {
     let problem = report.problem.as_ref().map(|problem| format!(": {problem}"));
     let address = address.unwrap_or_default();
     let problem = problem.unwrap_or_default();
-    format!("{role}, epoch {}{group}{address}{problem}", report.epoch)
+    let coordinator = if report.lacks_coordinator { ", without etcd" } else { "" };
+    format!("{role}, epoch {}{group}{address}{coordinator}{problem}", report.epoch)
 }
 
 fn print(report: &Replication, output: &mut Output) -> Outcome<()> {
@@ -142,7 +143,8 @@ fn print(report: &Replication, output: &mut Output) -> Outcome<()> {
     output.heading("\nFollowers")?;
     let mut table = Table::new(&["address", "kind", "state", ">position", ">lag in bytes"]);
     for follower in &report.followers {
-        let FollowerReport { address, position, is_rocketmq, .. } = follower;
+        let FollowerReport { address, listen_address, position, is_rocketmq, .. } = follower;
+        let address = listen_address.as_ref().unwrap_or(address);
         let kind = if *is_rocketmq { "RocketMQ" } else { "spanlog" };
         let state = standing(follower);
         let lag = report.flushed.since(*position);

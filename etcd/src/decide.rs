@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use spanlog::ReplicationState::Leading;
 use spanlog::{Assignment, FollowerReport, NodeRole, Promotion, Replication};
 
 use crate::keys::{Group, Node, Progress, View};
@@ -18,8 +19,8 @@ const PROMPT_MS: u64 = 500;
 /// because an election would not ask the other nodes for what they have acknowledged.
 const NOBODY: u64 = 1;
 
-const OUTDATED: &str = "etcd has lost the state of the group, or has an old one; \
-                        promote the node with the longest log by force";
+const OUTDATED: &str = "etcd lacks the epoch that this node knows: check --etcd and --etcd-prefix; \
+                        if etcd has lost data, promote the node with the longest log by force";
 
 /// What the agent has to do, in this order.
 #[derive(Debug, Default)]
@@ -84,11 +85,9 @@ impl Decider {
         self.leadership
             .take_if(|leadership| leadership.assignment.incarnation != report.incarnation);
         let Some(view) = view else {
-            // This also ends a switchover that etcd could not complete.
-            return Decision {
-                assignment: self.leadership.as_ref().map(Leadership::assign),
-                ..Decision::default()
-            };
+            // This ends a switchover that etcd could not complete.
+            let stopped = self.leadership.as_ref().filter(|_| report.state != Leading);
+            return Decision { assignment: stopped.map(Leadership::assign), ..Decision::default() };
         };
         // An earlier agent of the store may have sent one.
         self.swap_revision.get_or_insert(view.revision);
@@ -147,7 +146,11 @@ impl Decider {
         if view.group.as_ref().is_some_and(|group| !is_mine(group)) {
             return wait(report, "the store belongs to another group");
         }
-        if may_lead && report.promotion == Promotion::Forced {
+        // Force must not take acknowledged messages from a group that needs no help.
+        let is_needless = view.group.as_ref().is_some_and(|group| {
+            group.is_quorum(view.heirs(group).count()) && !group.has(&self.name, report.incarnation)
+        });
+        if may_lead && report.promotion == Promotion::Forced && !is_needless {
             return Decision { swap: Some(self.force(facts, current)), ..Decision::default() };
         }
         let decision = match current {
@@ -166,7 +169,10 @@ impl Decider {
         }
         let needed = report.min_followers as usize + 1;
         let has_won = view.nodes.len() >= needed && best(view, |_| true) == Some(&self.name);
-        let reason = format!("a new group needs {needed} nodes, and has {}", view.nodes.len());
+        let reason = match view.nodes.len() {
+            count if count < needed => format!("a new group needs {needed} nodes, and has {count}"),
+            _ => "the first leader is being elected".to_owned(),
+        };
         Decision { swap: has_won.then(|| self.alone(facts)), ..wait(report, reason) }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use spanlog::ReplicationState::{Leading, Waiting};
 use spanlog::{Assignment, FollowerReport, NodeRole, Position, Promotion, Replication};
 
 use crate::decide::Decider;
@@ -97,6 +98,7 @@ impl Machine {
             ..FollowerReport::default()
         };
         Replication {
+            state: if self.in_sync().is_some() { Leading } else { Waiting },
             group_id: self.disk.group_id,
             incarnation: self.incarnation,
             epoch: self.disk.epoch,

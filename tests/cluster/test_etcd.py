@@ -249,6 +249,43 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     assert not (tmp_path / "a-1").exists()
 
 
+def test_mistakes_of_an_operator_do_not_harm_a_working_group(create_etcd, create_node):
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd, LONG_LEASE)
+    append(nodes, "first")
+    stray = next(node for node in nodes if node.address != state(etcd)["leader"])
+    stray.stop()
+    mistyped = [flag.replace("orders", "ordres") for flag in flags(stray, etcd)]
+    assert b"belongs to the group orders" in run(stray, "serve", *mistyped).stderr
+
+    # Force at a node with a log of its own would make all others diverge.
+    stray = create_node("stray")
+    stray.run("init", SMALL_SEGMENTS)
+    stray.append(["alone"])
+    stray.timeouts = ("--replication-timeout=1s",)
+    stray.serve(*flags(stray, etcd), LONG_LEASE).wait_for("diverged")
+    epoch = state(etcd)["epoch"]
+    assert b"stop the other nodes" in run(stray, "promote", "--force").stderr
+    assert state(etcd)["epoch"] == epoch
+
+
+def test_health_shows_that_etcd_is_down_and_that_appends_wait(create_etcd, create_node):
+    etcd = create_etcd()
+    nodes = start_group(create_node, etcd, LONG_LEASE)
+    leader = find_leader(nodes)
+    follower = next(node for node in nodes if node is not leader)
+    wait_until(lambda: b"failover" not in run(leader, "disks").stdout)
+    etcd.members[0].kill()
+    for node in leader, follower:
+        wait_until(lambda node=node: b"no failover is possible" in run(node, "disks").stdout)
+    assert run(leader, "disks").returncode == 0
+    follower.kill()
+    wait_until(lambda: run(leader, "disks").returncode == 5)
+    etcd.start()
+    wait_until(lambda: run(leader, "disks").returncode == 0)
+    assert not leader.report()["lacks_coordinator"]
+
+
 def test_only_force_helps_after_etcd_has_lost_its_keys(create_etcd, create_node):
     etcd = create_etcd()
     nodes = start_group(create_node, etcd, LONG_LEASE)

@@ -316,6 +316,7 @@ class FollowerReport:
 
     Attributes:
         address: The address from which it has connected, or an empty text.
+        listen_address: The address on which it listens, if it does and is connected.
         incarnation: Its incarnation; 0 for a RocketMQ slave.
         position: The position that it has acknowledged.
         is_rocketmq: True if it is a RocketMQ slave, which acknowledges before it flushes.
@@ -327,6 +328,7 @@ class FollowerReport:
     """
 
     address: str
+    listen_address: str | None
     incarnation: int
     position: int
     is_rocketmq: bool
@@ -852,6 +854,9 @@ class Replication:
         can_lead: False if the store lacks records, cursors or state that a leader needs, or its
             disk has failed or hangs.
         is_full: True if the store has no space for appends.
+        lacks_coordinator: True in a group whose coordinator has not confirmed the role for five
+            seconds: etcd or `spanlog serve` is down. The store keeps its role, but no failover is
+            possible.
         promotion: Whether a caller of `promote` waits.
         address: The address on which the store accepts connections.
         leader: The address of the leader or master that the store follows.
@@ -874,6 +879,7 @@ class Replication:
     min_followers: int
     can_lead: bool
     is_full: bool
+    lacks_coordinator: bool
     promotion: Promotion
     address: str | None
     leader: str | None

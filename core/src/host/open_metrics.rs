@@ -134,11 +134,13 @@ fn write_replication(out: &mut Output<'_>, report: &Replication) -> fmt::Result 
     let lag = lags.chain(report.leader_end.map(|end| end.since(report.flushed))).max();
     let help = "Bytes that the node lacks, or at a leader its slowest follower.";
     out.gauge("replication_lag_bytes", help, lag.unwrap_or(0))?;
-    let counts = [true, false].map(|is_in_sync| Sample {
+    let in_sync = connected().filter(|follower| follower.is_in_sync).count();
+    let counts = [(true, in_sync), (false, report.followers.len() - in_sync)];
+    let counts = counts.map(|(is_in_sync, count)| Sample {
         labels: vec![("in_sync", is_in_sync.to_string())],
-        value: connected().filter(|follower| follower.is_in_sync == is_in_sync).count() as u64,
+        value: count as u64,
     });
-    out.gauges("replication_followers", "Connected followers.", counts.into())?;
+    out.gauges("replication_followers", "Followers that are connected or awaited.", counts.into())?;
     out.gauge("replication_min_followers", "The option min_followers.", report.min_followers.into())
 }
 

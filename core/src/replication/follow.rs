@@ -72,7 +72,10 @@ fn follow(
     let mut upstream = Upstream { node, turn, peer, status };
     upstream.check_leader(group)?;
     if let Some(at) = upstream.adopt_epochs()? {
-        let text = format!("the leader lacks the acknowledged records from position {at} on");
+        let text = format!(
+            "the leader lacks the acknowledged records from position {at} on: give them up, or \
+             stop the other nodes, empty their stores and promote this one by force"
+        );
         node.set_report(turn, diverged(at, &text));
         return upstream.peer.call(Request::Diverged(at));
     }

@@ -42,6 +42,11 @@ pub struct Followers {
 }
 
 impl Follower {
+    /// Returns the address on which it listens, given that of its connection.
+    pub fn listen_address(&self, connection: &SocketAddr) -> Option<String> {
+        self.port.map(|port| SocketAddr::new(connection.ip(), port).to_string())
+    }
+
     /// Notes that it has the log up to `position`, while the leader's ends at `end`.
     pub fn advance(&mut self, position: Position, end: Position, now_ms: i64) {
         // Under load a follower never has the very end, but what the leader had a moment ago.
@@ -90,6 +95,11 @@ impl Followers {
             .map_or(self.min_followers > 0, |in_sync| in_sync.contains(&incarnation))
     }
 
+    /// Returns true if appends wait for a follower that is not connected.
+    pub fn has_absent(&self) -> bool {
+        self.in_sync.iter().flatten().any(|&incarnation| self.position_of(incarnation).is_none())
+    }
+
     /// Describes the followers of a log with these ends.
     pub fn report(
         &mut self,
@@ -106,6 +116,7 @@ impl Followers {
             let is_listed = |in_sync: &Vec<u64>| in_sync.contains(&follower.incarnation);
             reports.push(FollowerReport {
                 address: address.to_string(),
+                listen_address: follower.listen_address(address),
                 incarnation: follower.incarnation,
                 position: follower.position,
                 is_rocketmq: follower.incarnation == 0,

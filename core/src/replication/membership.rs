@@ -35,6 +35,8 @@ pub struct Epoch {
 pub struct Membership {
     /// The id of the group whose log this is, or 0.
     pub group_id: u64,
+    /// With `group_id`: the name of that group.
+    pub group: Option<String>,
     /// The node leads without a group, also after a restart.
     pub is_leader: bool,
     /// With `is_leader`: its option `min_followers`.
@@ -105,6 +107,7 @@ mod tests {
     fn bytes_of_the_file_are_stable() {
         let member = Membership {
             group_id: 300,
+            group: Some("g".into()),
             is_leader: true,
             min_followers: 4,
             former_leader: Some("a:1".into()),
@@ -113,7 +116,7 @@ mod tests {
         let bytes = member.encode().unwrap();
         assert_eq!(
             bytes[..bytes.len() - 4],
-            *b"SPLR\0\0\0\x02\xAC\x02\x01\x04\x01\x03a:1\x01\x05\x06\x07"
+            *b"SPLR\0\0\0\x02\xAC\x02\x01\x01g\x01\x04\x01\x03a:1\x01\x05\x06\x07"
         );
     }
 }

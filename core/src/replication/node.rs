@@ -24,6 +24,9 @@ use crate::replication::report::{Promotion, Replication, ReplicationState};
 /// How long a leader that hands over waits for running appends.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 
+/// A member whose role was not confirmed for this long reports that it lacks its coordinator.
+pub const ASSIGNMENT_TIME: Duration = Duration::from_secs(5);
+
 /// Fences the log or lifts its fence, and stops or starts whatever appends in the background.
 pub type SetFenced = Box<dyn Fn(bool) + Send + Sync>;
 
@@ -59,6 +62,8 @@ pub(super) struct NodeState {
     pub epoch: u64,
     /// The epoch that this incarnation has led, unless it has followed since.
     pub led: Option<u64>,
+    /// [`ASSIGNMENT_TIME`] after the last assignment.
+    pub assigned_until: Deadline,
     /// The other members of the group.
     pub peers: Vec<String>,
     pub promotion: Promotion,
@@ -88,6 +93,11 @@ pub(super) enum CurrentRole {
 impl NodeState {
     pub fn member(&self) -> Membership {
         self.member.clone().unwrap_or_default()
+    }
+
+    /// See [`Replication::lacks_coordinator`].
+    pub fn lacks_coordinator(&self) -> bool {
+        self.options.group.is_some() && self.assigned_until.remaining().is_zero()
     }
 
     /// Returns the turn of a leader that has taken over.
@@ -123,6 +133,7 @@ impl Node {
             turn: 0,
             epoch: 0,
             led: None,
+            assigned_until: Deadline::after(ASSIGNMENT_TIME),
             peers: Vec::new(),
             promotion: Promotion::None,
             has_corrupt_tail: false,
@@ -342,8 +353,8 @@ impl Node {
         match &mut state.role {
             CurrentRole::Leader { followers, takeover } => {
                 if takeover.is_none() {
-                    let problem =
-                        log.lacks_followers().then(|| "too few followers are in sync".into());
+                    let is_stalled = log.lacks_followers() || followers.has_absent();
+                    let problem = is_stalled.then(|| "too few followers are in sync".into());
                     report = Replication { problem, ..Replication::default() };
                 }
                 let now_ms = engine.clock.steady_ms();
@@ -366,6 +377,7 @@ impl Node {
             min_followers: state.options.min_followers,
             can_lead: can_write && (is_right || state.promotion == Promotion::Forced),
             is_full,
+            lacks_coordinator: state.lacks_coordinator(),
             promotion: state.promotion,
             flushed,
             acknowledged: log.acknowledged(),

@@ -4,7 +4,6 @@
 //! which slowly reads the whole log.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use spanlog_engine::Engine;
@@ -148,8 +147,7 @@ fn sources(node: &Node) -> Vec<String> {
                 followers.in_sync.as_ref().is_none_or(|set| set.contains(&one.incarnation))
             };
             for (address, follower) in followers.connected.iter().filter(|one| is_trusted(one.1)) {
-                let listens = follower.port.map(|port| SocketAddr::new(address.ip(), port));
-                addresses.extend(listens.map(|address| address.to_string()));
+                addresses.extend(follower.listen_address(address));
             }
         }
         CurrentRole::Follower { address, .. } => addresses.push(address.clone()),

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::cleaner::Cleaner;
+use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 use spanlog_engine::recovery::Rewind;
@@ -14,9 +15,9 @@ use crate::journal::Journal;
 use crate::options::Options;
 use crate::replication::assignment::{Assignment, NodeRole};
 use crate::replication::epochs::last_number;
-use crate::replication::membership::{MAX_NUMBER, read_membership};
+use crate::replication::membership::{MAX_NUMBER, Membership, read_membership};
 use crate::replication::network::Network;
-use crate::replication::node::{Changing, CurrentRole, Node, waiting};
+use crate::replication::node::{ASSIGNMENT_TIME, Changing, CurrentRole, Node, waiting};
 use crate::replication::protocol::Peer;
 use crate::replication::replicator::Replicator;
 use crate::replication::report::{Promotion, Replication};
@@ -67,7 +68,7 @@ impl Replica {
         let is_alone = matches!(member, Ok(None)) && !engine.log.requires_acks();
         let stays_unfenced = is_alone || options.read_only && is_leader;
         if !stays_unfenced || options.replicates() {
-            let reason = "the store is replicated, and was not opened with the options for that";
+            let reason = "no process runs this node: start `spanlog serve` with its options";
             node.step_down(&node.changing.lock(), reason);
         }
         node.state.lock().member = member?;
@@ -106,7 +107,7 @@ impl Replica {
         let is_superseded = status.is_some_and(|status| last_number(&status.epochs) > number);
         let was_promoted = member.is_leader && member.former_leader == source;
         if options.group.is_some() {
-            self.become_member(&changing)?;
+            self.become_member(&changing, &options)?;
         } else if let Some(address) = source.filter(|_| is_superseded || !was_promoted) {
             node.save(&changing, |member| member.is_leader = false)?;
             node.engine.require_acks(options.leader.is_some())?;
@@ -154,10 +155,21 @@ impl Replica {
     }
 
     /// Waits for the first assignment. The store stays fenced after a restart.
-    fn become_member(&self, changing: &Changing<'_>) -> Result<()> {
+    fn become_member(&self, changing: &Changing<'_>, options: &Options) -> Result<()> {
         let node = &self.node;
+        let Membership { group_id, group, .. } = node.member();
+        // With a mistyped name, it would seem that the coordinator has lost the group.
+        if let Some(name) =
+            group.filter(|name| group_id != 0 && Some(name) != options.group.as_ref())
+        {
+            let text = format!("the option group is wrong: the store belongs to the group {name}");
+            return Err(Error::new(ErrorKind::Invalid, text).at(&node.engine.root));
+        }
         node.step_down(changing, "the group has not assigned a role yet");
-        node.save(changing, |member| member.is_leader = false)?;
+        node.save(changing, |member| {
+            member.is_leader = false;
+            member.group.clone_from(&options.group);
+        })?;
         node.engine.require_acks(true)
     }
 
@@ -198,7 +210,7 @@ impl Replica {
             return Err(Error::new(ErrorKind::Invalid, text).at(&node.engine.root));
         }
         let network = Network::new(&options)?;
-        self.become_member(&changing)?;
+        self.become_member(&changing, &options)?;
         let old = std::mem::replace(&mut node.state.lock().options, Arc::new(options));
         self.connect(network).inspect_err(|_| node.state.lock().options = old)
     }
@@ -217,6 +229,7 @@ impl Replica {
             return Err(error);
         }
         let mut state = node.state.lock();
+        state.assigned_until = Deadline::after(ASSIGNMENT_TIME);
         let is_same_epoch = std::mem::replace(&mut state.epoch, epoch) == epoch;
         state.peers.clone_from(&assignment.peers);
         match (&assignment.role, &mut state.role) {
@@ -320,11 +333,22 @@ impl Replica {
         let mut state = node.state.lock();
         state.promotion = Promotion::None;
         node.engine.check_open()?;
-        if state.leading_turn().is_some() {
+        let has_taken_over = state.leading_turn().is_some();
+        let reason = if matches!(state.role, CurrentRole::Leader { .. }) {
+            format!("it leads epoch {}, but too few followers have its log", state.epoch)
+        } else if state.lacks_coordinator() {
+            "its coordinator, such as etcd, does not answer".to_owned()
+        } else if force && matches!(state.role, CurrentRole::Follower { .. }) {
+            "its group works without it; stop the other nodes first".to_owned()
+        } else {
+            state.report.problem.clone().unwrap_or_else(|| "it may not be in sync".to_owned())
+        };
+        drop(state);
+        // After a switchover, the followers connect within moments.
+        if has_taken_over && (force || node.engine.log.wait_for_followers().is_ok()) {
             return Ok(());
         }
-        let problem = state.report.problem.as_deref().unwrap_or("it may not be in sync");
-        let text = format!("the store has not become the leader within {timeout:?}: {problem}");
+        let text = format!("the store does not accept appends after {timeout:?}: {reason}");
         Err(Error::new(ErrorKind::Offline, text).at(&node.engine.root))
     }
 

@@ -61,6 +61,9 @@ pub struct Replication {
     pub can_lead: bool,
     /// True if the store has no space for appends.
     pub is_full: bool,
+    /// True in a group whose coordinator has not confirmed the role for five seconds: etcd or
+    /// `spanlog serve` is down. The store keeps its role, but no failover is possible.
+    pub lacks_coordinator: bool,
     /// Whether a caller of `promote` waits.
     pub promotion: Promotion,
     /// The address on which the store accepts connections.
@@ -84,6 +87,8 @@ pub struct Replication {
 pub struct FollowerReport {
     /// The address from which it has connected, or an empty text.
     pub address: String,
+    /// The address on which it listens, if it does and is connected.
+    pub listen_address: Option<String>,
     /// Its incarnation; 0 for a RocketMQ slave.
     pub incarnation: u64,
     /// The position that it has acknowledged.

@@ -31,7 +31,8 @@ impl EtcdArgs {
         options: &mut Options,
         is_canceled: &dyn Fn() -> bool,
     ) -> Result<Option<Store>> {
-        *options = self.complete(options.clone())?;
+        let group = self.group(options)?.to_owned();
+        *options = complete(options.clone())?;
         let disk = OsDisk::new();
         let mut has_copy = false;
         while !is_canceled() {
@@ -46,23 +47,10 @@ impl EtcdArgs {
                 return self.try_open(root, options, is_canceled);
             }
             log::warn!("the store is damaged; waiting for another node with the log: {error}");
-            let session = Session::start(self, Some(self.group(options)?))?;
+            let session = Session::start(self, Some(&group))?;
             has_copy = self.watch_for_copy(&session, group_id, is_canceled);
         }
         Ok(None)
-    }
-
-    fn complete(&self, mut options: Options) -> Result<Options> {
-        if options.min_followers == 0 && options.given.of("min_followers") != Some(true) {
-            options = options.min_followers(1);
-        }
-        // The owner of the store may have another working directory.
-        let files = [&mut options.peer_cert, &mut options.peer_key, &mut options.peer_ca];
-        for file in files.into_iter().flatten() {
-            *file = path::absolute(&*file).map_err(|error| Error::io("resolve", file, error))?;
-        }
-        options.validate()?;
-        Ok(options.shared(true))
     }
 
     fn try_open(
@@ -100,6 +88,20 @@ impl EtcdArgs {
         }
         last_without.elapsed() > self.lease * 2
     }
+}
+
+/// Returns the options with those that a node of a group implies.
+fn complete(mut options: Options) -> Result<Options> {
+    if options.min_followers == 0 && options.given.of("min_followers") != Some(true) {
+        options = options.min_followers(1);
+    }
+    // The owner of the store may have another working directory.
+    let files = [&mut options.peer_cert, &mut options.peer_key, &mut options.peer_ca];
+    for file in files.into_iter().flatten() {
+        *file = path::absolute(&*file).map_err(|error| Error::io("resolve", file, error))?;
+    }
+    options.validate()?;
+    Ok(options.shared(true))
 }
 
 /// Returns true if opening may have failed because files of the store are missing or corrupt.

@@ -199,6 +199,7 @@ impl Decider {
             leader: self.name.clone(),
             client_address: self.client_address.clone(),
             in_sync: BTreeMap::from([(self.name.clone(), report.incarnation)]),
+            known: view.group.as_ref().map(|group| group.known.clone()).unwrap_or_default(),
             min_followers: report.min_followers,
             floor: progress(report),
         }
@@ -309,6 +310,7 @@ impl Decider {
                 next.in_sync.insert(name.clone(), node.incarnation);
             }
         }
+        next.known.extend(next.in_sync.keys().cloned());
         let is_alive = |_: &str, incarnation| match connected(report, incarnation) {
             Some(follower) => follower.lag_ms <= self.patience_ms,
             None => leadership.absence_ms(incarnation, now_ms) <= PROMPT_MS,
@@ -380,6 +382,18 @@ impl Leadership {
     fn absence_ms(&self, incarnation: u64, now_ms: u64) -> u64 {
         self.awaited.get(&incarnation).map_or(0, |seen_ms| now_ms - seen_ms)
     }
+}
+
+/// Returns true if the registered nodes have all acknowledged records, given that the caller, which
+/// is not registered, has a wrong disk. Either a member has not restarted, or one of
+/// `min_followers` others is right.
+pub fn has_whole_log(view: &View, group: &Group) -> bool {
+    let is_valid = |node: &&Node| {
+        node.can_lead && node.group_id == group.group_id && node.progress >= Some(group.floor)
+    };
+    let members = group.in_sync.keys().filter_map(|name| view.nodes.get(name));
+    let valid = members.filter(is_valid).count();
+    view.heirs(group).next().is_some() || valid >= group.min_followers.max(1) as usize
 }
 
 /// Returns true if etcd was restored from a backup, so that its epochs would be used twice.

@@ -1,6 +1,6 @@
 //! The keys of a group, below `PREFIX/GROUP/`, and their values in JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,8 @@ pub struct Group {
     /// The names and incarnations of the members, including the leader. Each of these incarnations
     /// has flushed all acknowledged records.
     pub in_sync: BTreeMap<String, u64>,
+    /// The names of all nodes that have ever been members.
+    pub known: BTreeSet<String>,
     pub min_followers: u32,
     /// A log that ends before this lacks acknowledged records.
     pub floor: Progress,

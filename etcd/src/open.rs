@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use spanlog::{Error, ErrorKind, Options, OsDisk, Result, Store};
 
 use crate::args::EtcdArgs;
-use crate::keys::{SEGMENT_SIZE, View};
+use crate::decide::has_whole_log;
+use crate::keys::{Group, SEGMENT_SIZE};
 use crate::session::Session;
 
 /// Number of leases for which a damaged store is kept, because a disk may be mounted late.
@@ -34,21 +35,36 @@ impl EtcdArgs {
         let group = self.group(options)?.to_owned();
         *options = complete(options.clone())?;
         let disk = OsDisk::new();
-        let mut has_copy = false;
+        let name = self.advertise.clone().or(options.peer_listen.map(|at| at.to_string()));
+        let mut has_copy = None;
         while !is_canceled() {
             let error = match self.try_open(root, options, is_canceled) {
                 Err(error) if is_damage(&error) => error,
+                Err(error) if error.kind() == ErrorKind::Full => {
+                    log::warn!("waiting for room: {error}");
+                    sleep(self.lease);
+                    continue;
+                }
                 outcome => return outcome,
             };
-            let Ok(Some(group_id)) = Store::saved_group_id(&disk, root) else { return Err(error) };
-            if has_copy {
+            if has_copy == Some(true) {
                 log::warn!("discarding the log, to copy it from the group: {error}");
                 *options = Store::discard_log(&disk, root, options)?;
                 return self.try_open(root, options, is_canceled);
             }
+            let group_id = Store::saved_group_id(&disk, root).unwrap_or_default();
+            // Segment directories may have outlived the disk of the root, and the id with it.
+            let may_have_new_root = error.kind() == ErrorKind::Foreign && has_copy.is_none();
+            if group_id.is_none() && !may_have_new_root {
+                return Err(error);
+            }
+            let is_own = |group: &Group| match group_id {
+                Some(id) => id == group.group_id,
+                None => name.as_ref().is_some_and(|name| group.known.contains(name)),
+            };
             log::warn!("the store is damaged; waiting for another node with the log: {error}");
             let session = Session::start(self, Some(&group))?;
-            has_copy = self.watch_for_copy(&session, group_id, is_canceled);
+            has_copy = Some(self.watch_for_copy(&session, &is_own, is_canceled));
         }
         Ok(None)
     }
@@ -69,19 +85,24 @@ impl EtcdArgs {
         Store::open(root, options.clone()).map(Some)
     }
 
-    /// Waits for the grace period. Returns true if the group had a member with all acknowledged
+    /// Waits for the grace period. Returns true if other nodes had all acknowledged
     /// messages for the last two leases. The key of a node that has ended does not last so long.
     fn watch_for_copy(
         &self,
         session: &Session,
-        group_id: u64,
+        is_own: &dyn Fn(&Group) -> bool,
         is_canceled: &dyn Fn() -> bool,
     ) -> bool {
         let start = Instant::now();
         let mut last_without = start;
         while start.elapsed() < self.lease * GRACE_LEASES && !is_canceled() {
             session.keep_lease();
-            if !session.view().is_some_and(|view| has_heir(&view, group_id)) {
+            let view = session.view().unwrap_or_default();
+            if !view
+                .group
+                .as_ref()
+                .is_some_and(|group| is_own(group) && has_whole_log(&view, group))
+            {
                 last_without = Instant::now();
             }
             sleep(POLL);
@@ -108,11 +129,6 @@ fn complete(mut options: Options) -> Result<Options> {
 /// Without its registry, a store takes its own directories for those of another one.
 fn is_damage(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::Foreign)
-}
-
-fn has_heir(view: &View, group_id: u64) -> bool {
-    let group = view.group.as_ref().filter(|group| group.group_id == group_id);
-    group.is_some_and(|group| view.heirs(group).next().is_some())
 }
 
 /// Returns the segment size of the group, or 0 if this store is the first and may select it.

@@ -228,11 +228,11 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     bodies = [letter * 40_000 for letter in "abcdef"]
     for body in bodies:
         append(nodes, body)
-    wait_for_members(etcd, nodes)
-    for node in nodes:
-        node.process.send_signal(signal.SIGSTOP)
-    for node in nodes:
-        node.kill()
+    # The set keeps two nodes, so the next election needs the vote of the damaged one.
+    nodes[2].stop()
+    wait_for_members(etcd, nodes[:2])
+    for node in nodes[:2]:
+        node.stop()
     shutil.rmtree(tmp_path / "a-1")
     segments = sorted((tmp_path / "a-2").glob("0*"))
 
@@ -247,6 +247,12 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     wait_for_members(etcd, nodes)
     wait_until(lambda: nodes[0].bodies() == bodies)
     assert not (tmp_path / "a-1").exists()
+
+    # Only etcd still knows that these segments belong to the group.
+    nodes[1].stop()
+    shutil.rmtree(nodes[1].root)
+    serve(nodes[1])
+    wait_until(lambda: nodes[1].bodies() == bodies)
 
 
 def test_mistakes_of_an_operator_do_not_harm_a_working_group(create_etcd, create_node):

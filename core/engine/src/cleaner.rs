@@ -344,6 +344,8 @@ impl Cleaner {
         let local_hour = engine.clock.local_hour(now_ms);
         let jump = self.clock_jump(options, &infos, now_ms);
         let grant = self.check_leading().is_err().then(|| self.exchange.lock().grant);
+        let unforced = self.can_hand_over(options).then(|| options.clone().forced_clean(false));
+        let options = unforced.as_ref().unwrap_or(options);
         let round = Round {
             now_ms,
             jump,

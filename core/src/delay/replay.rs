@@ -11,7 +11,6 @@ use spanlog_engine::base::offsets::{Position, QueueOffset};
 use spanlog_engine::consume_queue::ConsumeQueue;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{PARKED, discard, is_unreadable, private_dir};
-use spanlog_engine::log::Suspect;
 use spanlog_engine::options::OnDamage;
 use spanlog_engine::read::{ReadLimits, Stored, read_queue};
 use spanlog_engine::record::MessageView;
@@ -108,13 +107,15 @@ impl ParkedSet {
             let mut outcome = Ok(());
             let skipped = engine.log.walk(from..to, &mut |view| {
                 if outcome.is_ok() {
-                    outcome = check_repaired(engine, view)
+                    outcome = engine
+                        .log
+                        .check_repaired(view)
                         .and_then(|()| self.apply(engine, view, &mut by_id));
                 }
             })?;
             // A range that will come back may contain deliveries and cancellations.
             let is_temporary = |error: &Error| match error.kind() {
-                ErrorKind::Corrupt => expects_repair(engine),
+                ErrorKind::Corrupt => engine.log.expects_repair(),
                 kind => kind == ErrorKind::Offline,
             };
             skipped.into_iter().find(is_temporary).map_or(outcome, Err)?;
@@ -202,21 +203,6 @@ impl ParkedSet {
     }
 }
 
-/// Returns true if another node will probably replace a corrupt record. A replay then fails until
-/// it has, because its result would outlast the repair.
-fn expects_repair(engine: &Engine) -> bool {
-    engine.log.suspects.get().is_some_and(|suspects| !suspects.has_unrepaired())
-}
-
-/// Fails if the record is corrupt and will be repaired.
-fn check_repaired(engine: &Engine, view: &MessageView<'_>) -> Result<()> {
-    let suspects = engine.log.suspects.get().filter(|_| expects_repair(engine));
-    let Some(suspects) = suspects.filter(|_| view.verify().is_err()) else { return Ok(()) };
-    suspects.add(Suspect::Record(Position::new(view.position())));
-    let error = Error::new(ErrorKind::Corrupt, "a corrupt record is being repaired");
-    Err(error.at(&engine.root).with_offset(view.position()))
-}
-
 /// Visits a parked record unless it is corrupt: it cannot be delivered then.
 fn visit_intact(
     engine: &Engine,
@@ -224,7 +210,7 @@ fn visit_intact(
     mut visit: impl FnMut(&MessageView<'_>),
 ) -> Result<()> {
     match read_parked(engine, lane, &[offset], |stored| stored.decode().map(|view| visit(&view))) {
-        Err(error) if error.kind() == ErrorKind::Corrupt && !expects_repair(engine) => Ok(()),
+        Err(error) if error.kind() == ErrorKind::Corrupt && !engine.log.expects_repair() => Ok(()),
         other => other,
     }
 }

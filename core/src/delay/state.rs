@@ -131,7 +131,11 @@ impl ParkingState {
             return Ok(());
         }
         if !engine.options.read_only {
-            engine.flush_and_index_to(engine.log.appended())?;
+            // Before the first replay, a store that delivers has ended no message itself, so it
+            // need not wait for followers.
+            let log = &engine.log;
+            let end = if self.delivers { log.acknowledged_end() } else { log.appended() };
+            engine.flush_and_index_to(end)?;
         }
         let known = if self.is_loaded { Some(self.set.clone()) } else { read_snapshot(engine)? };
         let known = known.unwrap_or_default();

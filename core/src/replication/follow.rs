@@ -8,14 +8,16 @@ use spanlog_engine::checkpoint::OffsetTable;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::options::millis;
+use spanlog_engine::recovery::condemn_log;
 
 use crate::encoding::Bytes;
-use crate::replication::compare::find_difference;
-use crate::replication::epochs::{common_end, last_number};
+use crate::replication::compare::{find_difference, last_record};
+use crate::replication::epochs::{common_end, epoch_at, last_number};
 use crate::replication::incoming::append_whole;
 use crate::replication::network::Network;
 use crate::replication::node::{CurrentRole, Node, diverged, waiting};
 use crate::replication::protocol::{Fetch, Peer, Records, Request, Status};
+use crate::replication::repair::read_records;
 use crate::replication::report::{Replication, ReplicationState};
 
 /// The time that a fetch leaves the leader to respond after its wait for records.
@@ -116,7 +118,11 @@ impl Upstream<'_> {
         let member = node.member();
         let is_member = member.group_id != 0 && member.group_id == self.status.group_id;
         let is_comparable = acknowledged >= self.status.start || acknowledged == log.start();
-        let common = match common_end(&member.epochs, &self.status.epochs) {
+        let by_epochs = common_end(&member.epochs, &self.status.epochs);
+        if is_member && by_epochs >= Some(acknowledged) {
+            self.check_last_record()?;
+        }
+        let common = match by_epochs {
             Some(end) if end >= acknowledged || acknowledged <= self.status.start => end,
             // It would be deleted, and nothing shows that it is an old copy of the leader's log.
             None if !is_comparable && !is_member => log.start(),
@@ -144,6 +150,34 @@ impl Upstream<'_> {
             member.epochs.clone_from(&self.status.epochs);
         })?;
         Ok(None)
+    }
+
+    /// Has the log discarded if its last record is not the leader's, although the epochs agree. A
+    /// segment directory is then older than the root, and has records that were truncated since.
+    fn check_last_record(&mut self) -> Result<()> {
+        let engine = &self.node.engine;
+        let last = last_record(engine)?;
+        // A corrupt record on either side is repaired, and shows nothing.
+        let own = read_records(engine, last, engine.log.visible().end()).unwrap_or_default();
+        if own.is_empty() {
+            return Ok(());
+        }
+        let (epoch, _) = epoch_at(&self.status.epochs, last);
+        let differs = match self.peer.call(Request::Copy(last, epoch)) {
+            Ok(Bytes(other)) => own.iter().zip(other).any(|(ours, theirs)| ours != theirs),
+            Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Gone) => false,
+            Err(error) if error.kind() == ErrorKind::Invalid => true,
+            Err(error) => return Err(error),
+        };
+        if !differs {
+            return Ok(());
+        }
+        let _changing = self.node.lock_in(self.turn)?;
+        engine.check_writable()?;
+        condemn_log(engine.disk.as_ref(), &engine.root)?;
+        let text = "the segments are older than the other files of the store";
+        engine.log.poison().set(text);
+        Err(Error::new(ErrorKind::Corrupt, text).at(&engine.root).with_offset(last.get()))
     }
 
     /// Continues at the start of the leader's log, which is past the end of this one.
@@ -195,6 +229,7 @@ impl Upstream<'_> {
             acknowledged: log.visible().end(),
             lacks_journal: self.lacks_journal(true)?,
             wanted: Position::ZERO,
+            is_short: false,
             is_full: false,
             // Do not wait at first, so that the node reports `following` at once.
             wait_ms: 0,
@@ -218,6 +253,7 @@ impl Upstream<'_> {
             }
             fetch.lacks_journal = self.lacks_journal(node.journal.is_incomplete())?;
             fetch.wanted = node.cleaner.wanted();
+            fetch.is_short = engine.directories.shortage.is_short();
             // Each response wakes both nodes, so an idle leader sends as few as the timeout allows.
             fetch.wait_ms = millis(timeout.saturating_sub(RESPONSE_TIME).max(timeout / 4));
             if engine.is_full() {

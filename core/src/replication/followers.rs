@@ -24,6 +24,8 @@ pub struct Follower {
     pub last_request: (Position, i64),
     /// When it last had the leader's whole log.
     pub caught_up_ms: i64,
+    /// See [`Fetch::is_short`](super::protocol::Fetch::is_short).
+    pub is_short: bool,
     /// See [`Fetch::is_full`](super::protocol::Fetch::is_full).
     pub is_full: bool,
 }
@@ -86,6 +88,14 @@ impl Followers {
             self.connected.values().any(|one| one.incarnation == **incarnation && selected(one))
         };
         in_sync.iter().filter(is_counted).count()
+    }
+
+    /// In a group, returns how many more than `min_followers` have room, or may have: those that
+    /// have not connected to a new leader yet.
+    pub fn spare(&self) -> Option<usize> {
+        let short = self.count(|one| one.is_short || one.is_full);
+        let members = self.in_sync.as_ref()?.len();
+        (members - short).checked_sub(self.min_followers)
     }
 
     /// Returns true if appends may wait for the follower with this incarnation.

@@ -127,8 +127,9 @@ impl<'a> Session<'a> {
         let CurrentRole::Leader { followers, .. } = &mut state.role else { return false };
         let is_needed = followers.is_needed(fetch.incarnation);
         if let Some(follower) = followers.connected.get_mut(&self.address)
-            && follower.is_full != fetch.is_full
+            && (follower.is_short, follower.is_full) != (fetch.is_short, fetch.is_full)
         {
+            follower.is_short = fetch.is_short;
             follower.is_full = fetch.is_full;
             node.count_acks(state);
         }
@@ -179,6 +180,7 @@ impl<'a> Session<'a> {
             required: end,
             last_request: (end, now_ms),
             caught_up_ms: followers.began_ms,
+            is_short: false,
             is_full: false,
         });
         follower.advance(position, end, now_ms);

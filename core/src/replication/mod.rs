@@ -13,7 +13,7 @@
 //! # Lock order
 //!
 //! `Node::changing`, then all other locks of the store. `Node::state` is held only briefly, and
-//! only the engine's lock for acknowledgements is taken after it. The thread that serves a follower
+//! only the engine's locks for acknowledgements and grants are taken after it. The thread that serves a follower
 //! must not wait for a lock whose holder waits for acknowledgements.
 
 mod assignment;

@@ -7,7 +7,7 @@ use spanlog_engine::Engine;
 use spanlog_engine::base::offsets::Position;
 use spanlog_engine::base::sync::{Condvar, Mutex, MutexGuard, wait_while};
 use spanlog_engine::cleaner::Cleaner;
-use spanlog_engine::disk::Deadline;
+use spanlog_engine::disk::{Deadline, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 use spanlog_engine::log::Log;
@@ -93,6 +93,11 @@ pub(super) enum CurrentRole {
 impl NodeState {
     pub fn member(&self) -> Membership {
         self.member.clone().unwrap_or_default()
+    }
+
+    /// Returns true if the node leads, or its leader has answered.
+    pub fn is_connected(&self) -> bool {
+        self.leading_turn().is_some() || self.report.leader_end.is_some()
     }
 
     /// See [`Replication::lacks_coordinator`].
@@ -269,6 +274,7 @@ impl Node {
         let is_short = followers.count(|_| true) < followers.min_followers;
         let lacks_room = followers.count(|one| !one.is_full) < followers.min_followers;
         self.engine.set_full_followers(lacks_room && !is_short);
+        self.cleaner.set_spare_followers(followers.spare());
         self.engine.log.set_lacks_followers(is_short || takeover.is_some());
         self.engine.set_replicated(followers.replicated());
     }
@@ -333,6 +339,24 @@ impl Node {
         state.report = new;
     }
 
+    /// Returns true if [`Node::give_up`] has an effect. It has none while a directory is offline,
+    /// because that may come back.
+    pub(super) fn can_give_up(&self) -> bool {
+        self.options().group.is_some()
+            && self.check_log().is_ok()
+            && self.engine.directories.offline().is_empty()
+    }
+
+    /// Poisons a member of a group if `error` shows damage that an open store cannot repair.
+    /// Another node then leads, and this one recovers when it is opened again.
+    pub(super) fn give_up(&self, error: &Error) {
+        let is_damage =
+            matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Offline | ErrorKind::Io);
+        if is_damage && !is_out_of_resources(error) && self.can_give_up() {
+            self.engine.log.poison().set(&format!("its files are damaged: {error}"));
+        }
+    }
+
     /// Fails if the log may lack records that the node has acknowledged, or cannot take more.
     pub(super) fn check_log(&self) -> Result<()> {
         let log = &self.engine.log;
@@ -347,7 +371,7 @@ impl Node {
         let log = &engine.log;
         let is_full = engine.is_full();
         let has_gaps = !log.snapshot().gaps_in(log.start()..log.flushed()).is_empty();
-        let has_disk = !log.is_end_offline();
+        let has_disk = !log.has_offline_segment();
         let state = &mut *self.state.lock();
         let mut report = state.report.clone();
         match &mut state.role {

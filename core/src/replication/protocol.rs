@@ -37,6 +37,7 @@ pub enum Request {
     /// without this many queues that the sender already has.
     Offsets(Position, usize),
     /// Returns verified records as `Bytes`, if the receiver has this position from the same epoch.
+    /// Fails with `Invalid` if the position is within a record.
     Copy(Position, Option<Epoch>),
     /// Says that the sender has acknowledged records from this position on, which the receiver
     /// lacks. Returns `()`.
@@ -73,6 +74,8 @@ pub struct Fetch {
     pub lacks_journal: bool,
     /// See [`Cleaner::wanted`](spanlog_engine::cleaner::Cleaner::wanted).
     pub wanted: Position,
+    /// The sender's disks are above the threshold `clean`.
+    pub is_short: bool,
     /// The sender has no room, and cleaning makes none.
     pub is_full: bool,
     /// How long the receiver may wait for news.

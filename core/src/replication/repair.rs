@@ -12,6 +12,7 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::log::{Suspect, Suspects};
+use spanlog_engine::read::{ReadLimits, read_queue};
 
 use crate::encoding::Bytes;
 use crate::replication::epochs::epoch_at;
@@ -35,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// `Corrupt` or `Io` if the first record is damaged.
-fn read_records(engine: &Engine, position: Position, end: Position) -> Result<Vec<u8>> {
+pub fn read_records(engine: &Engine, position: Position, end: Position) -> Result<Vec<u8>> {
     if position >= end {
         return Ok(Vec::new());
     }
@@ -74,6 +75,10 @@ pub fn read_repaired(node: &Node, network: &Network, position: Position) -> Resu
             repaired.map_err(advice)?;
             read()
         }
+        Err(error) => {
+            node.give_up(&error);
+            Err(error)
+        }
         outcome => outcome,
     }
 }
@@ -90,7 +95,8 @@ pub fn read_copy(node: &Node, position: Position, epoch: Option<Epoch>) -> Resul
     if own_epoch != epoch || is_diverged || position >= end {
         return Err(Error::new(ErrorKind::Gone, "the node does not have the record"));
     }
-    read_records(&node.engine, position, end.min(epoch_end))
+    let records = read_records(&node.engine, position, end.min(epoch_end));
+    records.or_else(|error| check_boundary(&node.engine, position).and(Err(error)))
 }
 
 /// Replaces the record at `position`, and some after it, with those of another node.
@@ -111,9 +117,7 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
     let mut peer = Peer::connect(network, address)?;
     let (epoch, _) = epoch_at(&node.member().epochs, position);
     let Bytes(bytes) = peer.call(Request::Copy(position, epoch))?;
-    if is_within_record(engine, position) {
-        return Err(Error::new(ErrorKind::Invalid, "no record begins at the position"));
-    }
+    check_boundary(engine, position)?;
     let _changing = node.changing.lock();
     let (epoch_now, epoch_end) = epoch_at(&node.member().epochs, position);
     let limit = epoch_end.min(engine.log.flushed()).since(position);
@@ -122,18 +126,22 @@ fn repair_from(node: &Node, network: &Network, address: &str, position: Position
         return Err(Error::new(ErrorKind::Gone, "the log has changed"));
     }
     engine.check_writable()?;
-    engine.log.overwrite(position, &bytes[..len])?;
+    engine.log.overwrite(position, &bytes[..len]).inspect_err(|error| node.give_up(error))?;
     // The index step may have stopped there.
     engine.notify_appended();
     Ok(())
 }
 
-/// Returns true if a record that begins earlier contains `position`. A peer or a corrupt index
-/// entry can name such a position, and then nothing there is corrupt.
-fn is_within_record(engine: &Engine, position: Position) -> bool {
+/// Fails with `Invalid` if a record that begins earlier contains `position`. A peer or a corrupt
+/// index entry can name such a position, and then nothing there is corrupt.
+fn check_boundary(engine: &Engine, position: Position) -> Result<()> {
     let base = position + left_in_segment(engine, position);
     let base = Position::new(base.get() - engine.options.segment_size);
-    engine.log.record_around(base, position).is_ok_and(|record| record.start < position)
+    if engine.log.record_around(base, position).is_ok_and(|record| record.start < position) {
+        let error = Error::new(ErrorKind::Invalid, "no record begins at the position");
+        return Err(error.with_offset(position.get()));
+    }
+    Ok(())
 }
 
 /// Returns the addresses of the other nodes. Those with a connection come first.
@@ -171,6 +179,8 @@ pub fn scrub(node: &Node, network: &Network, suspects: &Suspects) {
     let mut led_turn = None;
     // The corrupt records that were logged.
     let mut unrepaired = BTreeSet::new();
+    // The index entries whose messages could not be read after the last repair.
+    let mut unreadable = BTreeSet::new();
     while !engine.is_closed() {
         let reported = suspects.take();
         let mut corrupt = confirm_records(engine, &reported, &unrepaired);
@@ -194,24 +204,29 @@ pub fn scrub(node: &Node, network: &Network, suspects: &Suspects) {
             });
         }
         corrupt.extend(&unrepaired);
+        let mut is_lost = false;
         for position in corrupt {
-            match repair_range(node, network, position) {
+            let outcome = repair_range(node, network, position);
+            // Before it has a role, a node does not know whom to ask.
+            let has_asked = node.state.lock().is_connected();
+            is_lost |= outcome.is_err() && has_asked;
+            match outcome {
                 Ok(()) => drop(unrepaired.remove(&position)),
                 Err(error) if unrepaired.insert(position) => log::warn!("{error}"),
                 Err(_) => {}
             }
         }
-        suspects.set_unrepaired(!unrepaired.is_empty());
-        for suspect in reported {
-            if let Suspect::Entry(topic, id, offset) = suspect
-                && let Err(error) = engine.repair_entries(&topic, id, offset)
-            {
-                log::debug!("cannot repair an index entry of {topic}/{id}: {error}");
-            }
+        suspects.set_unrepaired(is_lost);
+        if unrepaired.is_empty() {
+            unreadable = repair_entries(node, reported, &unreadable);
         }
         let mut pause = if remaining.is_empty() { next_scrub.remaining() } else { SCRUB_PAUSE };
         if !unrepaired.is_empty() {
             pause = pause.min(RETRY_PAUSE);
+        }
+        if !unreadable.is_empty() {
+            // The failed read has woken this thread already.
+            node.wait_while(RETRY_PAUSE, |_| true);
         }
         suspects.notifier.wait(pause);
     }
@@ -228,12 +243,41 @@ fn confirm_records(
         if let Suspect::Record(position) = *suspect
             && !known.contains(&position)
             && check_records(engine, position).is_err()
-            && !is_within_record(engine, position)
+            && check_boundary(engine, position).is_ok()
         {
             corrupt.insert(position);
         }
     }
     corrupt
+}
+
+/// Repairs the `reported` index entries, and returns those whose messages still cannot be read. If
+/// one of them is in `known` too, a file is lost.
+fn repair_entries(
+    node: &Node,
+    reported: BTreeSet<Suspect>,
+    known: &BTreeSet<Suspect>,
+) -> BTreeSet<Suspect> {
+    let engine = &node.engine;
+    let mut unreadable = BTreeSet::new();
+    for suspect in reported {
+        let Suspect::Entry(topic, id, offset) = &suspect else { continue };
+        if let Err(error) = engine.repair_entries(topic, *id, *offset) {
+            log::debug!("cannot repair an index entry of {topic}/{id}: {error}");
+        }
+        if !node.can_give_up() {
+            continue;
+        }
+        // A read that fails reports the entry again, and a record that it has found corrupt.
+        let limits = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        match read_queue(engine, (topic, *id), *offset, limits) {
+            Ok(_) => continue,
+            Err(error) if known.contains(&suspect) => node.give_up(&error),
+            Err(_) => {}
+        }
+        unreadable.insert(suspect);
+    }
+    unreadable
 }
 
 /// Repairs the records from `position` on, up to the first one that needs no repair.

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use spanlog_engine::directory::{
     Policy, Registry, aside_dirs, check_ownership, default_directory, is_labeled_for,
     read_registry, refuse_segment_directory, remove_unnamed_files, resolve, split_lists,
-    with_reserve, write_registry,
+    write_registry,
 };
 use spanlog_engine::disk::{Disk, EntryKind, store_dir_exists};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{DESTROYING, FileKind, LOCK, StoreFile, private_dir, with_remedy};
 use spanlog_engine::options::Role;
+use spanlog_engine::recovery::condemn_log;
 
 use crate::options::Options;
 
@@ -48,8 +49,9 @@ pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Op
     };
     let directories = keep_usable(disk, &root, options, registry.as_mut())?;
     let mut kept = vec![FileKind::Lock, FileKind::Replication, FileKind::Saved];
-    // From here on the store counts as corrupt, so that an interrupted call is repeated.
-    with_reserve(disk, &root, || disk.replace(&marker_path(&root), b"log"))?;
+    disk.make_dir(&private_dir(&root))?;
+    // An interrupted call is then repeated.
+    condemn_log(disk, &root)?;
     for dir in &directories {
         remove_segments(disk, dir)?;
         if registry.is_none() {

@@ -2,6 +2,7 @@
 //!
 //! A follower deletes what its leader has deleted. If its disks are above `force`, it asks for
 //! more. The leader answers from its own options, holds and clock, and deletes nothing itself.
+//! No node deletes unexpired segments while the group can continue without it.
 
 use std::mem;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use crate::base::offsets::Position;
 use crate::cleaner::state::Grant;
 use crate::cleaner::{Cleaner, VacateRequest, fixed};
 use crate::disk::Deadline;
+use crate::options::Options;
 use crate::retention::Reason;
 
 /// Time before a leader considers the same request again. Each time flushes the cursors.
@@ -48,6 +50,25 @@ impl Cleaner {
         Grant { start, released }
     }
 
+    /// At a leader: sets how many more followers than it needs have room, or `None` if too few do.
+    pub fn set_spare_followers(&self, count: Option<usize>) {
+        if mem::replace(&mut self.exchange.lock().spare_followers, count) > count {
+            self.engine.directories.shortage.request_round();
+        }
+    }
+
+    /// Returns true if a full leader should hand over instead of deleting unexpired segments. A
+    /// capacity is no fault of one node, and applies as on a single store.
+    pub(super) fn can_hand_over(&self, options: &Options) -> bool {
+        options.capacity == 0 && self.exchange.lock().spare_followers > Some(0)
+    }
+
+    /// Returns true if enough nodes have room to continue without those that are full.
+    fn group_has_room(&self) -> bool {
+        let is_short = self.engine.directories.shortage.is_short();
+        self.exchange.lock().spare_followers >= Some(is_short.into())
+    }
+
     /// The part of each round that concerns other nodes.
     pub(super) fn negotiate(&self, now_ms: i64) {
         let asked = mem::take(&mut self.exchange.lock().asked);
@@ -68,7 +89,8 @@ impl Cleaner {
     fn release(&self, asked: Position, now_ms: i64) {
         let policy = self.engine.policy();
         let start = self.engine.log.start();
-        let trim = if policy.may_force() { Position::MAX_STORED } else { Position::ZERO };
+        let may_force = policy.may_force() && !self.group_has_room();
+        let trim = if may_force { Position::MAX_STORED } else { Position::ZERO };
         let (plan, holders) = self.plan_with_holds(&policy, now_ms, true, trim);
         let released = plan.start.unwrap_or(start).min(asked);
         self.exchange.lock().released = released;

@@ -50,6 +50,8 @@ pub(super) struct Exchange {
     /// At a leader: the highest request since the last round, and the answer to the last one.
     pub(super) asked: Position,
     pub(super) released: Position,
+    /// At a leader: see [`Cleaner::set_spare_followers`](super::Cleaner::set_spare_followers).
+    pub(super) spare_followers: Option<usize>,
     /// The last request that has started a round, and when it may do so again.
     pub(super) repeated: Option<(Position, Deadline)>,
 }

@@ -222,26 +222,36 @@ impl Indexing {
     ) -> Result<Position> {
         let hashes = &mut self.hashes;
         let mut outcome = Ok(());
-        // A peer's copy will replace a corrupt record, and may have other keys.
-        let can_be_repaired = log.requires_acks() || log.suspects.get().is_some();
+        // The copy that will replace a corrupt record may have other keys.
+        let expects_repair = log.expects_repair();
+        let is_given_up = !expects_repair && log.suspects.get().is_some();
+        let mut corrupt = None;
         let walked = log.walk_chunk(range.start, &mut |view| {
-            if can_be_repaired && view.verify().is_err() {
+            let position = Position::new(view.position());
+            if corrupt.is_none() {
+                corrupt = log.check_repaired(view).err().map(|error| (position, error));
+            }
+            if is_given_up && view.verify().is_err() {
                 keys.mark_incomplete();
             }
-            if outcome.is_ok() {
+            if outcome.is_ok() && corrupt.is_none() {
                 hashes.clear();
                 hash_record(view, hashes);
-                outcome = writer.add(Position::new(view.position()), view.store_ms(), hashes);
+                outcome = writer.add(position, view.store_ms(), hashes);
             }
         });
         outcome?;
-        let error = match walked {
-            Ok(chunk) => return Ok(chunk.end),
-            Err(error) => error,
+        let error = match (corrupt, walked) {
+            (Some((position, _)), _) if position > range.start => return Ok(position),
+            (Some((_, error)), _) => return Err(error),
+            (None, Ok(chunk)) => return Ok(chunk.end),
+            (None, Err(error)) => error,
         };
-        if error.kind() == ErrorKind::Offline
-            || can_be_repaired && error.kind() == ErrorKind::Corrupt
-        {
+        let is_corrupt = error.kind() == ErrorKind::Corrupt;
+        if is_corrupt && expects_repair {
+            return Err(error);
+        }
+        if error.kind() == ErrorKind::Offline || is_corrupt && is_given_up {
             // The index lacks the records of this range, so the next open has to rebuild it.
             keys.mark_incomplete();
         }

@@ -273,9 +273,20 @@ impl Log {
 
     /// Returns true if the last segment is in a directory that is offline.
     #[must_use]
-    pub fn is_end_offline(&self) -> bool {
+    fn is_end_offline(&self) -> bool {
         let directory = self.snapshot().last().map(|last| last.directory());
         directory.and_then(|id| self.directories.drive(id)).is_some_and(|drive| !drive.is_online())
+    }
+
+    /// Returns true if the last segment cannot be written, or another one cannot be read.
+    #[must_use]
+    pub fn has_offline_segment(&self) -> bool {
+        let missing = self.directories.offline();
+        let is_missing = |segment: &Arc<Segment>| {
+            missing.iter().any(|(path, _)| segment.path().starts_with(path))
+        };
+        self.is_end_offline()
+            || !missing.is_empty() && self.snapshot().segments().iter().any(is_missing)
     }
 
     /// Returns true if an append or a flush is running.

@@ -9,7 +9,7 @@ use crate::base::offsets::Position;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::tail::Tail;
 use crate::log::{Log, LogReader, truncate_log};
-use crate::record::PADDING_BYTES;
+use crate::record::{MessageView, PADDING_BYTES};
 use crate::segment::Segment;
 
 impl Log {
@@ -207,6 +207,23 @@ impl Log {
             last.forget_growth();
         }
         outcome.inspect_err(|error| self.poison.set(&format!("a truncation failed: {error}")))
+    }
+
+    /// Returns true if another node will probably replace a corrupt record. Whatever is derived
+    /// from the log then waits for that, because a wrong result would outlast the repair.
+    #[must_use]
+    pub fn expects_repair(&self) -> bool {
+        self.suspects.get().map_or(self.requires_acks(), |suspects| !suspects.has_unrepaired())
+    }
+
+    /// Fails, and has the record repaired, if it is corrupt and [`Log::expects_repair`].
+    pub fn check_repaired(&self, view: &MessageView<'_>) -> Result<()> {
+        if !self.expects_repair() || view.verify().is_ok() {
+            return Ok(());
+        }
+        self.reader().suspect(Position::new(view.position()));
+        let error = Error::new(ErrorKind::Corrupt, "a corrupt record is being repaired");
+        Err(error.with_offset(view.position()))
     }
 
     /// Replaces corrupt bytes at `position` by `bytes`, durably. Requires: they are the bytes that

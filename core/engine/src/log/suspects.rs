@@ -43,7 +43,7 @@ impl Suspects {
         std::mem::take(&mut self.reported.lock())
     }
 
-    /// Returns true if the repair of a record has failed, so that callers should not wait for one.
+    /// Returns true if other nodes were asked for a record in vain.
     #[must_use]
     pub fn has_unrepaired(&self) -> bool {
         self.has_unrepaired.load(Ordering::Relaxed)

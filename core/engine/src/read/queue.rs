@@ -88,7 +88,12 @@ pub(super) fn read_with(
                 Err(error) if error.kind() == ErrorKind::Gone => {
                     (ReadStatus::TooSmall, queue.bounds().min)
                 }
-                Err(error) => return Err(error),
+                Err(error) => {
+                    if let Some(suspects) = engine.log.suspects.get() {
+                        suspects.add(Suspect::Entry(topic.to_owned(), queue.id(), batch.next));
+                    }
+                    return Err(error);
+                }
             }
         }
     };
@@ -223,7 +228,6 @@ impl Batch {
             Err(error) if error.kind() == ErrorKind::Invalid => {
                 let path = error.path().unwrap_or(&engine.root);
                 let at = error.offset().unwrap_or_default();
-                self.suspect_entry(engine, offset);
                 corrupt(engine, "the index entry points to an invalid position", path, at)?;
                 return Ok(true);
             }
@@ -239,9 +243,8 @@ impl Batch {
             Some(true) => self.add(offset, span),
             Some(false) => {}
             None => {
-                // Either of them can be wrong.
+                // Either of them can be wrong. The caller suspects the entry.
                 self.reader.suspect(entry.position);
-                self.suspect_entry(engine, offset);
                 let path = self.reader.segment(span).path();
                 let text = "the index entry does not match the record";
                 corrupt(engine, text, path, entry.position.get())?;
@@ -271,16 +274,7 @@ impl Batch {
     fn missing_entry(&self, engine: &Engine, offset: QueueOffset) -> Result<()> {
         let queue = self.queue.as_ref().expect("the batch is read from a queue");
         let dir = engine.root.join(QUEUES).join(queue.topic()).join(queue.id().to_string());
-        self.suspect_entry(engine, offset);
         corrupt(engine, "the queue lacks an index entry", &dir, offset.get())
-    }
-
-    /// Has an index entry of the batch's queue repaired, if the store repairs anything.
-    #[cold]
-    fn suspect_entry(&self, engine: &Engine, offset: QueueOffset) {
-        if let Some((suspects, queue)) = engine.log.suspects.get().zip(self.queue.as_ref()) {
-            suspects.add(Suspect::Entry(queue.topic().to_owned(), queue.id(), offset));
-        }
     }
 
     /// Returns true if the record contains the queue and the offset at which it was found.

@@ -17,4 +17,4 @@ mod survey;
 pub use open::{Opened, open, unique_ids};
 pub use rewind::Rewind;
 pub use scan::Recovery;
-pub use survey::{Survey, find_root};
+pub use survey::{Survey, condemn_log, find_root};

@@ -10,7 +10,7 @@ use crate::checkpoint::{Floors, OffsetTable, RocketmqCheckpoint, decode_losses};
 use crate::consume_queue::{QueueStorage, Queues};
 use crate::directory::{
     Directories, Inventory, SavedWatermarks, default_directory, files_aside, is_lost,
-    read_registry, refuse_dledger_root, refuse_segment_directory,
+    read_registry, refuse_dledger_root, refuse_segment_directory, with_reserve,
 };
 use crate::disk::{Access, Clock, Disk, EntryKind, ReadOnlyDisk};
 use crate::error::{Error, ErrorKind, Result};
@@ -62,11 +62,17 @@ pub struct Survey {
     records_end: OnceLock<Position>,
 }
 
+/// Makes the store at `root` fail to open with `Corrupt`, durably, until its log is discarded.
+pub fn condemn_log(disk: &dyn Disk, root: &Path) -> Result<()> {
+    with_reserve(disk, root, || disk.replace(&private_dir(root).join(DESTROYING), b"log"))
+}
+
 /// Returns an error if the deletion of the store was begun and not finished.
 fn refuse_partly_destroyed(disk: &dyn Disk, root: &Path) -> Result<()> {
     let Some(marker) = disk.read(&private_dir(root).join(DESTROYING))? else { return Ok(()) };
     if !marker.is_empty() {
-        return Err(Error::new(ErrorKind::Corrupt, "discarding the log was interrupted").at(root));
+        let text = "the log of this node is wrong, and has to be copied from its group again";
+        return Err(Error::new(ErrorKind::Corrupt, text).at(root));
     }
     let text = "destroying the store was interrupted; destroy it again to finish";
     Err(Error::new(ErrorKind::Invalid, text).at(root))

@@ -2,15 +2,19 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use spanlog::{Clock, Disk, ErrorKind, Store};
+use spanlog::{Clock, Disk, ErrorKind, KeyQuery, Message, Store};
 
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::rounds::stride;
-use spanlog_tests::small_store::{ROOT, append, bare_options, files, survivors};
+use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, check, files, survivors};
 
 use super::healing::{assert_has_moved_on, move_on};
-use super::{GROUP_ID, Machine, elect, follow, group, lead, report, wait_for, wait_for_copy};
+use super::{
+    GROUP_ID, Machine, elect, follow, group, lead, report, start_write, trio, wait_for,
+    wait_for_copy,
+};
 
 /// Returns a leader, its follower, and the machine of a third member, which has been stopped.
 fn stop_member(directories: &[&str]) -> (Arc<Store>, Arc<Store>, Machine) {
@@ -143,6 +147,91 @@ fn without_a_registry_only_directories_of_this_store_are_emptied() {
     let before = files(stopped.disk.as_ref(), "/other".as_ref());
     Store::discard_log(stopped.disk.as_ref(), ROOT, &stopped.options).unwrap();
     assert_eq!(files(stopped.disk.as_ref(), "/other".as_ref()), before);
+}
+
+#[test]
+fn a_member_whose_root_is_replaced_starts_again() {
+    let (leader, _second, stopped) = stop_member(&["/a/log", "/b/log"]);
+    stopped.disk.lose(ROOT.as_ref());
+    assert_eq!(stopped.try_open().unwrap_err().kind(), ErrorKind::Foreign);
+    Store::discard_log(stopped.disk.as_ref(), ROOT, &stopped.options).unwrap();
+    assert_catches_up(&stopped.open(), &leader);
+}
+
+/// The stale record ends where one of the group does, or within one.
+#[test]
+fn a_member_whose_segments_have_a_truncated_record_again_starts_again() {
+    for stale in [&b"never"[..], b"never, and longer"] {
+        let (machines, [old, second, new], link) = trio(true);
+        link.set_stalled(true);
+        let write = start_write(&old, |store| store.append(&Message::new("t", 0, stale)));
+        let segment = Path::new(ROOT).join(format!("commitlog/{:020}", 0));
+        let snapshot = machines[0].disk.read(&segment).unwrap().unwrap();
+        elect(&new, 2, &[&second, &old]);
+        write.join().unwrap().unwrap_err();
+        new.append(&Message::new("t", 0, b"acked")).unwrap();
+        append(&new, 0..5);
+        wait_for_copy(&old, &new);
+        drop(old);
+        machines[0].disk.write(&segment, &snapshot);
+
+        let restored = machines[0].open();
+        follow(&restored, 2, &new);
+        wait_for(&restored, |report| !report.can_lead);
+        drop(restored);
+        let store = open_or_discard(&machines[0]);
+        follow(&store, 2, &new);
+        wait_for_copy(&store, &new);
+    }
+}
+
+#[test]
+fn a_leader_that_loses_a_file_while_it_runs_gives_up() {
+    for lost in [format!("consumequeue/{TOPIC}/0/{:020}", 0), format!("commitlog/{:020}", 4096)] {
+        let machines = group::<2>().map(|machine| machine.with(&[("max_maps", "4")]));
+        let stores = machines.each_ref().map(Machine::open);
+        elect(&stores[0], 1, &[&stores[1]]);
+        append(&stores[0], 0..300);
+        drop(stores);
+        let [leader, follower] = machines.each_ref().map(Machine::open);
+        elect(&leader, 2, &[&follower]);
+        machines[0].disk.lose(&Path::new(ROOT).join(lost));
+        wait_for(&leader, |report| !survivors(&leader).errors.is_empty() && !report.can_lead);
+        drop(leader);
+
+        let store = open_or_discard(&machines[0]);
+        elect(&follower, 3, &[&store]);
+        wait_for_copy(&store, &follower);
+        check(&store, 0..300);
+    }
+}
+
+#[test]
+fn nothing_is_derived_from_a_zeroed_segment_before_it_is_repaired() {
+    let machines = group::<2>();
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    let id = leader.prepare(&Message::new("decided", 0, b"")).unwrap();
+    append(&leader, 0..20);
+    let position = leader.append(&Message::new("keyed", 0, b"").keys(&["key"])).unwrap().position;
+    leader.rollback(&id).unwrap();
+    append(&leader, 20..60);
+    wait_for_copy(&follower, &leader);
+    drop(follower);
+    let base = position.get() / 4096 * 4096;
+    let disk = &machines[1].disk;
+    disk.write(format!("{ROOT}/commitlog/{base:020}").as_ref(), &[0; 4096]);
+    for derived in [".spanlog/keys", ".spanlog/parked"] {
+        disk.lose(&Path::new(ROOT).join(derived));
+    }
+
+    let store = machines[1].open();
+    assert_eq!(store.transactions(Duration::ZERO, 9).unwrap_err().kind(), ErrorKind::Corrupt);
+    store.wait_keys_indexed().unwrap_err();
+    follow(&store, 1, &leader);
+    wait_for(&store, |_| store.wait_keys_indexed().is_ok());
+    assert_eq!(store.transactions(Duration::ZERO, 9).unwrap().len(), 0);
+    assert_eq!(store.query("keyed", "key", &KeyQuery::default()).unwrap().len(), 1);
 }
 
 #[test]

@@ -10,7 +10,9 @@ use spanlog::{
 };
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append};
 
-use super::{HANG_TIMEOUT, Machine, elect, group, pair, suspend, wait_for, wait_for_copy};
+use super::{
+    HANG_TIMEOUT, Machine, elect, follow, group, lead, pair, suspend, wait_for, wait_for_copy,
+};
 
 /// Segments of which a small disk has 32.
 const LARGE: [(&str, &str); 4] = [
@@ -190,6 +192,28 @@ fn a_group_with_full_disks_drains() {
         wait_for(&follower, |_| start(&follower) > Position::ZERO);
         assert_eq!(start(&leader) > Position::ZERO, is_leader_small);
     }
+}
+
+#[test]
+fn a_full_minority_deletes_no_unexpired_message() {
+    let machines = group::<3>().map(|machine| machine.with(&LARGE));
+    make_small(&machines[0]);
+    let [small, second, third] = machines.each_ref().map(Machine::open);
+    elect(&small, 1, &[&second, &third]);
+    let error = (0..TOO_MANY).find_map(|_| put(&small).err()).unwrap();
+    assert_eq!((error.kind(), start(&small)), (ErrorKind::Full, Position::ZERO));
+
+    suspend(&small);
+    elect(&second, 2, &[&third]);
+    follow(&small, 2, &second);
+    (0..20).for_each(|_| put(&second).unwrap());
+    wait_for(&small, |report| report.is_full && report.problem.is_some());
+    assert_eq!(start(&small), Position::ZERO);
+
+    // Now the group needs it.
+    lead(&second, 2, &[&small]);
+    wait_for(&small, |_| start(&small) > Position::ZERO);
+    assert_eq!(start(&second), Position::ZERO);
 }
 
 #[test]

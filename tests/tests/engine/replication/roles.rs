@@ -348,6 +348,17 @@ fn contradictory_options_are_refused() {
 }
 
 #[test]
+fn a_leader_without_followers_lists_its_delayed_messages() {
+    let [first, second] = group().map(|machine| machine.open());
+    elect(&first, 1, &[&second]);
+    first.append(&Message::new(TOPIC, 0, b"").delay(Duration::from_secs(3600))).unwrap();
+    wait_for_copy(&second, &first);
+    lead(&second, 2, &[&first]);
+    wait_for_state(&second, ReplicationState::Leading);
+    assert_eq!(second.delayed(None, 9).unwrap().len(), 1);
+}
+
+#[test]
 fn metrics_show_role_epoch_and_lag() {
     let (_, [leader, second, _third], link) = trio(true);
     let has = |store: &Store, line: &str| {

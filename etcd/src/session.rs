@@ -24,7 +24,10 @@ use tokio::time::{sleep, timeout};
 use crate::args::{EtcdArgs, invalid};
 use crate::keys::View;
 
-/// The limit of requests stops growing after all members have failed this often.
+/// The pause before a member is tried grows by this whenever all members have failed.
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
+
+/// Pauses and limits stop growing after all members have failed this often.
 const MAX_ROUNDS: u32 = 3;
 
 type EtcdResult<T> = std::result::Result<T, EtcdError>;
@@ -202,7 +205,7 @@ impl Shared {
         // Not all nodes start with the same member.
         for url in urls.iter().cycle().skip(process::id() as usize % urls.len()) {
             let rounds = self.rounds();
-            sleep(self.lease / 12 * rounds).await;
+            sleep(ROUND_PAUSE * rounds).await;
             let outcome = self.connect(url, &options).await;
             let mut state = self.lock();
             state.client = None;

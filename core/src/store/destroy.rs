@@ -66,12 +66,12 @@ pub fn discard_log(disk: &dyn Disk, root: &Path, options: &Options) -> Result<Op
     }
     for file in StoreFile::ALL.iter().filter(|file| !kept.contains(&file.kind)) {
         if file.kind == FileKind::Destroying {
+            // No power failure may bring the other files back without the marker.
             disk.sync_dir(&root)?;
             disk.sync_dir(&private_dir(&root))?;
         }
         remove_files(disk, &file.dir(&root), file.depth(), file)?;
     }
-    disk.sync_dir(&private_dir(&root))?;
     let mut options = options.clone();
     if registry.is_some_and(|registry| !registry.directories.is_empty()) {
         options.directories.clear();

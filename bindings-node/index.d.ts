@@ -2933,6 +2933,8 @@ export interface Replication {
    * or hangs.
    */
   canLead: boolean;
+  /** True if the store is poisoned, and has to be opened again. */
+  isPoisoned: boolean;
   /** True if the store has no space for appends. */
   isFull: boolean;
   /**

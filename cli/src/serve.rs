@@ -65,7 +65,7 @@ In JSON each line is the object of `spanlog replication`.";
 /// Time between two looks at the state and at signals.
 const POLL: Duration = Duration::from_millis(50);
 
-/// Pause before the store is opened again, and between two checks whether it must be.
+/// Pause before the store is opened again.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The arguments of `spanlog serve`.
@@ -191,15 +191,14 @@ impl Server<'_> {
                 report => report?,
             };
             self.print(&report)?;
-            let is_unwell = self.args.etcd.is_given() && !report.can_lead;
             // Once is enough: if another program owns the store, reopening it here does not help.
-            if is_unwell && self.poisoned != Some(report.incarnation) {
+            let is_new = self.poisoned != Some(report.incarnation);
+            if self.args.etcd.is_given() && report.is_poisoned && is_new {
+                // The agent hands over meanwhile.
                 sleep(RETRY);
-                if store.flush().is_err_and(|error| error.kind() == ErrorKind::Poisoned) {
-                    log::warn!("reopening the store, which is poisoned");
-                    self.poisoned = Some(report.incarnation);
-                    break;
-                }
+                log::warn!("reopening the store, which is poisoned");
+                self.poisoned = Some(report.incarnation);
+                break;
             }
             sleep(POLL);
         }

@@ -853,6 +853,7 @@ class Replication:
         min_followers: The option `min_followers`.
         can_lead: False if the store lacks records, cursors or state that a leader needs, or its
             disk has failed or hangs.
+        is_poisoned: True if the store is poisoned, and has to be opened again.
         is_full: True if the store has no space for appends.
         lacks_coordinator: True in a group whose coordinator has not confirmed the role for five
             seconds: etcd or `spanlog serve` is down. The store keeps its role, but no failover is
@@ -878,6 +879,7 @@ class Replication:
     log_epoch: int
     min_followers: int
     can_lead: bool
+    is_poisoned: bool
     is_full: bool
     lacks_coordinator: bool
     promotion: Promotion

@@ -37,7 +37,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
-use spanlog::{Options, Store};
+use spanlog::{Error, ErrorKind, Options, Store};
 use spanlog_cli::{Failure, Outcome};
 use spanlog_etcd::{Agent, Leaders};
 use tokio::net::TcpListener;
@@ -102,7 +102,14 @@ async fn run(args: &Args) -> Outcome<()> {
     let serve = async { drop(tokio::join!(serve, maintain(&broker), leave_group)) };
     let serve = || block_in_place(|| Handle::current().block_on(serve));
     args.name_servers.while_registered(&broker.store, serve);
-    Ok(broker.store.close()?)
+    let is_poisoned = broker.store.replication().is_ok_and(|report| report.is_poisoned);
+    broker.store.close()?;
+    if is_poisoned {
+        return Err(
+            Error::new(ErrorKind::Poisoned, "restart the broker to recover its store").into()
+        );
+    }
+    Ok(())
 }
 
 /// Returns the address that routes have for this broker, if it uses etcd.

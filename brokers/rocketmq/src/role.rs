@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
-use spanlog::{Error, ErrorKind, ReplicationState};
+use spanlog::ReplicationState;
 use spanlog_cli::Outcome;
 
 use crate::broker::{Broker, Role};
@@ -46,9 +46,8 @@ impl Broker {
         let report = store.replication()?;
         if let Some(cluster) = &self.cluster {
             cluster.epoch.store(report.epoch, Relaxed);
-            let is_poisoned = |error: Error| error.kind() == ErrorKind::Poisoned;
-            if !report.can_lead && store.flush().is_err_and(is_poisoned) {
-                log::error!("the store is poisoned: stopping, so that a restart can recover it");
+            if report.is_poisoned {
+                log::error!("stopping, because the store is poisoned");
                 self.shutdown.cancel();
             }
         }

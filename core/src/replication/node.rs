@@ -400,6 +400,7 @@ impl Node {
             log_epoch: epoch_at(&member.epochs, flushed).0.map_or(0, |epoch| epoch.number),
             min_followers: state.options.min_followers,
             can_lead: can_write && (is_right || state.promotion == Promotion::Forced),
+            is_poisoned: log.poison().cause().is_some(),
             is_full,
             lacks_coordinator: state.lacks_coordinator(),
             promotion: state.promotion,

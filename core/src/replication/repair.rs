@@ -183,7 +183,7 @@ pub fn scrub(node: &Node, network: &Network, suspects: &Suspects) {
     let mut unreadable = BTreeSet::new();
     while !engine.is_closed() {
         let reported = suspects.take();
-        let mut corrupt = confirm_records(engine, &reported, &unrepaired);
+        let mut corrupt = confirm_records(node, &reported, &unrepaired);
         // One corrupt record makes others likely, and a new leader gets the readers.
         let turn = node.state.lock().leading_turn();
         if !corrupt.is_empty() || turn.is_some() && turn != led_turn {
@@ -198,7 +198,7 @@ pub fn scrub(node: &Node, network: &Network, suspects: &Suspects) {
         let pause_at = remaining.start + FETCH_BYTES;
         while remaining.start < remaining.end.min(pause_at) {
             let position = remaining.start;
-            remaining.start = check_records(engine, position).unwrap_or_else(|next| {
+            remaining.start = check_records(node, position).unwrap_or_else(|next| {
                 corrupt.insert(position);
                 next
             });
@@ -234,7 +234,7 @@ pub fn scrub(node: &Node, network: &Network, suspects: &Suspects) {
 
 /// Returns the positions of the `reported` records that are corrupt, except for the `known` ones.
 fn confirm_records(
-    engine: &Engine,
+    node: &Node,
     reported: &BTreeSet<Suspect>,
     known: &BTreeSet<Position>,
 ) -> BTreeSet<Position> {
@@ -242,8 +242,8 @@ fn confirm_records(
     for suspect in reported {
         if let Suspect::Record(position) = *suspect
             && !known.contains(&position)
-            && check_records(engine, position).is_err()
-            && check_boundary(engine, position).is_ok()
+            && check_records(node, position).is_err()
+            && check_boundary(&node.engine, position).is_ok()
         {
             corrupt.insert(position);
         }
@@ -284,7 +284,7 @@ fn repair_entries(
 fn repair_range(node: &Node, network: &Network, mut position: Position) -> Result<()> {
     let engine = &node.engine;
     while position < engine.log.visible().end() && !engine.is_closed() {
-        if check_records(engine, position).is_ok() {
+        if check_records(node, position).is_ok() {
             break;
         }
         let bytes = read_repaired(node, network, position)?;
@@ -295,14 +295,19 @@ fn repair_range(node: &Node, network: &Network, mut position: Position) -> Resul
 
 /// Verifies some records, and returns the position after them. If the first one is damaged, the
 /// error is the position at which to continue.
-fn check_records(engine: &Engine, position: Position) -> Result<Position, Position> {
+fn check_records(node: &Node, position: Position) -> Result<Position, Position> {
+    let engine = &node.engine;
     let segment_end = position + left_in_segment(engine, position);
     match read_records(engine, position, engine.log.visible().end()) {
         Ok(bytes) if !bytes.is_empty() => Ok(end_after(engine, position, &bytes)),
         Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Io) => {
             Err(engine.log.resume_after_damage(position).unwrap_or(segment_end))
         }
-        // The segment is offline, or was deleted.
-        _ => Ok(segment_end),
+        // The segment is offline or missing, or was deleted.
+        Err(error) => {
+            node.give_up(&error);
+            Ok(segment_end)
+        }
+        Ok(_) => Ok(segment_end),
     }
 }

@@ -59,6 +59,8 @@ pub struct Replication {
     /// False if the store lacks records, cursors or state that a leader needs, or its disk has
     /// failed or hangs.
     pub can_lead: bool,
+    /// True if the store is poisoned, and has to be opened again.
+    pub is_poisoned: bool,
     /// True if the store has no space for appends.
     pub is_full: bool,
     /// True in a group whose coordinator has not confirmed the role for five seconds: etcd or

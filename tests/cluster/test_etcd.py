@@ -255,25 +255,21 @@ def test_a_node_that_has_lost_a_disk_starts_again_once_another_has_the_log(
     wait_until(lambda: nodes[1].bodies() == bodies)
 
 
-def test_a_node_that_loses_a_segment_while_it_runs_copies_the_log_again(create_etcd, create_node):
+def test_a_leader_that_loses_a_segment_while_it_runs_copies_the_log_again(create_etcd, create_node):
     etcd = create_etcd()
     nodes = start_group(create_node, etcd, "--lease=2s", "--max-maps=4")
     bodies = [letter * 40_000 for letter in "abcdefgh"]
     for body in bodies:
         append(nodes, body)
-    node = next(node for node in nodes if node is not find_leader(nodes))
+    node = find_leader(nodes)
     (node.root / f"commitlog/{1 << 16:020}").unlink()
-
-    # A new leader scrubs its log.
-    def has_noticed():
-        run(node, "promote")
-        return "reopening the store" in node.output
-
-    wait_until(has_noticed)
+    # The leader notices the loss when a new node asks for the segment.
+    new = create_node("d")
+    nodes.append(new.serve(*flags(new, etcd), "--lease=2s"))
     wait_until(lambda: "discarding the log" in node.output)
     wait_until(lambda: run(node, "replication").returncode == 0)
     wait_for_members(etcd, nodes)
-    wait_until(lambda: node.bodies() == bodies)
+    wait_until(lambda: node.bodies() == new.bodies() == bodies)
 
 
 def test_mistakes_of_an_operator_do_not_harm_a_working_group(create_etcd, create_node):

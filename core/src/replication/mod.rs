@@ -6,9 +6,9 @@
 //! `replica` gives a `node` its role, and `replicator` its threads. A follower fetches records
 //! (`follow`), and each request acknowledges what it has flushed. The leader answers (`lead`), and
 //! tells the engine what its `followers` have: only that is visible to readers. `epochs` finds
-//! where two logs part, `repair` replaces corrupt records, and `master` and `slave` speak
-//! RocketMQ's HA protocol. Without the Cargo feature `replication`, only `assignment`, `membership`
-//! and `report` remain.
+//! where two logs part, `scrub` finds corrupt records, `repair` replaces them, and `master` and
+//! `slave` speak RocketMQ's HA protocol. Without the Cargo feature `replication`, only
+//! `assignment`, `membership` and `report` remain.
 //!
 //! # Lock order
 //!
@@ -45,6 +45,8 @@ mod replica;
 #[cfg(feature = "replication")]
 mod replicator;
 mod report;
+#[cfg(feature = "replication")]
+mod scrub;
 #[cfg(feature = "replication")]
 mod slave;
 

@@ -344,7 +344,7 @@ impl Node {
     pub(super) fn can_give_up(&self) -> bool {
         self.options().group.is_some()
             && self.check_log().is_ok()
-            && self.engine.directories.offline().is_empty()
+            && self.engine.directories.all().iter().all(|directory| directory.is_online())
     }
 
     /// Poisons a member of a group if `error` shows damage that an open store cannot repair.

@@ -17,7 +17,7 @@ use crate::replication::master::{HA_TIMEOUT, follow_master};
 use crate::replication::network::{Network, Stream};
 use crate::replication::node::{Node, waiting};
 use crate::replication::protocol::GREETING;
-use crate::replication::repair::scrub;
+use crate::replication::scrub::scrub;
 use crate::replication::slave::serve_slave;
 
 /// The first pause before a follower connects again. Each failure doubles it.

@@ -158,13 +158,13 @@ impl Upstream<'_> {
         let engine = &self.node.engine;
         let last = last_record(engine)?;
         // A corrupt record on either side is repaired, and shows nothing.
-        let own = read_records(engine, last, engine.log.visible().end()).unwrap_or_default();
-        if own.is_empty() {
+        let record = read_records(engine, last, engine.log.visible().end()).unwrap_or_default();
+        if record.is_empty() {
             return Ok(());
         }
         let (epoch, _) = epoch_at(&self.status.epochs, last);
         let differs = match self.peer.call(Request::Copy(last, epoch)) {
-            Ok(Bytes(other)) => own.iter().zip(other).any(|(ours, theirs)| ours != theirs),
+            Ok(Bytes(other)) => record.iter().zip(other).any(|(ours, theirs)| ours != theirs),
             Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Gone) => false,
             Err(error) if error.kind() == ErrorKind::Invalid => true,
             Err(error) => return Err(error),

@@ -13,8 +13,8 @@
 //! # Lock order
 //!
 //! `Node::changing`, then all other locks of the store. `Node::state` is held only briefly, and
-//! only the engine's locks for acknowledgements and grants are taken after it. The thread that serves a follower
-//! must not wait for a lock whose holder waits for acknowledgements.
+//! only the engine's locks for acknowledgements and grants are taken after it. The thread that
+//! serves a follower must not wait for a lock whose holder waits for acknowledgements.
 
 mod assignment;
 #[cfg(feature = "replication")]

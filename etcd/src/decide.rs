@@ -193,9 +193,11 @@ impl Decider {
         let group_id = view.group.as_ref().map_or(new_id, |group| group.group_id);
         let epochs = view.nodes_of(group_id).map(|(_, node)| node.epoch);
         let epoch = epochs.chain(view.group.as_ref().map(|group| group.epoch)).max();
+        let epoch = epoch.unwrap_or(0).saturating_add(1);
         Group {
             group_id,
-            epoch: epoch.unwrap_or(0).saturating_add(1),
+            epoch,
+            forced_epoch: if report.promotion == Promotion::Forced { epoch } else { 0 },
             leader: self.name.clone(),
             client_address: self.client_address.clone(),
             in_sync: BTreeMap::from([(self.name.clone(), report.incarnation)]),

@@ -25,6 +25,9 @@ pub struct Progress {
 pub struct Group {
     pub group_id: u64,
     pub epoch: u64,
+    /// The last epoch that began by force, or 0. Earlier logs may have records that the group
+    /// lacks.
+    pub forced_epoch: u64,
     pub leader: String,
     /// The address at which the leader serves clients.
     pub client_address: Option<String>,

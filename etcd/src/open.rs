@@ -52,19 +52,22 @@ impl EtcdArgs {
                 *options = Store::discard_log(&disk, root, options)?;
                 return self.try_open(root, options, is_canceled);
             }
-            let group_id = Store::saved_group_id(&disk, root).unwrap_or_default();
+            let saved = Store::saved_group(&disk, root).unwrap_or_default();
             // Segment directories may have outlived the disk of the root, and the id with it.
             let may_have_new_root = error.kind() == ErrorKind::Foreign && has_copy.is_none();
-            if group_id.is_none() && !may_have_new_root {
+            if saved.is_none() && !may_have_new_root {
                 return Err(error);
             }
-            let is_own = |group: &Group| match group_id {
-                Some(id) => id == group.group_id,
-                None => name.as_ref().is_some_and(|name| group.known.contains(name)),
+            let is_copy_of = |group: &Group| match saved {
+                Some((id, epoch)) => id == group.group_id && epoch >= group.forced_epoch,
+                None => {
+                    let is_known = name.as_ref().is_some_and(|name| group.known.contains(name));
+                    is_known && group.forced_epoch == 0
+                }
             };
             log::warn!("the store is damaged; waiting for another node with the log: {error}");
             let session = Session::start(self, Some(&group))?;
-            has_copy = Some(self.watch_for_copy(&session, &is_own, is_canceled));
+            has_copy = Some(self.watch_for_copy(&session, &is_copy_of, is_canceled));
         }
         Ok(None)
     }
@@ -90,7 +93,7 @@ impl EtcdArgs {
     fn watch_for_copy(
         &self,
         session: &Session,
-        is_own: &dyn Fn(&Group) -> bool,
+        is_copy_of: &dyn Fn(&Group) -> bool,
         is_canceled: &dyn Fn() -> bool,
     ) -> bool {
         let start = Instant::now();
@@ -101,7 +104,7 @@ impl EtcdArgs {
             if !view
                 .group
                 .as_ref()
-                .is_some_and(|group| is_own(group) && has_whole_log(&view, group))
+                .is_some_and(|group| is_copy_of(group) && has_whole_log(&view, group))
             {
                 last_without = Instant::now();
             }

@@ -12,7 +12,7 @@ use spanlog_engine::recovery::{Recovery, Rewind};
 use crate::handle::backend::Backend::{self, Local, Remote};
 use crate::handle::per_process::PerProcess;
 use crate::options::{Options, check_shared, share_as_saved, with_saved};
-use crate::replication::saved_group_id;
+use crate::replication::saved_group;
 use crate::sharing::RemoteStore;
 use crate::store::{LocalStore, Task, destroy, discard_log};
 
@@ -254,13 +254,13 @@ impl Store {
         destroy(disk.as_ref(), root.as_ref(), options)
     }
 
-    /// Returns the id of the group whose log the closed store at `root` has, if any. This also
-    /// works if the store is too damaged to open.
+    /// Returns the id of the group whose log the closed store at `root` has, if any, and the
+    /// last epoch that it has copied. This also works if the store is too damaged to open.
     ///
     /// # Errors
     /// `Corrupt`, `Version` or `Io` if the file with the id cannot be used.
-    pub fn saved_group_id(disk: &dyn Disk, root: impl AsRef<Path>) -> Result<Option<u64>> {
-        saved_group_id(disk, root.as_ref())
+    pub fn saved_group(disk: &dyn Disk, root: impl AsRef<Path>) -> Result<Option<(u64, u64)>> {
+        saved_group(disk, root.as_ref())
     }
 
     /// Deletes the log, the indexes and the journal of a node that is too damaged to open, so that

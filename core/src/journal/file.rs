@@ -43,6 +43,8 @@ pub(super) struct JournalFile {
     header_crc: u32,
     /// The moment of the first frame of the current half.
     first: Moment,
+    /// [`Moment::next`] of its last frame.
+    pub next: u64,
     /// Number of writes so far, and how many of them are durable.
     written: u64,
     flushed: u64,
@@ -73,6 +75,7 @@ impl JournalFile {
             end: 0,
             header_crc: 0,
             first: Moment::default(),
+            next: 0,
             written: 0,
             flushed: 0,
             is_compact: true,
@@ -91,6 +94,7 @@ impl JournalFile {
         this.start = start;
         this.end = start + bytes.len() as u64 / 2;
         this.first = first;
+        this.next = content.moment.next;
         this.written = 1;
         this.is_compact = is_intact(&bytes) && halves_agree(&bytes, content.values());
         this.is_stale = is_ahead;
@@ -145,6 +149,7 @@ impl JournalFile {
         }
         self.is_compact = false;
         self.end += len;
+        self.next = moment.next;
         self.written += 1;
         Ok(true)
     }
@@ -202,6 +207,7 @@ impl JournalFile {
         self.start = image.start;
         self.end = image.end;
         self.first = moment;
+        self.next = moment.next;
         self.is_compact = false;
         self.is_stale = false;
         self.number += 1;

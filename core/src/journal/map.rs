@@ -594,7 +594,16 @@ impl Hold for Journal {
     fn holders(&self) -> Vec<Holder> {
         let engine = &self.engine;
         let Some(queue) = engine.queues.find(JOURNAL_TOPIC, 0) else { return Vec::new() };
-        let save = || self.read(|_| ()).and_then(|()| self.flush());
+        let save = || {
+            self.with(|state| {
+                self.refresh(state)?;
+                if engine.log.requires_acks() {
+                    state.save_next();
+                }
+                Ok(())
+            })?;
+            self.flush()
+        };
         if engine.options.read_only || save().is_ok() {
             return Vec::new();
         }

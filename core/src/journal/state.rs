@@ -98,6 +98,17 @@ impl State {
         outcome
     }
 
+    /// Writes to the file which records of changes the map reflects. Otherwise a node would find
+    /// that it lacks those that are deleted.
+    pub fn save_next(&mut self) {
+        let moment = self.content.moment;
+        let file = self.file();
+        // The next flush writes the whole map, and reports what is wrong with the disk.
+        if file.next < moment.next && !file.append(moment, &[], 0).unwrap_or(false) {
+            file.set_stale();
+        }
+    }
+
     /// Deletes the messages that `ends`, the map or the engine name, in both of these.
     pub fn merge_deletions(&mut self, engine: &Engine, ends: Deletions) -> Result<()> {
         let saved = decode_deletions(self.content.values());

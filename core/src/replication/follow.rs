@@ -119,8 +119,15 @@ impl Upstream<'_> {
         let is_member = member.group_id != 0 && member.group_id == self.status.group_id;
         let is_comparable = acknowledged >= self.status.start || acknowledged == log.start();
         let by_epochs = common_end(&member.epochs, &self.status.epochs);
-        if is_member && by_epochs >= Some(acknowledged) {
-            self.check_last_record()?;
+        if is_member
+            && by_epochs >= Some(acknowledged)
+            && let Some(last) = self.compare_last_record()?
+        {
+            // Otherwise the leader may be the one with the old segments.
+            if self.status.has_followers {
+                self.condemn(last)?;
+            }
+            return Ok(Some(last));
         }
         let common = match by_epochs {
             Some(end) if end >= acknowledged || acknowledged <= self.status.start => end,
@@ -152,15 +159,16 @@ impl Upstream<'_> {
         Ok(None)
     }
 
-    /// Has the log discarded if its last record is not the leader's, although the epochs agree. A
-    /// segment directory is then older than the root, and has records that were truncated since.
-    fn check_last_record(&mut self) -> Result<()> {
+    /// Returns the position of the last record if it is not the leader's. If the epochs agree, one
+    /// of the nodes has segments that are older than its root, with records that were truncated
+    /// since.
+    fn compare_last_record(&mut self) -> Result<Option<Position>> {
         let engine = &self.node.engine;
         let last = last_record(engine)?;
         // A corrupt record on either side is repaired, and shows nothing.
         let record = read_records(engine, last, engine.log.visible().end()).unwrap_or_default();
         if record.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let (epoch, _) = epoch_at(&self.status.epochs, last);
         let differs = match self.peer.call(Request::Copy(last, epoch)) {
@@ -169,15 +177,18 @@ impl Upstream<'_> {
             Err(error) if error.kind() == ErrorKind::Invalid => true,
             Err(error) => return Err(error),
         };
-        if !differs {
-            return Ok(());
-        }
+        Ok(differs.then_some(last))
+    }
+
+    /// Has the log discarded because the record at `position` is wrong, and fails.
+    fn condemn(&self, position: Position) -> Result<()> {
+        let engine = &self.node.engine;
         let _changing = self.node.lock_in(self.turn)?;
         engine.check_writable()?;
         condemn_log(engine.disk.as_ref(), &engine.root)?;
         let text = "the segments are older than the other files of the store";
         engine.log.poison().set(text);
-        Err(Error::new(ErrorKind::Corrupt, text).at(&engine.root).with_offset(last.get()))
+        Err(Error::new(ErrorKind::Corrupt, text).at(&engine.root).with_offset(position.get()))
     }
 
     /// Continues at the start of the leader's log, which is past the end of this one.

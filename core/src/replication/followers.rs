@@ -90,12 +90,13 @@ impl Followers {
         in_sync.iter().filter(is_counted).count()
     }
 
-    /// In a group, returns how many more than `min_followers` have room, or may have: those that
-    /// have not connected to a new leader yet.
-    pub fn spare(&self) -> Option<usize> {
-        let short = self.count(|one| one.is_short || one.is_full);
+    /// In a group, returns how many more than `min_followers` have room. With `is_new_leader`,
+    /// those that have not connected yet count too.
+    pub fn spare(&self, is_new_leader: bool) -> Option<usize> {
         let members = self.in_sync.as_ref()?.len();
-        (members - short).checked_sub(self.min_followers)
+        let absent = if is_new_leader { members - self.count(|_| true) } else { 0 };
+        let with_room = self.count(|one| !one.is_short && !one.is_full);
+        (with_room + absent).checked_sub(self.min_followers)
     }
 
     /// Returns true if appends may wait for the follower with this incarnation.

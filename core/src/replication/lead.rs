@@ -14,6 +14,7 @@ use crate::encoding::{Bytes, decode};
 use crate::replication::epochs::is_restart_at;
 use crate::replication::followers::Follower;
 use crate::replication::incoming::{end_after, valid_len};
+use crate::replication::membership::Membership;
 use crate::replication::network::{Network, Stream};
 use crate::replication::node::{CurrentRole, Node, NodeState, diverged};
 use crate::replication::protocol::{
@@ -221,7 +222,9 @@ fn status(node: &Node) -> Result<Status> {
     check_leads(&state)?;
     let member = state.member();
     let segment_len = node.engine.options.segment_size;
-    Ok(Status { group_id: member.group_id, epochs: member.epochs, segment_len, start })
+    let has_followers = state.options.min_followers > 0 && !log.lacks_followers();
+    let Membership { group_id, epochs, .. } = member;
+    Ok(Status { group_id, epochs, segment_len, start, has_followers })
 }
 
 /// See [`Request::Read`].

@@ -80,10 +80,11 @@ pub fn read_membership(disk: &dyn Disk, path: &Path) -> Result<Option<Membership
     member.map(Some).ok_or_else(corrupt)
 }
 
-/// Returns the id of the group whose log the store at `root` has, if any.
-pub fn saved_group_id(disk: &dyn Disk, root: &Path) -> Result<Option<u64>> {
+/// Returns the id of the group whose log the store at `root` has, if any, and its last epoch.
+pub fn saved_group(disk: &dyn Disk, root: &Path) -> Result<Option<(u64, u64)>> {
     let member = read_membership(disk, &private_dir(root).join(REPLICATION))?;
-    Ok(member.map(|member| member.group_id).filter(|&id| id != 0))
+    let member = member.filter(|member| member.group_id != 0);
+    Ok(member.map(|member| (member.group_id, member.epochs.last().map_or(0, |last| last.number))))
 }
 
 /// Returns true if other nodes have all that the store at `root` has acknowledged, so that it can

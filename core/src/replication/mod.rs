@@ -51,6 +51,6 @@ mod scrub;
 mod slave;
 
 pub use assignment::{Assignment, NodeRole};
-pub use membership::{can_refetch, read_membership, saved_group_id};
+pub use membership::{can_refetch, read_membership, saved_group};
 pub use replica::Replica;
 pub use report::{FollowerReport, Promotion, Replication, ReplicationState};

@@ -11,6 +11,7 @@ use spanlog_engine::disk::{Deadline, is_out_of_resources};
 use spanlog_engine::error::{Error, ErrorKind, Result};
 use spanlog_engine::layout::{REPLICATION, private_dir};
 use spanlog_engine::log::Log;
+use spanlog_engine::options::millis;
 
 use crate::journal::Journal;
 use crate::options::Options;
@@ -95,9 +96,11 @@ impl NodeState {
         self.member.clone().unwrap_or_default()
     }
 
-    /// Returns true if the node leads, or its leader has answered.
-    pub fn is_connected(&self) -> bool {
-        self.leading_turn().is_some() || self.report.leader_end.is_some()
+    /// Returns true if a repair that fails now would fail later too: the node leads, its leader has
+    /// answered, or it follows a RocketMQ master, which cannot be asked.
+    pub fn knows_its_peers(&self) -> bool {
+        let has_master = self.options.master.is_some();
+        self.leading_turn().is_some() || self.report.leader_end.is_some() || has_master
     }
 
     /// See [`Replication::lacks_coordinator`].
@@ -274,7 +277,9 @@ impl Node {
         let is_short = followers.count(|_| true) < followers.min_followers;
         let lacks_room = followers.count(|one| !one.is_full) < followers.min_followers;
         self.engine.set_full_followers(lacks_room && !is_short);
-        self.cleaner.set_spare_followers(followers.spare());
+        let led_ms = self.engine.clock.steady_ms().abs_diff(followers.began_ms);
+        let is_new_leader = led_ms < millis(state.options.peer_timeout);
+        self.cleaner.set_spare_followers(followers.spare(is_new_leader));
         self.engine.log.set_lacks_followers(is_short || takeover.is_some());
         self.engine.set_replicated(followers.replicated());
     }

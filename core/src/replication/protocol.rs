@@ -54,6 +54,8 @@ pub struct Status {
     pub segment_len: u64,
     /// Start of the part of the log that has no gap.
     pub start: Position,
+    /// True if followers have joined the leader, and so agree with its log.
+    pub has_followers: bool,
 }
 
 /// Acknowledges a log that is a prefix of the receiver's, and asks for more.

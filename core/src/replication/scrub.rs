@@ -54,7 +54,7 @@ pub fn scrub(node: &Node, network: &Network, suspects: &Suspects) {
     };
     while !node.engine.is_closed() {
         // Before it has a role, a node does not know whom to ask.
-        let can_ask = node.state.lock().is_connected();
+        let can_ask = node.state.lock().knows_its_peers();
         let reported = suspects.take();
         let mut corrupt = scrubber.confirm_records(&reported);
         scrubber.schedule(!corrupt.is_empty());

@@ -123,7 +123,7 @@ fn keep_usable(
         let text = "no directory of the store is online or known: give them as an option";
         return Err(Error::new(ErrorKind::Offline, text).at(root));
     }
-    usable.iter().try_for_each(|dir| check_ownership(disk, root, dir, true))?;
+    usable.iter().try_for_each(|dir| check_ownership(disk, root, dir, !requested.is_empty()))?;
     Ok(usable)
 }
 

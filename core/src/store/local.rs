@@ -24,7 +24,7 @@ use crate::cursor::{AppendDeadLetter, Cursors, SavedCursors};
 use crate::delay::{Parking, remove_stale_snapshot};
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::replication::{Replica, can_refetch, saved_group_id};
+use crate::replication::{Replica, can_refetch, saved_group};
 use crate::store::ids::Ids;
 use crate::store::task::Task;
 
@@ -93,8 +93,8 @@ impl LocalStore {
     ) -> Result<Self> {
         options.validate()?;
         // Also without the options of replication, which another process may supply later.
-        let is_member =
-            !options.read_only && saved_group_id(disk.as_ref(), root).is_ok_and(|id| id.is_some());
+        let is_member = !options.read_only
+            && saved_group(disk.as_ref(), root).is_ok_and(|group| group.is_some());
         if is_member {
             replace_lost_watermark(disk.as_ref(), root)?;
         }

@@ -57,6 +57,8 @@ impl Engine {
         // The start of the log goes first: the offset table, whose minimum offsets follow from it,
         // must not be ahead of it.
         self.log.save_watermarks(clean)?;
+        // The queues may have grown past `position`, and readers must be able to follow them.
+        self.log.sync_acknowledged()?;
         let disk = self.disk.as_ref();
         let path = private_dir(&self.root).join(OFFSET_TABLE);
         self.write_metadata(|| disk.replace(&path, &offset_table))?;

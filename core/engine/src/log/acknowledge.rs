@@ -296,6 +296,12 @@ impl Log {
         Some(rest[..rest.len().min(max_bytes as usize)].to_vec())
     }
 
+    /// Flushes the file of the watermark, if there is one.
+    pub(crate) fn sync_acknowledged(&self) -> Result<()> {
+        let file = self.acks.state.lock().file.clone();
+        file.map_or(Ok(()), |file| file.sync())
+    }
+
     /// Closes the file of the watermark.
     pub(super) fn close_acknowledged(&self) {
         self.acks.state.lock().file = None;

@@ -6,7 +6,7 @@ use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Seek};
 use spanlog_tests::rounds::seeds;
 use spanlog_tests::small_store::{TOPIC, append};
 
-use super::{Machine, elect, group, trio, wait_for, wait_for_copy};
+use super::{Machine, elect, group, report, trio, wait_for, wait_for_copy};
 use crate::moments::{History, Moment};
 
 #[test]
@@ -51,6 +51,19 @@ fn every_change_that_has_returned_survives_a_power_failure_of_all_nodes() {
             stores.iter().for_each(|store| assert_eq!(Moment::of(store), expected, "seed {seed}"));
         }
     }
+}
+
+#[test]
+fn a_crashed_leader_can_lead_although_its_last_change_was_deleted_from_the_log() {
+    let machines = group::<2>();
+    let [leader, follower] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&follower]);
+    leader.set_state("color", Some(b"blue")).unwrap();
+    append(&leader, 0..60);
+    leader.trim(leader.watermarks().unwrap().appended).unwrap();
+    let restarted = group::<1>()[0].with_disk(machines[0].disk.crash(&mut || false)).open();
+    assert!(report(&restarted).can_lead);
+    assert_eq!(restarted.state("color").unwrap().unwrap(), b"blue");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spanlog::{Clock, Disk, ErrorKind, KeyQuery, Message, Store};
+use spanlog::{Clock, Disk, ErrorKind, KeyQuery, Message, ReplicationState, Store};
 
 use spanlog_tests::fault_disk::FaultDisk;
 use spanlog_tests::rounds::stride;
@@ -13,7 +13,7 @@ use spanlog_tests::small_store::{ROOT, TOPIC, append, bare_options, check, files
 use super::healing::{assert_has_moved_on, move_on};
 use super::{
     GROUP_ID, Machine, elect, follow, group, lead, report, start_write, trio, wait_for,
-    wait_for_copy,
+    wait_for_copy, wait_for_state,
 };
 
 /// Returns a leader, its follower, and the machine of a third member, which has been stopped.
@@ -36,7 +36,7 @@ fn open_or_discard(machine: &Machine) -> Store {
         let damage = [ErrorKind::Corrupt, ErrorKind::Offline, ErrorKind::Foreign];
         assert!(damage.contains(&error.kind()), "{error}");
         let disk = machine.disk.as_ref();
-        assert_eq!(Store::saved_group_id(disk, ROOT).unwrap(), Some(GROUP_ID), "{error}");
+        assert_eq!(Store::saved_group(disk, ROOT).unwrap().unwrap().0, GROUP_ID, "{error}");
         let options = Store::discard_log(disk, ROOT, &machine.options).unwrap();
         Machine { options, ..machine.clone() }.try_open().unwrap()
     })
@@ -174,6 +174,13 @@ fn a_member_whose_segments_have_a_truncated_record_again_starts_again() {
         wait_for_copy(&old, &new);
         drop(old);
         machines[0].disk.write(&segment, &snapshot);
+
+        // As the leader, it must not make a node with the right log give that up.
+        let usurper = group::<1>()[0].with_disk(machines[0].disk.kill()).open();
+        let right = group::<1>()[0].with_disk(machines[2].disk.kill()).open();
+        lead(&usurper, 3, &[&right]);
+        follow(&right, 3, &usurper);
+        assert!(!wait_for_state(&right, ReplicationState::Diverged).is_poisoned);
 
         let restored = machines[0].open();
         follow(&restored, 2, &new);

@@ -10,9 +10,7 @@ use spanlog::{
 };
 use spanlog_tests::small_store::{NOW_MS, ROOT, TOPIC, append};
 
-use super::{
-    HANG_TIMEOUT, Machine, elect, follow, group, lead, pair, suspend, wait_for, wait_for_copy,
-};
+use super::{HANG_TIMEOUT, Machine, elect, follow, group, pair, suspend, wait_for, wait_for_copy};
 
 /// Segments of which a small disk has 32.
 const LARGE: [(&str, &str); 4] = [
@@ -196,7 +194,7 @@ fn a_group_with_full_disks_drains() {
 
 #[test]
 fn a_full_minority_deletes_no_unexpired_message() {
-    let machines = group::<3>().map(|machine| machine.with(&LARGE));
+    let machines = group::<3>().map(|machine| machine.with(&LARGE).with(&[("peer_timeout", "5s")]));
     make_small(&machines[0]);
     let [small, second, third] = machines.each_ref().map(Machine::open);
     elect(&small, 1, &[&second, &third]);
@@ -210,8 +208,8 @@ fn a_full_minority_deletes_no_unexpired_message() {
     wait_for(&small, |report| report.is_full && report.problem.is_some());
     assert_eq!(start(&small), Position::ZERO);
 
-    // Now the group needs it.
-    lead(&second, 2, &[&small]);
+    // Now the group needs it, although the dead follower stays in the set.
+    drop(third);
     wait_for(&small, |_| start(&small) > Position::ZERO);
     assert_eq!(start(&second), Position::ZERO);
 }

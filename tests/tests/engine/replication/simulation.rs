@@ -225,10 +225,15 @@ impl World {
             node.link.take_if(|link| index == at || link.1 == at);
         }
         let node = &mut self.nodes[at];
+        // Reading the state applies all changes that have arrived, and finds those that have not.
+        node.store.state("any").unwrap();
+        let could_lead = report(&node.store).can_lead && report(&node.store).leader.is_none();
         let machine = node.machine.with_disk(next_disk(&node.machine.disk));
         node.store.close().unwrap();
         node.stop_worker();
         *node = Node::start(machine, &self.ledger, self.rng.fork());
+        // A follower may have started again in the meantime, and then lacks the state.
+        assert!(report(&node.store).can_lead || !could_lead, "a restart has lost the state");
     }
 
     /// Deletes only messages that were read, so that the ledger knows all delayed ones.

@@ -224,7 +224,7 @@ fn a_failover_removes_all_traces_of_unacknowledged_writes_from_open_stores() {
     machines[..2].iter().for_each(Machine::verify);
 }
 
-/// That file is not flushed, so a power failure can leave it behind everything that is.
+/// That file is rarely flushed, so a power failure can leave it behind the others.
 #[test]
 fn an_old_acknowledged_position_only_hides_messages_until_the_group_is_back() {
     let machines = group::<2>();

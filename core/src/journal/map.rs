@@ -50,7 +50,8 @@ pub struct Journal {
     adopts_policy: AtomicBool,
     /// A change of the options has begun, and was not committed yet.
     commits_policy: AtomicBool,
-    /// The map cannot be used, or has the entry [`INCOMPLETE`]. Only kept in a node.
+    /// The map cannot be used, or it or the file on the disk has the entry [`INCOMPLETE`]. Only
+    /// kept in a node.
     is_incomplete: AtomicBool,
     /// The store copies a RocketMQ master, which has no changes to send.
     has_master: bool,
@@ -132,15 +133,17 @@ impl Journal {
         let outcome = change(state);
         self.engine.unlogged.set(state.content.has_unlogged());
         if self.engine.log.requires_acks() {
-            let is_incomplete = state.content.values().contains_key(INCOMPLETE);
-            self.is_incomplete.store(is_incomplete, Ordering::Relaxed);
+            if state.is_incomplete() {
+                self.is_incomplete.store(true, Ordering::Relaxed);
+            } else if self.is_incomplete() {
+                state.needs_flush = true;
+            }
         }
         outcome
     }
 
-    /// Returns true if the map lacks changes whose records were deleted or are corrupt. Takes no
-    /// lock.
-    #[cfg(feature = "replication")]
+    /// Returns true if the map lacks changes whose records were deleted or are corrupt, or would
+    /// after a power failure. Takes no lock.
     pub fn is_incomplete(&self) -> bool {
         self.is_incomplete.load(Ordering::Relaxed)
     }
@@ -343,7 +346,10 @@ impl Journal {
 
     fn try_flush(&self) -> Result<()> {
         let engine = &self.engine;
-        let (position, unflushed) = self.with(|State { content, file, needs_flush, .. }| {
+        let mut was_incomplete = false;
+        let (position, unflushed) = self.with(|state| {
+            was_incomplete = state.is_incomplete();
+            let State { content, file, needs_flush, .. } = state;
             *needs_flush = false;
             let flush_log = |position| try_flush_log(engine, position);
             let begin = |file: &mut JournalFile| file.begin_flush(content, &flush_log);
@@ -352,6 +358,12 @@ impl Journal {
         if let Some((file, written)) = unflushed {
             let outcome = file.sync();
             self.with(|state| state.file().end_flush(written, outcome))?;
+        }
+        if self.is_incomplete() && !was_incomplete {
+            self.with(|state| {
+                self.is_incomplete.store(state.is_incomplete(), Ordering::Relaxed);
+                Ok(())
+            })?;
         }
         if engine.options.read_only { Ok(()) } else { flush_log(engine, position) }
     }
@@ -386,6 +398,9 @@ impl Journal {
             state.apply_deletions(&self.engine)?;
             Ok(state.content.moment.next != before)
         })?;
+        if self.is_incomplete() && !self.with(|state| Ok(state.is_incomplete()))? {
+            self.flush()?;
+        }
         self.follow_policy()?;
         Ok(has_changed)
     }

@@ -15,7 +15,7 @@ use crate::journal::deletions::{
 use crate::journal::file::JournalFile;
 use crate::journal::format::{Change, EVERYTHING, Moment};
 use crate::journal::reading::{Seen, load_file};
-use crate::journal::records::{Incoming, Outgoing, next_offset};
+use crate::journal::records::{INCOMPLETE, Incoming, Outgoing, next_offset};
 
 /// Returns the path of the journal in the store at `root`.
 pub fn journal_path(root: &Path) -> PathBuf {
@@ -51,6 +51,11 @@ impl State {
 
     pub fn file(&mut self) -> &mut JournalFile {
         self.file.as_mut().expect("a store opened read-only changes nothing")
+    }
+
+    /// Returns true if the map in memory lacks changes.
+    pub fn is_incomplete(&self) -> bool {
+        self.content.values().contains_key(INCOMPLETE)
     }
 
     /// Continues at `moment` with a map that neither the file nor the log has.

@@ -6,7 +6,8 @@ use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Seek};
 use spanlog_tests::rounds::seeds;
 use spanlog_tests::small_store::{TOPIC, append};
 
-use super::{Machine, elect, group, report, trio, wait_for, wait_for_copy};
+use super::healing::move_on;
+use super::{Machine, elect, follow, group, report, trio, wait_for, wait_for_copy};
 use crate::moments::{History, Moment};
 
 #[test]
@@ -64,6 +65,21 @@ fn a_crashed_leader_can_lead_although_its_last_change_was_deleted_from_the_log()
     let restarted = group::<1>()[0].with_disk(machines[0].disk.crash(&mut || false)).open();
     assert!(report(&restarted).can_lead);
     assert_eq!(restarted.state("color").unwrap().unwrap(), b"blue");
+}
+
+/// An election after a power failure of all nodes depends on what they have reported before.
+#[test]
+fn a_follower_that_has_started_again_can_still_lead_after_a_power_failure() {
+    let machines = group::<3>();
+    let [leader, second, late] = machines.each_ref().map(Machine::open);
+    elect(&leader, 1, &[&second]);
+    move_on(&leader);
+    follow(&late, 1, &leader);
+    wait_for_copy(&late, &leader);
+    wait_for(&late, |report| report.can_lead);
+    let restarted = group::<1>()[0].with_disk(machines[2].disk.crash(&mut || false)).open();
+    assert!(report(&restarted).can_lead);
+    assert_eq!(restarted.state("1").unwrap().unwrap(), b"new");
 }
 
 #[test]

@@ -24,6 +24,7 @@ pub enum NodeRole {
     /// It accepts appends, once its followers have its whole log.
     Leader {
         /// The incarnations of the followers that must all have a record before it is acknowledged.
+        /// While they are fewer than `min_followers`, nothing is.
         in_sync: Vec<u64>,
     },
     /// It copies the leader's log, and removes its own records that the leader lacks.

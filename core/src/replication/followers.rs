@@ -72,6 +72,9 @@ impl Followers {
             return last
                 .map_or(Position::MAX_STORED, |at| positions.get(at).copied().unwrap_or_default());
         };
+        if in_sync.len() < self.min_followers {
+            return Position::ZERO;
+        }
         let position = |&incarnation| self.position_of(incarnation).unwrap_or_default();
         in_sync.iter().map(position).min().unwrap_or(Position::MAX_STORED)
     }

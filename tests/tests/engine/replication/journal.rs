@@ -1,5 +1,6 @@
 //! Followers have the cursors, the state and the deleted topics of their leader.
 
+use std::thread;
 use std::time::Duration;
 
 use spanlog::{Cursor, CursorOptions, ErrorKind, Message, ReadLimits, Seek};
@@ -7,7 +8,7 @@ use spanlog_tests::rounds::seeds;
 use spanlog_tests::small_store::{TOPIC, append};
 
 use super::healing::move_on;
-use super::{Machine, elect, follow, group, report, trio, wait_for, wait_for_copy};
+use super::{Machine, elect, follow, group, lead, report, trio, wait_for, wait_for_copy};
 use crate::moments::{History, Moment};
 
 #[test]
@@ -113,6 +114,23 @@ fn a_committed_job_does_not_return_after_a_failover() {
         let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
         assert_eq!(jobs.iter().map(|job| job.queue()).collect::<Vec<_>>(), [2, 2]);
     }
+}
+
+#[test]
+fn a_leader_with_too_few_followers_in_its_set_commits_no_job() {
+    let [leader, follower] = group().map(|machine| machine.open());
+    elect(&leader, 1, &[&follower]);
+    append(&leader, 0..1);
+    let cursor = leader.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    cursor.commit().unwrap();
+    let before = report(&leader).flushed;
+
+    lead(&leader, 1, &[]);
+    cursor.seek(Seek::End).unwrap();
+    let commit = thread::spawn(move || cursor.commit());
+    assert_eq!(wait_for(&leader, |report| report.flushed > before).acknowledged, Some(before));
+    leader.close().unwrap();
+    assert!(commit.join().unwrap().is_err());
 }
 
 #[test]

@@ -229,6 +229,10 @@ impl World {
         node.store.state("any").unwrap();
         let could_lead = report(&node.store).can_lead && report(&node.store).leader.is_none();
         let machine = node.machine.with_disk(next_disk(&node.machine.disk));
+        if report(&node.store).incarnation == self.leader {
+            // Long enough for its worker to try several calls. What succeeds now is lost.
+            thread::sleep(Duration::from_millis(self.rng.u64(..150)));
+        }
         node.store.close().unwrap();
         node.stop_worker();
         *node = Node::start(machine, &self.ledger, self.rng.fork());

@@ -1,18 +1,24 @@
 import type { Options, Store } from 'spanlog';
 
 /**
- * Limits of the queues, and options of the store. The default `segmentSize` is 16 MiB. New messages
- * are refused above the threshold `force`.
+ * Limits of the sessions, and options of the store. The default `segmentSize` is 16 MiB. New
+ * messages are refused above the threshold `force`.
  */
 export interface PersistenceOptions
   extends Pick<Options, 'directories' | 'placement' | 'segmentSize' | 'thresholds' | 'adopt'> {
   /** Maximum number of unacknowledged messages of one persistent session. Default: 50,000. */
   maxQueued?: number;
   /**
-   * What a message for a full queue does: `refuse` fails with `SPANLOG_FULL` and disconnects the
-   * publisher, and `drop-oldest` deletes the oldest message of that queue. Default: `refuse`.
+   * What a message for a full queue does: `drop-oldest` deletes the oldest message of that queue
+   * that was not sent yet, and `refuse` fails with `SPANLOG_FULL` and disconnects the publisher.
+   * Default: `drop-oldest`.
    */
-  onFull?: 'refuse' | 'drop-oldest';
+  onFull?: 'drop-oldest' | 'refuse';
+  /**
+   * Time after which the session of an offline client is deleted with its messages, at least 1000.
+   * The deletion can be up to two minutes late. Default: `Infinity`.
+   */
+  sessionExpiryMs?: number;
 }
 
 /**
@@ -20,15 +26,14 @@ export interface PersistenceOptions
  * `persistence`. The methods that only aedes calls are not declared here.
  */
 export class SpanlogPersistence {
-  /** @throws `SPANLOG_INVALID` if `maxQueued` or `onFull` is invalid. */
+  /** @throws `SPANLOG_INVALID` if `maxQueued`, `onFull` or `sessionExpiryMs` is invalid. */
   constructor(root: string | URL, options?: PersistenceOptions);
-  /** The store, after `setup`: for metrics and directories. Do not append to it or trim it. */
+  /** The store, after `setup`: for metrics and directories. Do not change its log or its state. */
   readonly store: Store | undefined;
   /**
-   * Opens or creates the store, and replays its log. `Aedes.createBroker` calls this.
+   * Opens or creates the store, and loads its table. `Aedes.createBroker` calls this.
    *
-   * @throws `SPANLOG_GONE` if required records were deleted or are missing from a backup.
-   * @throws `SPANLOG_VERSION` if the records have an unknown format, or any error of `open`.
+   * @throws `SPANLOG_VERSION` if the store has an unknown format, or any error of `open`.
    */
   setup(broker: { id: string }): Promise<void>;
   /** Makes all earlier changes durable, including those of QoS 0. Requires `setup`. */

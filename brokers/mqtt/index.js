@@ -1,26 +1,30 @@
 'use strict';
-// The persistence interface of aedes. Each change is in the log before its method returns.
+// The persistence interface of aedes. Each change is in the store before its method returns.
 
 const { Readable } = require('node:stream');
 const { QlobberTrue } = require('qlobber');
 const QlobberSub = require('qlobber/aedes/qlobber-sub');
-const { failure, warn } = require('./lib/errors');
+const { attempt, failure } = require('./lib/errors');
+const { expireSessions } = require('./lib/expiry');
 const { guardConnects } = require('./lib/handlers');
-const { Journal } = require('./lib/journal');
 const { Outgoing } = require('./lib/outgoing');
 const { Publications } = require('./lib/publications');
+const { Storage } = require('./lib/storage');
 const { Tables } = require('./lib/tables');
 
 const SYNTAX = { separator: '/', wildcard_one: '+', wildcard_some: '#', match_empty_levels: true };
 
-function checkLimits({ maxQueued = 50_000, onFull = 'refuse' }) {
+function checkLimits({ maxQueued = 50_000, onFull = 'drop-oldest', sessionExpiryMs = Infinity }) {
   if (!Number.isSafeInteger(maxQueued) || maxQueued < 1) {
     throw failure('invalid', `maxQueued is ${maxQueued}, expected a positive integer`);
   }
   if (onFull !== 'refuse' && onFull !== 'drop-oldest') {
     throw failure('invalid', `onFull is ${onFull}, expected refuse or drop-oldest`);
   }
-  return { maxQueued, onFull };
+  if (typeof sessionExpiryMs !== 'number' || !(sessionExpiryMs >= 1000)) {
+    throw failure('invalid', `sessionExpiryMs is ${sessionExpiryMs}, expected at least 1000`);
+  }
+  return { maxQueued, onFull, sessionExpiryMs };
 }
 
 function createMatcher(filters) {
@@ -44,10 +48,11 @@ class SpanlogPersistence {
   #root;
   #options;
   #limits;
-  #journal;
+  #storage;
   #tables;
   #outgoing;
   #publications;
+  #expiryTimer;
   #subscribers = new QlobberSub(SYNTAX);
   /** The QoS 2 packets that aedes is about to publish. */
   #unpublished = new WeakSet();
@@ -56,14 +61,14 @@ class SpanlogPersistence {
   /** The client of each row of a will. */
   #willOwners = new WeakMap();
 
-  constructor(root, { maxQueued, onFull, ...options } = {}) {
+  constructor(root, { maxQueued, onFull, sessionExpiryMs, ...options } = {}) {
     this.#root = root;
     this.#options = options;
-    this.#limits = checkLimits({ maxQueued, onFull });
+    this.#limits = checkLimits({ maxQueued, onFull, sessionExpiryMs });
   }
 
   get store() {
-    return this.#journal?.store;
+    return this.#storage?.store;
   }
 
   async setup(broker) {
@@ -75,28 +80,42 @@ class SpanlogPersistence {
     guardConnects(broker);
     this.#publications = new Publications(broker, () => this.flush(), (client, packet) =>
       this.#unpublished.delete(packet) ? incomingRows(client, packet) : []);
+    clearInterval(this.#expiryTimer);
+    this.#expiryTimer = expireSessions(broker, this.#tables, this.#limits.sessionExpiryMs, (id) =>
+      this.#deleteSession(id));
   }
 
   async #open() {
-    this.#journal = await Journal.open(this.#root, this.#options);
+    this.#storage = await Storage.open(this.#root, this.#options);
     try {
-      this.#tables = new Tables(this.#journal);
+      this.#tables = new Tables(this.#storage);
     } catch (error) {
-      await this.#journal.close();
+      await this.#storage.close();
       throw error;
     }
     this.#outgoing = new Outgoing(this.#tables, this.#limits);
     for (const { id, key } of this.#tables.all('subscriptions')) this.#index(id, key);
     for (const { id, key, value } of this.#tables.all('incoming')) {
-      if (value.isClean) this.#tables.forget('incoming', id, key);
+      if (value.isClean) this.#tables.remove('incoming', id, key);
     }
   }
 
+  /** Without subscriptions, a client is told that it has no session, and reuses its packet ids. */
+  #deleteSession(id) {
+    this.#tables.clear('incoming', id);
+    for (const topic of this.#tables.rows('subscriptions', id).keys()) {
+      this.#tables.remove('subscriptions', id, topic);
+      this.#index(id, topic);
+    }
+    this.#tables.clear('outgoing', id);
+  }
+
   flush() {
-    return this.#journal.flush();
+    return this.#storage.flush();
   }
 
   async destroy() {
+    clearInterval(this.#expiryTimer);
     await this.#publications?.settle();
     await this.#tables?.close();
   }
@@ -105,7 +124,7 @@ class SpanlogPersistence {
 
   async storeRetained(packet) {
     if (packet.payload.length === 0) this.#tables.remove('retained', '', packet.topic);
-    else this.#tables.write({ packet, put: [['retained', '', packet.topic, {}]] });
+    else this.#tables.put([['retained', '', packet.topic, {}]], packet);
   }
 
   createRetainedStream(filter) {
@@ -136,12 +155,13 @@ class SpanlogPersistence {
     }
   }
 
+  /** Removes a retained message or will that was lost. The id of a QoS 2 message has to stay. */
   #readOrWarn(row) {
-    try {
-      return this.#tables.packet(row);
-    } catch (error) {
-      return warn('read a packet', error);
-    }
+    return attempt('read a packet', () => {
+      const packet = this.#tables.packet(row);
+      if (!packet && row.table !== 'incoming') this.#tables.remove(row.table, row.id, row.key);
+      return packet;
+    });
   }
 
   // Subscriptions.
@@ -157,14 +177,14 @@ class SpanlogPersistence {
 
   async #add(id, subscriptions) {
     const topics = subscriptions.map(({ topic }) => topic);
-    // aedes has validated only one of them. An invalid filter in the log would fail each connect.
+    // aedes has validated only one of them. An invalid filter in the store would fail each connect.
     checkFilters(topics);
     await this.#changeSubscriptions(id, topics, (topic, index) => {
       const { qos, rh, rap, nl, subscriptionIdentifier } = subscriptions[index];
       const value = { qos, rh, rap, nl, subscriptionIdentifier };
       const old = this.#tables.rows('subscriptions', id).get(topic)?.value;
       if (old && Object.keys(value).every((name) => old[name] === value[name])) return;
-      this.#tables.write({ put: [['subscriptions', id, topic, value]] });
+      this.#tables.put([['subscriptions', id, topic, value]]);
     });
   }
 
@@ -250,7 +270,7 @@ class SpanlogPersistence {
   // QoS 2 messages from clients, until their PUBREL.
 
   /**
-   * In a broker, the id is stored in one record with the queued message. If only the id survived a
+   * In a broker, the id is stored in one update with the queued message. If only the id survived a
    * crash, aedes would acknowledge and discard the retransmission.
    */
   async incomingStorePacket(client, packet) {
@@ -288,9 +308,7 @@ class SpanlogPersistence {
   async cleanIncoming({ id, _authorized }) {
     // aedes also calls this for a refused client, which can claim any id.
     if (_authorized === false) return;
-    for (const key of this.#tables.rows('incoming', id).keys()) {
-      this.#tables.remove('incoming', id, key);
-    }
+    this.#tables.clear('incoming', id);
   }
 
   // Wills.
@@ -298,9 +316,12 @@ class SpanlogPersistence {
   async putWill(client, packet) {
     const { id } = client;
     Object.assign(packet, { brokerId: this.broker.id, clientId: id });
-    // A client with a will must be able to connect and empty its queue while the disk is full.
-    this.#tables.write({ packet, put: [['wills', id, '', { brokerId: packet.brokerId }]] }, false);
-    this.#willOwners.set(this.#tables.rows('wills', id).get(''), client);
+    // A client with a will must be able to connect and empty its queue while the disk or the table
+    // is full. aedes has the will in memory, so after an error only a crash loses it.
+    attempt('store a will', () => {
+      this.#tables.put([['wills', id, '', { brokerId: packet.brokerId }]], packet, false);
+      this.#willOwners.set(this.#tables.rows('wills', id).get(''), client);
+    });
   }
 
   async getWill({ id }) {
@@ -314,12 +335,7 @@ class SpanlogPersistence {
     // After a takeover, the old connection must not delete the will of the new one.
     if (owner?.closed === false && client.brokerId) return undefined;
     const will = this.getWill(client);
-    try {
-      this.#tables.remove('wills', client.id, '');
-    } catch (error) {
-      this.#tables.forget('wills', client.id, '');
-      warn('delete a will', error);
-    }
+    attempt('delete a will', () => this.#tables.clear('wills', client.id));
     return will;
   }
 

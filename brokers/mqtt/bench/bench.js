@@ -17,12 +17,12 @@ const COLUMNS = [
   'QoS 0, messages/s', 'QoS 1, messages/s', 'QoS 1 latency, us', '99th percentile, us',
   'anonymous memory, MiB', 'with mapped files, MiB',
 ];
-const COMMAND = require.resolve('aedes-persistence-spanlog/command');
-const AEDES = require.resolve('./aedes');
+const SERVER = require.resolve('../test/server');
+const aedes = (kind) => (port, root) => [process.execPath, [SERVER, kind, port, root]];
 const BROKERS = {
-  'aedes, spanlog': (port, root) => [process.execPath, [COMMAND, '--port', port, '--root', root]],
-  'aedes, memory': (port) => [process.execPath, [AEDES, port]],
-  'aedes, LevelDB': (port, root) => [process.execPath, [AEDES, port, root]],
+  'aedes, spanlog': aedes('spanlog'),
+  'aedes, memory': aedes('memory'),
+  'aedes, LevelDB': aedes('level'),
   mosquitto(port, root) {
     fs.writeFileSync(`${root}/conf`, [
       `listener ${port} 127.0.0.1`, 'allow_anonymous true', `user ${os.userInfo().username}`,

@@ -13,4 +13,15 @@ function warn(action, error) {
   process.emitWarning(`failed to ${action}: ${error.message}`, 'SpanlogWarning', error.code);
 }
 
-module.exports = { failure, warn };
+/** Calls `run`, and reports its error as a warning. */
+function attempt(action, run) {
+  try {
+    return run();
+  } catch (error) {
+    // An error of the table gets its message in an earlier microtask.
+    queueMicrotask(() => warn(action, error));
+    return undefined;
+  }
+}
+
+module.exports = { attempt, failure, warn };

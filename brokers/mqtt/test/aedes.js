@@ -24,7 +24,7 @@ const SKIPPED = {
 function replacePersistence() {
   const { stopClockDuring } = require('./clock');
   stopClockDuring(spanlog, 'openAsync');
-  for (const name of ['flush', 'setState', 'trim']) stopClockDuring(spanlog.Store.prototype, name);
+  for (const name of ['flush', 'trim']) stopClockDuring(spanlog.Store.prototype, name);
   const file = require.resolve('aedes-persistence');
   const exports = () => createPersistence();
   require.cache[file] = Object.assign(new Module(file), { exports, filename: file, loaded: true });

@@ -1,5 +1,5 @@
 'use strict';
-// An MQTT client without automatic answers, and the command as a child process.
+// An MQTT client without automatic answers, and a broker as a child process.
 
 const assert = require('node:assert/strict');
 const { spawn } = require('node:child_process');
@@ -7,10 +7,7 @@ const { once } = require('node:events');
 const net = require('node:net');
 const { createInterface } = require('node:readline');
 const mqtt = require('mqtt-packet');
-const { bin } = require('aedes-persistence-spanlog/package.json');
 const { until } = require('./stores');
-
-const COMMAND = require.resolve(`aedes-persistence-spanlog/${bin['spanlog-mqtt']}`);
 
 class Client {
   received = [];
@@ -72,19 +69,16 @@ function publish(messageId, qos, fields) {
   return { cmd: 'publish', topic: 't', payload: String(messageId), messageId, qos, ...fields };
 }
 
-async function startCommand(t, root, ...flags) {
-  const child = spawn(COMMAND, ['--root', root, '--port', '0', ...flags]);
+async function spawnBroker(t, root) {
+  const child = spawn(process.execPath, [require.resolve('./server'), 'spanlog', '0', root]);
   const [exit, errors] = [once(child, 'exit'), child.stderr.toArray()];
   const stop = (signal) => {
     child.kill(signal);
     return exit;
   };
   t.after(() => stop('SIGKILL'));
-  for await (const line of createInterface(child.stdout)) {
-    const { hostname, port } = new URL(line.split(' ').at(-1));
-    return { hostname, port: Number(port), stop };
-  }
-  throw Object.assign(new Error((await errors).join('')), { status: (await exit)[0] });
+  for await (const line of createInterface(child.stdout)) return { port: Number(line), stop };
+  throw new Error((await errors).join(''));
 }
 
-module.exports = { Client, connect, createReader, publish, startCommand };
+module.exports = { Client, connect, createReader, publish, spawnBroker };

@@ -1,8 +1,8 @@
 'use strict';
-// Reproducible random operations on a persistence. Each writes at most one record.
+// Reproducible random operations on a persistence. Each makes at most one update.
 //
 // As a program, `operations.js ROOT SEED METHOD COUNT` prints the number of completed operations
-// and kills itself at call COUNT of the store's METHOD by a snapshot.
+// and kills itself at call COUNT of the store's METHOD, while it reclaims space.
 
 const fs = require('node:fs');
 const { createHash } = require('node:crypto');
@@ -72,8 +72,8 @@ async function runUntilKilled(root, seed, method, count) {
   const original = persistence.store[method].bind(persistence.store);
   let [completed, calls] = [0, 0];
   persistence.store[method] = (...args) => {
-    const isSnapshot = method !== 'append' || new Error().stack.includes('writeSnapshot');
-    if (isSnapshot && ++calls === Number(count)) {
+    const isReclaiming = method === 'trim' || new Error().stack.includes('#reclaim ');
+    if (isReclaiming && ++calls === Number(count)) {
       fs.writeSync(1, String(completed));
       process.kill(process.pid, 'SIGKILL');
     }

@@ -32,4 +32,13 @@ async function until(condition) {
   while (!await condition()) await sleep(2);
 }
 
-module.exports = { SEGMENT_SIZE, createPersistence, newRoot, open, range, setUsage, until };
+/** Returns a function that lists the messages of the test's warnings, which are not printed. */
+function captureWarnings(t) {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {});
+  return () => mock.calls.map((call) => call.arguments)
+    .filter(([, type]) => type === 'SpanlogWarning').map(([message]) => message);
+}
+
+module.exports = {
+  SEGMENT_SIZE, captureWarnings, createPersistence, newRoot, open, range, setUsage, until,
+};

@@ -3,7 +3,7 @@
 import { Aedes } from 'aedes';
 import { SpanlogPersistence } from 'aedes-persistence-spanlog';
 
-const persistence = new SpanlogPersistence('data', { onFull: 'drop-oldest', segmentSize: '8MiB' });
+const persistence = new SpanlogPersistence('data', { onFull: 'refuse', sessionExpiryMs: 3e9 });
 const broker = await Aedes.createBroker({ persistence });
 console.log(persistence.store?.metricsText());
 broker.close(() => persistence.destroy());

@@ -38,7 +38,7 @@ fmt:
 	@cargo fmt --manifest-path brokers/rocketmq/Cargo.toml
 
 bench-brokers:
-	@$(XTASK) bench rocketmq mqtt celery
+	@$(XTASK) bench rocketmq mosquitto mqtt celery
 
 PREFIX ?= /usr/local
 install:

@@ -33,7 +33,7 @@ usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
   gen [--check]         updates the generated files: header, types, options and reports
   demo [replication]    shows spanlog at work
   bench [NAME...]       measures and updates docs/performance.md; NAME is a prefix, and those
-                        after --except are left out; or rocketmq, mqtt, celery
+                        after --except are left out; or rocketmq, mosquitto, mqtt, celery
   pack node|mqtt DIR    creates the npm packages for this machine in DIR
 
 --profile applies to the command and the packages; Rust tests always use dev.

@@ -96,6 +96,22 @@ pub fn c(step: &Step) -> Result<PathBuf> {
     })
 }
 
+/// Builds the plugin for Mosquitto, and sets the variables with which its tests find both.
+pub fn mosquitto_plugin(step: &Step) -> Result<()> {
+    let sh = &step.sh;
+    tools::system(step, &[tools::CJSON, tools::LIBCRYPTO, tools::PKG_CONFIG])?;
+    tools::pip_from(step, "mosquitto", "brokers/mosquitto/tests/requirements.txt")?;
+    let home = environment::target().join("mosquitto");
+    step.run(cmd!(sh, "brokers/mosquitto/unpack-mosquitto.sh {home}"))?;
+    let prefix = c(step)?;
+    let flags = format!("CPPFLAGS=-Werror -isystem {}/include", home.display());
+    let make = cmd!(sh, "make --always-make -C brokers/mosquitto OUT={prefix} {flags}");
+    step.run(make.env("PKG_CONFIG_PATH", prefix.join("lib/pkgconfig")))?;
+    sh.set_var("MOSQUITTO_HOME", home);
+    sh.set_var("MOSQUITTO_PLUGIN", prefix.join("mosquitto_spanlog.so"));
+    Ok(())
+}
+
 /// Installs the wheel in a new virtual environment, and returns the path of its interpreter.
 pub fn python(step: &Step) -> Result<PathBuf> {
     tools::pip(step, "wheel")?;

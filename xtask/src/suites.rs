@@ -50,6 +50,7 @@ const SUITES: &[Suite] = &{
         row(System, "chaos", chaos, "groups on etcd in namespaces, with faults of all kinds"),
         row(System, "cluster", cluster, "replication with RocketMQ's masters and slaves"),
         row(System, "mqtt", mqtt, "brokers/mqtt, and the tests of aedes"),
+        row(System, "mosquitto", mosquitto, "brokers/mosquitto in Debian's Mosquitto 2.1"),
         row(System, "celery", celery, "kombu's integration suite, and Celery around kills"),
         row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
         row(System, "counts", counts, "the instructions of an append, a read, a push and a job"),
@@ -220,8 +221,10 @@ fn languages(step: &Step) -> Result<()> {
 fn lints(step: &Step) -> Result<()> {
     let sh = &step.sh;
     tools::pip(step, "test")?;
-    let python =
-        ["tests/c", "tests/celery", "tests/cluster", "tests/cross_language", "tests/monitoring"];
+    let tests = ["c", "celery", "cluster", "cross_language", "monitoring"];
+    let mut python = tests.map(|name| format!("tests/{name}")).to_vec();
+    python.push("brokers/mosquitto".to_owned());
+    let python = &python;
     let ruff = ["--no-cache", "--config", "bindings-python/pyproject.toml"];
     step.check("format of Python tests", cmd!(sh, "ruff format --check {ruff...} {python...}"));
     step.check("lints of Python tests", cmd!(sh, "ruff check {ruff...} {python...}"));
@@ -325,9 +328,16 @@ fn celery(step: &Step) -> Result<()> {
     pytest(step, &python, &["--quiet", "--numprocesses=4", "--dist=worksteal"])
 }
 
+fn mosquitto(step: &Step) -> Result<()> {
+    step.sh.set_var("SPANLOG", packages::command(step)?);
+    packages::mosquitto_plugin(step)?;
+    step.sh.change_dir("brokers/mosquitto/tests");
+    parallel_pytest(step, "3", &[])
+}
+
 fn mqtt(step: &Step) -> Result<()> {
     let sh = &step.sh;
-    tools::system(step, &[tools::MOSQUITTO, tools::OPENSSL])?;
+    tools::system(step, &[tools::MOSQUITTO])?;
     sh.set_var("SPANLOG_COMMAND", packages::command(step)?);
     let home = packages::mqtt(step)?;
     step.run(cmd!(sh, "cp -r brokers/mqtt/test {home}"))?;

@@ -55,6 +55,7 @@ pub const JAVA: Tool = tool(
 );
 pub const MOSQUITTO: Tool =
     tool("the clients of mosquitto", "command -v mosquitto_pub", "mosquitto-clients");
+pub const LIBCRYPTO: Tool = tool("libcrypto", "test -e /usr/include/openssl/sha.h", "libssl-dev");
 pub const NODE: Tool = tool(
     "npm and Node.js 20.17 or later",
     r#"command -v npm && printf '%s\n' v20.17 "$(node --version)" | sort -CV"#,

@@ -29,8 +29,8 @@ pub const BUILD: &[&str] = &[
 type Comparison = fn(&Step) -> Result<()>;
 
 /// The comparisons of brokers. They run only by name, and print tables of their own.
-const BROKERS: [(&str, Comparison); 3] =
-    [("rocketmq", rocketmq), ("mqtt", mqtt), ("celery", celery)];
+const BROKERS: [(&str, Comparison); 4] =
+    [("rocketmq", rocketmq), ("mosquitto", mosquitto), ("mqtt", mqtt), ("celery", celery)];
 
 /// A benchmark that runs for longer is ended.
 const TIMEOUT: &str = "5m";
@@ -213,6 +213,12 @@ fn rocketmq(step: &Step) -> Result<()> {
         .env("SPANLOG_ROCKETMQ", packages::rocketmq_broker(step)?)
         .env("PYTHONPATH", environment::root().join("brokers/rocketmq/tests"));
     step.run_in_terminal(benchmark)
+}
+
+fn mosquitto(step: &Step) -> Result<()> {
+    packages::mosquitto_plugin(step)?;
+    let benchmark = cmd!(step.sh, "python3 brokers/mosquitto/bench.py");
+    step.run_in_terminal(benchmark.env("PYTHONPATH", "brokers/mosquitto/tests"))
 }
 
 fn mqtt(step: &Step) -> Result<()> {

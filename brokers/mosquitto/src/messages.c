@@ -1,0 +1,157 @@
+#include "messages.h"
+
+#include <inttypes.h>
+#include <search.h>
+#include <stdlib.h>
+
+#include "format.h"
+#include "notices.h"
+
+/** The length of a record without its body, about. */
+enum { RECORD_OVERHEAD = 130 };
+
+static int compare_ids(const void *left, const void *right) {
+    uint64_t first = ((const struct message *)left)->id;
+    uint64_t second = ((const struct message *)right)->id;
+    return (first > second) - (first < second);
+}
+
+struct message *messages_find(const struct messages *messages, uint64_t id) {
+    struct message **found = tfind(&(struct message){.id = id}, &messages->tree, compare_ids);
+    return found ? *found : NULL;
+}
+
+struct message *messages_insert(struct messages *messages, uint64_t id) {
+    struct message *message = malloc(sizeof *message);
+    if (!message) return NULL;
+    *message = (struct message){.id = id, .offset = NOWHERE};
+    struct message **found = tsearch(message, &messages->tree, compare_ids);
+    if (!found || *found != message) free(message);
+    return found ? *found : NULL;
+}
+
+void messages_place(struct messages *messages, struct message *message, uint64_t offset,
+                    size_t len) {
+    if (message->offset == IN_TABLE) {
+        messages->table_bytes -= message->bytes;
+        table_remove(messages->table, message_key(message->id).text);
+    } else {
+        messages->log_bytes -= message->bytes;
+    }
+    message->offset = offset;
+    message->bytes = offset == NOWHERE ? 0 : (uint32_t)(len + RECORD_OVERHEAD);
+    if (offset == IN_TABLE) {
+        messages->table_bytes += message->bytes;
+    } else {
+        messages->log_bytes += message->bytes;
+    }
+}
+
+/** Returns the offset of the new record, or NOWHERE. */
+static uint64_t append(struct messages *messages, spanlog_bytes body) {
+    spanlog_message record = SPANLOG_MESSAGE_INIT;
+    record.topic = MESSAGE_TOPIC;
+    record.body = body.data;
+    record.body_len = body.len;
+    spanlog_receipt receipt;
+    spanlog_error *error = NULL;
+    bool was_refused = messages->is_refused;
+    messages->is_refused =
+        spanlog_store_append(messages->table->store, &record, &receipt, &error) < 0;
+    if (!messages->is_refused) {
+        messages->end = receipt.end;
+        return receipt.queue_offset;
+    }
+    if (was_refused) {
+        spanlog_error_free(error);
+    } else {
+        notice_error("append to the log", error);
+    }
+    return NOWHERE;
+}
+
+bool messages_append(struct messages *messages, struct message *message, spanlog_bytes encoded) {
+    uint64_t offset = append(messages, encoded);
+    if (offset != NOWHERE) messages_place(messages, message, offset, encoded.len);
+    return offset != NOWHERE;
+}
+
+bool messages_probe(struct messages *messages) {
+    return append(messages, (spanlog_bytes){"", 1}) != NOWHERE;
+}
+
+void messages_add(struct messages *messages, uint64_t id, const struct buffer *encoded) {
+    struct message *message = encoded->has_failed ? NULL : messages_insert(messages, id);
+    if (!message) {
+        notice(MOSQ_LOG_ERR, "out of memory: a restart loses a message");
+        return;
+    }
+    if (!messages_append(messages, message, (spanlog_bytes){encoded->data, encoded->len})) {
+        messages_place(messages, message, IN_TABLE, encoded->len);
+        table_set(messages->table, message_key(id).text, encoded);
+    }
+    messages->changed_bytes += message->bytes;
+}
+
+void messages_release(struct messages *messages, uint64_t id) {
+    struct message *message = messages_find(messages, id);
+    // The last one of the list refers to itself, so that none is released twice.
+    if (!message || message->next) return;
+    message->next = messages->released ? messages->released : message;
+    messages->released = message;
+}
+
+void messages_collect(struct messages *messages) {
+    while (messages->released) {
+        struct message *message = messages->released;
+        messages->released = message->next == message ? NULL : message->next;
+        messages->changed_bytes += message->bytes;
+        messages_place(messages, message, NOWHERE, 0);
+        tdelete(message, &messages->tree, compare_ids);
+        free(message);
+    }
+}
+
+void messages_free(struct messages *messages) {
+    while (messages->tree) {
+        struct message *root = *(struct message **)messages->tree;
+        tdelete(root, &messages->tree, compare_ids);
+        free(root);
+    }
+}
+
+spanlog_status messages_read(spanlog_store *store, uint64_t *offset, record_visitor *visit,
+                             void *context) {
+    spanlog_batch *batch = NULL;
+    spanlog_error *error = NULL;
+    spanlog_status status =
+        spanlog_store_read(store, MESSAGE_TOPIC, 0, *offset, NULL, &batch, &error);
+    if (status == SPANLOG_STATUS_CORRUPT || status == SPANLOG_STATUS_GONE) {
+        notice(MOSQ_LOG_WARNING, "skipping record %" PRIu64 ": %s", *offset,
+               spanlog_error_message(error));
+        spanlog_error_free(error);
+        ++*offset;
+        return SPANLOG_STATUS_OK;
+    }
+    if (status < 0) {
+        notice_error("read the log", error);
+        return status;
+    }
+    spanlog_batch_info info = SPANLOG_BATCH_INFO_INIT;
+    spanlog_batch_get_info(batch, &info, NULL);
+    size_t count = 0;
+    const spanlog_message_view *records = spanlog_batch_messages(batch, &count);
+    // An empty batch also tells where to continue after offsets without records.
+    status = info.next > *offset ? SPANLOG_STATUS_OK : SPANLOG_STATUS_END;
+    *offset = info.next;
+    for (size_t index = 0; index < count && status == SPANLOG_STATUS_OK; index++) {
+        const spanlog_message_view *record = &records[index];
+        struct reader body = {record->body.data, record->body.len, false};
+        if (!visit(context, reader_number(&body), record)) {
+            *offset = record->queue_offset;
+            status = SPANLOG_STATUS_END;
+        }
+    }
+    spanlog_batch_free(batch);
+    return status;
+}

@@ -1,0 +1,9 @@
+/* Opens the store with the options `plugin_opt_NAME VALUE` of mosquitto.conf. */
+#pragma once
+
+#include <mosquitto.h>
+
+#include "storage.h"
+
+/** See storage_open(). */
+bool open_with_options(struct storage *storage, const struct mosquitto_opt *options, int count);

@@ -1,0 +1,366 @@
+/* The entry points of the plugin, and what it does for each event of Mosquitto. */
+
+#include <string.h>
+#include <time.h>
+
+#include "format.h"
+#include "notices.h"
+#include "options.h"
+#include "restore.h"
+#include "wills.h"
+
+#define EXPORT __attribute__((visibility("default")))
+
+/** Mosquitto calls the plugin in one thread. */
+struct plugin {
+    mosquitto_plugin_id_t *id;
+    struct storage storage;
+    /** The value that is being encoded. Empty between events. */
+    struct buffer value;
+    /** The sequence number of the next delivery. */
+    uint64_t sequence;
+    bool has_ticked;
+    /** The client with a session that has disconnected last, until its will is removed. */
+    char *offline_id;
+    /** The connection that is ending was never accepted, so its id is not its own. */
+    bool is_stranger;
+};
+
+static void set(struct plugin *plugin, const char *key) {
+    table_set(&plugin->storage.table, key, &plugin->value);
+    plugin->storage.messages.changed_bytes += strlen(key) + plugin->value.len;
+    buffer_clear(&plugin->value);
+}
+
+static void unset(struct plugin *plugin, const char *key) {
+    table_remove(&plugin->storage.table, key);
+}
+
+/* Messages ==================================================================================== */
+
+static void add_message(struct plugin *plugin, void *event) {
+    struct mosquitto_evt_persist_base_msg *message = event;
+    encode_message(&plugin->value, &message->data);
+    messages_add(&plugin->storage.messages, message->data.store_id, &plugin->value);
+}
+
+static void delete_message(struct plugin *plugin, void *event) {
+    struct mosquitto_evt_persist_base_msg *message = event;
+    messages_release(&plugin->storage.messages, message->data.store_id);
+}
+
+static void set_retained(struct plugin *plugin, void *event) {
+    struct mosquitto_evt_persist_retain_msg *retained = event;
+    buffer_put_number(&plugin->value, retained->store_id);
+    buffer_put_text(&plugin->value, retained->topic);
+    set(plugin, named_key(RETAINED, retained->topic).text);
+}
+
+static void delete_retained(struct plugin *plugin, void *event) {
+    struct mosquitto_evt_persist_retain_msg *retained = event;
+    unset(plugin, named_key(RETAINED, retained->topic).text);
+}
+
+/** Its later changes are not saved, because Mosquitto cannot restore them. */
+static void add_delivery(struct plugin *plugin, void *event) {
+    struct mosquitto_evt_persist_client_msg *delivery = event;
+    encode_delivery(&plugin->value, &delivery->data, plugin->sequence++);
+    set(plugin, delivery_key(&delivery->data).text);
+}
+
+static void delete_delivery(struct plugin *plugin, void *event) {
+    struct mosquitto_evt_persist_client_msg *delivery = event;
+    unset(plugin, delivery_key(&delivery->data).text);
+}
+
+/* Sessions ==================================================================================== */
+
+static void add_session(struct plugin *plugin, void *event) {
+    struct mosquitto_evt_persist_client *session = event;
+    encode_session(&plugin->value, &session->data);
+    set(plugin, named_key(SESSIONS, session->data.clientid).text);
+}
+
+static void update_session(struct plugin *plugin, void *event) {
+    const char *id = ((struct mosquitto_evt_persist_client *)event)->data.clientid;
+    if (!id || plugin->is_stranger) return;
+    // Mosquitto also announces clients without a session.
+    struct key key = named_key(SESSIONS, id);
+    if (table_get(&plugin->storage.table, key.text, NULL)) add_session(plugin, event);
+}
+
+static void delete_session(struct plugin *plugin, void *event) {
+    const char *id = ((struct mosquitto_evt_persist_client *)event)->data.clientid;
+    // First, so that a start removes the rest.
+    unset(plugin, named_key(SESSIONS, id).text);
+    table_remove_all(&plugin->storage.table, session_prefix(id).text);
+}
+
+static void add_subscription(struct plugin *plugin, void *event) {
+    struct mosquitto_evt_persist_subscription *subscription = event;
+    encode_subscription(&plugin->value, &subscription->data);
+    set(plugin, subscription_key(&subscription->data).text);
+}
+
+static void delete_subscription(struct plugin *plugin, void *event) {
+    struct mosquitto_evt_persist_subscription *subscription = event;
+    unset(plugin, subscription_key(&subscription->data).text);
+}
+
+static void add_will(struct plugin *plugin, void *event) {
+    if (plugin->is_stranger) return;
+    struct will will = {.message = ((struct mosquitto_evt_persist_will_msg *)event)->data};
+    struct mosquitto *client = mosquitto_client(will.message.clientid);
+    will.username = mosquitto_client_username(client);
+    will.port = (uint16_t)mosquitto_client_port(client);
+    encode_will(&plugin->value, &will);
+    set(plugin, named_key(WILLS, will.message.clientid).text);
+}
+
+static void remove_will(struct plugin *plugin, const char *client_id) {
+    struct key key = named_key(WILLS, client_id);
+    // Most clients have none, and should cause no write.
+    if (table_get(&plugin->storage.table, key.text, NULL)) unset(plugin, key.text);
+}
+
+static void delete_will(struct plugin *plugin, void *event) {
+    const char *id = ((struct mosquitto_evt_persist_will_msg *)event)->data.clientid;
+    if (id && !plugin->is_stranger) remove_will(plugin, id);
+}
+
+/** Otherwise a failed login would change the session and the will of the id that it has given. */
+static void check_stranger(struct plugin *plugin, const struct mosquitto *client) {
+    const char *id = mosquitto_client_id(client);
+    plugin->is_stranger = !id || mosquitto_client(id) != client;
+}
+
+static void disconnect(struct plugin *plugin, void *event) {
+    check_stranger(plugin, ((struct mosquitto_evt_disconnect *)event)->client);
+}
+
+/** Removes the will of `offline_id`, which was published or canceled, unless it is delayed. */
+static void complete_disconnection(struct plugin *plugin) {
+    if (!plugin->offline_id) return;
+    struct mosquitto_client session;
+    if (get_session(&plugin->storage.table, plugin->offline_id, &session)) {
+        if (session.will_delay_time < time(NULL)) remove_will(plugin, plugin->offline_id);
+        free_session(&session);
+    }
+    mosquitto_free(plugin->offline_id);
+    plugin->offline_id = NULL;
+}
+
+/**
+ * After this event, Mosquitto publishes the will, and announces when the session expires. It
+ * announces nothing for an endless session, even if an earlier connection had set another interval.
+ */
+static void go_offline(struct plugin *plugin, void *event) {
+    complete_disconnection(plugin);
+    struct mosquitto *client = ((struct mosquitto_evt_client_offline *)event)->client;
+    const char *id = mosquitto_client_id(client);
+    check_stranger(plugin, client);
+    struct mosquitto_client session;
+    if (plugin->is_stranger || !get_session(&plugin->storage.table, id, &session)) return;
+    plugin->offline_id = mosquitto_strdup(id);
+    if (plugin->has_ticked && session.session_expiry_interval != MQTT_SESSION_EXPIRY_NEVER) {
+        session.session_expiry_interval = MQTT_SESSION_EXPIRY_NEVER;
+        encode_session(&plugin->value, &session);
+        set(plugin, named_key(SESSIONS, id).text);
+    }
+    free_session(&session);
+}
+
+/**
+ * Mosquitto does not announce that a client has resumed its session. After a crash, the session
+ * would expire by the time of its last disconnection, and its canceled will would be published.
+ */
+static void resume_session(struct plugin *plugin, void *event) {
+    struct mosquitto *client = ((struct mosquitto_evt_connect *)event)->client;
+    const char *id = mosquitto_client_id(client);
+    plugin->is_stranger = false;
+    complete_disconnection(plugin);
+    remove_will(plugin, id);
+    struct mosquitto_client saved;
+    if (!get_session(&plugin->storage.table, id, &saved)) return;
+    struct mosquitto_client resumed = saved;
+    resumed.username = (char *)mosquitto_client_username(client);
+    resumed.listener_port = (uint16_t)mosquitto_client_port(client);
+    resumed.session_expiry_time = 0;
+    resumed.will_delay_time = 0;
+    encode_session(&plugin->value, &resumed);
+    set(plugin, named_key(SESSIONS, id).text);
+    free_session(&saved);
+}
+
+/* Callbacks =================================================================================== */
+
+/** Defines a callback that calls `handler` with the lock held. */
+#define LOCKED(handler)                                                                            \
+    static int on_##handler(int number, void *event, void *plugin) {                               \
+        (void)number;                                                                              \
+        return call_locked(plugin, event, handler);                                                \
+    }
+
+static int call_locked(struct plugin *plugin, void *event, void handler(struct plugin *, void *)) {
+    storage_lock(&plugin->storage);
+    handler(plugin, event);
+    storage_unlock(&plugin->storage);
+    buffer_clear(&plugin->value);
+    return MOSQ_ERR_SUCCESS;
+}
+
+// One callback cannot serve all events: Mosquitto 2.1.2 gives both events of wills one number.
+LOCKED(add_message)
+LOCKED(delete_message)
+LOCKED(set_retained)
+LOCKED(delete_retained)
+LOCKED(add_delivery)
+LOCKED(delete_delivery)
+LOCKED(add_session)
+LOCKED(update_session)
+LOCKED(delete_session)
+LOCKED(resume_session)
+LOCKED(go_offline)
+LOCKED(disconnect)
+LOCKED(add_subscription)
+LOCKED(delete_subscription)
+LOCKED(add_will)
+LOCKED(delete_will)
+
+/** Refuses a message that could not be saved. This is the last chance before it is acknowledged. */
+static int on_publish(int number, void *event, void *context) {
+    (void)number;
+    struct storage *storage = &((struct plugin *)context)->storage;
+    struct mosquitto_evt_message *message = event;
+    // A retained message without a payload deletes the previous one.
+    bool needs_room = message->retain ? message->payloadlen > 0 : message->qos > 0;
+    if (!needs_room) return MOSQ_ERR_SUCCESS;
+    size_t bytes = message->payloadlen + strlen(message->topic) +
+                   mosquitto_property_get_length_all(message->properties);
+    if (bytes > storage_max_bytes(storage)) {
+        notice(MOSQ_LOG_WARNING, "refusing a message of %zu bytes: the limit is %zu, half of "
+               "plugin_opt_segment_size", bytes, storage_max_bytes(storage));
+    } else {
+        storage_lock(storage);
+        bool is_accepted = storage_accepts(storage, bytes);
+        storage_unlock(storage);
+        if (is_accepted) return MOSQ_ERR_SUCCESS;
+    }
+    // An acknowledgement of MQTT 3 cannot report an error, so the connection has to end.
+    bool can_report = message->qos == 0 || mosquitto_client_protocol_version(message->client) == 5;
+    return can_report ? MOSQ_ERR_QUOTA_EXCEEDED : MOSQ_ERR_ADMINISTRATIVE_ACTION;
+}
+
+/** Called in each iteration of the event loop. */
+static int on_tick(int number, void *event, void *context) {
+    (void)number;
+    (void)event;
+    struct plugin *plugin = context;
+    plugin->is_stranger = false;
+    if (!plugin->has_ticked) {
+        wills_trigger(&plugin->storage.table);
+        plugin->has_ticked = true;
+    }
+    if (plugin->storage.messages.released || plugin->offline_id) {
+        storage_lock(&plugin->storage);
+        complete_disconnection(plugin);
+        messages_collect(&plugin->storage.messages);
+        storage_unlock(&plugin->storage);
+    }
+    notices_deliver();
+    return MOSQ_ERR_SUCCESS;
+}
+
+static const struct {
+    int event;
+    MOSQ_FUNC_generic_callback call;
+} CALLBACKS[] = {
+    {MOSQ_EVT_PERSIST_BASE_MSG_ADD, on_add_message},
+    {MOSQ_EVT_PERSIST_BASE_MSG_DELETE, on_delete_message},
+    {MOSQ_EVT_PERSIST_RETAIN_MSG_SET, on_set_retained},
+    {MOSQ_EVT_PERSIST_RETAIN_MSG_DELETE, on_delete_retained},
+    {MOSQ_EVT_PERSIST_CLIENT_MSG_ADD, on_add_delivery},
+    {MOSQ_EVT_PERSIST_CLIENT_MSG_DELETE, on_delete_delivery},
+    {MOSQ_EVT_PERSIST_CLIENT_ADD, on_add_session},
+    {MOSQ_EVT_PERSIST_CLIENT_UPDATE, on_update_session},
+    {MOSQ_EVT_PERSIST_CLIENT_DELETE, on_delete_session},
+    {MOSQ_EVT_CONNECT, on_resume_session},
+    {MOSQ_EVT_CLIENT_OFFLINE, on_go_offline},
+    {MOSQ_EVT_DISCONNECT, on_disconnect},
+    {MOSQ_EVT_PERSIST_SUBSCRIPTION_ADD, on_add_subscription},
+    {MOSQ_EVT_PERSIST_SUBSCRIPTION_DELETE, on_delete_subscription},
+    {MOSQ_EVT_PERSIST_WILL_ADD, on_add_will},
+    {MOSQ_EVT_PERSIST_WILL_DELETE, on_delete_will},
+    {MOSQ_EVT_MESSAGE_IN, on_publish},
+    {MOSQ_EVT_TICK, on_tick},
+};
+
+/* Entry points ================================================================================ */
+
+static bool register_callbacks(struct plugin *plugin) {
+    for (size_t index = 0; index < sizeof CALLBACKS / sizeof *CALLBACKS; index++) {
+        int event = CALLBACKS[index].event;
+        if (mosquitto_callback_register(plugin->id, event, CALLBACKS[index].call, NULL, plugin)) {
+            notice(MOSQ_LOG_ERR, "cannot register for event %d: it needs Mosquitto 2.1", event);
+            return false;
+        }
+    }
+    return true;
+}
+
+static void stop(struct plugin *plugin) {
+    for (size_t index = 0; index < sizeof CALLBACKS / sizeof *CALLBACKS; index++) {
+        int event = CALLBACKS[index].event;
+        mosquitto_callback_unregister(plugin->id, event, CALLBACKS[index].call, NULL);
+    }
+    if (plugin->storage.store) storage_close(&plugin->storage);
+    spanlog_set_logger(SPANLOG_LOG_LEVEL_WARN, NULL, NULL);
+    notices_deliver();
+    mosquitto_free(plugin->offline_id);
+    buffer_free(&plugin->value);
+    mosquitto_free(plugin);
+}
+
+EXPORT int mosquitto_plugin_version(int count, const int *versions) {
+    while (count-- > 0) {
+        if (versions[count] == 5) return 5;
+    }
+    return -1;
+}
+
+/**
+ * Restores here and not in the event for that, whose errors Mosquitto ignores. It would start
+ * without its sessions if the store were unreadable.
+ */
+EXPORT int mosquitto_plugin_init(mosquitto_plugin_id_t *id, void **context,
+                                 struct mosquitto_opt *options, int count) {
+    struct plugin *plugin = mosquitto_calloc(1, sizeof *plugin);
+    if (!plugin) return MOSQ_ERR_NOMEM;
+    plugin->id = id;
+    mosquitto_plugin_set_info(id, "spanlog", SPANLOG_VERSION);
+    spanlog_set_logger(SPANLOG_LOG_LEVEL_WARN, notice_from_store, NULL);
+    struct storage *storage = &plugin->storage;
+    if (!open_with_options(storage, options, count) || !restore(storage, &plugin->sequence) ||
+        !wills_restore(&storage->table) || !storage_start(storage) || !register_callbacks(plugin)) {
+        stop(plugin);
+        return MOSQ_ERR_UNKNOWN;
+    }
+    notices_deliver();
+    *context = plugin;
+    return MOSQ_ERR_SUCCESS;
+}
+
+EXPORT int mosquitto_plugin_cleanup(void *context, struct mosquitto_opt *options, int count) {
+    (void)options;
+    (void)count;
+    struct plugin *plugin = context;
+    if (!plugin) return MOSQ_ERR_SUCCESS;
+    if (plugin->has_ticked) {
+        // Mosquitto has published all wills.
+        storage_lock(&plugin->storage);
+        table_remove_all(&plugin->storage.table, WILLS);
+        storage_unlock(&plugin->storage);
+    }
+    stop(plugin);
+    return MOSQ_ERR_SUCCESS;
+}

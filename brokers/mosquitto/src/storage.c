@@ -1,0 +1,289 @@
+#include "storage.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include "format.h"
+#include "notices.h"
+
+/** The thread makes a round whenever messages of this fraction of a segment have changed. */
+enum { ROUNDS_PER_SEGMENT = 16 };
+
+/** Each deletion flushes several files, so it waits for this many segments if there is room. */
+enum { SEGMENTS_PER_TRIM = 4 };
+
+/** How much of the oldest segment may move to the table, if the log has no room for copies. */
+enum { MAX_TABLE_BYTES = 4 << 20 };
+
+static bool is_refusing(const struct storage *storage) {
+    return storage->room == ROOM_NONE || storage->messages.is_refused ||
+           !table_is_healthy(&storage->table);
+}
+
+static bool has_work(const struct storage *storage) {
+    uint64_t changed = storage->messages.changed_bytes - storage->seen_bytes;
+    return !storage->is_running || changed > storage->segment_size / ROUNDS_PER_SEGMENT ||
+           (is_refusing(storage) && !storage->is_retrying);
+}
+
+void storage_lock(struct storage *storage) {
+    pthread_mutex_lock(&storage->lock);
+}
+
+void storage_unlock(struct storage *storage) {
+    bool wakes = has_work(storage);
+    pthread_mutex_unlock(&storage->lock);
+    if (wakes) pthread_cond_signal(&storage->has_work);
+}
+
+size_t storage_max_bytes(const struct storage *storage) {
+    return storage->segment_size / 2;
+}
+
+bool storage_accepts(struct storage *storage, size_t bytes) {
+    if (is_refusing(storage)) return false;
+    // If the log refuses a short message, it fits into the reserve of the table.
+    return bytes <= RESERVE_BYTES / 2 || messages_probe(&storage->messages);
+}
+
+/* Measuring =================================================================================== */
+
+static spanlog_report *get_report(spanlog_store *store, const char *name) {
+    spanlog_report *report = NULL;
+    spanlog_error *error = NULL;
+    if (spanlog_store_report(store, name, &report, &error) < 0) {
+        notice_error("measure the disks", error);
+    }
+    return report;
+}
+
+/**
+ * Returns the text from the value of the next field with this name on, or "". cJSON would use
+ * Mosquitto's allocator, which is not thread-safe. No string can contain a name with its quotes.
+ */
+#define NEXT_FIELD(json, name) find_value(json, "\"" name "\":")
+
+static const char *find_value(const char *json, const char *label) {
+    const char *found = strstr(json, label);
+    if (!found) return "";
+    found += strlen(label);
+    return found + strspn(found, " ");
+}
+
+static bool starts_with(const char *text, const char *start) {
+    return strncmp(text, start, strlen(start)) == 0;
+}
+
+/** Returns the room in the best directory. */
+static enum room measure(const struct storage *storage) {
+    spanlog_report *report = get_report(storage->store, "metrics");
+    if (!report) return ROOM_LITTLE;
+    const char *json = spanlog_report_json(report);
+    bool has_capacity = strtoull(NEXT_FIELD(json, "capacity_bytes"), NULL, 10) > 0;
+    enum room best = ROOM_NONE;
+    const char *pressure = json;
+    const char *takes_segments = json;
+    const char *available = json;
+    while (best != ROOM_MUCH && *(pressure = NEXT_FIELD(pressure, "pressure"))) {
+        takes_segments = NEXT_FIELD(takes_segments, "takes_segments");
+        available = NEXT_FIELD(available, "available_bytes");
+        bool is_relaxed = starts_with(pressure, "\"none\"");
+        if (!starts_with(takes_segments, "true")) continue;
+        if (!is_relaxed && !starts_with(pressure, "\"clean\"")) continue;
+        uint64_t segments = strtoull(available, NULL, 10) / storage->segment_size;
+        bool is_much = is_relaxed && !has_capacity && segments > 8 * SEGMENTS_PER_TRIM;
+        best = is_much ? ROOM_MUCH : ROOM_LITTLE;
+    }
+    spanlog_report_free(report);
+    return best;
+}
+
+/* Reclaiming space ============================================================================ */
+
+/** Returns true if enough of the log is obsolete to justify copying the messages at its start. */
+static bool should_copy(const struct storage *storage) {
+    uint64_t length = storage->messages.end - storage->front_position;
+    uint64_t live = storage->messages.log_bytes;
+    uint64_t tolerated = is_refusing(storage) ? live / 8 : 2 * live + storage->segment_size;
+    return length > live + tolerated + storage->segment_size &&
+           storage->front_position < storage->copy_limit;
+}
+
+/** Copies a message to the end of the log, or to the table. Returns false if both are full. */
+static bool copy(struct storage *storage, struct message *message, spanlog_bytes encoded) {
+    struct messages *messages = &storage->messages;
+    if (messages_append(messages, message, encoded)) return true;
+    if (messages->table_bytes + encoded.len > MAX_TABLE_BYTES) return false;
+    struct key key = message_key(message->id);
+    if (spanlog_store_set_state(storage->store, key.text, &encoded, NULL) < 0) return false;
+    messages_place(messages, message, IN_TABLE, encoded.len);
+    return true;
+}
+
+/** Moves the front past a record, unless that is still needed. Stops at the goal. */
+static bool pass(void *context, uint64_t id, const spanlog_message_view *record) {
+    struct storage *storage = context;
+    if (storage->front_position >= storage->goal) return false;
+    storage_lock(storage);
+    struct message *message = messages_find(&storage->messages, id);
+    bool is_obsolete = !message || message->offset != record->queue_offset;
+    // The saved table may refer to a message that Mosquitto has released.
+    bool can_pass = storage->is_running && table_is_saved(&storage->table) &&
+                    (is_obsolete || (should_copy(storage) && copy(storage, message, record->body)));
+    pthread_mutex_unlock(&storage->lock);
+    storage->front_position = record->position + (can_pass ? record->record.len : 0);
+    return can_pass;
+}
+
+/** Deletes the oldest segments if that is possible and worthwhile. Returns true if it has. */
+static bool reclaim(struct storage *storage) {
+    spanlog_store *store = storage->store;
+    uint64_t segments = storage->room == ROOM_MUCH ? SEGMENTS_PER_TRIM : 1;
+    storage->goal = storage->start + segments * storage->segment_size;
+    while (messages_read(store, &storage->front_offset, pass, storage) == SPANLOG_STATUS_OK) {}
+    if (storage->front_position < storage->goal) return false;
+    uint64_t old_start = storage->start;
+    spanlog_error *error = NULL;
+    // A power failure must not lose the copies once the originals are gone.
+    if (spanlog_store_flush(store, &error) < 0 ||
+        spanlog_store_trim(store, storage->front_position, &storage->start, &error) < 0) {
+        notice_error("delete obsolete records", error);
+    }
+    return storage->start > old_start;
+}
+
+static void move_to_log(void *context, const char *key, struct reader value) {
+    (void)key;
+    struct messages *messages = context;
+    spanlog_bytes encoded = {value.data, value.len};
+    struct message *message = messages_find(messages, reader_number(&value));
+    if (message && message->offset == IN_TABLE) messages_append(messages, message, encoded);
+}
+
+/* The thread ================================================================================== */
+
+/** Finds out whether publishers can be accepted. */
+static void review(struct storage *storage) {
+    enum room room = measure(storage);
+    storage_lock(storage);
+    struct messages *messages = &storage->messages;
+    if (storage->seen_bytes != messages->changed_bytes) storage->copy_limit = messages->end;
+    storage->seen_bytes = messages->changed_bytes;
+    storage->room = room;
+    table_retry(&storage->table);
+    if (messages->is_refused) messages_probe(messages);
+    if (!is_refusing(storage) && messages->table_bytes > 0) {
+        table_scan(&storage->table, MESSAGES, move_to_log, messages);
+    }
+    if (storage->is_retrying != is_refusing(storage)) {
+        storage->is_retrying = is_refusing(storage);
+        const char *refusal = "refusing publishers: the disks are nearly full, or have failed";
+        notice(MOSQ_LOG_WARNING, "%s", storage->is_retrying ? refusal : "accepting publishers");
+    }
+    pthread_mutex_unlock(&storage->lock);
+}
+
+/** Waits for the next round. Returns false if the store is being closed. */
+static bool wait_for_work(struct storage *storage) {
+    struct timespec deadline;
+    clock_gettime(CLOCK_MONOTONIC, &deadline);
+    deadline.tv_sec++;
+    storage_lock(storage);
+    while (!has_work(storage)) {
+        if (!storage->is_retrying) {
+            pthread_cond_wait(&storage->has_work, &storage->lock);
+        } else if (pthread_cond_timedwait(&storage->has_work, &storage->lock, &deadline) != 0) {
+            break;
+        }
+    }
+    bool is_running = storage->is_running;
+    pthread_mutex_unlock(&storage->lock);
+    return is_running;
+}
+
+static void *run(void *storage) {
+    while (reclaim(storage) || wait_for_work(storage)) review(storage);
+    return NULL;
+}
+
+/* Opening and closing ========================================================================= */
+
+/** Fails if the state is unreadable, or belongs to another program or release. */
+static bool check_format(struct storage *storage) {
+    char found[64] = "";
+    size_t len = 0;
+    spanlog_error *error = NULL;
+    spanlog_status status =
+        spanlog_store_state(storage->store, FORMAT_KEY, found, sizeof found - 1, &len, &error);
+    if (status == SPANLOG_STATUS_END) {
+        spanlog_bytes version = {FORMAT_VERSION, strlen(FORMAT_VERSION)};
+        status = spanlog_store_set_state(storage->store, FORMAT_KEY, &version, &error);
+    } else if (status == SPANLOG_STATUS_OK && strcmp(found, FORMAT_VERSION) != 0) {
+        notice(MOSQ_LOG_ERR, "the store has the format \"%s\", expected \"%s\"", found,
+               FORMAT_VERSION);
+        return false;
+    }
+    if (status < 0) notice_error("use the state", error);
+    return status >= 0;
+}
+
+bool storage_open(struct storage *storage, const char *root, const char *const *options) {
+    *storage = (struct storage){.messages.table = &storage->table};
+    pthread_mutex_init(&storage->lock, NULL);
+    pthread_condattr_t attributes;
+    pthread_condattr_init(&attributes);
+    pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
+    pthread_cond_init(&storage->has_work, &attributes);
+    pthread_condattr_destroy(&attributes);
+
+    spanlog_watermarks watermarks;
+    spanlog_error *error = NULL;
+    if (spanlog_store_open(root, options, &storage->store, &error) < 0 ||
+        spanlog_store_watermarks(storage->store, &watermarks, &error) < 0) {
+        notice_error("open the store", error);
+        return false;
+    }
+    storage->table.store = storage->store;
+    storage->start = watermarks.start;
+    storage->front_position = watermarks.start;
+    storage->copy_limit = watermarks.appended;
+    storage->messages.end = watermarks.appended;
+
+    spanlog_report *inspection = get_report(storage->store, "inspection");
+    if (!inspection) return false;
+    const char *segment_size = NEXT_FIELD(spanlog_report_json(inspection), "segment_size");
+    storage->segment_size = strtoull(segment_size, NULL, 10);
+    spanlog_report_free(inspection);
+    return check_format(storage);
+}
+
+bool storage_start(struct storage *storage) {
+    review(storage);
+    storage->is_running = true;
+    int code = pthread_create(&storage->thread, NULL, run, storage);
+    if (code != 0) {
+        notice(MOSQ_LOG_ERR, "cannot start a thread: %s", strerror(code));
+        storage->is_running = false;
+    }
+    return code == 0;
+}
+
+void storage_close(struct storage *storage) {
+    storage_lock(storage);
+    bool was_running = storage->is_running;
+    storage->is_running = false;
+    storage_unlock(storage);
+    if (was_running) {
+        pthread_join(storage->thread, NULL);
+        messages_collect(&storage->messages);
+        table_retry(&storage->table);
+    }
+    if (!table_is_saved(&storage->table)) notice(MOSQ_LOG_ERR, "the last changes are lost");
+    spanlog_error *error = NULL;
+    if (spanlog_store_close(storage->store, &error) < 0) notice_error("close the store", error);
+    table_free(&storage->table);
+    messages_free(&storage->messages);
+    pthread_cond_destroy(&storage->has_work);
+    pthread_mutex_destroy(&storage->lock);
+}

@@ -1,0 +1,175 @@
+#include "table.h"
+
+#include <mosquitto.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "notices.h"
+
+#define RESERVE_KEY "reserve"
+
+enum { PAGE_ENTRIES = 256, PAGE_BYTES = 64 << 10, MAX_KEY_BYTES = 1024 };
+
+/** An update has at most 32 MiB. It may exceed this by one change. */
+enum { UPDATE_BYTES = 16 << 20 };
+
+static spanlog_state_entry *waiting(const struct table *table) {
+    return (spanlog_state_entry *)table->waiting.data;
+}
+
+static size_t waiting_count(const struct table *table) {
+    return table->waiting.len / sizeof(spanlog_state_entry);
+}
+
+bool table_is_saved(const struct table *table) {
+    return waiting_count(table) == 0;
+}
+
+bool table_is_healthy(const struct table *table) {
+    return table->has_reserve && table_is_saved(table);
+}
+
+static bool update(struct table *table, const spanlog_state_entry *changes, size_t count,
+                   spanlog_error **error) {
+    return spanlog_store_update_state(table->store, changes, count, NULL, 0, 0, 0, NULL, error) ==
+           SPANLOG_STATUS_OK;
+}
+
+static bool save(struct table *table, spanlog_state_entry change) {
+    spanlog_error *error = NULL;
+    if (update(table, &change, 1, &error)) return true;
+    notice_error("save a change", error);
+    spanlog_state_entry both[] = {{.key = RESERVE_KEY, .is_absent = 1}, change};
+    if (!table->has_reserve || !update(table, both, 2, NULL)) return false;
+    table->has_reserve = false;
+    return true;
+}
+
+/** Keeps a copy of the change, whose value follows its key. */
+static void postpone(struct table *table, spanlog_state_entry change) {
+    size_t count = waiting_count(table);
+    char *copy = malloc(strlen(change.key) + 1 + change.value.len);
+    if (copy) {
+        char *value = stpcpy(copy, change.key) + 1;
+        if (change.value.len > 0) memcpy(value, change.value.data, change.value.len);
+        change.key = copy;
+        change.value.data = value;
+        buffer_put(&table->waiting, &change, sizeof change);
+    }
+    if (waiting_count(table) == count) {
+        notice(MOSQ_LOG_ERR, "out of memory: a restart loses a change");
+        free(copy);
+    } else if (count == 0) {
+        notice(MOSQ_LOG_ERR, "changes are only in memory until the store accepts them again");
+    }
+}
+
+static void change(struct table *table, spanlog_state_entry entry) {
+    if (!table_is_saved(table) || !save(table, entry)) postpone(table, entry);
+}
+
+void table_set(struct table *table, const char *key, const struct buffer *value) {
+    if (value->has_failed || value->len > MAX_VALUE_BYTES) {
+        notice(MOSQ_LOG_ERR, "a restart loses a value of %zu bytes, which is too long", value->len);
+        return;
+    }
+    change(table, (spanlog_state_entry){.key = key, .value = {value->data, value->len}});
+}
+
+void table_remove(struct table *table, const char *key) {
+    change(table, (spanlog_state_entry){.key = key, .is_absent = 1});
+}
+
+static void remove_entry(void *table, const char *key, struct reader value) {
+    (void)value;
+    table_remove(table, key);
+}
+
+void table_remove_all(struct table *table, const char *prefix) {
+    size_t count = waiting_count(table);
+    for (size_t index = 0; index < count; index++) {
+        spanlog_state_entry entry = waiting(table)[index];
+        bool matches = strncmp(entry.key, prefix, strlen(prefix)) == 0;
+        if (matches && !entry.is_absent) table_remove(table, entry.key);
+    }
+    table_scan(table, prefix, remove_entry, table);
+}
+
+bool table_get(struct table *table, const char *key, struct buffer *value) {
+    for (size_t index = waiting_count(table); index-- > 0;) {
+        spanlog_state_entry entry = waiting(table)[index];
+        if (strcmp(entry.key, key) != 0) continue;
+        if (value) buffer_put(value, entry.value.data, entry.value.len);
+        return !entry.is_absent;
+    }
+    size_t len = 0;
+    spanlog_status status = spanlog_store_state(table->store, key, NULL, 0, &len, NULL);
+    if (status != SPANLOG_STATUS_TOO_LARGE) return status == SPANLOG_STATUS_OK;
+    if (!value) return true;
+    char *bytes = malloc(len);
+    if (bytes) status = spanlog_store_state(table->store, key, bytes, len, &len, NULL);
+    if (status == SPANLOG_STATUS_OK) buffer_put(value, bytes, len);
+    free(bytes);
+    return status == SPANLOG_STATUS_OK;
+}
+
+static void forget_first(struct table *table, size_t count) {
+    for (size_t index = 0; index < count; index++) free((char *)waiting(table)[index].key);
+    table->waiting.len -= count * sizeof(spanlog_state_entry);
+    if (table->waiting.len == 0) {
+        buffer_free(&table->waiting);
+    } else {
+        memmove(waiting(table), waiting(table) + count, table->waiting.len);
+    }
+}
+
+void table_retry(struct table *table) {
+    // Together, because later removals may make room for the first change.
+    while (!table_is_saved(table)) {
+        size_t count = 0;
+        for (size_t bytes = 0; count < waiting_count(table) && bytes < UPDATE_BYTES; count++) {
+            spanlog_state_entry entry = waiting(table)[count];
+            bytes += sizeof entry + strlen(entry.key) + entry.value.len;
+        }
+        if (!update(table, waiting(table), count, NULL)) return;
+        forget_first(table, count);
+    }
+    if (table->has_reserve) return;
+    static char zeros[RESERVE_BYTES];
+    spanlog_state_entry reserve = {.key = RESERVE_KEY, .value = {zeros, sizeof zeros}};
+    table->has_reserve = table_get(table, RESERVE_KEY, NULL) || update(table, &reserve, 1, NULL);
+}
+
+void table_free(struct table *table) {
+    forget_first(table, waiting_count(table));
+}
+
+bool table_scan(struct table *table, const char *prefix, table_visitor *visit, void *context) {
+    char after[MAX_KEY_BYTES + 1] = "";
+    size_t capacity = PAGE_BYTES;
+    char *page = malloc(capacity);
+    spanlog_status status = SPANLOG_STATUS_OK;
+    while (page && status == SPANLOG_STATUS_OK) {
+        spanlog_state_entry entries[PAGE_ENTRIES];
+        size_t count = 0;
+        spanlog_error *error = NULL;
+        status = spanlog_store_scan_state(table->store, prefix, *after ? after : NULL, entries,
+                                          PAGE_ENTRIES, page, capacity, &count, &error);
+        if (status == SPANLOG_STATUS_TOO_LARGE && capacity == PAGE_BYTES) {
+            spanlog_error_free(error);
+            free(page);
+            capacity += MAX_VALUE_BYTES;
+            page = malloc(capacity);
+            status = SPANLOG_STATUS_OK;
+        } else if (status < 0) {
+            notice_error("read the state", error);
+        }
+        for (size_t index = 0; index < count; index++) {
+            spanlog_bytes value = entries[index].value;
+            visit(context, entries[index].key, (struct reader){value.data, value.len, false});
+        }
+        if (count > 0) strcpy(after, entries[count - 1].key);
+    }
+    free(page);
+    return status == SPANLOG_STATUS_END;
+}

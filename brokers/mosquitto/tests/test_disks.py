@@ -1,0 +1,180 @@
+"""Full disks, corrupt records, several disks, and the options."""
+
+import contextlib
+import os
+import re
+import signal
+
+import pytest
+from broker import wait_for
+from client import NEVER, V3, V5, Client, create_session, drain, retained
+
+
+def publish_until_refused(broker, version, size, at_each=lambda _count: None):
+    """Returns the payloads that were acknowledged."""
+    publisher = Client(broker, version=version)
+    sent = []
+    while publisher.publish("jobs", payload := f"{len(sent):{size}}".encode()):
+        sent.append(payload)
+        at_each(len(sent))
+    # MQTT 5 reports the refusal, and MQTT 3 cannot.
+    assert publisher.is_connected == (version == V5)
+    return sent
+
+
+def receive(broker, count):
+    """Works while publishers are refused."""
+    client = Client(broker, "worker", expiry=NEVER)
+    payloads = [message.payload for message in client.receive(count)]
+    client.unsubscribe("nothing")
+    client.disconnect()
+    return payloads
+
+
+def wait_until_accepted(broker):
+    publisher = Client(broker)
+    wait_for(lambda: publisher.publish("nobody", ""))
+
+
+@pytest.mark.parametrize("version", [V3, V5], ids=["3.1.1", "5"])
+@pytest.mark.parametrize("limit", ["disk", "capacity"])
+def test_a_full_store_refuses_publishers_until_a_subscriber_has_drained_it(
+    broker, mount, version, limit
+):
+    setting = "plugin_opt_capacity 48MiB"
+    if limit == "disk":
+        broker.root = mount("disk", "48m") / "spanlog"
+        setting = f"plugin_opt_root {broker.root}"
+    broker.start(setting, "plugin_opt_segment_size 1MiB")
+    # It has to be copied before any space becomes free.
+    assert Client(broker).publish("lamp", "on", retain=True)
+    create_session(broker, "worker", "jobs")
+    for restarts in [False, True]:
+        sent = publish_until_refused(broker, version, 30_000)
+        assert len(sent) > 500
+        if restarts:
+            broker.crash_and_restart()
+        assert receive(broker, len(sent)) == sent
+        wait_for(lambda: len(broker.segments()) < 8)
+        wait_until_accepted(broker)
+    broker.crash_and_restart()
+    assert drain(broker, "worker") == []
+    assert retained(broker) == {"lamp": b"on"}
+
+
+@pytest.mark.parametrize("size", [100, 60_000, 400_000])
+def test_nothing_acknowledged_is_lost_if_another_program_fills_the_disk(broker, mount, size):
+    disk = mount("disk", "100m")
+    broker.start(f"plugin_opt_root {disk}/spanlog", "plugin_opt_segment_size 1MiB")
+    names = ["worker", *map(str, range(20))]
+    for name in names:
+        create_session(broker, name, "jobs")
+
+    def fill(count):
+        if count == 10:
+            with open(disk / "ballast", "wb", buffering=0) as file, contextlib.suppress(OSError):
+                while True:
+                    file.write(bytes(4096))
+
+    sent = publish_until_refused(broker, V5, size, fill)
+    broker.crash_and_restart()
+    assert receive(broker, len(sent)) == sent
+    os.remove(disk / "ballast")
+    wait_until_accepted(broker)
+    assert drain(broker, names[-1]) == sent
+
+
+def test_a_message_that_no_segment_can_hold_is_refused(broker):
+    broker.start("plugin_opt_segment_size 1MiB")
+    create_session(broker, "worker", "jobs")
+    publisher = Client(broker)
+    assert not publisher.publish("jobs", bytes(1_100_000))
+    assert publisher.publish("jobs", bytes(500_000))
+    broker.crash_and_restart()
+    assert drain(broker, "worker") == [bytes(500_000)]
+
+
+@pytest.mark.parametrize("remedy", ["none", "repair"])
+@pytest.mark.parametrize("end", ["kill", "stop"])
+def test_a_corrupt_record_costs_only_its_message(broker, end, remedy):
+    broker.start()
+    create_session(broker, "worker", "jobs")
+    publisher = Client(broker)
+    sent = [b"payload-%02d" % number for number in range(20)]
+    for payload in sent:
+        assert publisher.publish("jobs", payload)
+    # Otherwise the record could be one that a power failure has torn, and the log would end there.
+    broker.stop()
+    broker.start()
+    assert Client(broker).publish("lamp", "on", retain=True)
+    getattr(broker, end)()
+    with open(broker.segments()[0], "r+b") as segment:
+        segment.seek(segment.read().index(b"payload-10"))
+        segment.write(b"P")
+    if remedy == "repair":
+        broker.spanlog("repair", "--apply")
+
+    broker.start()
+    assert "1 messages are corrupt or missing" in broker.log()
+    assert drain(broker, "worker") == sent[:10] + sent[11:]
+    assert retained(broker) == {"lamp": b"on"}
+
+
+def test_the_broker_does_not_start_without_a_disk_that_has_messages(broker, tmp_path):
+    disks = [tmp_path / name for name in ["one", "two"]]
+    settings = [f"plugin_opt_directory {disk}" for disk in disks]
+    broker.start(*settings, "plugin_opt_segment_size 64KiB")
+    create_session(broker, "worker", "jobs")
+    publisher = Client(broker)
+    sent = [b"%10000d" % number for number in range(40)]
+    for payload in sent:
+        assert publisher.publish("jobs", payload)
+    broker.kill()
+    assert all(len(list(disk.glob("0*"))) >= 3 for disk in disks)
+
+    disks[1].rename(tmp_path / "unmounted")
+    assert str(disks[1]) in broker.fail_to_start()
+    (tmp_path / "unmounted").rename(disks[1])
+    broker.start()
+    assert drain(broker, "worker") == sent
+
+
+def test_an_abandoned_session_does_not_keep_the_log(broker):
+    broker.start("plugin_opt_segment_size 64KiB")
+    create_session(broker, "abandoned", "rare")
+    publisher = Client(broker)
+    assert publisher.publish("rare", "first")
+    for number in range(1000):
+        assert publisher.publish("lamp", f"{number:5000}", retain=True)
+    wait_for(lambda: len(broker.segments()) < 16)
+    broker.crash_and_restart()
+    assert drain(broker, "abandoned") == [b"first"]
+
+
+@pytest.mark.parametrize(
+    ("setting", "text"),
+    [
+        ("plugin_opt_retention 1h", "remove plugin_opt_retention"),
+        ("plugin_opt_segment_size 1", "segment_size"),
+        ("plugin_opt_colour red", "unknown option colour"),
+    ],
+)
+def test_a_bad_option_is_named(broker, setting, text):
+    broker.settings.append(setting)
+    assert re.search(f"spanlog: .*{text}", broker.fail_to_start())
+
+
+def test_a_store_of_another_format_is_refused(broker):
+    broker.spanlog("init")
+    broker.spanlog("state", "set", "format", "mosquitto 2")
+    assert 'the store has the format "mosquitto 2"' in broker.fail_to_start()
+
+
+def test_a_reload_keeps_the_store(broker):
+    broker.start("plugin_opt_durability group")
+    create_session(broker, "worker", "jobs")
+    broker.process.send_signal(signal.SIGHUP)
+    wait_for(lambda: "Reloading config" in broker.log())
+    assert Client(broker).publish("jobs", "job")
+    broker.crash_and_restart()
+    assert drain(broker, "worker") == [b"job"]

@@ -221,10 +221,14 @@ fn languages(step: &Step) -> Result<()> {
 fn lints(step: &Step) -> Result<()> {
     let sh = &step.sh;
     tools::pip(step, "test")?;
-    let tests = ["c", "celery", "cluster", "cross_language", "monitoring"];
-    let mut python = tests.map(|name| format!("tests/{name}")).to_vec();
-    python.push("brokers/mosquitto".to_owned());
-    let python = &python;
+    let python = [
+        "brokers/mosquitto",
+        "tests/c",
+        "tests/celery",
+        "tests/cluster",
+        "tests/cross_language",
+        "tests/monitoring",
+    ];
     let ruff = ["--no-cache", "--config", "bindings-python/pyproject.toml"];
     step.check("format of Python tests", cmd!(sh, "ruff format --check {ruff...} {python...}"));
     step.check("lints of Python tests", cmd!(sh, "ruff check {ruff...} {python...}"));

@@ -29,7 +29,6 @@ struct plugin {
 static void set(struct plugin *plugin, const char *key) {
     table_set(&plugin->storage.table, key, &plugin->value);
     plugin->storage.messages.changed_bytes += strlen(key) + plugin->value.len;
-    buffer_clear(&plugin->value);
 }
 
 static void unset(struct plugin *plugin, const char *key) {
@@ -75,10 +74,13 @@ static void delete_delivery(struct plugin *plugin, void *event) {
 
 /* Sessions ==================================================================================== */
 
+static void save_session(struct plugin *plugin, const struct mosquitto_client *session) {
+    encode_session(&plugin->value, session);
+    set(plugin, named_key(SESSIONS, session->clientid).text);
+}
+
 static void add_session(struct plugin *plugin, void *event) {
-    struct mosquitto_evt_persist_client *session = event;
-    encode_session(&plugin->value, &session->data);
-    set(plugin, named_key(SESSIONS, session->data.clientid).text);
+    save_session(plugin, &((struct mosquitto_evt_persist_client *)event)->data);
 }
 
 static void update_session(struct plugin *plugin, void *event) {
@@ -164,8 +166,7 @@ static void go_offline(struct plugin *plugin, void *event) {
     plugin->offline_id = mosquitto_strdup(id);
     if (plugin->has_ticked && session.session_expiry_interval != MQTT_SESSION_EXPIRY_NEVER) {
         session.session_expiry_interval = MQTT_SESSION_EXPIRY_NEVER;
-        encode_session(&plugin->value, &session);
-        set(plugin, named_key(SESSIONS, id).text);
+        save_session(plugin, &session);
     }
     free_session(&session);
 }
@@ -187,8 +188,7 @@ static void resume_session(struct plugin *plugin, void *event) {
     resumed.listener_port = (uint16_t)mosquitto_client_port(client);
     resumed.session_expiry_time = 0;
     resumed.will_delay_time = 0;
-    encode_session(&plugin->value, &resumed);
-    set(plugin, named_key(SESSIONS, id).text);
+    save_session(plugin, &resumed);
     free_session(&saved);
 }
 

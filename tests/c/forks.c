@@ -47,8 +47,8 @@ static void *create_and_free(void *nothing) {
         CHECK(spanlog_watch_clear(shared_watch, NULL) == SPANLOG_STATUS_OK);
         spanlog_watch_free(watch);
         CHECK(spanlog_watch_clear(watch, &error) == SPANLOG_STATUS_CLOSED);
-        CHECK(spanlog_verification_step(shared_verification, NULL, NULL) >= 0);
         spanlog_error_free(error);
+        CHECK_OK(spanlog_verification_step(shared_verification, NULL, &error), error);
     }
     return nothing;
 }

@@ -568,6 +568,11 @@ impl Disk for FaultDisk {
         self.inner().rename(from, to)
     }
 
+    fn rename_over(&self, from: &Path, to: &Path) -> Result<()> {
+        self.enter_path(Operation::Rename, from)?;
+        self.inner().rename_over(from, to)
+    }
+
     fn remove(&self, path: &Path) -> Result<()> {
         self.enter_path(Operation::Remove, path)?;
         self.plan().conditions.protected.take_if(|protected| protected == path);

@@ -18,6 +18,10 @@ use crate::journal::format::{
     Change, MAX_HALF_BYTES, MIN_HALF_BYTES, Moment, Values, header, put_change, put_frame,
 };
 use crate::journal::reading::{halves_agree, is_intact, read_bytes};
+use crate::journal::successor::Successor;
+
+/// The name of a new file until it replaces the old one. [`Disk::replace`] uses it too.
+const TEMPORARY: &str = ".journal.new";
 
 /// Makes the log durable up to a position, as far as that is possible.
 pub(super) type FlushLog<'a> = &'a dyn Fn(Position);
@@ -48,6 +52,12 @@ pub(super) struct JournalFile {
     /// Number of writes so far, and how many of them are durable.
     written: u64,
     flushed: u64,
+    /// The number of the write that began the current half.
+    begun: u64,
+    /// The file was much too long for the map when the current half began.
+    is_too_long: bool,
+    /// There was an attempt to replace the file in the background during the current half.
+    has_tried_successor: bool,
     /// Both halves contain the last state, and the current one has a single frame.
     is_compact: bool,
     /// The map has changes that the file lacks.
@@ -78,6 +88,9 @@ impl JournalFile {
             next: 0,
             written: 0,
             flushed: 0,
+            begun: 0,
+            is_too_long: false,
+            has_tried_successor: false,
             is_compact: true,
             is_stale: false,
             frame: Vec::new(),
@@ -96,6 +109,7 @@ impl JournalFile {
         this.first = first;
         this.next = content.moment.next;
         this.written = 1;
+        this.begun = 1;
         this.is_compact = is_intact(&bytes) && halves_agree(&bytes, content.values());
         this.is_stale = is_ahead;
         this.file = Some(open_or_take_over(disk.as_ref(), path)?);
@@ -154,13 +168,13 @@ impl JournalFile {
         Ok(true)
     }
 
-    /// Writes the whole map into the other half, or into a new file if the length of this one does
-    /// not suit it.
+    /// Writes the whole map into the other half, or into a new file if this one is too short. Waits
+    /// for the disk only then, or if there was no flush since the current half began.
     pub fn start_half(&mut self, content: &Content, flush_log: FlushLog<'_>) -> Result<()> {
         let Some(file) = self.file.clone() else { return self.replace(content, flush_log) };
         let image = content.image(self.number + 1);
         let half = file.len_bytes() / 2;
-        if !self.has_room_for(image.len()) || 4 * (half_bytes(image.len()) as u64) < half {
+        if !self.has_room_for(image.len()) {
             let outcome = self.replace(content, flush_log);
             // On a full disk, the file is used as long as the map fits.
             if outcome.is_ok() || self.file.is_none() || image.len() as u64 > half {
@@ -169,14 +183,80 @@ impl JournalFile {
         }
         // Until the new half and the log before it are durable, recovery needs the current one.
         flush_log(self.first.position);
-        if self.flushed < self.written {
+        if self.flushed < self.begun {
             file.sync().inspect_err(|_| self.file = None)?;
             self.flushed = self.written;
         }
         let start = half - self.start;
         file.write_at(start, &image)?;
         self.begin(start..start + image.len() as u64, content.moment);
+        self.is_too_long = 4 * (half_bytes(image.len()) as u64) < half;
         Ok(())
+    }
+
+    /// Returns true if a map of this length should get another file. It still has room when this
+    /// becomes true.
+    pub fn wants_successor(&self, bytes: usize) -> bool {
+        let Some(file) = self.file.as_ref().filter(|_| !self.has_tried_successor) else {
+            return false;
+        };
+        let len = file.len_bytes();
+        self.is_too_long || len < 4 * bytes.min(MAX_HALF_BYTES / 2) as u64
+    }
+
+    /// The first part of a replacement in the background. Requires: no flush runs until the
+    /// replacement is durable or has failed.
+    pub fn plan_successor(&mut self, content: &Content) -> Option<Successor> {
+        if !self.wants_successor(content.bytes()) {
+            return None;
+        }
+        self.has_tried_successor = true;
+        // Further halves of the current file get other numbers.
+        self.number += 1;
+        let image = content.image(self.number);
+        let half = half_bytes(image.len() * 4 / 3);
+        let predecessor = self.file.clone().filter(|_| image.len() <= half)?;
+        let position = content.moment.position;
+        Some(Successor { predecessor, image, position, len_bytes: 2 * half as u64 })
+    }
+
+    /// Continues in the second half of `file`, which `successor` has created. Returns false if it
+    /// has become useless. Otherwise the caller has to flush the directory.
+    pub fn switch_to(
+        &mut self,
+        successor: &Successor,
+        file: Arc<dyn File>,
+        content: &Content,
+    ) -> Result<bool> {
+        let is_current = |current| Arc::ptr_eq(current, &successor.predecessor);
+        let image = content.image(self.number + 1);
+        let half = successor.len_bytes / 2;
+        let has_room = 3 * image.len() as u64 <= successor.len_bytes;
+        if !has_room || !self.file.as_ref().is_some_and(is_current) {
+            return Ok(false);
+        }
+        file.write_at(half, &image)?;
+        let temporary = self.path.with_file_name(TEMPORARY);
+        if self.disk.stat(&temporary)?.is_some() {
+            self.disk.remove(&temporary)?;
+        }
+        file.link(&temporary)?;
+        let renamed = self.disk.rename_over(&temporary, &self.path);
+        // The file may have been renamed in spite of an error.
+        if renamed.is_ok() || self.disk.remove(&temporary).is_err() {
+            self.abandon();
+        }
+        renamed?;
+        // Opened again only so that errors have its name.
+        self.file = Some(self.disk.open(&self.path, Access::Write).unwrap_or(file));
+        self.begin(half..half + image.len() as u64, content.moment);
+        Ok(true)
+    }
+
+    /// Has the next write or flush replace the file, which may not have its name.
+    pub fn abandon(&mut self) {
+        self.file = None;
+        self.written += 1;
     }
 
     /// Replaces the file durably, with enough space for further changes.
@@ -213,6 +293,9 @@ impl JournalFile {
         self.number += 1;
         self.header_crc = crc(&header(self.number));
         self.written += 1;
+        self.begun = self.written;
+        self.is_too_long = false;
+        self.has_tried_successor = false;
     }
 
     /// The first part of a flush. Returns the file that the caller has to flush, if any, and the
@@ -250,6 +333,10 @@ impl JournalFile {
             self.start_half(content, flush_log)?;
         }
         if !self.is_compact && self.file.is_some() {
+            self.start_half(content, flush_log)?;
+            self.is_compact = true;
+        }
+        if self.is_too_long && self.replace(content, flush_log).is_ok() {
             self.start_half(content, flush_log)?;
             self.is_compact = true;
         }

@@ -14,7 +14,7 @@ use spanlog_engine::directory::OptionChange;
 #[cfg(feature = "replication")]
 use spanlog_engine::disk::random_number;
 use spanlog_engine::error::{Error, ErrorKind, Result};
-use spanlog_engine::layout::{discard, is_unreadable, with_remedy};
+use spanlog_engine::layout::{discard, is_unreadable, private_dir, with_remedy};
 use spanlog_engine::options::{OnDamage, Options as EngineOptions};
 use spanlog_engine::retention::{Holder, Reason};
 
@@ -372,7 +372,8 @@ impl Journal {
     pub fn step(&self, now_ms: i64) {
         let needs_flush = self.with(|state| {
             state.file().gauge.tick(now_ms);
-            Ok(state.needs_flush)
+            let bytes = state.content.bytes();
+            Ok(state.needs_flush || state.file().wants_successor(bytes))
         });
         let Ok(needs_flush) = needs_flush else { return };
         let mut outcome = Ok(());
@@ -382,11 +383,34 @@ impl Journal {
             outcome = self.publish().map(drop);
         }
         if needs_flush {
-            outcome = outcome.and(self.flush());
+            outcome = outcome.and(self.resize()).and(self.flush());
         }
         if let Err(error) = outcome {
             log::debug!("cannot save the cursors and the state yet: {error}");
         }
+    }
+
+    /// Replaces the file if its length no longer suits the map. Changes go on meanwhile.
+    fn resize(&self) -> Result<()> {
+        let engine = &self.engine;
+        let _one_at_a_time = self.flushing.lock();
+        let planned = self.with(|State { content, file, .. }| {
+            Ok(file.as_mut().and_then(|file| file.plan_successor(content)))
+        })?;
+        let Some(successor) = planned else { return Ok(()) };
+        let created = successor.create(engine.disk.as_ref(), &engine.root)?;
+        // There will be no older half to which recovery could return.
+        flush_log(engine, successor.position)?;
+        let has_switched = self.with(|State { content, file, .. }| {
+            file.as_mut().map_or(Ok(false), |file| file.switch_to(&successor, created, content))
+        })?;
+        if has_switched && let Err(error) = engine.disk.sync_dir(&private_dir(&engine.root)) {
+            return self.with(|state| {
+                state.file().abandon();
+                Err(error)
+            });
+        }
+        Ok(())
     }
 
     /// Applies the changes that have arrived with the records of another store. Returns true if

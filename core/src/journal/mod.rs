@@ -28,6 +28,7 @@ mod policy;
 mod reading;
 mod records;
 mod state;
+mod successor;
 #[cfg(test)]
 mod tests;
 

@@ -87,20 +87,24 @@ impl State {
         }
         let moment = self.now(engine);
         let is_saved = has_room && self.file().append(moment, changes, 0)?;
-        let Self { content, file, outgoing, .. } = self;
+        let Self { content, file, outgoing, needs_flush, .. } = self;
         content.moment = moment;
         outgoing.clear();
         changes.iter_mut().for_each(|change| content.apply_unlogged(change));
-        if is_saved {
-            return Ok(());
-        }
         let file = file.as_mut().expect("a store opened read-only changes nothing");
-        let save = if has_room { JournalFile::start_half } else { JournalFile::replace };
-        let outcome = save(file, content, &|position| try_flush_log(engine, position));
-        if outcome.is_err() {
-            changes.iter_mut().rev().for_each(|change| content.apply(change));
+        if !is_saved {
+            let save = if has_room { JournalFile::start_half } else { JournalFile::replace };
+            if let Err(error) = save(file, content, &|position| try_flush_log(engine, position)) {
+                changes.iter_mut().rev().for_each(|change| content.apply(change));
+                return Err(error);
+            }
+            *needs_flush = true;
         }
-        outcome
+        if !is_saved || file.wants_successor(content.bytes()) {
+            // The step does what a later change would otherwise have to wait for.
+            engine.notifiers.flush.notify_always();
+        }
+        Ok(())
     }
 
     /// Writes to the file which records of changes the map reflects. Otherwise a node would find

@@ -165,6 +165,32 @@ fn a_growing_map_gets_a_longer_file() {
     assert_eq!(values(&store).len(), 30);
 }
 
+/// The first half of a successor has an older map, and its name is not durable at once.
+#[test]
+fn the_step_resizes_the_file_and_survives_any_crash() {
+    let disk = Arc::new(MemDisk::new());
+    let store = open(&disk);
+    let file_len = || disk.stat(Path::new(PATH)).unwrap().unwrap().len;
+    for number in 0..40 {
+        set(&store, &format!("{number}"), &vec![number; 50_000]).unwrap();
+        let len = file_len();
+        store.journal.step(0);
+        assert_eq!(read(&disk.kill()).unwrap(), values(&store));
+        if file_len() != len {
+            assert_eq!(read(&disk.crash(&mut || false)).unwrap(), values(&store));
+        }
+    }
+    assert!(file_len() >= 4 * 40 * 50_000);
+    for number in 0..40 {
+        set(&store, &format!("{number}"), b"short").unwrap();
+    }
+    while file_len() > 2 * MIN_HALF_BYTES as u64 {
+        set(&store, "0", &[0; 50_000]).unwrap();
+        store.journal.step(0);
+    }
+    assert_eq!(read(&disk.crash(&mut || false)).unwrap(), values(&store));
+}
+
 #[test]
 fn a_full_disk_only_affects_a_growing_map() {
     let disk = Arc::new(MemDisk::new());

@@ -37,8 +37,8 @@ impl LocalStore {
         self.cursors.clear(&cursors, || self.delete_messages(topic))?;
         for cursor in cursors {
             match self.cursors.remove(topic, &cursor.name) {
-                // Its last handle removes it.
-                Err(error) if error.kind() == ErrorKind::Locked => {}
+                // Its last handle removes it, or has just done so.
+                Err(error) if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Invalid) => {}
                 outcome => outcome?,
             }
         }

@@ -34,6 +34,7 @@ mod sick_disks;
 mod simulation;
 mod slow_disks;
 mod space;
+mod state_file;
 mod unexpected_files;
 mod verify;
 mod wake_ups;

@@ -396,9 +396,9 @@ impl Directories {
         }
     }
 
-    /// Removes preallocated segments that a killed process left.
+    /// Removes the preallocated segments and journals that a killed process left.
     pub fn remove_unnamed_files(&self) -> Result<()> {
-        for dir in self.writable_paths() {
+        for dir in self.writable_paths().into_iter().chain([self.root.clone()]) {
             // They only occupy space, so a sick disk must not keep the store from opening.
             ok_unless_exhausted(remove_unnamed_files(self.disk.as_ref(), &dir))?;
         }

@@ -73,6 +73,10 @@ impl Disk for Drive {
         self.identified()?.rename(from, to)
     }
 
+    fn rename_over(&self, from: &Path, to: &Path) -> Result<()> {
+        self.identified()?.rename_over(from, to)
+    }
+
     fn remove(&self, path: &Path) -> Result<()> {
         self.identified()?.remove(path)
     }

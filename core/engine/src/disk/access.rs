@@ -28,6 +28,11 @@ pub fn is_denied(error: &Error) -> bool {
     error.io_error().is_some_and(|source| source.kind() == io::ErrorKind::PermissionDenied)
 }
 
+/// Returns true if a path did not exist. A writer may have created it since.
+pub(crate) fn is_not_found(error: &Error) -> bool {
+    error.io_error().is_some_and(|source| source.kind() == io::ErrorKind::NotFound)
+}
+
 /// Returns true if access was denied, or if a file or directory has the wrong type. Unlike an error
 /// of the device, this lasts until an operator changes it.
 pub(crate) fn is_inaccessible(error: &Error) -> bool {

@@ -204,6 +204,11 @@ impl Disk for MemDisk {
         outcome.map_err(failed("rename file", from))
     }
 
+    fn rename_over(&self, from: &Path, to: &Path) -> Result<()> {
+        let outcome = self.state.lock().rename_over(&canonical(from), &canonical(to));
+        outcome.map_err(failed("rename file", from))
+    }
+
     fn remove(&self, path: &Path) -> Result<()> {
         self.state.lock().remove(&canonical(path)).map_err(failed("remove file", path))
     }

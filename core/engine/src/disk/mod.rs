@@ -37,7 +37,7 @@ pub use pool::sleep;
 pub use read_only::ReadOnlyDisk;
 pub use throttle::{Pace, Throttle};
 
-pub(crate) use access::{check_access, is_inaccessible};
+pub(crate) use access::{check_access, is_inaccessible, is_not_found};
 pub(crate) use map::prefetch;
 pub(crate) use os::{ReleaseOnFork, UNNAMED_PREFIX, ok_unless_exhausted, release_on_fork, timed};
 pub(crate) use pool::{Job, Pool, ready, start_thread};
@@ -258,6 +258,10 @@ pub trait Disk: Send + Sync + Debug {
 
     /// Renames a file within its file system. Fails if the target exists.
     fn rename(&self, from: &Path, to: &Path) -> Result<()>;
+
+    /// Like [`Disk::rename`], but replaces the target atomically. That is durable after
+    /// [`Disk::sync_dir`].
+    fn rename_over(&self, from: &Path, to: &Path) -> Result<()>;
 
     /// Removes a file or an empty directory. Open handles and maps of the file stay usable.
     fn remove(&self, path: &Path) -> Result<()>;

@@ -99,6 +99,10 @@ impl Disk for ReadOnlyDisk {
         refuse(from)
     }
 
+    fn rename_over(&self, from: &Path, _: &Path) -> Result<()> {
+        refuse(from)
+    }
+
     fn remove(&self, path: &Path) -> Result<()> {
         refuse(path)
     }

@@ -7,7 +7,7 @@ use super::{
     LOSSES, OFFSET_TABLE, PARKED, POLICY, QUEUE_META, QUEUES, REGISTRY, REPLICATION, RESERVE,
     SAVED, SOCKET, WATERMARKS,
 };
-use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible};
+use crate::disk::{Disk, EntryKind, PRIVATE_DIR, is_inaccessible, is_not_found};
 use crate::error::Result;
 use crate::segment::name::{parse_segment_file, parse_segment_name};
 
@@ -244,14 +244,14 @@ impl StoreFile {
     }
 
     /// Returns the entries that have the name of such a file, in the store at `root`. Skips
-    /// directories that the process may not list.
+    /// directories that are missing, or that the process may not list.
     #[doc(hidden)]
     pub fn find(&self, disk: &dyn Disk, root: &Path) -> Result<Vec<(PathBuf, EntryKind)>> {
         let mut found = Vec::new();
         let mut dirs = vec![(self.dir(root), self.depth)];
         while let Some((dir, depth)) = dirs.pop() {
             let entries = match disk.list(&dir) {
-                Err(error) if is_inaccessible(&error) || disk.stat(&dir)?.is_none() => continue,
+                Err(error) if is_inaccessible(&error) || is_not_found(&error) => continue,
                 entries => entries?,
             };
             for entry in entries {

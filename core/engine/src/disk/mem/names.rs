@@ -11,7 +11,7 @@ use super::inode::Inode;
 pub type Tree = BTreeMap<PathBuf, Arc<Inode>>;
 
 /// One change of a directory entry. A new entry has no `from`, a removal has no `to`, a rename has
-/// both.
+/// both and replaces its target.
 #[derive(Clone, Debug)]
 pub struct Change {
     pub from: Option<PathBuf>,
@@ -49,7 +49,8 @@ impl Change {
     pub fn apply(&self, tree: &mut Tree) {
         let holds_it = |path| tree.get(path).is_some_and(|inode| inode.number == self.inode.number);
         let exists = self.from.as_ref().is_none_or(holds_it);
-        let is_free = self.to.as_ref().is_none_or(|path| !tree.contains_key(path));
+        let is_rename = self.from.is_some();
+        let is_free = is_rename || self.to.as_ref().is_none_or(|path| !tree.contains_key(path));
         let is_empty = self.from.as_ref().is_none_or(|path| below(tree, path).next().is_none());
         if !(exists && is_free && is_empty) {
             return;

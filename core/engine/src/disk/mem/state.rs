@@ -232,11 +232,19 @@ impl DiskState {
     }
 
     pub fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        self.file(from)?;
+        self.check_free(to)?;
+        self.rename_over(from, to)
+    }
+
+    pub fn rename_over(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         if self.writable(from)?.device != self.writable(to)?.device {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
         let inode = Arc::clone(self.file(from)?);
-        self.check_free(to)?;
+        if self.get(to).is_some() {
+            self.file(to)?.set_named(false);
+        }
         self.change(Change { from: Some(from.to_owned()), to: Some(to.to_owned()), inode });
         Ok(())
     }

@@ -130,6 +130,10 @@ impl Disk for OsDisk {
         rename_no_replace(from, to).map_err(failed("rename file", from))
     }
 
+    fn rename_over(&self, from: &Path, to: &Path) -> Result<()> {
+        fs::rename(from, to).map_err(failed("rename file", from))
+    }
+
     fn remove(&self, path: &Path) -> Result<()> {
         remove(path).map_err(failed("remove file", path))
     }

@@ -45,7 +45,7 @@ const SUITES: &[Suite] = &{
         row(Test, "c", c, "the library for C and C++"),
         row(Test, "languages", languages, "each language exchanges a store with Rust"),
         row(Test, "source", source, "format, generated files and examples in doc comments"),
-        row(System, "rocketmq", rocketmq, "brokers/rocketmq with the official clients"),
+        row(System, "rocketmq", rocketmq, "brokers/rocketmq with the official clients and mqadmin"),
         row(System, "interop", interop, "RocketMQ's store and spanlog on the same files"),
         row(System, "chaos", chaos, "groups on etcd in namespaces, with faults of all kinds"),
         row(System, "cluster", cluster, "replication with RocketMQ's masters and slaves"),
@@ -287,7 +287,10 @@ fn rocketmq(step: &Step) -> Result<()> {
     tools::system(step, &[tools::OPENSSL])?;
     tools::pip_from(step, "rocketmq", "brokers/rocketmq/tests/requirements.txt")?;
     tools::npm(step, "brokers/rocketmq/tests")?;
-    tools::maven(step, "brokers/rocketmq/tests/java", "client")?;
+    for profile in ["client", "classic-4", "classic-5"] {
+        tools::maven(step, "brokers/rocketmq/tests/java", profile)?;
+    }
+    step.sh.set_var("GO_DRIVER", tools::go(step, "brokers/rocketmq/tests/go")?);
     tools::maven(step, "tests/interop", "v55")?;
     tools::maven(step, "tests/cluster/java", "5.5.0")?;
     tools::etcd(step)?;

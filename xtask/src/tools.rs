@@ -1,4 +1,4 @@
-//! Installs third-party tools and libraries from Debian, PyPI, npm, Maven and rustup.
+//! Installs third-party tools and libraries from Debian, PyPI, npm, Maven, Go and rustup.
 //!
 //! A step fails if it cannot get a tool. It is never skipped, because that would hide its tests.
 
@@ -47,6 +47,7 @@ pub const FILE_SYSTEMS: Tool = tool(
     "e2fsprogs btrfs-progs mount",
 );
 pub const GIT: Tool = tool("Git", "command -v git", "git");
+pub const GO: Tool = tool("Go", "command -v go", "golang-go");
 pub const IP: Tool = tool("ip", "command -v ip", "iproute2");
 pub const JAVA: Tool = tool(
     "Maven and a JDK of Java 17 or later",
@@ -240,6 +241,18 @@ pub fn maven(step: &Step, directory: &str, profile: &str) -> Result<()> {
              compile dependency:build-classpath"
         ))
     })
+}
+
+/// Builds the Go program in a directory, and returns its path.
+pub fn go(step: &Step, directory: &str) -> Result<PathBuf> {
+    let name = format!("go-{}", label(directory));
+    let program = environment::target().join(&name);
+    step.session.step(&name, |step| {
+        system(step, &[GO])?;
+        step.sh.change_dir(directory);
+        step.run(cmd!(step.sh, "go build -buildvcs=false -o {program} ."))
+    })?;
+    Ok(program)
 }
 
 /// Installs Rust's standard library for a target, unless it exists.

@@ -1,8 +1,6 @@
 import java.nio.ByteBuffer;
-import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
-import java.util.Map;
 import java.util.Queue;
 import java.util.Scanner;
 import java.util.concurrent.Callable;
@@ -14,55 +12,39 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
-import org.apache.rocketmq.client.apis.ClientConfiguration;
-import org.apache.rocketmq.client.apis.ClientException;
-import org.apache.rocketmq.client.apis.ClientServiceProvider;
-import org.apache.rocketmq.client.apis.consumer.ConsumeResult;
-import org.apache.rocketmq.client.apis.consumer.FilterExpression;
-import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
-import org.apache.rocketmq.client.apis.producer.Producer;
 
 /**
- * The client of bench.py; the argument is the server's address. Reads lines "PHASE MILLISECONDS"
- * and prints a JSON array for each: the number of messages, or latencies in milliseconds.
+ * The client of bench.py; the arguments are a subclass and the server's address. Reads lines "PHASE
+ * MILLISECONDS" and prints a JSON array for each: the number of messages, or latencies in ms.
  */
-public final class Load {
+public abstract class Load {
+    static final int BATCH = 32;
     private static final int BODY_BYTES = 1024;
     private static final int SENDERS = 32;
     private static final int RECEIVERS = 4;
-    private static final int BATCH = 32;
     private static final long INTERVAL_NS = 5_000_000;
 
-    private final ClientServiceProvider provider = ClientServiceProvider.loadService();
     private final ExecutorService threads = Executors.newCachedThreadPool();
     private final AtomicInteger backlog = new AtomicInteger();
     private final Queue<Long> deliveries = new ConcurrentLinkedQueue<>();
     private final Semaphore delivered = new Semaphore(0);
-    private final Producer producer;
-    private final SimpleConsumer consumer;
 
-    private Load(String address) throws ClientException {
-        var configuration = ClientConfiguration.newBuilder().setEndpoints(address).enableSsl(false)
-            .setRequestTimeout(Duration.ofSeconds(30)).build();
-        producer = provider.newProducerBuilder().setClientConfiguration(configuration)
-            .setTopics("throughput", "latency").build();
-        consumer = provider.newSimpleConsumerBuilder().setClientConfiguration(configuration)
-            .setSubscriptionExpressions(Map.of("throughput", FilterExpression.SUB_ALL))
-            .setConsumerGroup("simple").setAwaitDuration(Duration.ofSeconds(1)).build();
-        provider.newPushConsumerBuilder().setClientConfiguration(configuration)
-            .setSubscriptionExpressions(Map.of("latency", FilterExpression.SUB_ALL))
-            .setConsumerGroup("push").setMessageListener(message -> {
-                deliveries.add(System.nanoTime() - message.getBody().getLong());
-                delivered.release();
-                return ConsumeResult.SUCCESS;
-            }).build();
-        // A new group of the JVM broker may start at the end of the topic.
-        consumer.receive(1, Duration.ofMinutes(1));
+    /** Begins to send a message. */
+    abstract CompletableFuture<?> send(String topic, byte[] body) throws Exception;
+
+    /** Receives and acknowledges messages of the topic "throughput", and returns their number. */
+    abstract int consume() throws Exception;
+
+    /** Must be called by a push consumer for each message of the topic "latency". */
+    final void receive(ByteBuffer body) {
+        deliveries.add(System.nanoTime() - body.getLong());
+        delivered.release();
     }
 
     public static void main(String[] arguments) {
         try {
-            Load load = new Load(arguments[0]);
+            var constructor = Class.forName(arguments[0]).getDeclaredConstructor(String.class);
+            Load load = (Load) constructor.newInstance(arguments[1]);
             System.out.println("ready");
             for (Scanner input = new Scanner(System.in); input.hasNext();) {
                 System.out.println(load.run(input.next(), input.nextLong() * 1_000_000));
@@ -76,11 +58,18 @@ public final class Load {
 
     private List<?> run(String phase, long nanoseconds) throws Exception {
         long end = System.nanoTime() + nanoseconds;
-        return switch (phase) {
-            case "send" -> List.of(sum(SENDERS, () -> sendUntil(end)));
-            case "consume" -> List.of(sum(RECEIVERS, () -> consumeUntil(end)));
-            default -> latencies(end);
-        };
+        switch (phase) {
+            case "send":
+                int sent = sum(SENDERS, () -> sendUntil("throughput", end));
+                backlog.addAndGet(sent);
+                return List.of(sent);
+            case "consume":
+                return List.of(sum(RECEIVERS, () -> consumeUntil(end)));
+            case "both":
+                return List.of(awaitDeliveries(sum(SENDERS, () -> sendUntil("latency", end))));
+            default:
+                return latencies(end);
+        }
     }
 
     private int sum(int copies, Callable<Integer> task) throws Exception {
@@ -91,49 +80,51 @@ public final class Load {
         return sum;
     }
 
-    private int sendUntil(long end) throws Exception {
+    private int sendUntil(String topic, long end) throws Exception {
         int count = 0;
         for (; System.nanoTime() < end; count++) {
-            send("throughput").get();
+            timedSend(topic).get();
         }
-        backlog.addAndGet(count);
         return count;
     }
 
     /** Stops before the topic is empty, so that no time is spent in a long poll. */
-    private int consumeUntil(long end) throws ClientException {
+    private int consumeUntil(long end) throws Exception {
         int count = 0;
         while (System.nanoTime() < end && backlog.get() > RECEIVERS * BATCH) {
-            var messages = consumer.receive(BATCH, Duration.ofSeconds(30));
-            backlog.addAndGet(-messages.size());
-            messages.stream().map(consumer::ackAsync).toList().forEach(CompletableFuture::join);
-            count += messages.size();
+            int received = consume();
+            backlog.addAndGet(-received);
+            count += received;
+        }
+        return count;
+    }
+
+    private int awaitDeliveries(int count) throws InterruptedException {
+        if (!delivered.tryAcquire(count, 2, TimeUnit.MINUTES)) {
+            throw new IllegalStateException(delivered.availablePermits() + " of " + count);
         }
         return count;
     }
 
     /** Sends at a fixed rate without waiting for responses, so that pauses count in full. */
-    private List<?> latencies(long end) throws InterruptedException {
+    private List<?> latencies(long end) throws Exception {
         Queue<CompletableFuture<Long>> sends = new ConcurrentLinkedQueue<>();
         deliveries.clear();
         for (long next = System.nanoTime(); next < end; next += INTERVAL_NS) {
             TimeUnit.NANOSECONDS.sleep(next - System.nanoTime());
-            sends.add(send("latency"));
+            sends.add(timedSend("latency"));
         }
         var responses = sends.stream().map(send -> send.join() / 1e6).toList();
-        if (!delivered.tryAcquire(sends.size(), 1, TimeUnit.MINUTES)) {
-            throw new IllegalStateException("received " + deliveries.size() + "/" + sends.size());
-        }
+        awaitDeliveries(sends.size());
         return List.of(responses, deliveries.stream().map(time -> time / 1e6).toList());
     }
 
     /** Returns the nanoseconds until the response. */
-    private CompletableFuture<Long> send(String topic) {
+    private CompletableFuture<Long> timedSend(String topic) throws Exception {
         byte[] body = new byte[BODY_BYTES];
         ThreadLocalRandom.current().nextBytes(body);
         long start = System.nanoTime();
         ByteBuffer.wrap(body).putLong(start);
-        var message = provider.newMessageBuilder().setTopic(topic).setBody(body).build();
-        return producer.sendAsync(message).thenApply(receipt -> System.nanoTime() - start);
+        return send(topic, body).thenApply(receipt -> System.nanoTime() - start);
     }
 }

@@ -1,4 +1,4 @@
-"""Measures spanlog-rocketmq and RocketMQ's JVM broker, one after the other, with Load.java."""
+"""Measures spanlog-rocketmq and RocketMQ's JVM broker with Load.java."""
 
 import argparse
 import json
@@ -7,7 +7,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from statistics import median, quantiles
 
@@ -16,25 +16,31 @@ from server import Server
 
 CONDITIONS = """
 Medians of {rounds} rounds after {warm_up} rounds of warm-up, with {seconds} s per phase.
-Client and server share {cores} cores. Official Java client, plain text, 1 KiB bodies, 8 queues,
-{flush}. Throughput: 32 concurrent sends; then 4 concurrent receives of 32 messages, each
-acknowledged. Latency: 200 messages/s to a push consumer. RocketMQ 5.5.0 runs its name server,
-broker and proxy in one JVM with G1, whose heap grows on demand from 64m to at most {heap}.
-Total RSS includes mapped files, so it grows with the number of messages."""
+Client and server share {cores} cores. Official Java clients, plain text, 1 KiB bodies, 8 queues,
+{flush}. Throughput: 32 concurrent sends; then 4 concurrent receives of 32 messages; then
+both, the sends and a push consumer. Latency: 200 messages/s to a push consumer. RocketMQ 5.5.0 runs
+its name server, its broker and for gRPC its proxy in one JVM with G1, whose heap grows on demand
+from 64m to at most {heap}. Total RSS includes mapped files, so it grows with the messages."""
+
+# The subclass of Load.java and the Maven profile of each protocol.
+PROTOCOLS = {"classic": ("ClassicLoad", "classic-5"), "gRPC": ("GrpcLoad", "client")}
+TOPICS = {"throughput": 8, "latency": 8}
 
 
 @contextmanager
-def spanlog_server(home, options):
+def spanlog_server(home, protocol, options):
     durability = "group" if options.flush == "SYNC_FLUSH" else "async"
+    topics = [f"--topic={name},queues={queues}" for name, queues in TOPICS.items()]
     with closing(Server(home)) as server:
-        yield server.start("--durability", durability, "--segment-size", "1GiB")
+        yield server.start("--durability", durability, "--segment-size", "1GiB", *topics)
 
 
-def jvm_server(home, options):
-    topics, groups = {"throughput": 8, "latency": 8}, {"simple": False, "push": False}
-    jvm.write_tables(home / "store/config", topics, groups)
+def jvm_server(home, protocol, options):
+    jvm.write_tables(home / "store/config", TOPICS, {"simple": False, "push": False})
     heap = ["-XX:+UseG1GC", "-Xms64m", f"-Xmx{options.heap}"]
-    return jvm.broker(home, {"flushDiskType": options.flush}, heap)
+    # By default, it refuses sends that have waited for 200 ms.
+    settings = {"flushDiskType": options.flush, "waitTimeMillsInSendQueue": 30_000}
+    return jvm.broker(home, settings, heap, has_proxy=protocol == "gRPC")
 
 
 def cpu_seconds(pid):
@@ -54,7 +60,7 @@ def run_phase(client, phase, seconds):
 
 def run_round(client, pid, seconds, is_warm_up):
     figures = {}
-    for phase in ("send", "consume"):
+    for phase in ("send", "consume", "both"):
         start, cpu = time.monotonic(), cpu_seconds(pid)
         [count] = run_phase(client, phase, seconds)
         figures[f"{phase}, messages/s"] = count / (time.monotonic() - start)
@@ -70,19 +76,33 @@ def run_round(client, pid, seconds, is_warm_up):
     return figures
 
 
-def measure(start, options):
-    """Returns the medians. Logs every round, which shows whether the warm-up was long enough."""
-    rounds = []
-    with tempfile.TemporaryDirectory() as home, start(Path(home), options) as server:
-        java = jvm.java(jvm.HERE / "java/target/client", home)
-        command = [*java, Path(__file__).with_name("Load.java"), server.address]
+@contextmanager
+def loaded(start, protocol, options):
+    """Starts a server and a client. Yields the client and the server's pid."""
+    with tempfile.TemporaryDirectory() as home, start(Path(home), protocol, options) as server:
+        load, profile = PROTOCOLS[protocol]
+        *java, classpath = jvm.java(jvm.HERE / "java/target" / profile, home)
+        sources = [Path(__file__).with_name(f"{name}.java") for name in ("Load", load)]
+        subprocess.run(["javac", "-proc:none", "-d", home, "-cp", classpath, *sources], check=True)
+        command = [*java, f"{home}:{classpath}", "Load", load, server.address]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         with subprocess.Popen(command, **pipes) as client:
             assert client.stdout.readline() == "ready\n"
-            for is_warm_up in [True] * options.warm_up + [False] * options.rounds:
-                rounds.append(run_round(client, server.pid, options.seconds, is_warm_up))
-                print(start.__name__, *map(number, rounds[-1].values()), file=sys.stderr)
-    return {name: median(row[name] for row in rounds[options.warm_up :]) for name in rounds[0]}
+            yield client, server.pid
+
+
+def measure(protocol, options):
+    """Returns the medians of both brokers. They take turns, so that a busy host slows both. Logs
+    every round, which shows whether the warm-up was long enough."""
+    rounds = {spanlog_server: [], jvm_server: []}
+    with ExitStack() as stack:
+        running = {start: stack.enter_context(loaded(start, protocol, options)) for start in rounds}
+        for is_warm_up in [True] * options.warm_up + [False] * options.rounds:
+            for start, rows in rounds.items():
+                rows.append(run_round(*running[start], options.seconds, is_warm_up))
+                print(start.__name__, *map(number, rows[-1].values()), file=sys.stderr)
+    counted = [rows[options.warm_up :] for rows in rounds.values()]
+    return [{name: median(row[name] for row in rows) for name in rows[0]} for rows in counted]
 
 
 def number(value):
@@ -93,15 +113,18 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--warm-up", type=int, default=16, help="rounds that are not counted")
     parser.add_argument("--rounds", type=int, default=5, help="rounds that are counted")
-    parser.add_argument("--seconds", type=int, default=3, help="length of each of the 3 phases")
+    parser.add_argument("--seconds", type=int, default=3, help="length of each of the 4 phases")
     parser.add_argument("--heap", default="1g", help="maximum heap of the JVM broker")
     parser.add_argument("--flush", choices=["ASYNC_FLUSH", "SYNC_FLUSH"], default="ASYNC_FLUSH")
+    parser.add_argument("--protocol", choices=PROTOCOLS, help="the only one to measure")
     options = parser.parse_args()
-    ours, theirs = measure(spanlog_server, options), measure(jvm_server, options)
-    print("| | spanlog-rocketmq | JVM broker and proxy | ratio |\n|---|--:|--:|--:|")
-    for name in ours:
-        cells = map(number, (ours[name], theirs[name], ours[name] / theirs[name]))
-        print(f"| {name} | {' | '.join(cells)} |")
+    for protocol in [options.protocol] if options.protocol else PROTOCOLS:
+        ours, theirs = measure(protocol, options)
+        print(f"| {protocol} | spanlog-rocketmq | RocketMQ | ratio |\n|---|--:|--:|--:|")
+        for name in ours:
+            cells = map(number, (ours[name], theirs[name], ours[name] / theirs[name]))
+            print(f"| {name} | {' | '.join(cells)} |")
+        print()
     print(CONDITIONS.format(cores=len(os.sched_getaffinity(0)), **vars(options)))
 
 

@@ -4,17 +4,19 @@
 //! allow less than the default.
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
 use hmac::{Hmac, KeyInit, Mac};
-use hyper::HeaderMap;
+use parking_lot::RwLock;
 use rocketmq_proxy::v2::Code;
 use serde::Deserialize;
 use sha1::Sha1;
 use spanlog_cli::{Failure, Outcome};
 
+use crate::catalog::RETRY_PREFIX;
 use crate::status::{Refusal, Reply};
 
 tokio::task_local! {
@@ -22,11 +24,17 @@ tokio::task_local! {
     pub static ACCOUNT: Option<Arc<Account>>;
 }
 
-/// The accounts, by access key.
-pub struct Acl(HashMap<String, Arc<Account>>);
+/// The accounts of a file.
+pub struct Acl {
+    path: PathBuf,
+    accounts: RwLock<Accounts>,
+}
+
+/// Accounts by access key.
+type Accounts = HashMap<String, Arc<Account>>;
 
 /// A set of operations.
-#[derive(Clone, Copy, Default, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Permission(u8);
 
@@ -46,6 +54,8 @@ struct AclFile {
 pub struct Account {
     pub access_key: String,
     secret_key: String,
+    /// Whether the account may do everything, including the changes of `mqadmin`.
+    admin: bool,
     default_topic_perm: Permission,
     default_group_perm: Permission,
     topic_perms: Vec<Rule>,
@@ -60,11 +70,20 @@ struct Rule(String, Permission);
 impl Acl {
     /// Reads a file. Unknown keys are errors.
     pub fn read(path: &Path) -> Outcome<Self> {
-        let acl = fs::read(path).and_then(|bytes| Self::parse(&bytes).map_err(io::Error::other));
-        acl.map_err(|error| Failure::file("read the access control list", path, &error))
+        let acl = Self { path: path.to_owned(), accounts: RwLock::default() };
+        acl.reload().map(|()| acl)
     }
 
-    fn parse(bytes: &[u8]) -> Result<Self, String> {
+    /// Reads the file again. Later requests need its keys, also those of old connections.
+    pub fn reload(&self) -> Outcome<()> {
+        let parse = |bytes: Vec<u8>| Self::parse(&bytes).map_err(io::Error::other);
+        let failure = |error| Failure::file("read the access control list", &self.path, &error);
+        let accounts = fs::read(&self.path).and_then(parse).map_err(failure)?;
+        *self.accounts.write() = accounts;
+        Ok(())
+    }
+
+    fn parse(bytes: &[u8]) -> Result<Accounts, String> {
         let file: AclFile = serde_yaml::from_slice(bytes).map_err(|error| error.to_string())?;
         let mut accounts = HashMap::new();
         for account in file.accounts {
@@ -78,28 +97,40 @@ impl Acl {
                 return Err(format!("the accessKey {} occurs twice", other.access_key));
             }
         }
-        if accounts.is_empty() { Err("expected an account".into()) } else { Ok(Self(accounts)) }
+        if accounts.is_empty() { Err("expected an account".into()) } else { Ok(accounts) }
     }
 
-    /// Returns the account that has signed a request. The header is
-    /// `MQv2-HMAC-SHA1 Credential=KEY, SignedHeaders=x-mq-date-time, Signature=HEX`.
-    pub fn authenticate(&self, headers: &HeaderMap) -> Option<Arc<Account>> {
-        let fields =
-            headers.get("authorization")?.to_str().ok()?.strip_prefix("MQv2-HMAC-SHA1 ")?;
-        let field = |name| fields.split(',').find_map(|field| field.trim().strip_prefix(name));
-        // Some clients append a region and a service to the key.
-        let account = self.0.get(field("Credential=")?.split('/').next()?)?;
+    pub fn has_account(&self, access_key: &str) -> bool {
+        self.accounts.read().contains_key(access_key)
+    }
+
+    /// Returns the account of an access key, if `signature` is its HMAC-SHA1 of the `signed` parts.
+    pub fn authenticate(
+        &self,
+        access_key: &str,
+        signed: &[&[u8]],
+        signature: &[u8],
+    ) -> Option<Arc<Account>> {
+        let account = Arc::clone(self.accounts.read().get(access_key)?);
         let mut mac = Hmac::<Sha1>::new_from_slice(account.secret_key.as_bytes()).ok()?;
-        mac.update(headers.get("x-mq-date-time")?.as_bytes());
-        mac.verify_slice(&hex::decode(field("Signature=")?).ok()?).ok()?;
-        Some(Arc::clone(account))
+        signed.iter().for_each(|part| mac.update(part));
+        mac.verify_slice(signature).ok()?;
+        Some(account)
     }
 }
 
 impl Account {
-    /// Returns true if one of the `wanted` operations is allowed on a topic.
+    /// Returns true if one of the `wanted` operations is allowed on a topic. A retry topic belongs
+    /// to its group.
     pub fn may_use_topic(&self, name: &str, wanted: Permission) -> bool {
-        is_allowed(&self.topic_perms, self.default_topic_perm, name, wanted)
+        if let Some(group) = name.strip_prefix(RETRY_PREFIX) {
+            return self.may_use_group(group);
+        }
+        self.admin || is_allowed(&self.topic_perms, self.default_topic_perm, name, wanted)
+    }
+
+    fn may_use_group(&self, name: &str) -> bool {
+        self.admin || is_allowed(&self.group_perms, self.default_group_perm, name, SUB)
     }
 }
 
@@ -110,19 +141,22 @@ fn is_allowed(rules: &[Rule], default: Permission, name: &str, wanted: Permissio
 
 /// Checks that the current request may use a topic.
 pub fn authorize_topic(name: &str, wanted: Permission) -> Reply<()> {
-    authorize("topic", name, |account| account.may_use_topic(name, wanted))
+    authorize(format_args!("topic {name}"), |account| account.may_use_topic(name, wanted))
 }
 
 /// Checks that the current request may consume as a member of a group.
 pub fn authorize_group(name: &str) -> Reply<()> {
-    authorize("group", name, |account| {
-        is_allowed(&account.group_perms, account.default_group_perm, name, SUB)
-    })
+    authorize(format_args!("group {name}"), |account| account.may_use_group(name))
 }
 
-fn authorize(kind: &str, name: &str, is_allowed: impl Fn(&Account) -> bool) -> Reply<()> {
+/// Checks that the current request comes from an administrator.
+pub fn authorize_admin() -> Reply<()> {
+    authorize("the administration of the broker", |account| account.admin)
+}
+
+fn authorize(what: impl Display, is_allowed: impl Fn(&Account) -> bool) -> Reply<()> {
     if !ACCOUNT.with(|account| account.as_deref().is_none_or(is_allowed)) {
-        return Err(Refusal::new(Code::Forbidden, format!("no permission for {kind} {name}")));
+        return Err(Refusal::new(Code::Forbidden, format!("no permission for {what}")));
     }
     Ok(())
 }

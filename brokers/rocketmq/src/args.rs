@@ -6,6 +6,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::Resettable::Reset;
 use clap::{ArgAction, Parser};
 use spanlog::quantity::parse_duration_ms;
 use spanlog_cli::{ClusterArgs, StoreArgs};
@@ -16,16 +17,21 @@ use crate::cluster::parse_address;
 
 type Parsed<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// Serves a spanlog store to RocketMQ 5 clients, without a JVM
+const BROKER_NAME_HELP: &str = "Name of the broker in routes without --etcd [default: spanlog], \
+    and at a name server [default: that of --group]";
+
+/// Serves a spanlog store to RocketMQ's clients, without a JVM
 #[derive(Debug, Parser)]
 #[command(version, long_about = None)]
+#[command(mut_arg("broker_name", |name| name.requires(Reset).help(BROKER_NAME_HELP)))]
+#[command(mut_arg("cluster", |name| name.help("Name of the cluster, for mqadmin")))]
 pub struct Args {
-    /// Address for clients; port 0 selects a free port
+    /// Address for clients of both protocols; can be repeated. Port 0 selects a free port
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:8081")]
-    pub listen: SocketAddr,
-    /// With --etcd, the address at which clients and other brokers reach this one [default: that
-    /// of --listen]
-    #[arg(long, value_name = "HOST:PORT", requires = "etcd", value_parser = check_address)]
+    pub listen: Vec<SocketAddr>,
+    /// Address at which classic clients and other brokers reach this one [default: that of
+    /// --listen]
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     pub public_address: Option<String>,
     /// Create a topic or replace its settings. The store remembers them
     #[arg(long = "topic", value_name = "NAME[,queues=N]", value_parser = parse_topic)]
@@ -40,16 +46,17 @@ pub struct Args {
     /// Age and interval at which a producer is asked to decide an open transaction
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_interval)]
     pub transaction_check: Duration,
-    /// Maximum number of connections; further ones are closed
+    /// Maximum number of connections. A further one replaces one that is not authenticated yet
     #[arg(long, value_name = "N", default_value = "1024")]
     pub max_connections: NonZeroUsize,
-    /// Require TLS, with this certificate chain (PEM)
+    /// Require TLS, with this certificate chain (PEM). SIGHUP reloads it
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
     /// Private key of the certificate (PEM)
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Require the access keys and permissions in this file (RocketMQ's plain_acl.yml)
+    /// Require the access keys and permissions in this file (RocketMQ's plain_acl.yml). SIGHUP
+    /// reloads it
     #[arg(long, value_name = "FILE")]
     pub acl: Option<PathBuf>,
     /// Log more; can be repeated

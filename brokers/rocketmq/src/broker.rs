@@ -1,41 +1,57 @@
 //! The state that all requests share.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rocketmq_proxy::ClientSessionRegistry;
 use rocketmq_proxy::v2::Code;
-use rocketmq_proxy::{ClientSessionRegistry, ResourceIdentity};
-use spanlog::Store;
+use spanlog::{Cursor, Store};
+use tokio::sync::{RwLock, broadcast};
 use tokio_util::sync::CancellationToken;
 
-use crate::acl::{Acl, Permission, SUB, authorize_group, authorize_topic};
+use crate::acl::{Acl, PUB, Permission, SUB, authorize_group, authorize_topic};
 use crate::args::Args;
-use crate::catalog::{self, DEAD_LETTER_PREFIX, Group, MAX_QUEUES, Settings, Topic};
+use crate::catalog::{self, Group, READABLE, Settings, Topic, WRITABLE};
 use crate::cluster::Cluster;
-use crate::producers::Producers;
+use crate::statistics::{Meters, now_ms};
 use crate::status::{Refusal, Reply};
 use crate::subscription::{IDLE_TIMEOUT, Subscription};
 
-/// The name of the broker and of its cluster in routes, without etcd.
-pub const NAME: &str = "spanlog";
+/// The group with which `mqadmin` reads messages. It needs no `--consumer-group`.
+pub const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
 
 /// Maximum number of subscriptions that are in use at a time. Each has a file descriptor.
 const MAX_SUBSCRIPTIONS: usize = 10_000;
+
+/// Number of new topics that can wait to be announced. Consumers find others with their next route.
+const NEW_TOPICS: usize = 256;
 
 /// A store and its clients. Everything that has to survive a restart is in the store.
 pub struct Broker {
     pub store: Arc<Store>,
     /// Canceled when the broker begins to shut down.
     pub shutdown: CancellationToken,
-    /// The clients that the proxy knows.
+    /// Its name in routes.
+    pub name: String,
+    /// The gRPC clients that the proxy knows.
     pub sessions: ClientSessionRegistry,
-    pub producers: Producers,
-    /// Spreads messages without a message group over the queues.
-    pub sent: AtomicU32,
+    /// Spreads the messages whose producer has chosen no queue.
+    pub next_queue: AtomicU32,
+    /// The stored messages, by topic.
+    pub produced: Meters,
+    /// The delivered messages, by `TOPIC@GROUP`.
+    pub consumed: Meters,
+    /// The delays of the levels from 1 on.
+    pub delay_levels: Vec<Duration>,
+    /// The address in the ids of new messages.
+    pub store_host: SocketAddr,
+    /// Maximum size of a body, in bytes.
+    pub max_body: usize,
     /// Age at which an open transaction is checked.
     pub transaction_check: Duration,
     pub acl: Option<Acl>,
@@ -44,7 +60,12 @@ pub struct Broker {
     /// Locked while the broker starts or stops leading.
     pub role: Mutex<Role>,
     pub is_leading: AtomicBool,
-    auto_create: bool,
+    pub auto_create: bool,
+    /// The names of the topics that are created.
+    pub new_topics: broadcast::Sender<String>,
+    /// Locked exclusively while a topic or group changes, so that no subscription is opened with
+    /// its old settings.
+    pub changing: RwLock<()>,
     /// By group and topic.
     subscriptions: Mutex<HashMap<(String, String), Arc<Subscription>>>,
 }
@@ -62,18 +83,27 @@ pub struct Role {
 impl Broker {
     pub fn new(store: Arc<Store>, acl: Option<Acl>, cluster: Option<Cluster>, args: &Args) -> Self {
         let role = Role { epoch: None, topics: args.topics.clone(), groups: args.groups.clone() };
+        let options = store.options();
+        let name = options.group.as_deref().or(args.name_servers.broker_name());
         Self {
             store,
+            name: name.unwrap_or("spanlog").to_owned(),
             shutdown: CancellationToken::new(),
             sessions: ClientSessionRegistry::default(),
-            producers: Producers::default(),
-            sent: AtomicU32::default(),
+            next_queue: AtomicU32::default(),
+            produced: Meters::default(),
+            consumed: Meters::default(),
+            store_host: options.store_host,
+            max_body: options.max_body as usize,
+            delay_levels: options.delay_levels,
             transaction_check: args.transaction_check,
             acl,
             cluster,
             role: Mutex::new(role),
             is_leading: AtomicBool::new(false),
             auto_create: !args.no_auto_create,
+            new_topics: broadcast::Sender::new(NEW_TOPICS),
+            changing: RwLock::default(),
             subscriptions: Mutex::default(),
         }
     }
@@ -89,10 +119,17 @@ impl Broker {
     }
 
     /// Runs `step` periodically until the broker shuts down. Logs its errors, except repetitions.
-    pub async fn repeat(self: &Arc<Self>, interval: Duration, step: fn(&Self) -> Reply<()>) {
+    pub async fn repeat<T: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        interval: Duration,
+        owner: &Arc<T>,
+        step: fn(&T) -> Reply<()>,
+    ) {
         let mut last = None;
         while self.shutdown.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-            let problem = self.blocking(step).await.err().map(|refusal| refusal.text);
+            let owner = Arc::clone(owner);
+            let problem =
+                self.blocking(move |_| step(&owner)).await.err().map(|refusal| refusal.text);
             if let Some(text) = problem.as_ref().filter(|_| problem != last) {
                 log::warn!("a background step failed: {text}");
             }
@@ -100,38 +137,84 @@ impl Broker {
         }
     }
 
-    /// Returns the settings of a topic or group. Creates it if that is allowed.
-    pub async fn settings<T: Settings>(self: &Arc<Self>, name: &str) -> Reply<T> {
+    /// Creates a topic or group with `initial`, if that is allowed, and returns its settings.
+    async fn create<T: Settings>(self: &Arc<Self>, name: &str, initial: T) -> Reply<T> {
         T::check_name(name)?;
-        if let Some(settings) = catalog::find(&self.store, name)? {
-            return Ok(settings);
-        }
         if !self.auto_create {
-            return Err(Refusal::new(T::NOT_FOUND, format!("{} {name} does not exist", T::KIND)));
+            return Err(catalog::not_found::<T>(name));
         }
         if !self.is_leading.load(Acquire) {
             // For a route. Each leader creates the name when it is first used there.
-            return Ok(T::default());
+            return Ok(initial);
         }
         let name = name.to_owned();
-        self.blocking(move |broker| catalog::create(&broker.store, &name)).await
+        self.blocking(move |broker| catalog::create(&broker.store, &name, initial)).await
     }
 
-    /// Checks the permission for a topic, may create it, and returns its number of queues.
-    pub async fn use_topic(self: &Arc<Self>, topic: &str, wanted: Permission) -> Reply<u32> {
-        authorize_topic(topic, wanted)?;
-        match topic.strip_prefix(DEAD_LETTER_PREFIX) {
-            Some(group) if self.auto_create => Group::check_name(group).map(|()| 1),
-            Some(group) => self.settings::<Group>(group).await.map(|_| 1),
-            None => Ok(self.settings::<Topic>(topic).await?.queues.clamp(1, MAX_QUEUES)),
+    /// Checks the permission for a group, may create it, and returns its settings.
+    pub async fn use_group(self: &Arc<Self>, name: &str) -> Reply<Group> {
+        authorize_group(name)?;
+        if name == TOOLS_GROUP {
+            return Ok(Group::default());
+        }
+        match catalog::find(&self.store, name)? {
+            Some(group) => Ok(group),
+            None => self.create(name, Group::default()).await,
         }
     }
 
-    /// Checks the permissions for a group and a topic, and returns their subscription.
+    /// Checks the permission for a topic, and returns its settings. Creates an unknown one with
+    /// `initial`, if there is that and it is allowed.
+    pub async fn use_topic(
+        self: &Arc<Self>,
+        name: &str,
+        wanted: Permission,
+        initial: Option<Topic>,
+    ) -> Reply<Topic> {
+        authorize_topic(name, wanted)?;
+        if let Some(group) = catalog::group_of(name) {
+            Group::check_name(group)?;
+            if !self.auto_create && catalog::find::<Group>(&self.store, group)?.is_none() {
+                return Err(catalog::not_found::<Topic>(name));
+            }
+            return Ok(Topic::with_queues(1));
+        }
+        let topic = match (catalog::find(&self.store, name)?, initial) {
+            (Some(topic), _) => topic,
+            (None, Some(initial)) => {
+                let topic = self.create(name, initial).await?;
+                let _ = self.new_topics.send(name.to_owned());
+                topic
+            }
+            (None, None) => return Err(catalog::not_found::<Topic>(name)),
+        };
+        for (operation, bit, done) in [(PUB, WRITABLE, "written"), (SUB, READABLE, "read")] {
+            if wanted == operation && topic.permission & bit == 0 {
+                return Err(Refusal::new(
+                    Code::Forbidden,
+                    format!("topic {name} may not be {done}"),
+                ));
+            }
+        }
+        Ok(topic.with_former_queues(&self.store, name)?)
+    }
+
+    /// Checks the permissions for a group and a topic, and returns their subscription. May create
+    /// both.
     pub async fn subscription(
         self: &Arc<Self>,
-        group: &ResourceIdentity,
-        topic: &ResourceIdentity,
+        group: impl ToString,
+        topic: impl ToString,
+    ) -> Reply<Arc<Subscription>> {
+        self.subscription_with(group, topic, Some(Topic::default())).await
+    }
+
+    /// Like [`Broker::subscription`], with `initial` as in [`Broker::use_topic`].
+    pub async fn subscription_with(
+        self: &Arc<Self>,
+        group: impl ToString,
+        topic: impl ToString,
+        initial: Option<Topic>,
     ) -> Reply<Arc<Subscription>> {
         let key = (group.to_string(), topic.to_string());
         authorize_group(&key.0).and(authorize_topic(&key.1, SUB))?;
@@ -140,8 +223,12 @@ impl Broker {
             subscription.touch();
             return Ok(Arc::clone(subscription));
         }
-        self.use_topic(&key.1, SUB).await?;
-        let group = self.settings(&key.0).await?;
+        let _unchanged = self.changing.read().await;
+        self.use_topic(&key.1, SUB, initial).await?;
+        let group = self.use_group(&key.0).await?;
+        if group.disabled {
+            return Err(Refusal::new(Code::Forbidden, format!("group {} is disabled", key.0)));
+        }
         self.blocking(move |broker| broker.subscribe(key, &group)).await
     }
 
@@ -155,10 +242,13 @@ impl Broker {
         Ok(Arc::clone(self.subscriptions.lock().entry(key).or_insert_with(|| Arc::clone(&opened))))
     }
 
-    /// Closes all subscriptions, as soon as the requests that use them have ended.
-    pub fn close_subscriptions(&self) {
+    /// Closes some subscriptions, as soon as the requests that use them have ended. Ends their long
+    /// polls.
+    pub fn close_subscriptions(&self, is_chosen: impl Fn(&Cursor) -> bool) {
         // Closing flushes, so it follows the release of the lock.
-        let _all = std::mem::take(&mut *self.subscriptions.lock());
+        let chosen: Vec<_> =
+            self.subscriptions.lock().extract_if(|_, one| is_chosen(&one.cursor)).collect();
+        chosen.iter().for_each(|(_, subscription)| subscription.closing.cancel());
     }
 
     /// Renews the leases of push consumers.
@@ -168,8 +258,10 @@ impl Broker {
         Ok(())
     }
 
-    /// Closes idle sessions and subscriptions, and flushes acknowledgements.
+    /// Samples the meters, closes idle sessions and subscriptions, and flushes acknowledgements.
     pub fn maintain(&self) -> Reply<()> {
+        self.produced.sample(now_ms());
+        self.consumed.sample(now_ms());
         self.sessions.reap_expired(IDLE_TIMEOUT, IDLE_TIMEOUT);
         let mut open = self.subscriptions.lock();
         // These are closed after the lock is released, because that flushes.

@@ -1,38 +1,47 @@
-//! Limits the memory that one connection holds.
+//! The state of a connection of either protocol, and the limits on the memory that it holds.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rocketmq_proxy::v2::Code;
-use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::status::{Refusal, Reply};
 
+/// Time that a client has for the handshake and its first authenticated request, and for a ping.
+pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A connection gets no further messages while it has not read this much of earlier responses.
 const MAX_UNSENT_BYTES: usize = 16 << 20;
+
+/// Maximum size of the unread refusals of a connection that is not authenticated.
+const MAX_STRANGER_BYTES: usize = 64 << 10;
 
 /// A request fails if the other unanswered requests of its connection are larger than this.
 const MAX_UNANSWERED_BYTES: usize = 64 << 20;
 
 tokio::task_local! {
-    /// The connection of the current request. The proxy has no way to pass it to its services.
+    /// The connection of the current request. The gRPC proxy has no way to pass it to its services.
     pub static CONNECTION: Arc<Connection>;
 }
 
 /// The connection of a client.
 pub struct Connection {
     pub peer: SocketAddr,
+    /// The address to which the client has connected.
+    pub local: SocketAddr,
     /// Canceled when the broker shuts down, or the client has to reconnect to reach the leader.
     pub closing: CancellationToken,
-    /// Canceled when the connection has ended.
+    /// Canceled when the connection has ended, or has to make room for another.
     pub closed: CancellationToken,
-    /// Notified by each authenticated request.
-    pub authenticated: Notify,
+    /// Canceled by the first authenticated request.
+    pub authenticated: CancellationToken,
     unsent: Arc<AtomicUsize>,
     unanswered: Arc<AtomicUsize>,
     /// Keeps concurrent reads from passing the check of `unsent` together.
@@ -52,12 +61,13 @@ struct Counted {
 }
 
 impl Connection {
-    pub fn new(peer: SocketAddr, closing: CancellationToken) -> Self {
+    pub fn new(peer: SocketAddr, local: SocketAddr, closing: CancellationToken) -> Self {
         Self {
             peer,
+            local,
             closing,
             closed: CancellationToken::new(),
-            authenticated: Notify::new(),
+            authenticated: CancellationToken::new(),
             unsent: Arc::default(),
             unanswered: Arc::default(),
             reading: Arc::default(),
@@ -71,12 +81,16 @@ impl Connection {
         Bytes::from_owner(Counted { bytes, _charge: charge })
     }
 
+    /// Returns true if the client has read enough to get further messages.
+    pub fn has_room(&self) -> bool {
+        self.unsent.load(Relaxed) < MAX_UNSENT_BYTES
+    }
+
     /// Returns the permit to read one batch of messages for this client.
     pub async fn begin_read(&self) -> Reply<OwnedMutexGuard<()>> {
         let guard = Arc::clone(&self.reading).lock_owned().await;
-        let unsent = self.unsent.load(Relaxed);
-        if unsent >= MAX_UNSENT_BYTES {
-            let text = format!("{unsent} bytes of responses are unread, limit {MAX_UNSENT_BYTES}");
+        if !self.has_room() {
+            let text = format!("more than {MAX_UNSENT_BYTES} bytes of responses are unread");
             return Err(Refusal::new(Code::TooManyRequests, text));
         }
         Ok(guard)
@@ -84,13 +98,15 @@ impl Connection {
 
     /// Returns the charge for the bytes of a new request.
     pub fn begin_request(&self) -> Result<Charge, Status> {
-        self.authenticated.notify_one();
+        self.authenticated.cancel();
         self.check_unsent().map(|()| Charge::new(&self.unanswered))
     }
 
     /// Fails if there is no room for any response. Until then, a consumer can still acknowledge.
     pub fn check_unsent(&self) -> Result<(), Status> {
-        if self.unsent.load(Relaxed) >= 4 * MAX_UNSENT_BYTES {
+        let is_known = self.authenticated.is_cancelled();
+        let limit = if is_known { 4 * MAX_UNSENT_BYTES } else { MAX_STRANGER_BYTES };
+        if self.unsent.load(Relaxed) >= limit {
             return Err(Status::resource_exhausted("too many responses are unread"));
         }
         Ok(())

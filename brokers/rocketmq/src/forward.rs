@@ -9,6 +9,7 @@ use tokio::io::copy;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{Cluster, Destination};
 
@@ -40,14 +41,25 @@ impl Forwarder {
     }
 
     /// Copies in both directions until one side closes its connection, or the leader changes.
-    pub async fn forward(self, mut client: TcpStream, mut leader: TcpStream) -> io::Result<()> {
+    /// Cancels `answered` with the leader's first byte: it closes those that do not authenticate.
+    pub async fn forward(
+        self,
+        mut client: TcpStream,
+        mut leader: TcpStream,
+        answered: &CancellationToken,
+    ) -> io::Result<()> {
         let mut destination = self.0.expect("there is a leader");
         leader.set_nodelay(true)?;
         let (mut from_client, mut to_client) = client.split();
         let (mut from_leader, mut to_leader) = leader.split();
+        let respond = async {
+            from_leader.peek(&mut [0]).await?;
+            answered.cancel();
+            copy(&mut from_leader, &mut to_client).await
+        };
         tokio::select! {
             copied = copy(&mut from_client, &mut to_leader) => copied.map(drop),
-            copied = copy(&mut from_leader, &mut to_client) => copied.map(drop),
+            copied = respond => copied.map(drop),
             _ = destination.changed() => Ok(()),
         }
     }

@@ -1,30 +1,26 @@
-//! Serves a spanlog store to RocketMQ 5 clients.
+//! Serves a spanlog store to RocketMQ's clients.
 //!
-//! A request passes through `server` (connections), `request` (authentication, sizes), `grpc`
-//! (corrections of the proxy), the crate `rocketmq-proxy` (validation) and `services` to a method
-//! of [`Broker`], which checks the permissions. At a follower, `forward` passes the connection to
-//! the leader instead.
+//! `server` accepts a connection, and passes it to `grpc` or to `classic`, depending on its first
+//! byte. At a follower, `forward` passes it to the leader instead. The two protocols authenticate
+//! and convert requests. What they have in common is in the other modules, mostly as methods of
+//! [`Broker`], which check the permissions.
 #![recursion_limit = "256"]
 
-mod acknowledge;
 mod acl;
 mod args;
 mod broker;
 mod catalog;
+mod changes;
+mod classic;
 mod cluster;
 mod connection;
-mod consume;
 mod forward;
 mod grpc;
-mod message;
 mod offsets;
 mod produce;
-mod producers;
-mod proxy;
-mod request;
 mod role;
 mod server;
-mod services;
+mod statistics;
 mod status;
 mod subscription;
 mod takeover;
@@ -32,7 +28,7 @@ mod tls;
 mod transactions;
 
 use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -49,9 +45,16 @@ use tokio::time::sleep;
 use crate::acl::Acl;
 use crate::args::Args;
 use crate::broker::Broker;
+use crate::classic::Classic;
 use crate::cluster::Cluster;
+use crate::grpc::Grpc;
 use crate::role::ROLE_INTERVAL;
+use crate::server::Server;
+use crate::subscription::{IDLE_TIMEOUT, MAINTENANCE_INTERVAL};
 use crate::tls::Tls;
+
+/// An address outside of all networks (RFC 5737).
+const ANY_REMOTE: &str = "192.0.2.1:9";
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -66,16 +69,21 @@ async fn main() -> ExitCode {
 
 async fn run(args: &Args) -> Outcome<()> {
     // Mistakes in these options must be reported before a broker's store is changed.
-    let tls = Tls::new(args.tls_cert.as_deref().zip(args.tls_key.as_deref()))?;
+    let tls = Tls::new(args.tls_cert.clone().zip(args.tls_key.clone()))?;
     let acl = args.acl.as_deref().map(Acl::read).transpose()?;
-    let cannot_listen = |error| Failure::other(&format!("listen on {}", args.listen), &error);
-    let listener = TcpListener::bind(args.listen).await.map_err(cannot_listen)?;
-    let address = listener.local_addr().map_err(cannot_listen)?;
-    if !address.ip().is_loopback() && acl.is_none() {
-        log::warn!("without --acl, every client that reaches {address} can send and consume");
+    let mut listeners = Vec::new();
+    let mut addresses = Vec::new();
+    for address in &args.listen {
+        let cannot_listen = |error| Failure::other(&format!("listen on {address}"), &error);
+        let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
+        addresses.push(listener.local_addr().map_err(cannot_listen)?);
+        listeners.push(listener);
+        if !address.ip().is_loopback() && acl.is_none() {
+            log::warn!("without --acl, whoever reaches {address} can read and delete all topics");
+        }
     }
-    let public_address = public_address(args, address)?;
-    let (store, options) = open_store(args)?;
+    let public_address = public_address(args, addresses[0])?;
+    let (store, options) = open_store(args, addresses[0])?;
     let mut cluster = None;
     let mut agent = None;
     if let Some((address, group)) = public_address.zip(options.group.clone()) {
@@ -89,17 +97,21 @@ async fn run(args: &Args) -> Outcome<()> {
         // Otherwise this waits for followers, and the background step has to repeat it.
         broker.update_role()?;
     }
-    let service = proxy::service(&broker)?;
-    stop_on_signal(&broker).map_err(|error| Failure::other("handle signals", &error))?;
-    // Standard output may be closed.
-    let _ = writeln!(io::stdout(), "listening on {address}");
+    let grpc = Arc::new(grpc::service(&broker)?);
+    let classic = Classic::new(Arc::clone(&broker), args);
+    let server = Arc::new(Server { broker: Arc::clone(&broker), tls, grpc, classic });
+    handle_signals(&server).map_err(|error| Failure::other("handle signals", &error))?;
+    for address in addresses {
+        // Standard output may be closed.
+        let _ = writeln!(io::stdout(), "listening on {address}");
+    }
     // A leader hands over at once, however long its clients take to disconnect.
     let leave_group = async {
         broker.shutdown.cancelled().await;
         spawn_blocking(move || drop(agent)).await
     };
-    let serve = server::serve(listener, tls, service, args.max_connections);
-    let serve = async { drop(tokio::join!(serve, maintain(&broker), leave_group)) };
+    let serve = server.serve(listeners, args.max_connections);
+    let serve = async { drop(tokio::join!(serve, maintain(&server), leave_group)) };
     let serve = || block_in_place(|| Handle::current().block_on(serve));
     args.name_servers.while_registered(&broker.store, serve);
     let is_poisoned = broker.store.replication().is_ok_and(|report| report.is_poisoned);
@@ -124,8 +136,21 @@ fn public_address(args: &Args, bound: SocketAddr) -> Outcome<Option<String>> {
     }
 }
 
+/// Returns the address for the ids of messages. `mqadmin` and the Go client connect to it.
+fn store_host(args: &Args, bound: SocketAddr) -> SocketAddr {
+    let public = args.public_address.as_ref().and_then(|text| text.to_socket_addrs().ok()?.next());
+    let address = public.unwrap_or(bound);
+    if !address.ip().is_unspecified() {
+        return address;
+    }
+    // This only selects the interface of the default route. Nothing is sent.
+    let probe = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0));
+    let local = probe.and_then(|probe| probe.connect(ANY_REMOTE).and_then(|()| probe.local_addr()));
+    SocketAddr::new(local.map_or(Ipv4Addr::LOCALHOST.into(), |local| local.ip()), address.port())
+}
+
 /// Returns the store, and the options with which it was opened.
-fn open_store(args: &Args) -> Outcome<(Arc<Store>, Options)> {
+fn open_store(args: &Args, bound: SocketAddr) -> Outcome<(Arc<Store>, Options)> {
     let target = args.store.target()?;
     if target.options.read_only {
         return Err(Failure::usage("cannot serve a read-only store"));
@@ -138,6 +163,9 @@ fn open_store(args: &Args) -> Outcome<(Arc<Store>, Options)> {
         log::warn!("enabling the key index, which the broker needs");
     }
     let mut options = target.options.deliver(true).key_index(true);
+    if options.store_host == Options::new().store_host {
+        options = options.store_host(store_host(args, bound));
+    }
     let store = if args.etcd.is_given() {
         args.etcd.open(&target.root, &mut options, &|| false)?.expect("it is never canceled")
     } else {
@@ -147,12 +175,13 @@ fn open_store(args: &Args) -> Outcome<(Arc<Store>, Options)> {
 }
 
 /// Runs the background steps until the broker shuts down.
-async fn maintain(broker: &Arc<Broker>) {
+async fn maintain(server: &Server) {
+    let broker = &server.broker;
     let options = broker.store.options();
     let is_replicated = options.peer_listen.is_some() || options.leader.is_some();
     let follow_role = async {
         if is_replicated {
-            broker.repeat(ROLE_INTERVAL, Broker::follow_role).await;
+            broker.repeat(ROLE_INTERVAL, broker, Broker::follow_role).await;
         }
     };
     let follow_leader = async {
@@ -164,20 +193,39 @@ async fn maintain(broker: &Arc<Broker>) {
     tokio::join!(
         follow_role,
         follow_leader,
-        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::maintain),
-        broker.repeat(subscription::MAINTENANCE_INTERVAL, Broker::renew_leases),
-        broker.repeat(broker.transaction_check, Broker::check_transactions),
+        server.classic.announce_topics(),
+        broker.repeat(MAINTENANCE_INTERVAL, broker, Broker::maintain),
+        broker.repeat(MAINTENANCE_INTERVAL, broker, Broker::renew_leases),
+        broker.repeat(IDLE_TIMEOUT, &server.classic, Classic::maintain),
+        broker.repeat(broker.transaction_check, &server.grpc, Grpc::check_transactions),
+        broker.repeat(broker.transaction_check, &server.classic, Classic::check_transactions),
     );
 }
 
-fn stop_on_signal(broker: &Broker) -> io::Result<()> {
+fn handle_signals(server: &Arc<Server>) -> io::Result<()> {
     for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
         let mut signal = signal(kind)?;
-        let shutdown = broker.shutdown.clone();
+        let shutdown = server.broker.shutdown.clone();
         tokio::spawn(async move {
             signal.recv().await;
             shutdown.cancel();
         });
     }
+    let mut hangup = signal(SignalKind::hangup())?;
+    let server = Arc::clone(server);
+    tokio::spawn(async move {
+        while hangup.recv().await.is_some() {
+            block_in_place(|| reload(&server));
+        }
+    });
     Ok(())
+}
+
+/// Reads the accounts and the certificate again. A mistake in a file leaves the old ones in force.
+fn reload(server: &Server) {
+    let accounts = server.broker.acl.as_ref().map_or(Ok(()), Acl::reload);
+    for failure in [accounts, server.tls.reload()].into_iter().filter_map(Result::err) {
+        log::error!("{failure}; keeping the previous version");
+    }
+    log::info!("finished reloading the accounts and the certificate");
 }

@@ -1,113 +1,166 @@
 //! Reads by offset, and the offsets of queues and groups.
 
+use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
-use rocketmq_proxy::{
-    GetOffsetRequest, MessageQueueTarget, ProxyMessageExt, PullMessageRequest, QueryOffsetPolicy,
-    QueryOffsetRequest, UpdateOffsetRequest,
-};
-use spanlog::{Boundary, QueueOffset, Seek};
+use spanlog::{Batch, Boundary, Bounds, QueueOffset, ReadLimits, ReadStatus, Seek};
 use tokio::time::Instant;
 
-use crate::acl::SUB;
 use crate::broker::Broker;
-use crate::connection::{CONNECTION, Connection};
-use crate::consume::read_limits;
-use crate::message::for_consumer;
+use crate::connection::CONNECTION;
+use crate::statistics::now_ms;
 use crate::status::{Refusal, Reply};
-use crate::subscription::parse_filter;
+use crate::subscription::{Filter, Pulled, Subscription};
 
 /// The longest wait of a pull. The proxy applies the same limit to receiving.
 const MAX_WAIT: Duration = Duration::from_secs(20);
 
-/// Messages, and the offset at which to continue.
-type Pulled = (Vec<ProxyMessageExt>, i64);
+/// The end of the log that counts as being in memory: its age and its length.
+const RECENT_MS: i64 = 30_000;
+const RECENT_BYTES: u64 = 256 << 20;
+
+/// A request to read a queue.
+#[derive(Clone)]
+pub struct Pull {
+    pub subscription: Arc<Subscription>,
+    pub queue: u32,
+    pub offset: QueueOffset,
+    pub filter: Arc<Filter>,
+    pub max_messages: u32,
+    /// Time to wait for a message that matches.
+    pub wait: Duration,
+}
 
 impl Broker {
-    /// Reads messages from an offset on. Waits if that is the end of the queue.
-    pub async fn pull(self: &Arc<Self>, request: &PullMessageRequest) -> Reply<Pulled> {
-        let subscription = self.subscription(&request.group, &request.target.topic).await?;
-        let deadline = Instant::now() + request.long_polling_timeout.min(MAX_WAIT);
+    /// Reads messages, or waits for some. Returns what `copy` makes of them.
+    pub async fn pull<T: Send + 'static>(
+        self: &Arc<Self>,
+        mut pull: Pull,
+        copy: impl FnOnce(&Self, &Batch) -> Reply<T> + Clone + Send + 'static,
+    ) -> Reply<T> {
+        let subscription = Arc::clone(&pull.subscription);
+        let deadline = Instant::now() + pull.wait.min(MAX_WAIT);
+        let connection = CONNECTION.get();
+        let mut is_at_end = false;
         loop {
+            // Any queue of the topic ends the wait.
             let changed = subscription.changed();
-            let connection = CONNECTION.get();
-            let pull = request.clone();
+            let end = self.bounds(subscription.cursor.topic(), pull.queue)?.max;
+            if end == pull.offset && subscription.wait_until(deadline, changed).await.is_some() {
+                is_at_end = true;
+                continue;
+            }
+            let may_continue = Instant::now() < deadline && !connection.closing.is_cancelled();
+            let is_cached = is_at_end || self.is_recent(&pull)?;
             let permit = connection.begin_read().await?;
+            let request = pull.clone();
+            let copy = copy.clone();
             let read = move |broker: &Self| {
                 let _permit = permit;
-                broker.read(&pull, &connection)
+                let batch = broker.read(&request)?;
+                if may_continue && batch.status() == ReadStatus::NoMatch {
+                    return Ok(Continue(batch.next()));
+                }
+                broker.record_pull(&request, &batch);
+                copy(broker, &batch).map(Break)
             };
-            let (messages, next) = self.blocking(read).await?;
-            if next != request.offset || Self::wait_until(deadline, changed).await.is_none() {
-                return Ok((messages, next));
+            // Reading from memory takes less time than waking another thread.
+            match if is_cached { read(self)? } else { self.blocking(read).await? } {
+                Continue(next) => pull.offset = next,
+                Break(copied) => return Ok(copied),
             }
         }
     }
 
-    fn read(&self, request: &PullMessageRequest, connection: &Connection) -> Reply<Pulled> {
-        let (topic, queue) = queue_of(&request.target);
-        let store = &self.store;
-        let from = QueueOffset::new(request.offset.cast_unsigned());
-        let limits = read_limits(request.batch_size);
-        let batch = match parse_filter(&request.filter_expression)? {
-            (tags, Some(sql)) => store.read_where(&topic, queue, from, &tags, &sql, limits)?,
-            (tags, None) => store.read_filtered(&topic, queue, from, &tags, limits)?,
-        };
-        let messages = batch.iter().map(|stored| for_consumer(&stored, connection));
-        Ok((messages.collect::<Result<_, _>>()?, batch.next().get().cast_signed()))
+    /// Returns true if the messages of a pull were written so recently that they are in memory.
+    fn is_recent(&self, pull: &Pull) -> Reply<bool> {
+        let last = pull.subscription.pulled.lock().get(&pull.queue).copied();
+        let Some(last) = last.filter(|last| last.next <= pull.offset) else { return Ok(false) };
+        let distance = self.store.watermarks()?.appended.since(last.position);
+        Ok(now_ms() - last.store_ms <= RECENT_MS && distance <= RECENT_BYTES)
     }
 
-    /// Returns the first offset of a queue, its end, or the first offset at or after a time.
-    pub async fn query_offset(
-        self: &Arc<Self>,
-        request: &QueryOffsetRequest,
-    ) -> Reply<QueueOffset> {
-        let (topic, queue) = queue_of(&request.target);
-        let policy = request.policy;
-        let time_ms = request.timestamp_ms.unwrap_or(0);
-        self.use_topic(&topic, SUB).await?;
-        self.blocking(move |Self { store, .. }| {
-            store.wait_indexed()?;
-            Ok(match (store.bounds(&topic, queue)?, policy) {
-                (None, _) => QueueOffset::ZERO,
-                (Some(bounds), QueryOffsetPolicy::Beginning) => bounds.min,
-                (Some(bounds), QueryOffsetPolicy::End) => bounds.max,
-                _ => store.offset_at(&topic, queue, time_ms, Boundary::Lower)?,
-            })
-        })
-        .await
+    fn record_pull(&self, pull: &Pull, batch: &Batch) {
+        let subscription = &pull.subscription;
+        self.consumed.add(&subscription.key, batch.len(), batch.len_bytes());
+        if let Some(first) = batch.get(0)
+            && let Ok(view) = first.decode()
+        {
+            let store_ms = view.store_ms();
+            let pulled = Pulled { next: batch.next(), position: first.position(), store_ms };
+            subscription.pulled.lock().insert(pull.queue, pulled);
+        }
+    }
+
+    fn read(&self, pull: &Pull) -> spanlog::Result<Batch> {
+        let Pull { queue, offset, max_messages, .. } = *pull;
+        let topic = pull.subscription.cursor.topic();
+        let limits = read_limits(max_messages);
+        match &*pull.filter {
+            (tags, Some(sql)) => self.store.read_where(topic, queue, offset, tags, sql, limits),
+            (tags, None) => self.store.read_filtered(topic, queue, offset, tags, limits),
+        }
+    }
+
+    /// Reads the message at an offset. May wait for the disk.
+    pub fn read_one(&self, topic: &str, queue: u32, offset: QueueOffset) -> Reply<Batch> {
+        let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
+        Ok(self.store.read(topic, queue, offset, one)?)
+    }
+
+    /// Returns the first and the next offset of a queue. Both are 0 before its first message.
+    pub fn bounds(&self, topic: &str, queue: u32) -> Reply<Bounds> {
+        Ok(self.store.bounds(topic, queue)?.unwrap_or_default())
+    }
+
+    /// Returns the offset of the first message at or after a time, or else the end of the queue.
+    /// May wait for the disk.
+    pub fn offset_at(&self, topic: &str, queue: u32, time_ms: i64) -> Reply<QueueOffset> {
+        Ok(self.store.offset_at(topic, queue, time_ms, Boundary::Lower)?)
     }
 
     /// Returns the first offset of a queue that a group has not acknowledged.
-    pub async fn get_offset(self: &Arc<Self>, request: &GetOffsetRequest) -> Reply<QueueOffset> {
-        let subscription = self.subscription(&request.group, &request.target.topic).await?;
+    pub async fn group_offset(
+        self: &Arc<Self>,
+        subscription: &Arc<Subscription>,
+        queue: u32,
+    ) -> Reply<QueueOffset> {
+        // A consumer that has just given up the queue may have sent its commit.
+        drop(subscription.committed.lock().await);
+        let subscription = Arc::clone(subscription);
         let report = self.blocking(move |_| Ok(subscription.cursor.report()?)).await?;
-        let queue = request.target.queue_id.cast_unsigned();
         let progress = report.queues.iter().find(|progress| progress.queue == queue);
-        Ok(progress.map_or(QueueOffset::ZERO, |progress| progress.acknowledged))
+        Ok(progress.map_or(QueueOffset::ZERO, |found| found.acknowledged.max(found.bounds.min)))
     }
 
     /// Moves a group to an offset of a queue.
-    pub async fn update_offset(self: &Arc<Self>, request: &UpdateOffsetRequest) -> Reply<()> {
-        let subscription = self.subscription(&request.group, &request.target.topic).await?;
-        let (topic, queue) = queue_of(&request.target);
-        let offset = QueueOffset::new(request.offset.cast_unsigned());
+    pub async fn set_group_offset(
+        self: &Arc<Self>,
+        subscription: &Arc<Subscription>,
+        queue: u32,
+        offset: QueueOffset,
+    ) -> Reply<()> {
+        let mut committed = subscription.committed.lock().await;
+        let subscription = Arc::clone(subscription);
         self.blocking(move |broker| {
-            broker.store.wait_indexed()?;
+            let cursor = &subscription.cursor;
             // The store creates a queue with its first message.
-            if offset == QueueOffset::ZERO && broker.store.bounds(&topic, queue)?.is_none() {
+            let is_missing = broker.store.bounds(cursor.topic(), queue)?.is_none();
+            if is_missing && offset == QueueOffset::ZERO {
                 return Ok(());
             }
-            let outcome = subscription.cursor.seek(Seek::Offset { queue, offset });
+            let outcome = cursor.seek(Seek::Offset { queue, offset });
             outcome.map_err(Refusal::invalid_as(Code::IllegalOffset))
         })
-        .await
+        .await?;
+        committed.insert(queue, (offset, Instant::now()));
+        Ok(())
     }
 }
 
-/// The proxy has checked that the number of the queue is not negative.
-fn queue_of(target: &MessageQueueTarget) -> (String, u32) {
-    (target.topic.to_string(), target.queue_id.cast_unsigned())
+/// Returns the limits of one response. Its first message may be larger.
+pub fn read_limits(batch_size: u32) -> ReadLimits {
+    ReadLimits { max_messages: batch_size.min(32) as usize, max_bytes: 1 << 20 }
 }

@@ -60,7 +60,7 @@ impl Broker {
         self.is_leading.store(false, Release);
         role.epoch = None;
         // Another leader may change the settings of groups, and deliver their messages again.
-        self.close_subscriptions();
+        self.close_subscriptions(|_| true);
         if !leads {
             return Ok(());
         }
@@ -72,7 +72,9 @@ impl Broker {
             takeover::import_offsets(store)?;
             store.set_state(HAS_LED, Some(b""))?;
         }
-        role.topics.iter().try_for_each(|(name, topic)| catalog::save(store, name, topic))?;
+        for (name, topic) in &role.topics {
+            catalog::save_topic(store, name, topic)?;
+        }
         role.groups.iter().try_for_each(|(name, group)| catalog::save(store, name, group))?;
         *role = Role { epoch, topics: Vec::new(), groups: Vec::new() };
         self.is_leading.store(true, Release);

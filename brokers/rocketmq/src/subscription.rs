@@ -7,13 +7,17 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ClientSessionRegistry, ConsumerFilterExpression};
-use spanlog::{Cursor, CursorOptions, Lease, PropertyFilter, QueueOffset, Store, TagFilter, Watch};
+use spanlog::{
+    Cursor, CursorOptions, ErrorKind, Lease, Position, PropertyFilter, QueueOffset, Store,
+    TagFilter, Watch,
+};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, RwLock};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
-use crate::catalog::Group;
-use crate::connection::Connection;
+use crate::catalog::{Group, RETRY_PREFIX};
+use crate::connection::{CONNECTION, Connection};
 use crate::status::{Refusal, Reply};
 
 /// How often leases are checked and acknowledgements flushed.
@@ -34,6 +38,9 @@ const MAX_HANDLES: usize = 8;
 /// The queue and the offset of a message.
 pub type Address = (u32, QueueOffset);
 
+/// The tags and the SQL condition of the messages that a consumer wants.
+pub type Filter = (TagFilter, Option<PropertyFilter>);
+
 /// The filter and the invisible time of a request.
 type Terms = (ConsumerFilterExpression, Duration);
 
@@ -48,6 +55,17 @@ pub struct Subscription {
     pub polling: Arc<RwLock<()>>,
     /// Whether the group consumes each queue in order.
     pub is_fifo: bool,
+    /// Whether the group had no progress in the topic, and may choose where it starts.
+    pub is_new: bool,
+    /// The last commit in each queue since it was opened. Locked during a commit, so that commits
+    /// keep their order.
+    pub committed: tokio::sync::Mutex<HashMap<u32, (QueueOffset, Instant)>>,
+    /// Where the last pull of each queue has ended.
+    pub pulled: Mutex<HashMap<u32, Pulled>>,
+    /// `TOPIC@GROUP`, the key of its meter.
+    pub key: String,
+    /// Canceled when later requests use another subscription.
+    pub closing: CancellationToken,
     options: CursorOptions,
     /// The handles for polls, oldest first.
     handles: Mutex<VecDeque<(Terms, Arc<Cursor>)>>,
@@ -57,6 +75,14 @@ pub struct Subscription {
     /// The messages that push consumers are processing.
     leases: Mutex<HashMap<Lease, Renewal>>,
     last_used: Mutex<Instant>,
+}
+
+/// The end of a pull: the next offset, and the position and store time of a message before it.
+#[derive(Clone, Copy)]
+pub struct Pulled {
+    pub next: QueueOffset,
+    pub position: Position,
+    pub store_ms: i64,
 }
 
 /// A push consumer's claim on a message.
@@ -77,13 +103,16 @@ impl Subscription {
             ordered: Some(group.fifo),
             // Given, because the takeover of a broker saves another value.
             max_pending: Some(1024),
-            from_end: group.from_end,
+            from_end: group.from_end && !topic.starts_with(RETRY_PREFIX),
             max_attempts: Some(group.max_attempts),
             keep_leases: true,
             // As in RocketMQ, a group that stops consuming does not stop the producers.
             hold_bytes: Some(0),
             ..CursorOptions::default()
         };
+        // Without options, this changes nothing, and only fails if the cursor does not exist.
+        let unchanged = store.configure_cursor(topic, name, &CursorOptions::default());
+        let is_missing = unchanged.is_err_and(|error| error.kind() == ErrorKind::Invalid);
         let cursor = store.cursor(name, topic, options.clone())?;
         // SAFETY: the descriptor stays open and the same for as long as the watch exists.
         let watch = unsafe { AsyncFd::register(cursor.watch()?) }
@@ -95,6 +124,11 @@ impl Subscription {
             turn: tokio::sync::Mutex::default(),
             polling: Arc::default(),
             is_fifo,
+            is_new: is_missing && !options.from_end,
+            committed: tokio::sync::Mutex::default(),
+            pulled: Mutex::default(),
+            key: format!("{topic}@{name}"),
+            closing: CancellationToken::new(),
             options,
             handles: Mutex::default(),
             watch,
@@ -110,7 +144,7 @@ impl Subscription {
         if let Some((_, handle)) = handles.iter().find(|(known, _)| key(known) == key(terms)) {
             return Ok(Arc::clone(handle));
         }
-        let (tags, condition) = parse_filter(&terms.0)?;
+        let (tags, condition) = parse_filter(&terms.0.expression_type, &terms.0.expression)?;
         let visibility_ms = Some(u64::try_from(terms.1.as_millis()).unwrap_or(u64::MAX).max(1));
         let options = CursorOptions { tags, condition, visibility_ms, ..self.options.clone() };
         let handle = Arc::new(store.cursor(self.cursor.name(), self.cursor.topic(), options)?);
@@ -135,6 +169,23 @@ impl Subscription {
                     self.cleared.notify_waiters();
                 }
             }
+        }
+    }
+
+    /// Waits for `event`. Returns `None` at the deadline, or if the subscription or the connection
+    /// is closing.
+    pub async fn wait_until<T>(
+        &self,
+        deadline: Instant,
+        event: impl Future<Output = T>,
+    ) -> Option<T> {
+        let connection = CONNECTION.get();
+        tokio::select! {
+            biased;
+            () = connection.closing.cancelled() => None,
+            () = self.closing.cancelled() => None,
+            () = sleep_until(deadline) => None,
+            outcome = event => Some(outcome),
         }
     }
 
@@ -216,11 +267,8 @@ fn key((filter, invisible): &Terms) -> (&str, &str, &Duration) {
 }
 
 /// Parses tags or an SQL condition.
-pub fn parse_filter(
-    filter: &ConsumerFilterExpression,
-) -> Reply<(TagFilter, Option<PropertyFilter>)> {
-    let text = &filter.expression;
-    let parsed = match &*filter.expression_type {
+pub fn parse_filter(kind: &str, text: &str) -> Reply<Filter> {
+    let parsed = match kind {
         "SQL92" => PropertyFilter::parse(text).map(|condition| (TagFilter::all(), Some(condition))),
         _ => TagFilter::parse(text).map(|tags| (tags, None)),
     };

@@ -6,59 +6,61 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use std::{fs, io};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use spanlog::{
-    CursorOffsets, CursorOptions, Error, ErrorKind, ReadLimits, Result, Seek, StateUpdate, Store,
+    CursorOffsets, CursorOptions, Error, ErrorKind, QueueReport, ReadLimits, Result, Seek,
+    StateUpdate, Store,
 };
 use spanlog_cli::{Failure, Outcome, parse_consumer_offsets};
 
-use crate::catalog::{self, Group, Settings, Topic};
+use crate::catalog::{self, Group, GroupConfig, RETRY_PREFIX, Settings, Topic, TopicConfig};
 use crate::subscription::Address;
 use unacknowledged::Unacknowledged;
 
-/// The key of the state with the checksum of the consumer offsets that were imported last.
+/// The keys of the state with the checksums of what was imported last.
 const IMPORTED: &str = "rocketmq/imported-offsets";
+const IMPORTED_TABLES: &str = "rocketmq/imported-tables";
 
 /// The content of `topics.json` or `subscriptionGroup.json`.
-#[derive(Default, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Tables {
     topic_config_table: BTreeMap<String, TopicConfig>,
     subscription_group_table: BTreeMap<String, GroupConfig>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct TopicConfig {
-    write_queue_nums: u32,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct GroupConfig {
-    #[serde(default)]
-    consume_message_orderly: bool,
-    retry_max_times: i32,
-}
-
 /// Adds unknown topics and groups to the catalog.
 pub fn import_catalog(store: &Store) -> Outcome<()> {
-    store.wait_indexed()?;
-    for (name, config) in read_tables(store, "topics.json")?.topic_config_table {
-        add(store, &name, &Topic { queues: config.write_queue_nums })?;
+    let topics = read_tables(store, "topics.json")?.topic_config_table;
+    let groups = read_tables(store, "subscriptionGroup.json")?.subscription_group_table;
+    let checksum = checksum(&(&topics, &groups));
+    // Otherwise each start would bring back what was deleted here.
+    let is_new = store.state(IMPORTED_TABLES)?.is_none_or(|imported| imported != checksum);
+    if is_new && !(topics.is_empty() && groups.is_empty()) {
+        for (name, config) in topics {
+            add(store, &name, &config.to_topic())?;
+        }
+        for (name, config) in groups {
+            add(store, &name, &config.applied_to(Group::default()))?;
+        }
+        store.set_state(IMPORTED_TABLES, Some(&checksum))?;
     }
     // Topics that were written with the library. The last queue of each has the highest number.
-    for queue in store.queues()?.iter().rev() {
-        add(store, &queue.topic, &Topic { queues: queue.queue + 1 })?;
-    }
-    for (name, config) in read_tables(store, "subscriptionGroup.json")?.subscription_group_table {
-        let mut group = Group { fifo: config.consume_message_orderly, ..Group::default() };
-        if let Ok(retries) = u32::try_from(config.retry_max_times) {
-            group.max_attempts = retries + 1;
+    store.wait_indexed()?;
+    for QueueReport { topic: name, queue, .. } in store.queues()?.iter().rev() {
+        let queues = queue + 1;
+        match catalog::find::<Topic>(store, name)? {
+            Some(topic) if queues > topic.all_queues().max(topic.former_queues) => {
+                catalog::save(store, name, &Topic { former_queues: queues, ..topic })?;
+            }
+            _ => add(store, name, &Topic::with_queues(queues))?,
         }
-        add(store, &name, &group)?;
     }
     Ok(())
+}
+
+fn checksum(value: &impl Serialize) -> [u8; 16] {
+    md5::compute(serde_json::to_vec(value).expect("the keys are strings or numbers")).0
 }
 
 fn add<T: Settings>(store: &Store, name: &str, settings: &T) -> Result<()> {
@@ -94,12 +96,14 @@ pub fn import_offsets(store: &Store) -> Outcome<()> {
     let Some(all) = read(store, "consumerOffset.json", parse_consumer_offsets)? else {
         return Ok(());
     };
-    let checksum = md5::compute(serde_json::to_vec(&all).expect("the keys are numbers")).0;
+    let checksum = checksum(&all);
     if store.state(IMPORTED)?.is_some_and(|imported| imported == checksum) {
         return Ok(());
     }
     let is_served = |cursor: &&CursorOffsets| {
-        Topic::check_name(&cursor.topic).and(Group::check_name(&cursor.name)).is_ok()
+        let is_retry = cursor.topic.strip_prefix(RETRY_PREFIX) == Some(&cursor.name);
+        (is_retry || Topic::check_name(&cursor.topic).is_ok())
+            && Group::check_name(&cursor.name).is_ok()
     };
     let served: Vec<_> = all.iter().filter(is_served).cloned().collect();
     store.set_cursors(&served)?;

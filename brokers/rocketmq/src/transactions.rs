@@ -1,150 +1,106 @@
-//! Decides transactions, and asks producers about those that stay open.
+//! Decides transactions, and finds those that their producers have to be asked about.
 
-use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Acquire;
 
-use futures::{Stream, StreamExt, stream};
-use rocketmq_proxy::ingress::grpc::adapter::pull_message_response_iter;
-use rocketmq_proxy::v2::pull_message_response::Content;
-use rocketmq_proxy::v2::settings::PubSub;
-use rocketmq_proxy::v2::telemetry_command::Command;
-use rocketmq_proxy::v2::{self, Code, TelemetryCommand};
-use rocketmq_proxy::{
-    EndTransactionRequest, PullMessagePlan, ResourceIdentity, TransactionResolution,
-};
+use rocketmq_proxy::v2::Code;
 use spanlog::{ErrorKind, KeyKind, KeyQuery, MessageView, ParkedMessage};
-use tokio::sync::mpsc;
 
-use crate::acl::{ACCOUNT, PUB};
+use crate::acl::{PUB, authorize_topic};
 use crate::broker::Broker;
-use crate::message::{complete, convert};
-use crate::status::{Refusal, Reply, status};
-
-/// Maximum number of checks that wait for one producer. Others are made in a later round.
-const MAX_QUEUED_CHECKS: usize = 1024;
+use crate::produce::REAL_TOPIC;
+use crate::statistics::now_ms;
+use crate::status::{Refusal, Reply};
 
 /// The topic in which prepared messages wait.
 const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
 
+/// The property with the group of the producers that know the outcome of a transaction.
+pub const PRODUCER_GROUP: &str = "PGROUP";
+
+/// The group that the store gives to a message without one.
+const NO_GROUP: &str = "spanlog";
+
+/// The property with the age in seconds before which a transaction is not checked.
+const IMMUNITY: &str = "CHECK_IMMUNITY_TIME_IN_SECONDS";
+
+/// A transaction that has been open for too long.
+pub struct Overdue {
+    pub message: ParkedMessage,
+    /// The producers to ask. As in RocketMQ, those of gRPC form a group with the topic's name.
+    pub group: String,
+}
+
 impl Broker {
-    /// Commits or rolls back a transaction. Repeating a decision succeeds.
-    pub fn decide(&self, request: &EndTransactionRequest) -> Reply<()> {
-        let topic = request.topic.to_string();
-        let id = &request.transaction_id;
-        let is_commit = request.resolution == TransactionResolution::Commit;
-        if self.acl.is_some() {
-            self.check_topic_of(id, &topic)?;
-        }
-        let is_committed = || Ok::<_, Refusal>(!self.store.query(&topic, id, &by_id())?.is_empty());
-        match if is_commit { self.store.commit(id) } else { self.store.rollback(id) } {
-            Err(error) if error.kind() == ErrorKind::Invalid && is_committed()? == is_commit => {
-                Ok(())
-            }
-            outcome => outcome.map_err(Refusal::invalid_as(Code::InvalidTransactionId)),
-        }
-    }
-
-    /// Checks that a transaction is in the topic for which the client was authorized.
-    fn check_topic_of(&self, id: &str, topic: &str) -> Reply<()> {
-        let query = KeyQuery { max_messages: usize::MAX, ..by_id() };
-        for stored in self.store.query(HALF_TOPIC, id, &query)?.iter() {
-            if stored.decode()?.property("REAL_TOPIC") != Some(topic) {
-                return Err(Refusal::new(Code::Forbidden, "the transaction is in another topic"));
-            }
-        }
-        Ok(())
-    }
-
-    /// Asks a random producer of its topic about each transaction that has been open for too long.
-    pub fn check_transactions(&self) -> Reply<()> {
-        let by_topic = self.producers.by_topic();
-        if !self.is_leading.load(Acquire) {
-            return Ok(());
-        }
-        let random = RandomState::new();
-        let mut open = self.store.transactions(self.transaction_check, usize::MAX)?;
-        // Transactions that are never decided must not fill the producers' queues in every round.
-        open.sort_by_cached_key(|transaction| random.hash_one(transaction.position));
-        for transaction in open {
-            let Some(candidates) = by_topic.get(&transaction.topic) else { continue };
-            let at = random.hash_one(&transaction.id) as usize % candidates.len();
-            let (topic, checks) = &candidates[at];
-            let _ = checks.try_send((transaction, topic.clone()));
-        }
-        Ok(())
-    }
-
-    /// Returns a function that must see the proxy's replies on the telemetry stream of a client,
-    /// and the checks to send on it.
-    pub fn transaction_checks(
+    /// Commits or rolls back a transaction. With its topic, repeating a decision succeeds.
+    pub async fn decide(
         self: &Arc<Self>,
-        client: String,
-    ) -> (impl Fn(&TelemetryCommand) + use<>, impl Stream<Item = TelemetryCommand> + use<>) {
-        let (sender, mut receiver) = mpsc::channel(MAX_QUEUED_CHECKS);
-        let broker = Arc::clone(self);
-        let account = ACCOUNT.get();
-        let observe = move |reply: &TelemetryCommand| {
-            let Some(mut topics) = published_topics(reply) else { return };
-            if let Some(account) = &account {
-                topics.retain(|topic| account.may_use_topic(&topic.to_string(), PUB));
+        id: String,
+        topic: Option<String>,
+        is_commit: bool,
+    ) -> Reply<()> {
+        self.check_leading().await?;
+        if self.acl.is_some() {
+            let id = id.clone();
+            let prepared = self.blocking(move |broker| broker.topics_of(&id)).await?;
+            prepared.iter().chain(&topic).try_for_each(|topic| authorize_topic(topic, PUB))?;
+        }
+        self.blocking(move |Self { store, .. }| {
+            let outcome = if is_commit { store.commit(&id) } else { store.rollback(&id) };
+            if let Some(topic) = topic
+                && outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Invalid)
+                && store.query(&topic, &id, &by_id())?.is_empty() != is_commit
+            {
+                return Ok(());
             }
-            broker.producers.register(&client, topics, sender.clone());
-        };
-        let broker = Arc::clone(self);
-        let checks = stream::poll_fn(move |context| receiver.poll_recv(context));
-        let checks =
-            checks.filter_map(move |(transaction, topic)| {
-                let broker = Arc::clone(&broker);
-                // If retention has just moved the message, it is checked in the next round.
-                async move {
-                    broker.blocking(move |broker| broker.check(transaction, &topic)).await.ok()
-                }
-            });
-        (observe, checks)
+            outcome.map_err(Refusal::invalid_as(Code::InvalidTransactionId))
+        })
+        .await
     }
 
-    /// Returns the command that asks a producer about a transaction.
-    fn check(&self, open: ParkedMessage, topic: &ResourceIdentity) -> Reply<TelemetryCommand> {
-        let record = self.store.get(open.position)?;
-        let view = MessageView::parse(&record)
-            .map_err(|damage| Refusal::new(Code::MessageCorrupted, damage.to_string()))?;
-        let mut message = to_protocol(&view)?;
-        let resource_namespace = topic.namespace().into();
-        let name = topic.name().into();
-        complete(&mut message, Some(v2::Resource { resource_namespace, name }));
-        let message = Some(message);
-        let transaction_id = open.id;
-        let check = v2::RecoverOrphanedTransactionCommand { message, transaction_id };
-        Ok(TelemetryCommand {
-            status: Some(status(&Ok(())).into()),
-            command: Some(Command::RecoverOrphanedTransactionCommand(check)),
-        })
+    /// Returns the topics in which messages were prepared with this id.
+    pub fn topics_of(&self, id: &str) -> Reply<Vec<String>> {
+        let query = KeyQuery { max_messages: usize::MAX, ..by_id() };
+        let mut topics = Vec::new();
+        for stored in self.store.query(HALF_TOPIC, id, &query)?.iter() {
+            topics.extend(stored.decode()?.property(REAL_TOPIC).map(str::to_owned));
+        }
+        Ok(topics)
     }
+
+    /// Returns the transactions to ask about. Their order is random, so that those that are never
+    /// decided do not fill the producers' queues in every round.
+    pub fn overdue_transactions(&self) -> Reply<Vec<Overdue>> {
+        if !self.is_leading.load(Acquire) {
+            return Ok(Vec::new());
+        }
+        let mut open = self.store.transactions(self.transaction_check, usize::MAX)?;
+        let random = RandomState::new();
+        open.sort_by_cached_key(|message| random.hash_one(message.position));
+        Ok(open.into_iter().filter_map(|message| self.overdue(message)).collect())
+    }
+
+    fn overdue(&self, message: ParkedMessage) -> Option<Overdue> {
+        // If retention has just moved the message, it is checked in the next round.
+        let record = self.store.get(message.position).ok()?;
+        let view = MessageView::parse(&record).ok()?;
+        let immunity = view.property(IMMUNITY).and_then(|seconds| seconds.parse::<i64>().ok());
+        if immunity > Some((now_ms() - message.time_ms) / 1000) {
+            return None;
+        }
+        let group = view.property(PRODUCER_GROUP).filter(|group| *group != NO_GROUP);
+        Some(Overdue { group: group.unwrap_or(&message.topic).to_owned(), message })
+    }
+}
+
+/// Returns one of the producers that can be asked, at random.
+pub fn choose<T>(producers: &[T]) -> Option<&T> {
+    let random = RandomState::new().hash_one(()) as usize;
+    producers.get(random.checked_rem(producers.len())?)
 }
 
 /// Returns a query for messages by their id.
 pub fn by_id() -> KeyQuery {
     KeyQuery { kind: KeyKind::UniqueId, ..KeyQuery::default() }
-}
-
-fn published_topics(reply: &TelemetryCommand) -> Option<HashSet<ResourceIdentity>> {
-    let Some(Command::Settings(settings)) = &reply.command else { return None };
-    let Some(PubSub::Publishing(publishing)) = &settings.pub_sub else { return None };
-    let topics = publishing.topics.iter();
-    Some(
-        topics.map(|topic| ResourceIdentity::new(&topic.resource_namespace, &topic.name)).collect(),
-    )
-}
-
-/// The proxy exports this conversion only as a part of a response.
-fn to_protocol(view: &MessageView<'_>) -> Reply<v2::Message> {
-    let status = status(&Ok(()));
-    let messages = vec![convert(view)?];
-    let plan = PullMessagePlan { status, messages, next_offset: 0, min_offset: 0, max_offset: 0 };
-    match pull_message_response_iter(plan).next().and_then(|item| item.content) {
-        Some(Content::Message(message)) => Ok(message),
-        _ => unreachable!("a response starts with its messages"),
-    }
 }

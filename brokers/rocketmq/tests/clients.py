@@ -33,14 +33,17 @@ class Driver:
     """A process with clients of the server at `address`. They write their logs to `home`."""
 
     def __init__(self, language, address, home):
-        self.address = address
-        command = [sys.executable, HERE / "driver.py"]
-        if language == "java":
-            command = [*java(HERE / "java/target/client", home), *SHORT_RUN, "Driver"]
+        self.language, self.address = language, address
+        command = self.command(language, home)
         environment = os.environ | {"HOME": str(home), "no_grpc_proxy": "127.0.0.1"}
         self.process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, encoding="utf8"
         )
+
+    def command(self, language, home):
+        if language == "java":
+            return [*java(HERE / "java/target/client", home), *SHORT_RUN, "Driver"]
+        return [sys.executable, HERE / "driver.py"]
 
     def call(self, call, **arguments):
         print(json.dumps({"call": call, **arguments}), file=self.process.stdin, flush=True)

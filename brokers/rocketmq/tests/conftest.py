@@ -1,7 +1,8 @@
 import pytest
 
-pytest.register_assert_rewrite("clients", "server", "stored")
+pytest.register_assert_rewrite("classic", "clients", "remoting", "server", "stored")
 
+from classic import CLASSIC_LANGUAGES, ClassicDriver  # noqa: E402
 from clients import LANGUAGES, Driver  # noqa: E402
 from server import Server  # noqa: E402
 
@@ -22,7 +23,8 @@ def start_driver(server, tmp_path):
     drivers = []
 
     def start(language):
-        drivers.append(Driver(language, server.address, tmp_path))
+        kind = ClassicDriver if language in CLASSIC_LANGUAGES else Driver
+        drivers.append(kind(language, server.address, tmp_path))
         return drivers[-1]
 
     yield start
@@ -39,6 +41,18 @@ def language(request):
 def clients(start_driver, language):
     """Creates official clients. The test runs once per language."""
     return start_driver(language)
+
+
+@pytest.fixture(params=CLASSIC_LANGUAGES)
+def classic(request, start_driver):
+    """Creates classic clients. The test runs once per client."""
+    return start_driver(request.param)
+
+
+@pytest.fixture(params=CLASSIC_LANGUAGES[:2])
+def classic_java(request, start_driver):
+    """Creates classic clients, and runs mqadmin. The test runs once per release."""
+    return start_driver(request.param)
 
 
 @pytest.fixture(params=["simple", "push"])

@@ -69,9 +69,10 @@ def configure_broker(home, ports, settings):
 
 
 @contextmanager
-def broker(home, settings, options):
+def broker(home, settings, options, has_proxy=True):
     """Runs a name server, a broker and its gRPC proxy in one JVM, on the store in `home`/store.
-    The proxy listens on all interfaces; it has no setting for the address."""
+    The proxy listens on all interfaces; it has no setting for the address. Without the proxy,
+    `address` is that of the name server."""
     with ExitStack() as stack:
         ports = [reserve_broker_port(stack)]
         ports += [stack.enter_context(reserve_port()).getsockname()[1] for _ in range(3)]
@@ -79,11 +80,14 @@ def broker(home, settings, options):
         log = home / "broker.log"
         output = stack.enter_context(log.open("w"))
         command = [*java(HERE / "java/target/broker", home), *options, "Broker"]
+        command += [] if has_proxy else ["--no-proxy"]
         process = subprocess.Popen(command, cwd=home, stdout=output, stderr=output)
         stack.callback(process.kill)
-        wait_until(lambda: process.poll() is not None or all(map(is_listening, ports)))
+        used = ports if has_proxy else ports[:2]
+        wait_until(lambda: process.poll() is not None or all(map(is_listening, used)))
         assert process.poll() is None, log.read_text()
         names, address = (f"127.0.0.1:{port}" for port in ports[1:3])
+        address = address if has_proxy else names
         yield SimpleNamespace(pid=process.pid, address=address, name_server=names)
         process.terminate()
         process.wait(HANG_TIMEOUT)

@@ -1,5 +1,6 @@
 """Groups of brokers on etcd: failover, routes over several groups, and the name server."""
 
+import itertools
 import json
 import re
 import runpy
@@ -12,7 +13,8 @@ from contextlib import ExitStack, closing, suppress
 
 import grpc
 import pytest
-from clients import Driver
+from classic import CLASSIC_LANGUAGES, ClassicDriver
+from clients import ClientError, Driver
 from jvm import REPOSITORY, reserve_broker_port
 from protocol import Stub, bodies, pb
 from server import HANG_TIMEOUT, Server, spanlog, wait_until
@@ -59,7 +61,8 @@ class Cluster:
         return node.start(*self.etcd.options, f"--group={group}", *options)
 
     def driver(self, language, *nodes):
-        driver = Driver(language, ";".join(node.address for node in nodes), self.home)
+        kind = ClassicDriver if language in CLASSIC_LANGUAGES else Driver
+        driver = kind(language, ";".join(node.address for node in nodes), self.home)
         self.stack.callback(driver.kill)
         return driver
 
@@ -132,6 +135,32 @@ def test_clients_continue_after_the_loss_of_the_leader(cluster, language):
     copies = wait_for_leader([leader, *followers]).stored()
     assert traffic.sent <= copies.keys()
     assert [body for body, acks in traffic.received.items() if acks >= copies[body]] == []
+
+
+def test_classic_clients_use_all_groups_and_continue_after_a_failover(cluster):
+    east, *followers = cluster.add_group("east", 3, LONG_LEASE)
+    west, _ = cluster.add_group("west", 2, LONG_LEASE)
+    expect_route(cluster.nodes, east=east, west=west)
+    clients = cluster.driver("classic-5", followers[0])
+    producer, consumer, received = clients.producer(), clients.push(), set()
+
+    def send(body):
+        with suppress(ClientError):
+            return producer.send(body)
+
+    def exchange(numbers):
+        sent = {str(number) for number in numbers if wait_until(lambda n=number: send(str(n)))}
+        while not sent <= received:
+            received.add(consumer.consume(1)[0].body)
+
+    # A producer takes the 16 queues in turn.
+    exchange(range(16))
+    assert (len(east.stored()), len(west.stored())) == (8, 8)
+    cluster.remove(east)
+    leader = wait_for_leader(followers)
+    batches = (range(start, start + 16) for start in itertools.count(16, 16))
+    while len(leader.stored()) == 8:
+        exchange(next(batches))
 
 
 def test_deliveries_and_transactions_move_with_the_leadership(cluster):

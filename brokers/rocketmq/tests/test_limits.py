@@ -12,6 +12,7 @@ from pathlib import Path
 import grpc
 import pytest
 from protocol import Http2, Stub, bodies, message, pb, receiving
+from remoting import COMMIT, OK, UNAVAILABLE, Remote, queue, records
 from server import HANG_TIMEOUT, wait_until
 
 MIB = 1 << 20
@@ -156,6 +157,20 @@ def test_full_disk_refuses_producers_and_serves_consumers(server, small_disk):
     assert codes == [pb.OK] * sent
     (small_disk / "ballast").unlink()
     wait_until(lambda: stub.try_send(bytes(MIB)).status.code == pb.OK)
+
+
+def test_full_disk_refuses_classic_producers_and_serves_consumers(server, small_disk):
+    remote = Remote(server.start("--forced-clean=false", "--topic", "t,queues=1"))
+    (small_disk / "ballast").write_bytes(bytes(32 * MIB))
+    sent = 0
+    while (code := remote.send(bytes(MIB)).code) == OK:
+        sent += 1
+    assert code == UNAVAILABLE and sent > 0
+    assert sum(len(records(remote.pull(offset).body)) for offset in range(sent)) == sent
+    assert remote.call(COMMIT, **queue(commitOffset=sent)).code == OK
+    assert remote.offset() == sent
+    (small_disk / "ballast").unlink()
+    wait_until(lambda: remote.send(bytes(MIB)).code == OK)
 
 
 @pytest.mark.parametrize(

@@ -96,12 +96,12 @@ def test_invalid_requests_get_specific_codes(stub):
     for code, fields in [
         (pb.ILLEGAL_CONSUMER_GROUP, {"group": "a/b"}),
         (pb.ILLEGAL_TOPIC, {"topic": "RMQ_SYS_TRANS_HALF_TOPIC"}),
-        (pb.ILLEGAL_TOPIC, {"topic": "%RETRY%g"}),
         (pb.ILLEGAL_FILTER_EXPRESSION, {"filter_expression": nested}),
         (pb.ILLEGAL_INVISIBLE_TIME, {"invisible": 2**62}),
         (pb.MESSAGE_NOT_FOUND, {}),
     ]:
         assert stub.try_receive(**fields) == (code, [])
+    assert stub.try_send(b"tea", topic="%RETRY%g").status.code == pb.ILLEGAL_TOPIC
 
 
 def test_no_message_of_a_request_overtakes_a_refused_one(stub):

@@ -7,6 +7,7 @@ import time
 import jvm
 import pytest
 from clients import reconnecting
+from remoting import DELETE_TOPIC, NO_TOPIC, OK, ROUTE, Remote
 from server import spanlog
 
 STATES = ("unreceived", "leased", "renewed", "retry-unreceived", "retry-leased", "retry-renewed")
@@ -69,9 +70,16 @@ def test_a_fifo_group_resumes_in_order(take_over):
         consumer.ack(message)
 
 
-def test_a_classic_group_gets_its_retries_and_compressed_messages(take_over, language):
-    consumer = take_over(language=language).simple("legacy", "classic")
+def test_a_classic_group_gets_its_retries_and_compressed_messages(take_over):
+    consumer = take_over(language="classic-4").push("legacy", "classic")
     consumer.expect("unreceived", "retry-unreceived", "retry-scheduled", "compressed" * 1000)
+
+
+def test_a_deleted_topic_does_not_return_from_the_files_of_the_broker(server, take_over):
+    take_over()
+    assert Remote(server).call(DELETE_TOPIC, topic="legacy").code == OK
+    server.restart()
+    assert Remote(server).call(ROUTE, topic="legacy").code == NO_TOPIC
 
 
 def test_delayed_messages_and_open_transactions_are_completed(take_over):

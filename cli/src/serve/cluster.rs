@@ -79,6 +79,16 @@ impl ClusterArgs {
         !self.name_servers.is_empty()
     }
 
+    /// Returns the name of the cluster.
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    /// Returns the name of the broker, if it is given.
+    pub fn broker_name(&self) -> Option<&str> {
+        self.broker_name.as_deref()
+    }
+
     /// Keeps the store registered while `run` runs.
     pub fn while_registered<T>(&self, store: &Store, run: impl FnOnce() -> T) -> T {
         let name = self.broker_name.clone().or_else(|| store.options().group.clone());

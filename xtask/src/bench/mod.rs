@@ -206,8 +206,9 @@ fn celery(step: &Step) -> Result<()> {
 }
 
 fn rocketmq(step: &Step) -> Result<()> {
-    tools::maven(step, "brokers/rocketmq/tests/java", "client")?;
-    tools::maven(step, "brokers/rocketmq/tests/java", "broker")?;
+    for profile in ["client", "classic-5", "broker"] {
+        tools::maven(step, "brokers/rocketmq/tests/java", profile)?;
+    }
     let arguments = &step.session.arguments;
     let benchmark = cmd!(step.sh, "python3 brokers/rocketmq/bench/bench.py {arguments...}")
         .env("SPANLOG_ROCKETMQ", packages::rocketmq_broker(step)?)

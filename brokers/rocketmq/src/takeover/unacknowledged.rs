@@ -103,8 +103,9 @@ impl<'a> Unacknowledged<'a> {
     /// Returns the unacknowledged messages of a group in a topic. For a copy in a retry topic, this
     /// is the original.
     pub fn of(&self, group: &str, topic: &str) -> Result<BTreeSet<Address>> {
-        let classic = format!("{RETRY_PREFIX}{group}");
-        let retry_topics = [format!("{classic}_{topic}"), format!("{classic}+{topic}"), classic];
+        // Classic consumers have one without the topic's name, which they continue to read.
+        let retry_topics =
+            ['_', '+'].map(|between| format!("{RETRY_PREFIX}{group}{between}{topic}"));
         let is_retry = |name: &str| retry_topics.iter().any(|retry| retry == name);
         let mut found = BTreeSet::new();
         self.visit_unconsumed(group, is_retry, |copy| self.add_original(copy, topic, &mut found))?;
@@ -128,10 +129,6 @@ impl<'a> Unacknowledged<'a> {
         topic: &str,
         found: &mut BTreeSet<Address>,
     ) -> Result<()> {
-        // The classic retry topic has the messages of all topics of the group.
-        if copy.property("RETRY_TOPIC").is_some_and(|origin| origin != topic) {
-            return Ok(());
-        }
         let originals =
             copy.unique_id().map(|id| self.store.query(topic, id, &by_id())).transpose()?;
         match originals.as_ref().and_then(|originals| originals.iter().last()) {

@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- client/ uses RocketMQ's official Java client, and broker/ runs the JVM broker. Each has its own
-     profile, because their dependencies contain conflicting protocol classes. -->
+<!-- client/ uses RocketMQ's gRPC client, classic/ two releases of its classic client and mqadmin,
+     and broker/ runs the JVM broker. Each has its own profile, because their dependencies conflict. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>org.spanlog</groupId>
@@ -10,7 +10,16 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+    <sources>${side}</sources>
   </properties>
+
+  <dependencies>
+    <dependency>
+      <groupId>com.google.code.gson</groupId>
+      <artifactId>gson</artifactId>
+      <version>2.10.1</version>
+    </dependency>
+  </dependencies>
 
   <profiles>
     <profile>
@@ -24,10 +33,33 @@
           <artifactId>rocketmq-client-java</artifactId>
           <version>5.2.2</version>
         </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>classic-4</id>
+      <properties>
+        <side>classic-4</side>
+        <sources>classic</sources>
+      </properties>
+      <dependencies>
         <dependency>
-          <groupId>com.google.code.gson</groupId>
-          <artifactId>gson</artifactId>
-          <version>2.10.1</version>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-tools</artifactId>
+          <version>4.9.7</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>classic-5</id>
+      <properties>
+        <side>classic-5</side>
+        <sources>classic</sources>
+      </properties>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-tools</artifactId>
+          <version>5.5.0</version>
         </dependency>
       </dependencies>
     </profile>
@@ -52,7 +84,7 @@
   </profiles>
 
   <build>
-    <sourceDirectory>${project.basedir}/${side}</sourceDirectory>
+    <sourceDirectory>${project.basedir}/${sources}</sourceDirectory>
     <directory>${project.basedir}/target/${side}</directory>
     <plugins>
       <plugin>

@@ -14,7 +14,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::broker::Broker;
 use crate::connection::CONNECTION;
-use crate::message::{complete, decompress, is_compressed, keep_times};
+use crate::grpc::message::{complete, decompress, is_compressed, keep_times};
+use crate::grpc::producers::Producers;
 use crate::status::{Refusal, status};
 
 /// The header that identifies a client.
@@ -27,6 +28,7 @@ type Items<T> = BoxStream<'static, Result<T, Status>>;
 pub struct Grpc {
     pub broker: Arc<Broker>,
     pub proxy: ProxyGrpcService<DefaultMessagingProcessor>,
+    pub producers: Arc<Producers>,
     /// Limits the memory for decompressed requests.
     pub gzip_slots: Semaphore,
 }
@@ -126,11 +128,7 @@ impl Grpc {
         }
         let _slot = self.gzip_slots.acquire().await;
         let messages = std::mem::take(&mut request.get_mut().messages);
-        match self
-            .broker
-            .blocking(|broker| decompress(messages, broker.store.options().max_body))
-            .await
-        {
+        match self.broker.blocking(|broker| decompress(messages, broker.max_body as u64)).await {
             Ok(messages) => request.get_mut().messages = messages,
             refused => {
                 let status = Some(status(&refused).into());
@@ -208,7 +206,7 @@ impl Grpc {
     ) -> Answer<Items<v2::TelemetryCommand>> {
         let client = client_id(&request);
         let replies = self.proxy.telemetry(request).await?.into_inner();
-        let (observe, checks) = self.broker.transaction_checks(client);
+        let (observe, checks) = self.transaction_checks(client);
         // `None` ends the stream when the replies have ended.
         let replies = replies.inspect_ok(observe).map(Some).chain(stream::iter([None]));
         let commands = stream::select(replies, checks.map(|check| Some(Ok(check))))

@@ -17,19 +17,23 @@ use rocketmq_proxy_core::{
     ProxyContext, ServerSettingsPolicy, SettingsBackoffPolicy, SettingsPolicyProvider,
     SettingsPolicyValues,
 };
+use spanlog::QueueOffset;
 
-use crate::acknowledge::now_ms;
-use crate::acl::{ANY, PUB, authorize_group, authorize_topic};
-use crate::broker::{Broker, NAME};
-use crate::catalog::{self, Group};
+use crate::acl::ANY;
+use crate::broker::Broker;
+use crate::catalog::{self, Group, Topic};
+use crate::grpc::producers::Producers;
+use crate::grpc::pull::queue_of;
+use crate::produce::IS_PREPARED;
+use crate::statistics::now_ms;
 use crate::status::{Refusal, status};
-
-/// RocketMQ's permission bits of a queue that can be read and written.
-const READ_WRITE: u32 = 6;
 
 /// A broker, as the proxy sees it.
 #[derive(Clone)]
-pub struct Services(pub Arc<Broker>);
+pub struct Services {
+    pub broker: Arc<Broker>,
+    pub producers: Arc<Producers>,
+}
 
 impl ServiceManager for Services {
     fn mode(&self) -> proxy::ProxyMode {
@@ -69,12 +73,15 @@ impl RouteService for Services {
         _: &'a [proxy::ResolvedEndpoint],
     ) -> ProxyServiceFuture<'a, TopicRouteData> {
         Box::pin(async {
-            let queues = self.0.use_topic(&topic.to_string(), ANY).await?;
+            let topic =
+                self.broker.use_topic(&topic.to_string(), ANY, Some(Topic::default())).await?;
+            let queues = topic.write_queues();
+            let name = || self.broker.name.as_str().into();
             // The proxy replaces the address by the one that the client connected to.
-            let master = HashMap::from([(0, NAME.into())]);
+            let master = HashMap::from([(0, name())]);
             Ok(TopicRouteData {
-                queue_datas: vec![QueueData::new(NAME.into(), queues, queues, READ_WRITE, 0)],
-                broker_datas: vec![BrokerData::new(NAME.into(), NAME.into(), master, None)],
+                queue_datas: vec![QueueData::new(name(), queues, queues, topic.permission, 0)],
+                broker_datas: vec![BrokerData::new(name(), name(), master, None)],
                 ..TopicRouteData::default()
             })
         })
@@ -97,9 +104,7 @@ impl MetadataService for Services {
         group: &'a ResourceIdentity,
     ) -> ProxyServiceFuture<'a, Option<SubscriptionGroupMetadata>> {
         Box::pin(async {
-            let group = group.to_string();
-            authorize_group(&group)?;
-            let consume_message_orderly = self.0.settings::<Group>(&group).await?.fifo;
+            let consume_message_orderly = self.broker.use_group(&group.to_string()).await?.fifo;
             Ok(Some(SubscriptionGroupMetadata { consume_message_orderly, ..Default::default() }))
         })
     }
@@ -118,17 +123,17 @@ impl SettingsPolicyProvider for Services {
                 Some(PubSub::Subscription(v2::Subscription { group: Some(group), .. })) => {
                     // `ACCOUNT` is not set in a telemetry stream, so this creates no group.
                     let name = ResourceIdentity::new(&group.resource_namespace, &group.name);
-                    let group = catalog::find(&self.0.store, &name.to_string());
+                    let group = catalog::find(&self.broker.store, &name.to_string());
                     consumer_settings(&group.map_err(Refusal::from)?.unwrap_or_default())
                 }
-                _ => producer_settings(self.0.store.options().max_body),
+                _ => producer_settings(self.broker.max_body),
             };
             Ok(Arc::new(ServerSettingsPolicy::new(1, values)))
         })
     }
 }
 
-fn producer_settings(max_body: u64) -> SettingsPolicyValues {
+fn producer_settings(max_body: usize) -> SettingsPolicyValues {
     let initial = Duration::from_millis(10);
     let max = Duration::from_secs(1);
     SettingsPolicyValues {
@@ -159,7 +164,10 @@ impl MessageService for Services {
             let client = context.require_client_id()?;
             let mut results = Vec::new();
             for entry in &request.messages {
-                let reply = self.0.send(client, entry).await;
+                let reply = self.broker.send(entry).await;
+                if reply.is_ok() && entry.message.property(IS_PREPARED).is_some() {
+                    self.producers.add_topic(client, &entry.topic);
+                }
                 let result = proxy::SendMessageResultEntry {
                     status: status(&reply),
                     send_result: reply.ok(),
@@ -181,7 +189,7 @@ impl MessageService for Services {
         request: &'a proxy::RecallMessageRequest,
     ) -> ProxyServiceFuture<'a, proxy::RecallMessagePlan> {
         Box::pin(async {
-            let reply = self.0.recall(request).await;
+            let reply = self.broker.recall(request).await;
             Ok(proxy::RecallMessagePlan {
                 status: status(&reply),
                 message_id: reply.unwrap_or_default(),
@@ -197,10 +205,9 @@ impl TransactionService for Services {
         request: &'a proxy::EndTransactionRequest,
     ) -> ProxyServiceFuture<'a, proxy::EndTransactionPlan> {
         Box::pin(async {
-            authorize_topic(&request.topic.to_string(), PUB)?;
-            self.0.check_leading().await?;
-            let request = request.clone();
-            let reply = self.0.blocking(move |broker| broker.decide(&request)).await;
+            let id = request.transaction_id.clone();
+            let is_commit = request.resolution == proxy::TransactionResolution::Commit;
+            let reply = self.broker.decide(id, Some(request.topic.to_string()), is_commit).await;
             Ok(proxy::EndTransactionPlan { status: status(&reply) })
         })
     }
@@ -213,7 +220,8 @@ impl ConsumerService for Services {
         request: &'a proxy::ReceiveMessageRequest,
     ) -> ProxyServiceFuture<'a, proxy::ReceiveMessagePlan> {
         Box::pin(async {
-            let reply = self.0.receive(context.require_client_id()?, request).await;
+            let client = context.require_client_id()?;
+            let reply = self.broker.receive(client, request, context.deadline()).await;
             Ok(proxy::ReceiveMessagePlan {
                 status: status(&reply),
                 delivery_timestamp_ms: Some(now_ms()),
@@ -228,7 +236,7 @@ impl ConsumerService for Services {
         request: &'a proxy::AckMessageRequest,
     ) -> ProxyServiceFuture<'a, Vec<proxy::AckMessageResultEntry>> {
         Box::pin(async {
-            let replies = self.0.ack(request).await?;
+            let replies = self.broker.ack(request).await?;
             let mut results = Vec::new();
             for (entry, reply) in request.entries.iter().zip(replies) {
                 results.push(proxy::AckMessageResultEntry {
@@ -247,7 +255,7 @@ impl ConsumerService for Services {
         request: &'a proxy::ChangeInvisibleDurationRequest,
     ) -> ProxyServiceFuture<'a, proxy::ChangeInvisibleDurationPlan> {
         Box::pin(async {
-            let reply = self.0.set_invisible(request).await;
+            let reply = self.broker.set_invisible(request).await;
             let receipt_handle = request.receipt_handle.clone();
             Ok(proxy::ChangeInvisibleDurationPlan { status: status(&reply), receipt_handle })
         })
@@ -259,7 +267,7 @@ impl ConsumerService for Services {
         request: &'a proxy::ForwardMessageToDeadLetterQueueRequest,
     ) -> ProxyServiceFuture<'a, proxy::ForwardMessageToDeadLetterQueuePlan> {
         Box::pin(async {
-            let status = status(&self.0.dead_letter(request).await);
+            let status = status(&self.broker.dead_letter(request).await);
             Ok(proxy::ForwardMessageToDeadLetterQueuePlan { status })
         })
     }
@@ -270,7 +278,7 @@ impl ConsumerService for Services {
         request: &'a proxy::PullMessageRequest,
     ) -> ProxyServiceFuture<'a, proxy::PullMessagePlan> {
         Box::pin(async {
-            let reply = self.0.pull(request).await;
+            let reply = self.broker.pull_messages(request).await;
             let status = status(&reply);
             let (messages, next_offset) = reply.unwrap_or((Vec::new(), request.offset));
             // Only the classic protocol has the bounds in its response.
@@ -286,7 +294,12 @@ impl ConsumerService for Services {
         request: &'a proxy::UpdateOffsetRequest,
     ) -> ProxyServiceFuture<'a, proxy::UpdateOffsetPlan> {
         Box::pin(async {
-            Ok(proxy::UpdateOffsetPlan { status: status(&self.0.update_offset(request).await) })
+            let subscription =
+                self.broker.subscription(&request.group, &request.target.topic).await?;
+            let offset = QueueOffset::new(request.offset.cast_unsigned());
+            let queue = queue_of(&request.target);
+            let reply = self.broker.set_group_offset(&subscription, queue, offset).await;
+            Ok(proxy::UpdateOffsetPlan { status: status(&reply) })
         })
     }
 
@@ -296,7 +309,9 @@ impl ConsumerService for Services {
         request: &'a proxy::GetOffsetRequest,
     ) -> ProxyServiceFuture<'a, proxy::GetOffsetPlan> {
         Box::pin(async {
-            let reply = self.0.get_offset(request).await;
+            let subscription =
+                self.broker.subscription(&request.group, &request.target.topic).await?;
+            let reply = self.broker.group_offset(&subscription, queue_of(&request.target)).await;
             let offset = reply.as_ref().map_or(0, |offset| offset.get().cast_signed());
             Ok(proxy::GetOffsetPlan { status: status(&reply), offset })
         })
@@ -308,7 +323,7 @@ impl ConsumerService for Services {
         request: &'a proxy::QueryOffsetRequest,
     ) -> ProxyServiceFuture<'a, proxy::QueryOffsetPlan> {
         Box::pin(async {
-            let reply = self.0.query_offset(request).await;
+            let reply = self.broker.query_offset(request).await;
             let offset = reply.as_ref().map_or(0, |offset| offset.get().cast_signed());
             Ok(proxy::QueryOffsetPlan { status: status(&reply), offset })
         })

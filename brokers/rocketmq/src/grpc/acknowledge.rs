@@ -1,7 +1,7 @@
 //! Acknowledgements, changes of leases, and dead letters.
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{
@@ -76,9 +76,4 @@ pub fn check_invisible(time: Duration) -> Reply<Duration> {
         return Err(Refusal::new(Code::IllegalInvisibleTime, text));
     }
     Ok(time)
-}
-
-/// Returns the time in milliseconds since 1970.
-pub fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }

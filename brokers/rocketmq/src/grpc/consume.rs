@@ -5,18 +5,23 @@ use std::time::Duration;
 
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ProxyMessageExt, ReceiveMessageRequest, ReceivedMessage};
-use spanlog::{Cursor, Delivery, Lease, MissedRange, ReadLimits};
-use tokio::time::{Instant, sleep, sleep_until};
+use spanlog::{Cursor, Delivery, Lease, MissedRange};
+use tokio::time::{Instant, sleep};
 
-use crate::acknowledge::{MAX_INVISIBLE, check_invisible, now_ms};
 use crate::broker::Broker;
 use crate::connection::{CONNECTION, Connection};
-use crate::message::for_consumer;
+use crate::grpc::acknowledge::{MAX_INVISIBLE, check_invisible};
+use crate::grpc::message::for_consumer;
+use crate::offsets::read_limits;
+use crate::statistics::now_ms;
 use crate::status::{Refusal, Reply};
 use crate::subscription::{PUSH_LEASE, Renewal, Subscription};
 
 /// The property from which the proxy takes the receipt handle.
 const RECEIPT_HANDLE: &str = "POP_CK";
+
+/// The part of the time of a call that a long poll leaves for its response.
+const RESPONSE_TIME: Duration = Duration::from_secs(1);
 
 impl Broker {
     /// Delivers messages to the consumer `client`, or waits for some. They can come from any queue:
@@ -25,11 +30,15 @@ impl Broker {
         self: &Arc<Self>,
         client: &str,
         request: &ReceiveMessageRequest,
+        time_left: Option<Duration>,
     ) -> Reply<Vec<ReceivedMessage>> {
+        // Early clients name no time to wait, and the proxy would use all that the call has.
+        let most = time_left.map_or(Duration::MAX, |time| time - RESPONSE_TIME.min(time / 10));
+        let deadline = Instant::now() + request.long_polling_timeout.min(most);
         let invisible_duration = invisible_time(request)?;
         let subscription = self.subscription(&request.group, &request.target.topic).await?;
         let attempt = request.attempt_id.as_deref().inspect(|id| subscription.abandon(id));
-        let messages = self.long_poll(&subscription, request).await?;
+        let messages = self.long_poll(&subscription, request, deadline).await?;
         let renewal = request.auto_renew.then(|| Renewal::new(client, attempt, CONNECTION.get()));
         let deliver = |(mut message, lease): (ProxyMessageExt, Lease)| {
             subscription.set_renewal(lease, renewal.clone());
@@ -43,9 +52,9 @@ impl Broker {
         self: &Arc<Self>,
         subscription: &Arc<Subscription>,
         request: &ReceiveMessageRequest,
+        deadline: Instant,
     ) -> Reply<Vec<(ProxyMessageExt, Lease)>> {
-        let deadline = Instant::now() + request.long_polling_timeout;
-        let _turn = Self::wait_until(deadline, subscription.turn.lock()).await;
+        let _turn = subscription.wait_until(deadline, subscription.turn.lock()).await;
         loop {
             let changed = subscription.changed();
             let (messages, due_ms) = self.poll(subscription, request).await?;
@@ -58,20 +67,9 @@ impl Broker {
                     () = sleep(due_ms.map_or(MAX_INVISIBLE, time_until)) => {}
                 }
             };
-            if Self::wait_until(deadline, changed_or_due).await.is_none() {
+            if subscription.wait_until(deadline, changed_or_due).await.is_none() {
                 return Err(Refusal::new(Code::MessageNotFound, "no new message"));
             }
-        }
-    }
-
-    /// Waits for `event`. Returns `None` at the deadline, or if the connection is closing.
-    pub async fn wait_until<T>(deadline: Instant, event: impl Future<Output = T>) -> Option<T> {
-        let connection = CONNECTION.get();
-        tokio::select! {
-            biased;
-            () = connection.closing.cancelled() => None,
-            () = sleep_until(deadline) => None,
-            outcome = event => Some(outcome),
         }
     }
 
@@ -95,6 +93,8 @@ impl Broker {
             let due_ms = if has_more { Some(0) } else { cursor.next_due_ms()? };
             drop(polling);
             report_losses(&cursor, &delivery);
+            let bytes = delivery.iter().map(|stored| stored.bytes().len() as u64).sum();
+            broker.consumed.add(&subscription.key, delivery.len(), bytes);
             Ok((copy_valid(&subscription, &delivery, &connection), due_ms))
         })
         .await
@@ -123,11 +123,6 @@ fn copy_valid(
         }
     }
     copies
-}
-
-/// Returns the limits of one response. Its first message may be larger.
-pub fn read_limits(batch_size: u32) -> ReadLimits {
-    ReadLimits { max_messages: batch_size.min(32) as usize, max_bytes: 1 << 20 }
 }
 
 fn invisible_time(request: &ReceiveMessageRequest) -> Reply<Duration> {

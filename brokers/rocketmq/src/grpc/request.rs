@@ -1,25 +1,38 @@
 //! Authenticates a request and limits its size before it is decoded. A decoded request can take
 //! hundreds of times the memory of its bytes.
 
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use prost::Message;
 use rocketmq_proxy::v2;
 use rocketmq_proxy::v2::messaging_service_server::MessagingServiceServer;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
 
-use crate::acl::{ACCOUNT, Account};
+use crate::acl::{ACCOUNT, Account, Acl};
 use crate::broker::Broker;
-use crate::connection::{CONNECTION, Charge, Connection};
-use crate::grpc::{CLIENT_ID, Grpc};
-use crate::proxy::{MAX_METADATA_BYTES, max_send_bytes};
+use crate::connection::{CLIENT_TIMEOUT, CONNECTION, Charge, Connection};
+use crate::grpc::calls::{CLIENT_ID, Grpc};
+use crate::grpc::proxy::{MAX_METADATA_BYTES, max_send_bytes};
+
+/// Maximum number of concurrent requests of a connection.
+const MAX_STREAMS: u32 = 1024;
+
+/// Maximum size of the headers of a request. The proxy keeps some of them in a session.
+const MAX_HEADER_BYTES: u32 = 8 << 10;
 
 /// Maximum size of a query for a route. The response repeats it for each queue.
 const MAX_ROUTE_BYTES: usize = 2 << 10;
@@ -30,14 +43,42 @@ const MAX_SESSIONS: usize = 20_000;
 /// The key of the field `Message.body`: number 4, with a length.
 const BODY_KEY: usize = 4 << 3 | 2;
 
+impl Grpc {
+    /// Serves HTTP/2 on a connection. The proxy's own server cannot limit connections.
+    pub async fn serve(
+        self: &Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        connection: &Arc<Connection>,
+    ) -> io::Result<()> {
+        let service = service_fn(|request| {
+            let response = respond(request, Arc::clone(self), Arc::clone(connection));
+            async { Ok::<_, Infallible>(response.await.unwrap_or_else(Status::into_http)) }
+        });
+        let mut served = pin!(protocol().serve_connection(TokioIo::new(stream), service));
+        if let Some(outcome) = connection.closing.run_until_cancelled(&mut served).await {
+            return outcome.map_err(io::Error::other);
+        }
+        served.as_mut().graceful_shutdown();
+        served.await.map_err(io::Error::other)
+    }
+}
+
+fn protocol() -> http2::Builder<TokioExecutor> {
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder.timer(TokioTimer::new()).auto_date_header(false).max_concurrent_streams(MAX_STREAMS);
+    builder.keep_alive_interval(CLIENT_TIMEOUT).keep_alive_timeout(CLIENT_TIMEOUT);
+    builder.max_header_list_size(MAX_HEADER_BYTES);
+    builder
+}
+
 /// Answers a request, and counts its bytes and those of the response.
-pub async fn respond(
+async fn respond(
     request: Request<Incoming>,
     grpc: Arc<Grpc>,
     connection: Arc<Connection>,
 ) -> Result<Response<Body>, Status> {
     let (mut head, body) = request.into_parts();
-    let account = match grpc.broker.acl.as_ref().map(|acl| acl.authenticate(&head.headers)) {
+    let account = match grpc.broker.acl.as_ref().map(|acl| authenticate(acl, &head.headers)) {
         Some(None) => return Ok(unauthorized()),
         account => account.flatten(),
     };
@@ -62,6 +103,17 @@ pub async fn respond(
     }
     let count = move |frame: Frame<_>| frame.map_data(|data| connection.count_unsent(data));
     Ok(response.map(|body| Body::new(body.map_frame(count))))
+}
+
+/// Returns the account that has signed a request. The header is
+/// `MQv2-HMAC-SHA1 Credential=KEY, SignedHeaders=x-mq-date-time, Signature=HEX`.
+fn authenticate(acl: &Acl, headers: &HeaderMap) -> Option<Arc<Account>> {
+    let fields = headers.get("authorization")?.to_str().ok()?.strip_prefix("MQv2-HMAC-SHA1 ")?;
+    let field = |name| fields.split(',').find_map(|field| field.trim().strip_prefix(name));
+    // Some clients append a region and a service to the key.
+    let access_key = field("Credential=")?.split('/').next()?;
+    let time = headers.get("x-mq-date-time")?.as_bytes();
+    acl.authenticate(access_key, &[time], &hex::decode(field("Signature=")?).ok()?)
 }
 
 /// Returns a response for any call: all of them have the status in their first field.

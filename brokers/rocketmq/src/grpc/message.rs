@@ -9,13 +9,11 @@ use spanlog::record::offset_id;
 use spanlog::{MessageView, Result, Stored};
 
 use crate::connection::Connection;
+use crate::produce::TIMER_MS;
 use crate::status::{Refusal, Reply};
 
 /// The property with the message group of a FIFO message.
 pub const MESSAGE_GROUP: &str = "__SHARDINGKEY";
-
-/// The property with the delivery time of a stored message.
-pub const TIMER_MS: &str = "TIMER_DELIVER_MS";
 
 /// Properties that carry times through the proxy. They are neither stored nor sent to clients.
 pub const BORN_MS: &str = "__SPANLOG_BORN_MS";

@@ -9,8 +9,9 @@ use spanlog_cli::{Failure, Outcome};
 use tokio::sync::Semaphore;
 
 use crate::broker::Broker;
-use crate::grpc::Grpc;
-use crate::services::Services;
+use crate::grpc::calls::Grpc;
+use crate::grpc::producers::Producers;
+use crate::grpc::services::Services;
 
 /// Maximum size of a request without the bodies of its messages.
 pub const MAX_METADATA_BYTES: usize = 64 << 10;
@@ -20,18 +21,21 @@ const GZIP_SLOTS: usize = 16;
 
 /// Returns the gRPC service of a broker.
 pub fn service(broker: &Arc<Broker>) -> Outcome<Grpc> {
-    let services = Arc::new(Services(Arc::clone(broker)));
+    let producers = Arc::<Producers>::default();
+    let services = Services { broker: Arc::clone(broker), producers: Arc::clone(&producers) };
+    let services = Arc::new(services);
     let processor = Arc::new(DefaultMessagingProcessor::new(services.clone()));
     let proxy =
         ProxyGrpcService::try_new(config(broker).into(), processor, broker.sessions.clone())
             .map_err(|error| Failure::other("start the proxy", &io::Error::other(error)))?
             .with_settings_policy_provider(services);
-    Ok(Grpc { broker: Arc::clone(broker), proxy, gzip_slots: Semaphore::new(GZIP_SLOTS) })
+    let gzip_slots = Semaphore::new(GZIP_SLOTS);
+    Ok(Grpc { broker: Arc::clone(broker), proxy, producers, gzip_slots })
 }
 
 /// Returns the maximum size of a request to send messages.
 pub fn max_send_bytes(broker: &Broker) -> usize {
-    broker.store.options().max_body as usize + MAX_METADATA_BYTES
+    broker.max_body + MAX_METADATA_BYTES
 }
 
 fn config(broker: &Broker) -> ProxyConfig {

@@ -1,0 +1,249 @@
+//! Serves one connection: reads its frames, answers them concurrently, and writes the responses.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use rocketmq_protocol::RequestCode;
+use rocketmq_protocol::code::response_code::ResponseCode;
+use rocketmq_protocol::protocol::LanguageCode;
+use rocketmq_proxy::v2::Code;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::acl::ACCOUNT;
+use crate::classic::frame::{ACCESS_KEY, MAX_HEADER_BYTES, Request, Response};
+use crate::classic::peer::Peer;
+use crate::classic::service::Classic;
+use crate::connection::{CONNECTION, Connection};
+use crate::status::{Refusal, Reply};
+
+/// The longest frame that RocketMQ accepts. A message that is too large still gets a response.
+const MAX_FRAME_BYTES: usize = 16 << 20;
+
+/// A connection is closed after this time without a frame. Heartbeats come every 30 seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// About the memory that an unanswered request takes in addition to its frame.
+const REQUEST_BYTES: usize = 4 << 10;
+
+/// The memory for a decoded field, in addition to its text.
+const FIELD_BYTES: usize = 128;
+
+impl Classic {
+    /// Serves a connection until it ends or is closing. Then completes the requests that have
+    /// begun, because a client does not wait for those without a response.
+    pub async fn serve(
+        self: &Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Send + 'static,
+        connection: &Arc<Connection>,
+    ) -> io::Result<()> {
+        let (mut reader, writer) = tokio::io::split(stream);
+        let (outbox, frames) = unbounded_channel();
+        let peer = Arc::new(Peer::new(Arc::clone(connection), outbox.downgrade()));
+        let closing = connection.closing.clone().drop_guard();
+        let writing = AbortOnDropHandle::new(tokio::spawn(async move {
+            let _closing = closing;
+            write_frames(writer, frames).await
+        }));
+        let member = self.join(&peer);
+        let read = async {
+            loop {
+                let frame =
+                    timeout(IDLE_TIMEOUT, self.read_frame(&mut reader, connection)).await??;
+                self.begin(&peer, frame, outbox.clone());
+            }
+        };
+        let outcome: Option<io::Result<()>> = connection.closing.run_until_cancelled(read).await;
+        connection.closing.cancel();
+        // The writing ends when no request has a copy of this.
+        drop(outbox);
+        drop(member);
+        // Closing with unread input would reset the connection, and discard the last responses.
+        let mut sink = tokio::io::sink();
+        let written = tokio::join!(writing, tokio::io::copy(&mut reader, &mut sink)).0?;
+        match outcome {
+            Some(Err(error)) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+            _ => written,
+        }
+    }
+
+    /// Answers a request at once if that needs no wait, so that sends keep their order.
+    fn begin(
+        self: &Arc<Self>,
+        peer: &Arc<Peer>,
+        frame: (Request, usize),
+        outbox: UnboundedSender<Bytes>,
+    ) {
+        let classic = Arc::clone(self);
+        let connection = Arc::clone(&peer.connection);
+        let peer = Arc::clone(peer);
+        let mut answer = Box::pin(CONNECTION.scope(connection, async move {
+            let _outbox = outbox;
+            classic.answer(&peer, frame).await;
+        }));
+        if (&mut answer).now_or_never().is_none() {
+            tokio::spawn(answer);
+        }
+    }
+
+    /// Returns the next frame with its length.
+    async fn read_frame(
+        &self,
+        reader: &mut (impl AsyncRead + Unpin),
+        connection: &Connection,
+    ) -> io::Result<(Request, usize)> {
+        let len = reader.read_u32().await?;
+        let bytes = len as usize;
+        let limit = MAX_FRAME_BYTES.max(self.broker.max_body + MAX_HEADER_BYTES);
+        if !(size_of::<u32>()..=limit).contains(&bytes) {
+            return Err(io::Error::other(format!("a frame has {len} bytes, limit {limit}")));
+        }
+        let (request, body_len) = Request::read_header(reader, bytes).await?;
+        // The signature covers the body, so it has to be held before it is authenticated.
+        let mut _slot = None;
+        if let Some(acl) = &self.broker.acl
+            && body_len > MAX_HEADER_BYTES
+            && !connection.authenticated.is_cancelled()
+        {
+            if !request.optional(ACCESS_KEY).is_some_and(|key| acl.has_account(key)) {
+                return Err(io::Error::other("a large request has no known access key"));
+            }
+            _slot = self.stranger_slots.acquire().await.ok();
+        }
+        Ok((request.read_body(reader, body_len).await?, bytes))
+    }
+
+    async fn answer(self: &Arc<Self>, peer: &Arc<Peer>, (request, bytes): (Request, usize)) {
+        if request.0.is_response_type() {
+            return peer.receive_answer(request);
+        }
+        let connection = &peer.connection;
+        let code = request.0.code();
+        let number = request.0.opaque();
+        let encoding = request.0.serialize_type();
+        let is_one_way = request.0.is_oneway_rpc();
+        // The Go client takes any response to this for a success, and would skip the message.
+        let hides_refusal = request.0.language() == LanguageCode::GO
+            && request.0.request_code() == RequestCode::ConsumerSendMsgBack;
+        let response = match self.admit(peer, request, bytes).await {
+            Ok(response) => response,
+            Err(refusal) => {
+                let is_known = connection.authenticated.is_cancelled();
+                let is_unseen = is_known && (is_one_way || hides_refusal);
+                let level = if is_unseen { log::Level::Warn } else { log::Level::Debug };
+                log::log!(level, "refused request {code} of {}: {}", connection.peer, refusal.text);
+                if is_known && refusal.code == Code::Unauthorized {
+                    // Its key was revoked, so the other consumers have to take over its queues.
+                    connection.closing.cancel();
+                }
+                if hides_refusal {
+                    return;
+                }
+                refusal.into()
+            }
+        };
+        if !is_one_way {
+            let command = response.0.mark_response_type().set_opaque(number);
+            peer.send(Response(command.set_serialize_type(encoding)));
+        }
+    }
+
+    /// Authenticates a request, counts its memory, and answers it.
+    async fn admit(
+        self: &Arc<Self>,
+        peer: &Arc<Peer>,
+        request: Request,
+        bytes: usize,
+    ) -> Reply<Response> {
+        let unknown = || Refusal::new(Code::Unauthorized, "unknown access key or wrong signature");
+        let authenticate = |acl| request.authenticate(acl).ok_or_else(unknown);
+        let account = self.broker.acl.as_ref().map(authenticate).transpose()?;
+        let busy = |status: tonic::Status| Refusal::new(Code::TooManyRequests, status.message());
+        let mut charge = peer.connection.begin_request().map_err(busy)?;
+        let fields = request.fields().count();
+        charge.receive(bytes + REQUEST_BYTES + fields * FIELD_BYTES).map_err(busy)?;
+        ACCOUNT.scope(account, self.dispatch(peer, request)).await
+    }
+
+    async fn dispatch(self: &Arc<Self>, peer: &Arc<Peer>, request: Request) -> Reply<Response> {
+        use RequestCode::*;
+        match request.0.request_code() {
+            SendMessage | SendMessageV2 | SendBatchMessage => self.send(peer, request).await,
+            EndTransaction => self.end_transaction(&request).await,
+            PullMessage | LitePullMessage => self.pull(peer, &request).await,
+            QueryConsumerOffset => self.group_offset(&request).await,
+            UpdateConsumerOffset => self.commit_offset(&request).await,
+            ConsumerSendMsgBack => self.send_back(request).await,
+            GetMinOffset | GetMaxOffset | SearchOffsetByTimestamp | GetEarliestMsgStoreTime => {
+                self.queue_offset(request).await
+            }
+            HeartBeat => self.heartbeat(peer, &request).await,
+            UnregisterClient => self.unregister(peer, &request),
+            GetConsumerListByGroup => self.consumer_ids(&request),
+            CheckClientConfig => self.check_filter(&request),
+            LockBatchMq | UnlockBatchMq => self.lock_queues(&request).await,
+            QueryMessage => self.query(request).await,
+            ViewMessageById => self.view(&request).await,
+            GetRouteinfoByTopic => self.route(peer, &request).await,
+            GetBrokerClusterInfo => Ok(self.cluster_info(peer)),
+            // Boxed, so that each waiting pull does not take the memory of these.
+            _ => Box::pin(self.dispatch_admin(request)).await,
+        }
+    }
+
+    /// Answers the requests that only `mqadmin` and similar tools make.
+    async fn dispatch_admin(self: &Arc<Self>, request: Request) -> Reply<Response> {
+        use RequestCode::*;
+        match request.0.request_code() {
+            UpdateAndCreateTopic => self.update_topic(&request).await,
+            DeleteTopicInBroker => self.delete_topic(&request).await,
+            UpdateAndCreateSubscriptionGroup => self.update_group(&request).await,
+            DeleteSubscriptionGroup => self.delete_group(&request).await,
+            InvokeBrokerToResetOffset => self.reset_offsets(&request).await,
+            GetConsumerRunningInfo | ConsumeMessageDirectly => self.ask_consumer(&request).await,
+            // The name server has no topics of its own, and no table of values.
+            DeleteTopicInNamesrv | DeleteKvConfig => Ok(Response::ok()),
+            GetKvConfig => Ok(Response::new(ResponseCode::QueryNotFound).remark("no such key")),
+            GetAllTopicListFromNameserver | GetTopicsByCluster => {
+                self.report(request, Self::topic_list).await
+            }
+            GetTopicConfig | GetAllTopicConfig => self.report(request, Self::topic_configs).await,
+            GetSubscriptionGroupConfig | GetAllSubscriptionGroupConfig => {
+                self.report(request, Self::group_configs).await
+            }
+            GetTopicStatsInfo => self.report(request, Self::topic_status).await,
+            GetConsumeStats => self.report(request, Self::group_status).await,
+            QueryTopicConsumeByWho => self.report(request, Self::groups_of_topic).await,
+            QueryTopicsByConsumer => self.report(request, Self::topics_of_group).await,
+            GetConsumerConnectionList => self.report(request, Self::consumer_connections).await,
+            GetProducerConnectionList => self.report(request, Self::producer_connections).await,
+            GetBrokerConfig => self.report(request, Self::broker_config).await,
+            GetBrokerRuntimeInfo => self.report(request, Self::broker_status).await,
+            ViewBrokerStatsData => self.report(request, Self::rates).await,
+            _ => {
+                let text = format!("request {} is not supported", request.0.code());
+                Err(Refusal::new(Code::NotImplemented, text))
+            }
+        }
+    }
+}
+
+/// Writes the frames that are ready with one system call, if they are small.
+async fn write_frames(
+    writer: impl AsyncWrite + Unpin,
+    mut frames: UnboundedReceiver<Bytes>,
+) -> io::Result<()> {
+    let mut writer = BufWriter::new(writer);
+    while let Some(frame) = frames.recv().await {
+        writer.write_all(&frame).await?;
+        if frames.is_empty() {
+            writer.flush().await?;
+        }
+    }
+    writer.shutdown().await
+}

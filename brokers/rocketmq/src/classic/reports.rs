@@ -1,0 +1,273 @@
+//! What `mqadmin` shows. Figures that this broker does not have are left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Acquire;
+
+use rocketmq_protocol::code::response_code::ResponseCode;
+use rocketmq_proxy::v2::Code;
+use serde_json::{Value, json};
+use spanlog::{MessageView, QueueOffset};
+
+use crate::acl::authorize_admin;
+use crate::broker::TOOLS_GROUP;
+use crate::catalog::{
+    self, DEAD_LETTER_PREFIX, Group, GroupConfig, RETRY_PREFIX, Topic, TopicConfig,
+};
+use crate::classic::frame::{Request, Response, VERSION, offset_table};
+use crate::classic::peer::Peer;
+use crate::classic::query::stored_ms;
+use crate::classic::service::Classic;
+use crate::statistics::{DAY_MS, HOUR_MS, MINUTE_MS, Meters, TOTAL, now_ms};
+use crate::status::{Refusal, Reply};
+
+impl Classic {
+    /// Makes a report for an administrator, in a thread that may wait for the disk.
+    pub async fn report(
+        self: &Arc<Self>,
+        request: Request,
+        make: fn(&Self, &Request) -> Reply<Response>,
+    ) -> Reply<Response> {
+        authorize_admin()?;
+        let classic = Arc::clone(self);
+        self.broker.blocking(move |_| make(&classic, &request)).await
+    }
+
+    /// Returns all topics. Tools find the groups through their retry topics.
+    fn topics(&self) -> Reply<BTreeMap<String, Topic>> {
+        let store = &self.broker.store;
+        let mut topics = catalog::list::<Topic>(store)?;
+        for group in catalog::list::<Group>(store)?.keys() {
+            topics.insert(format!("{RETRY_PREFIX}{group}"), Topic::with_queues(1));
+            let dead_letters = format!("{DEAD_LETTER_PREFIX}{group}");
+            if store.bounds(&dead_letters, 0)?.is_some() {
+                topics.insert(dead_letters, Topic::with_queues(1));
+            }
+        }
+        Ok(topics)
+    }
+
+    fn topic(&self, name: &str) -> Reply<Topic> {
+        if catalog::group_of(name).is_some() {
+            return Ok(Topic::with_queues(1));
+        }
+        let store = &self.broker.store;
+        let topic = catalog::find::<Topic>(store, name)?;
+        Ok(topic
+            .ok_or_else(|| catalog::not_found::<Topic>(name))?
+            .with_former_queues(store, name)?)
+    }
+
+    pub fn topic_list(&self, _: &Request) -> Reply<Response> {
+        Ok(Response::ok().json(&json!({"topicList": Vec::from_iter(self.topics()?.keys())})))
+    }
+
+    /// Returns the settings of the topic that the request names, or of all.
+    pub fn topic_configs(&self, request: &Request) -> Reply<Response> {
+        if let Some(name) = request.optional("topic") {
+            return Ok(Response::ok().json(&json!(TopicConfig::of(name, &self.topic(name)?))));
+        }
+        let topics = self.topics()?;
+        let configs = topics.iter().map(|(name, topic)| (name, TopicConfig::of(name, topic)));
+        Ok(Response::ok().json(&json!({"topicConfigTable": BTreeMap::from_iter(configs)})))
+    }
+
+    /// Returns the settings of the group that the request names, or of all.
+    pub fn group_configs(&self, request: &Request) -> Reply<Response> {
+        let groups = catalog::list::<Group>(&self.broker.store)?;
+        if let Some(name) = request.optional("group") {
+            let group = groups.get(name).ok_or_else(|| catalog::not_found::<Group>(name))?;
+            return Ok(Response::ok().json(&json!(GroupConfig::of(name, group))));
+        }
+        let configs = groups.iter().map(|(name, group)| (name, GroupConfig::of(name, group)));
+        Ok(Response::ok().json(&json!({"subscriptionGroupTable": BTreeMap::from_iter(configs)})))
+    }
+
+    /// Returns the store time of the message before an offset, or 0.
+    fn previous_ms(&self, topic: &str, queue: u32, offset: QueueOffset) -> i64 {
+        let previous = offset.get().checked_sub(1).map(QueueOffset::new);
+        previous.and_then(|offset| stored_ms(&self.broker, topic, queue, offset)).unwrap_or(0)
+    }
+
+    pub fn topic_status(&self, request: &Request) -> Reply<Response> {
+        let topic = request.text("topic")?;
+        let mut rows = Vec::new();
+        for queue in 0..self.topic(topic)?.all_queues() {
+            let bounds = self.broker.bounds(topic, queue)?;
+            let row = json!({
+                "minOffset": bounds.min.get(),
+                "maxOffset": bounds.max.get(),
+                "lastUpdateTimestamp": self.previous_ms(topic, queue, bounds.max),
+            });
+            rows.push((self.message_queue(topic, queue), row));
+        }
+        let rate = self.broker.produced.rate(topic, MINUTE_MS);
+        Ok(Response::ok().body(format!("{{\"topicPutTps\":{rate:.2},{}}}", offset_table(&rows))))
+    }
+
+    pub fn group_status(&self, request: &Request) -> Reply<Response> {
+        let group = request.text("consumerGroup")?;
+        let only = request.optional("topic").filter(|topic| !topic.is_empty());
+        let mut rows = Vec::new();
+        let mut rate = 0.0;
+        for cursor in self.broker.store.cursors()? {
+            let topic = &cursor.topic;
+            if cursor.name != group || only.is_some_and(|only| only != topic) {
+                continue;
+            }
+            rate += self.broker.consumed.rate(&format!("{topic}@{group}"), MINUTE_MS);
+            for queue in 0..self.topic(topic).map_or(0, |topic| topic.all_queues()) {
+                let progress = cursor.queues.iter().find(|progress| progress.queue == queue);
+                let bounds = progress.map(|progress| progress.bounds).unwrap_or_default();
+                let offset = progress.map_or(bounds.min, |one| one.acknowledged.max(bounds.min));
+                let row = json!({
+                    "brokerOffset": bounds.max.get(),
+                    "consumerOffset": offset.get(),
+                    "pullOffset": progress.map_or(offset, |one| one.next.max(offset)).get(),
+                    "lastTimestamp": self.previous_ms(topic, queue, offset),
+                });
+                rows.push((self.message_queue(topic, queue), row));
+            }
+        }
+        Ok(Response::ok().body(format!("{{\"consumeTps\":{rate:.2},{}}}", offset_table(&rows))))
+    }
+
+    pub fn groups_of_topic(&self, request: &Request) -> Reply<Response> {
+        let topic = request.text("topic")?;
+        let cursors = self.broker.store.cursors()?.into_iter();
+        let chosen = cursors.filter(|cursor| cursor.topic == topic && cursor.name != TOOLS_GROUP);
+        let groups: BTreeSet<_> = chosen.map(|cursor| cursor.name).collect();
+        Ok(Response::ok().json(&json!({"groupList": groups})))
+    }
+
+    pub fn topics_of_group(&self, request: &Request) -> Reply<Response> {
+        let group = request.text("group")?;
+        let cursors = self.broker.store.cursors()?.into_iter();
+        let chosen = cursors.filter(|cursor| cursor.name == group);
+        let topics: BTreeSet<_> = chosen.map(|cursor| cursor.topic).collect();
+        Ok(Response::ok().json(&json!({"topicList": topics})))
+    }
+
+    pub fn consumer_connections(&self, request: &Request) -> Reply<Response> {
+        let group = request.text("consumerGroup")?;
+        let members = self.members(group);
+        let Some(consumer) = members.iter().rev().find_map(|peer| peer.consumer(group)) else {
+            let offline = Response::new(ResponseCode::ConsumerNotOnline);
+            return Ok(offline.remark(format!("group {group} has no classic consumer")));
+        };
+        let interests = consumer.interests().iter().map(|interest| (&interest.topic, interest));
+        Ok(Response::ok().json(&json!({
+            "connectionSet": connections(&members),
+            "subscriptionTable": BTreeMap::from_iter(interests),
+            "consumeType": consumer.consume_type,
+            // The Go client does not write it in capitals.
+            "messageModel": consumer.message_model.as_deref().map(str::to_uppercase),
+            "consumeFromWhere": consumer.consume_from_where,
+        })))
+    }
+
+    pub fn producer_connections(&self, request: &Request) -> Reply<Response> {
+        let group = request.text("producerGroup")?;
+        let members = self.find_peers(|client| client.producer_groups.contains(group));
+        Ok(Response::ok().json(&json!({"connectionSet": connections(&members)})))
+    }
+
+    /// Returns the main settings, as a file of Java properties.
+    pub fn broker_config(&self, _: &Request) -> Reply<Response> {
+        let broker = &self.broker;
+        let options = broker.store.options();
+        let option = |name| options.get(name).unwrap_or_default();
+        let settings = [
+            ("brokerName", broker.name.clone()),
+            ("brokerClusterName", self.cluster.clone()),
+            ("autoCreateTopicEnable", broker.auto_create.to_string()),
+            ("autoCreateSubscriptionGroup", broker.auto_create.to_string()),
+            ("aclEnable", broker.acl.is_some().to_string()),
+            ("maxMessageSize", broker.max_body.to_string()),
+            ("messageDelayLevel", option("delay_levels")),
+            ("durability", option("durability")),
+            ("retention", option("retention")),
+        ];
+        Ok(Response::ok().body(settings.map(|(name, value)| format!("{name}={value}\n")).concat()))
+    }
+
+    pub fn broker_status(&self, _: &Request) -> Reply<Response> {
+        let broker = &self.broker;
+        let store = &broker.store;
+        let watermarks = store.watermarks()?;
+        let ratios = store.disks()?.into_iter().filter_map(|disk| disk.used_ratio);
+        let first = store.get(watermarks.start).ok();
+        let first_ms = first.and_then(|record| Some(MessageView::parse(&record).ok()?.store_ms()));
+        let mut table = json!({
+            "brokerVersion": (VERSION as i32).to_string(),
+            "brokerVersionDesc": VERSION.name(),
+            "brokerActive": broker.is_leading.load(Acquire).to_string(),
+            "bootTimestamp": self.started_ms.to_string(),
+            "putTps": rates(&broker.produced),
+            // RocketMQ 5 has corrected the spelling.
+            "getTransferedTps": rates(&broker.consumed),
+            "getTransferredTps": rates(&broker.consumed),
+            // As in RocketMQ, that of the emptiest disk.
+            "commitLogDiskRatio": ratios.reduce(f64::min).unwrap_or(1.0).to_string(),
+            "commitLogMinOffset": watermarks.start.to_string(),
+            "commitLogMaxOffset": watermarks.appended.to_string(),
+            "dispatchBehindBytes": watermarks.appended.since(watermarks.indexed).to_string(),
+            "remainHowManyDataToFlush": watermarks.appended.since(watermarks.flushed).to_string(),
+            "earliestMessageTimeStamp": first_ms.unwrap_or_else(now_ms).to_string(),
+        });
+        let today_ms = now_ms() / DAY_MS * DAY_MS;
+        for (kind, meters) in [("Put", &broker.produced), ("Get", &broker.consumed)] {
+            let total = meters.total();
+            let before = |time_ms| total.saturating_sub(meters.since(TOTAL, time_ms).0.messages);
+            let totals = [
+                ("TodayNow", total),
+                ("TodayMorning", before(today_ms)),
+                ("YesterdayMorning", before(today_ms - DAY_MS)),
+            ];
+            for (time, count) in totals {
+                table[format!("msg{kind}Total{time}")] = count.to_string().into();
+            }
+        }
+        Ok(Response::ok().json(&json!({"table": table})))
+    }
+
+    /// Returns a count of messages or bytes for the last minute, hour and day.
+    pub fn rates(&self, request: &Request) -> Reply<Response> {
+        let name = request.text("statsName")?;
+        let key = if name.starts_with("BROKER_") { TOTAL } else { request.text("statsKey")? };
+        let meters = match name {
+            "TOPIC_PUT_NUMS" | "TOPIC_PUT_SIZE" | "BROKER_PUT_NUMS" => &self.broker.produced,
+            "GROUP_GET_NUMS" | "GROUP_GET_SIZE" | "BROKER_GET_NUMS" => &self.broker.consumed,
+            _ => return Err(Refusal::new(Code::BadRequest, format!("{name} is not counted"))),
+        };
+        let during = |period_ms: i64| {
+            let (counts, seconds) = meters.since(key, now_ms() - period_ms);
+            let sum = if name.ends_with("_SIZE") { counts.bytes } else { counts.messages };
+            let per_request = sum as f64 / counts.requests.max(1) as f64;
+            json!({"sum": sum, "tps": sum as f64 / seconds, "avgpt": per_request})
+        };
+        Ok(Response::ok().json(&json!({
+            "statsMinute": during(MINUTE_MS),
+            "statsHour": during(HOUR_MS),
+            "statsDay": during(DAY_MS),
+        })))
+    }
+}
+
+fn connections(peers: &[Arc<Peer>]) -> Vec<Value> {
+    let describe = |peer: &Arc<Peer>| {
+        let client = peer.client.lock();
+        json!({
+            "clientId": client.id,
+            "clientAddr": peer.connection.peer,
+            "language": client.language,
+            "version": client.version,
+        })
+    };
+    peers.iter().map(describe).collect()
+}
+
+/// Returns the messages per second during the last 10 seconds, minute and 10 minutes.
+fn rates(meters: &Meters) -> String {
+    [10_000, MINUTE_MS, 10 * MINUTE_MS].map(|ms| format!("{:.2}", meters.rate(TOTAL, ms))).join(" ")
+}

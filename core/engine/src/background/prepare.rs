@@ -59,6 +59,11 @@ impl Preparation {
         let Some(segment) = snapshot.last().filter(|last| self.appended < last.end()) else {
             return Ok(Next::Idle);
         };
+        if self.engine.log.gauge.is_fast() {
+            // The appender would wait for this if it filled the segment before the next flush. The
+            // flush reports a failure.
+            drop(segment.sync_name());
+        }
         // A new segment is listed before the padding of the previous one is published.
         let appended = self.appended.max(segment.base());
         // A growing segment takes disk space in proportion to the length of the log.

@@ -6,7 +6,6 @@ import org.apache.rocketmq.client.consumer.DefaultMQPullConsumer;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
-import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.SendCallback;
 import org.apache.rocketmq.client.producer.SendResult;
@@ -29,14 +28,8 @@ final class ClassicLoad extends Load {
         producer.start();
         consumer.setNamesrvAddr(address);
         consumer.start();
-        while (places.isEmpty()) {
-            try {
-                consumer.fetchSubscribeMessageQueues("throughput")
-                    .forEach(queue -> places.add(new Place(queue, 0)));
-            } catch (MQClientException notRegisteredYet) {
-                Thread.sleep(200);
-            }
-        }
+        consumer.fetchSubscribeMessageQueues("throughput")
+            .forEach(queue -> places.add(new Place(queue, 0)));
         var push = new DefaultMQPushConsumer("push");
         push.setNamesrvAddr(address);
         push.subscribe("latency", "*");

@@ -10,9 +10,11 @@ import time
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from statistics import median, quantiles
+from types import SimpleNamespace
 
 import jvm
-from server import Server
+from remoting import OK, ROUTE, Remote
+from server import Server, wait_until
 
 CONDITIONS = """
 Medians of {rounds} rounds after {warm_up} rounds of warm-up, with {seconds} s per phase.
@@ -35,12 +37,18 @@ def spanlog_server(home, protocol, options):
         yield server.start("--durability", durability, "--segment-size", "1GiB", *topics)
 
 
+@contextmanager
 def jvm_server(home, protocol, options):
     jvm.write_tables(home / "store/config", TOPICS, {"simple": False, "push": False})
     heap = ["-XX:+UseG1GC", "-Xms64m", f"-Xmx{options.heap}"]
     # By default, it refuses sends that have waited for 200 ms.
     settings = {"flushDiskType": options.flush, "waitTimeMillsInSendQueue": 30_000}
-    return jvm.broker(home, settings, heap, has_proxy=protocol == "gRPC")
+    with jvm.broker(home, settings, heap, has_proxy=protocol == "gRPC") as server:
+        # It listens before it has registered its topics.
+        port = int(server.name_server.split(":")[1])
+        with closing(Remote(SimpleNamespace(port=port))) as names:
+            wait_until(lambda: names.call(ROUTE, topic="latency").code == OK)
+        yield server
 
 
 def cpu_seconds(pid):

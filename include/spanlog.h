@@ -55,8 +55,8 @@
  * support. Structures without this field do not change.
  *
  * OPTIONS. Functions that open a store or a queue take an array of strings that ends with NULL,
- * such as {"segment_size=64MiB", "directory=/mnt/a", NULL}. The array can be NULL. docs/options.md
- * describes the options. These are their names, defaults and values for a store:
+ * such as {"segment_size=64MiB", "directory=/mnt/a", NULL}. The array can be NULL. The options are in
+ * docs/reference/options.md. These are their names, defaults and values for a store:
  *
  *   placement=rocketmq (rocketmq, free-space, hash)
  *   segment_size=0B (4KiB to 2147483647)
@@ -1881,8 +1881,8 @@ SPANLOG_API spanlog_status spanlog_store_watermarks(
     spanlog_store *store, spanlog_watermarks *watermarks, spanlog_error **error);
 
 /**
- * A report on a store or a queue, as JSON text. docs/reports.md describes the fields. Free it with
- * spanlog_report_free().
+ * A report on a store or a queue, as JSON text. docs/reference/reports.md describes the fields.
+ * Free it with spanlog_report_free().
  */
 struct spanlog_report;
 

@@ -1,5 +1,6 @@
 # Alerts for Prometheus on the metrics of `spanlog serve --http`: see "Monitoring" in
-# docs/hosting.md. They expect the scrape job to be named spanlog. alerts.test.yml has their tests.
+# docs/guides/hosting.md. They expect the scrape job to be named spanlog.
+# alerts.test.yml has their tests.
 groups:
   - name: spanlog
     rules:

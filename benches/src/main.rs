@@ -1,4 +1,4 @@
-//! The benchmarks of docs/performance.md, which also describes their method.
+//! The benchmarks of docs/reference/performance.md, which also describes their method.
 //!
 //! `spanlog-benches NAME DIR` runs one of them, with its data in the new directory `DIR`. It prints
 //! a line for each figure: row, column and value, separated by tabs. `cargo xtask bench` runs them

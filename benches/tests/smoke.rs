@@ -41,13 +41,13 @@ fn run(name: &str) -> Vec<(String, f64)> {
 /// The values are not checked, because they depend on the machine.
 #[test]
 fn benchmarks_run_and_are_published() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/performance.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/performance.md");
     let page = std::fs::read_to_string(page).unwrap();
     let list = Command::new(PROGRAM).arg("--list").output().unwrap().stdout;
     for name in String::from_utf8(list).unwrap().lines() {
         let mut markers = page.lines().filter(|line| line.starts_with("<!-- bench "));
         let has_table = markers.any(|marker| marker.split([' ', ':']).any(|word| word == name));
-        assert!(has_table, "docs/performance.md has no table for {name}");
+        assert!(has_table, "docs/reference/performance.md has no table for {name}");
         if !NOT_RUN.contains(&name) {
             let figures = run(name);
             assert!(!figures.is_empty(), "{name} printed nothing");

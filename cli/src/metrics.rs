@@ -16,7 +16,7 @@ The output is OpenMetrics text. The command works while another process has the 
 the counters that only that process has, such as flushes and deliveries, unless that process shares
 the store. `spanlog serve --http` serves the metrics to Prometheus.
 
-In JSON the output is one object: see Metrics in docs/reports.md.";
+In JSON the output is one object: see Metrics in docs/reference/reports.md.";
 
 /// The arguments of `spanlog metrics`.
 #[derive(Args, Debug)]

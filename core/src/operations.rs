@@ -725,7 +725,7 @@ table::operations! {
     fn join_group(options: &Options) -> ();
 
     /// Gives a member of a group its role. This is for a coordinator, such as the crate
-    /// `spanlog-etcd`, which has to follow the rules of `docs/replication.md`. Repeating an
+    /// `spanlog-etcd`, which has to follow the rules of `docs/guides/replication.md`. Repeating an
     /// assignment is cheap.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 """Replicates a store to a standby, and promotes the standby when the leader has ended.
 
 Both stores are in one process here. Usually each one is on a machine of its own. For automatic
-failover, see docs/etcd.md.
+failover, see docs/guides/etcd.md.
 
 python replication.py DIR
 """

@@ -49,8 +49,8 @@ pub extern "C" fn spanlog_store_watermarks(
     })
 }
 
-/// A report on a store or a queue, as JSON text. docs/reports.md describes the fields. Free it with
-/// spanlog_report_free().
+/// A report on a store or a queue, as JSON text. docs/reference/reports.md describes the fields.
+/// Free it with spanlog_report_free().
 pub struct spanlog_report {
     _opaque: [u8; 0],
 }

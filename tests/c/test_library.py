@@ -62,7 +62,7 @@ def test_fully_static_program(tmp_path, data):
     program = tmp_path / "static"
     linker = attempt("gcc", QUICKSTART, "-static", *pkg_config("--static"), "-o", program)
     assert linker.returncode == 0, linker.stderr
-    # docs/embedding.md explains the warning of glibc about host names.
+    # docs/guides/embedding.md explains the warning of glibc about host names.
     warnings = [line for line in linker.stderr.splitlines() if "warning:" in line]
     assert [line for line in warnings if "getaddrinfo" not in line] == []
     assert "0: tea [drink]" in run(program, data / "store")

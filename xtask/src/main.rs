@@ -32,7 +32,7 @@ usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
   stress [SUITE...]     repeats randomized and concurrent tests while the machine is busy
   gen [--check]         updates the generated files: header, types, options and reports
   demo [replication]    shows spanlog at work
-  bench [NAME...]       measures and updates docs/performance.md; NAME is a prefix, and those
+  bench [NAME...]       measures and updates the documents; NAME is a prefix, and those
                         after --except are left out; or rocketmq, mosquitto, mqtt, celery
   pack node|mqtt DIR    creates the npm packages for this machine in DIR
 

@@ -11,7 +11,7 @@ use spanlog::{Message, Options, QueueOffset, ReadLimits, Store};
 
 use crate::run::{Cli, SmallDisk};
 
-const GUIDE: &str = include_str!("../../../docs/disks.md");
+const GUIDE: &str = include_str!("../../../docs/guides/disks.md");
 
 const TOPIC: &str = "events";
 

@@ -36,7 +36,7 @@ use crate::store::LocalStore;
 /// | `by_hand(c, python, node)` | these languages have a hand-written version; `c` includes C++ |
 /// | `in_c_report` | C has it as a case of `spanlog_store_report` |
 /// | `rust_only` | the other languages do not have it |
-/// | `// Title` | begins a section of `docs/languages.md` |
+/// | `// Title` | begins a section of `docs/reference/languages.md` |
 ///
 /// In the other languages, arguments can be numbers, booleans, texts, paths, durations, positions
 /// and offsets. Results can also be reports, and lists or options of them.

@@ -52,7 +52,7 @@ fn rocketmq_reads_a_store_whose_segments_were_moved() {
     }
 }
 
-/// The only segment is sparse. The settings are those of `docs/rocketmq.md`.
+/// The only segment is sparse. The settings are those of `docs/guides/rocketmq.md`.
 #[test]
 fn rocketmq_reads_a_store_with_default_options() {
     let Some(oracle) = Oracle::find() else { return };

@@ -1,5 +1,5 @@
-//! Checks `docs/languages.md`, which lists every operation and error in four languages: all names
-//! must exist in the code, and every function of the C interface must be listed.
+//! Checks `docs/reference/languages.md`, which lists every operation and error in four languages:
+//! all names must exist in the code, and every function of the C interface must be listed.
 
 use std::collections::BTreeSet;
 
@@ -122,7 +122,7 @@ fn check_errors(document: &str, languages: &Languages) -> Vec<String> {
 
 #[test]
 fn every_documented_name_exists() {
-    let document = read("docs/languages.md");
+    let document = read("docs/reference/languages.md");
     let languages = Languages::read();
     assert_eq!(check_operations(&document, &languages), [""; 0]);
     assert_eq!(check_errors(&document, &languages), [""; 0]);
@@ -131,12 +131,15 @@ fn every_documented_name_exists() {
 
 #[test]
 fn every_function_of_the_header_is_documented() {
-    assert_eq!(undocumented(&read("docs/languages.md"), &read("include/spanlog.h")), [""; 0]);
+    assert_eq!(
+        undocumented(&read("docs/reference/languages.md"), &read("include/spanlog.h")),
+        [""; 0]
+    );
 }
 
 #[test]
 fn a_wrong_name_is_detected() {
-    let document = read("docs/languages.md");
+    let document = read("docs/reference/languages.md");
     let languages = Languages::read();
     for (right, wrong) in [
         ("`Store::append`", "`Store::append_it`"),

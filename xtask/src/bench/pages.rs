@@ -12,7 +12,7 @@ use super::figures::{self, Figure, distinct, label, number, select};
 use crate::environment;
 
 /// The document that has a table for every benchmark.
-const PERFORMANCE: &str = "docs/performance.md";
+const PERFORMANCE: &str = "docs/reference/performance.md";
 
 const END: &str = "<!-- /bench -->";
 
@@ -45,8 +45,8 @@ pub fn generate(figures: &[Figure]) -> Result<[(&'static str, String); 5]> {
         (figures::PATH, text),
         (PERFORMANCE, fill(&read(PERFORMANCE)?, figures)?),
         ("README.md", fill(&read("README.md")?, figures)?),
-        ("docs/peers.svg", charts::peers(figures)),
-        ("docs/scaling.svg", charts::scaling(figures)),
+        ("docs/reference/peers.svg", charts::peers(figures)),
+        ("docs/reference/scaling.svg", charts::scaling(figures)),
     ])
 }
 

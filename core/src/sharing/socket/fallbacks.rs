@@ -1,4 +1,5 @@
-//! POSIX replacements for the items of `linux.rs`, which documents them. See `docs/macos.md`.
+//! POSIX replacements for the items of `linux.rs`, which documents them.
+//! See `docs/reference/macos.md`.
 
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! The table with the names of the operations in `docs/languages.md`.
+//! The table with the names of the operations in `docs/reference/languages.md`.
 
 use super::documentation::{blocks, continued};
 use super::table::{Row, Table};

@@ -1,5 +1,5 @@
 //! POSIX replacements for the items of `linux.rs`, which documents them. macOS uses them, and so
-//! does Linux with the feature `_fallbacks`, in order to test them. See `docs/macos.md`.
+//! does Linux with the feature `_fallbacks`, in order to test them. See `docs/reference/macos.md`.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -1,7 +1,7 @@
 //! Opening files. All file descriptors of the engine are opened here or pass through this module.
 //!
-//! The contents of a store's directories are untrusted (`docs/embedding.md`). A file may have been
-//! replaced by a symbolic link to another file, or by a FIFO that blocks when it is opened.
+//! The contents of a store's directories are untrusted (`docs/guides/embedding.md`). A file may
+//! have been replaced by a symbolic link to another file, or by a FIFO that blocks on opening.
 
 use std::fs::{self, File as SystemFile, OpenOptions};
 use std::io::{self, Read};

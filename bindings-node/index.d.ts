@@ -14,7 +14,7 @@
  * const reader = queue.reader();
  * for await (const record of reader) { // waits for the next record
  *   await deliver(record.body);
- *   reader.commit(record); // crash before this line, and you get the record again
+ *   reader.ackUpTo(record); // crash before this line, and you get the record again
  * }
  * ```
  *
@@ -38,7 +38,8 @@
  * **Blocking.** Functions that wait return a promise. Three others can block the event loop and
  * have a variant that does not:
  *
- * - {@link open} and {@link openQueue} after a crash: use {@link openAsync}, {@link openQueueAsync};
+ * - {@link open} and {@link openQueue} after a crash: use {@link openAsync}, {@link
+ *   openQueueAsync};
  * - {@link Store.append} with `durability: 'group'`: use {@link Store.appendDurable};
  * - {@link Queue.push} with `durability` set to `group` or `each`, or with `onFull: 'block=...'`:
  *   use {@link Queue.pushAsync}.
@@ -53,8 +54,8 @@
  * **Errors.** Operations fail with a {@link SpanlogError}. An argument of the wrong type is a
  * `TypeError` and a number out of range a `RangeError`, both with `code: 'SPANLOG_INVALID'`.
  * Unknown fields in options and messages are errors too; fields that are `undefined` are ignored.
- * Functions that return a promise never throw: they reject. The methods of a closed handle fail with
- * `SPANLOG_CLOSED`.
+ * Functions that return a promise never throw: they reject. The methods of a closed handle fail
+ * with `SPANLOG_CLOSED`.
  *
  * **Threads.** A handle can be used only in the thread that created it. To share a store or queue
  * with a worker thread, pass its `token` to {@link attach} or {@link attachQueue} there.
@@ -91,7 +92,7 @@ export function attachQueue(token: number): Queue;
  * A persistent queue of records with a fixed budget of memory and disk space.
  *
  * Records are pushed at the end and popped in order by named readers, each with its own position. A
- * record is kept until every reader has committed it. If there is no reader yet, all records are
+ * record is kept until every reader has acknowledged it. If there is no reader yet, all records are
  * kept.
  */
 export class Queue {
@@ -174,7 +175,7 @@ export class Queue {
   /** Returns statistics of the queue and its readers. */
   stat(): QueueStat;
   /**
-   * Makes all records pushed and all commits made before the call durable.
+   * Makes all records pushed and all acknowledgements made before the call durable.
    *
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the flush failed. Pushes and flushes then fail with
    * `SPANLOG_POISONED` until the queue is reopened, unless the process only lacked a resource such
@@ -188,8 +189,8 @@ export class Queue {
   verify(): Promise<VerificationReport>;
   /**
    * Does the work of the background threads that is due, in a queue opened with
-   * `background: false`: preallocates a segment, and flushes records and commits. Returns when to
-   * call this again, as {@link Store.run} does.
+   * `background: false`: preallocates a segment, and flushes records and acknowledgements. Returns
+   * when to call this again, as {@link Store.run} does.
    */
   run(): 'again' | 'soon' | 'idle' | number;
 
@@ -210,9 +211,9 @@ export class Queue {
 /**
  * A named reader of a {@link Queue}. It pops records in the order in which they were pushed.
  *
- * Records that were popped but not committed are delivered again after {@link QueueReader.rewind}
- * and after the queue is reopened. All handles of the same name share one position. The queue keeps
- * a reader's uncommitted records until {@link Queue.removeReader}.
+ * Records that were popped but not acknowledged are delivered again after {@link
+ * QueueReader.rewind} and after the queue is reopened. All handles of the same name share one
+ * position. The queue keeps a reader's unacknowledged records until {@link Queue.removeReader}.
  */
 export class QueueReader implements AsyncIterable<QueueRecord> {
   private constructor();
@@ -258,29 +259,23 @@ export class QueueReader implements AsyncIterable<QueueRecord> {
   [Symbol.asyncIterator](): AsyncGenerator<QueueRecord, never, undefined>;
 
   /**
-   * Commits a popped record and all records before it. They are not delivered again, and their
-   * space can be reused.
+   * Acknowledges a popped record, which can be given by its {@link QueueRecord.end}, and all
+   * records before it. They are not delivered again, and their space can be reused.
    *
-   * A commit survives a crash of the process immediately, and a power failure once the queue was
-   * flushed.
+   * An acknowledgement survives a crash of the process immediately, and a power failure once the
+   * queue was flushed.
    *
-   * @throws `SPANLOG_FULL` or `SPANLOG_IO` if the commit cannot be saved. It is effective until the
-   * queue is reopened.
+   * @throws `SPANLOG_INVALID` if this reader has not popped the record.
+   * @throws `SPANLOG_FULL` or `SPANLOG_IO` if the acknowledgement cannot be saved. It is effective
+   * until the queue is reopened.
    */
-  commit(record: QueueRecord): void;
+  ackUpTo(record: QueueRecord | Offset): void;
   /**
-   * Commits all records up to a position: the {@link QueueRecord.end} of a popped record.
-   *
-   * @throws `SPANLOG_INVALID` if no popped record ends at `end`, or an error of
-   * {@link QueueReader.commit}.
-   */
-  commitTo(end: Offset): void;
-  /**
-   * Moves back to the first uncommitted record. If records from there on were dropped, the next pop
-   * fails with `SPANLOG_GONE`.
+   * Moves back to the first unacknowledged record. If records from there on were dropped, the next
+   * pop fails with `SPANLOG_GONE`.
    */
   rewind(): void;
-  /** Returns the reader's positions, and how much it has not popped or committed. */
+  /** Returns the reader's positions, and how much it has not popped or acknowledged. */
   stat(): ReaderStat;
   /**
    * Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
@@ -306,7 +301,7 @@ export class QueueRecord {
   readonly number: bigint;
   /** Position of the start of the record in the queue. */
   readonly position: bigint;
-  /** Position of the end of the record. Committing up to here commits the record. */
+  /** Position of the end of the record. Acknowledging up to here acknowledges the record. */
   readonly end: bigint;
   /** Returns the body decoded as UTF-8. */
   text(): string;
@@ -375,12 +370,12 @@ export interface QueueOptions {
    */
   onFull?: 'refuse' | 'drop-oldest' | `block=${Duration}`;
   /**
-   * When pushed records are flushed to disk: `none` (when the operating system decides), `interval`
-   * (every second or 10,000 records, or with other limits as in `interval=50ms,100`), `group`
-   * (before a push returns; concurrent pushes share a flush) or `each` (before a push returns, with
-   * its own flush). Default: as saved, or `interval`.
+   * When pushed records are flushed to disk: `none` (when the operating system decides), `async`
+   * (every second or 10,000 records, or with other limits as in `async=50ms,100`), `group` (before
+   * a push returns; concurrent pushes share a flush) or `each` (before a push returns, with its own
+   * flush). Default: as saved, or `async`.
    */
-  durability?: 'none' | 'interval' | `interval=${Duration},${number}` | 'group' | 'each';
+  durability?: 'none' | 'async' | `async=${Duration},${number}` | 'group' | 'each';
   /**
    * Disk usage thresholds, each a used ratio or free space as in `refuse:2GiB`. A directory above
    * `force` takes no new segment file while another one can; once all are above `refuse`, pushes
@@ -401,7 +396,8 @@ export interface QueueOptions {
   ownerTimeout?: Duration;
   /**
    * Whether to only look at the records that the queue has when it is opened. This takes no lock
-   * and changes no file: new readers are not saved, and pushes and commits fail. Default: `false`.
+   * and changes no file: new readers are not saved, and pushes and acknowledgements fail. Default:
+   * `false`.
    */
   readOnly?: boolean;
   /**
@@ -419,10 +415,10 @@ export interface QueueOptions {
 /**
  * Opens the store at `root`. Creates it if it does not exist.
  *
- * Without `directories`, the store uses the directories it already has; a new store gets `commitlog` in
- * its root. A store that was not closed cleanly is recovered first, which can take seconds: see
- * {@link openAsync} and {@link Store.recovery}. A failed open changes no message.
- * With `leader`, opening also waits up to `peerTimeout` if it is unreachable.
+ * Without `directories`, the store uses the directories it already has; a new store gets
+ * `commitlog` in its root. A store that was not closed cleanly is recovered first, which can take
+ * seconds: see {@link openAsync} and {@link Store.recovery}. A failed open changes no message. With
+ * `leader`, opening also waits up to `peerTimeout` if it is unreachable.
  *
  * @throws `SPANLOG_INVALID` if an option is out of range, a directory cannot be used, or no store
  * exists and `create` is false.
@@ -592,7 +588,7 @@ export class Store {
    * @throws `SPANLOG_CORRUPT` if the journal is corrupt. Repair the store with `spanlog repair`.
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the cursor cannot be saved.
    */
-  cursor(name: string, topic: string, options?: CursorOptions): Promise<Cursor>;
+  cursor(topic: string, name: string, options?: CursorOptions): Promise<Cursor>;
 
   /**
    * Stores a message that only appears in its topic after {@link Store.commit}. Returns the id of
@@ -1107,7 +1103,7 @@ export interface NewMessage {
   topic: string;
   /** Number of the queue within the topic, up to 2^31 - 1. Default: 0. */
   queue?: number;
-  /** The payload. Strings are stored as UTF-8, and plain objects and arrays as JSON. */
+  /** The body. Strings are stored as UTF-8, and plain objects and arrays as JSON. */
   body: QueueBody;
   /** The tags, by which consumers filter messages. */
   tags?: string;
@@ -1169,7 +1165,7 @@ export class Message {
    */
   readonly lease: string | undefined;
   /**
-   * The payload, decompressed if the producer compressed it. Other bodies are views of the batch's
+   * The body, decompressed if the producer compressed it. Other bodies are views of the batch's
    * memory and keep all of it in use: copy those that you keep for long.
    *
    * @throws `SPANLOG_CORRUPT` if the body cannot be decompressed.
@@ -1347,7 +1343,7 @@ export interface QueryOptions {
  * import { Worker, open } from 'spanlog';
  *
  * const store = open('store');
- * const jobs = await store.cursor('mailer', 'mails', { maxAttempts: 5 });
+ * const jobs = await store.cursor('mails', 'mailer', { maxAttempts: 5 });
  * jobs.put('{"to": "ann@example.org"}');
  *
  * await new Worker(jobs, (job) => deliver(job.body), { concurrency: 4 }).run();
@@ -1358,7 +1354,7 @@ export interface QueryOptions {
  * the process crashes.
  *
  * Acknowledgements survive a crash of the process as soon as the call returns, and a power failure
- * after {@link Cursor.commit}. Closing the cursor or the store commits too.
+ * after {@link Cursor.flush}. Closing the cursor or the store flushes too.
  */
 export class Cursor implements AsyncIterable<Message> {
   private constructor();
@@ -1379,8 +1375,8 @@ export class Cursor implements AsyncIterable<Message> {
   /**
    * Delivers the next message, or waits for one. Returns `undefined` if `timeoutMs` elapsed.
    *
-   * @throws `SPANLOG_GONE` if messages were deleted or lost before the cursor acknowledged them. The
-   * next call continues after them.
+   * @throws `SPANLOG_GONE` if messages were deleted or lost before the cursor acknowledged them.
+   * The next call continues after them.
    * @throws The errors of {@link Cursor.poll}.
    */
   get(options?: WaitOptions): Promise<Message | undefined>;
@@ -1463,11 +1459,11 @@ export class Cursor implements AsyncIterable<Message> {
    *
    * @throws `SPANLOG_IO` or `SPANLOG_FULL` if they cannot be saved. The call may be repeated.
    */
-  commit(): Promise<void>;
+  flush(): Promise<void>;
 
   /**
    * Moves the cursor. It forgets the messages that were delivered and not acknowledged. The new
-   * position is durable after the next commit. After an error the cursor has not moved.
+   * position is durable after the next flush. After an error the cursor has not moved.
    *
    * @throws `SPANLOG_GONE` if retention deleted the offset. `limit` is the first one kept.
    * @throws `SPANLOG_INVALID` if the offset is past the end of the queue, which is `limit`, or the
@@ -1503,10 +1499,10 @@ export class Cursor implements AsyncIterable<Message> {
   report(): CursorReport;
 
   /**
-   * Commits and closes the cursor. Messages that were delivered to this handle and not acknowledged
+   * Flushes and closes the cursor. Messages that were delivered to this handle and not acknowledged
    * are delivered again. Closing a closed cursor does nothing.
    *
-   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the commit fails. The cursor is closed nevertheless.
+   * @throws `SPANLOG_IO` or `SPANLOG_FULL` if the flush fails. The cursor is closed nevertheless.
    */
   close(): Promise<void>;
   /** Closes the cursor like {@link Cursor.close}, but blocks until that is done. For `using`. */
@@ -2740,8 +2736,8 @@ export interface QueueRecovery {
   /** Number of records recovered after the last position known to be durable. */
   foundRecords: number;
   /**
-   * Names of readers that continue at the end of the queue, because records that they had committed
-   * were lost in a power loss.
+   * Names of readers that continue at the end of the queue, because records that they had
+   * acknowledged were lost in a power loss.
    */
   clamped: string[];
   /**
@@ -2775,7 +2771,7 @@ export interface QueueStat {
   flushed: bigint;
   /** Number of records pushed since the queue was created, without those lost in a power loss. */
   pushed: number;
-  /** Number of records kept because a reader has not committed them. */
+  /** Number of records kept because a reader has not acknowledged them. */
   records: number;
   /** Number of bytes from `start` to `end`, including record headers. */
   bytes: number;
@@ -2797,11 +2793,11 @@ export interface QueueStat {
 export interface ReaderStat {
   /** Name of the reader. */
   name: string;
-  /** Position before which all records are committed. */
-  committed: bigint;
+  /** Position before which all records are acknowledged. */
+  acknowledged: bigint;
   /** Position of the next record to be popped. */
   reading: bigint;
-  /** Number of records that the reader has not committed. */
+  /** Number of records that the reader has not acknowledged. */
   records: number;
   /** Number of records that the reader has not popped. */
   unreadRecords: number;

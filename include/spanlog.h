@@ -25,7 +25,7 @@
  * The declarations are grouped in the order of use:
  * 1. Status codes, errors and versions
  * 2. Stores: open, append, read, close
- * 3. Record queues: open, push, pop, commit
+ * 3. Record queues: open, push, pop, acknowledge
  * 4. Cursors: named consumers
  * 5. Delayed messages and transactions
  * 6. Waiting for messages and for space
@@ -55,8 +55,8 @@
  * support. Structures without this field do not change.
  *
  * OPTIONS. Functions that open a store or a queue take an array of strings that ends with NULL,
- * such as {"segment_size=64MiB", "directory=/mnt/a", NULL}. The array can be NULL. The options are in
- * docs/reference/options.md. These are their names, defaults and values for a store:
+ * such as {"segment_size=64MiB", "directory=/mnt/a", NULL}. The array can be NULL. The options are
+ * in docs/reference/options.md. These are their names, defaults and values for a store:
  *
  *   placement=rocketmq (rocketmq, free-space, hash)
  *   segment_size=0B (4KiB to 2147483647)
@@ -118,7 +118,7 @@
  *   max_record=4MiB (1B to 2147483647)
  *   max_maps=16 (4 to 60000)
  *   on_full=refuse (refuse, drop-oldest, block=DURATION)
- *   durability=interval (none, interval, interval=DURATION,NUMBER, group, each)
+ *   durability=async (none, async, async=DURATION,NUMBER, group, each)
  *   thresholds=clean:75%,force:85%,refuse:90%
  *   shared=false
  *   owner_timeout=20s (100ms to 1d)
@@ -141,7 +141,7 @@
  * FORK. With the option shared, a child process can use the stores, queues, cursors, watches and
  * readers that it has inherited: it becomes another client, and gets its own descriptors. Without
  * that option they return SPANLOG_STATUS_CLOSED, as verifications always do. Closing or freeing a
- * handle in the child does not affect the parent. The payloads of inherited records are valid only
+ * handle in the child does not affect the parent. The bodies of inherited records are valid only
  * as long as the parent keeps the records.
  *
  * PROCESS. The library installs no signal handlers, and starts threads only for open stores and
@@ -490,9 +490,9 @@ typedef struct spanlog_message {
     size_t struct_size;
     /** The topic: 1 to 255 ASCII letters, digits, '%', '|', '_' and '-'. */
     const char *topic;
-    /** The payload. It may be empty. */
+    /** The body. It may be empty. */
     const void *body;
-    /** Length of the payload, in bytes. */
+    /** Length of the body, in bytes. */
     size_t body_len;
     /** The tags, by which consumers filter messages, or NULL. */
     const char *tags;
@@ -612,16 +612,16 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_append_durable(
  * Errors: as spanlog_store_append(). Also SPANLOG_STATUS_INVALID if there are no messages, or if
  * their topics or queues differ.
  */
-SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_append_batch(
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_append_many(
     spanlog_store *store, const spanlog_message *messages, size_t count, spanlog_receipt *receipt,
     spanlog_error **error);
 
 /**
- * Like spanlog_store_append_batch(), but always waits until the messages are durable.
+ * Like spanlog_store_append_many(), but always waits until the messages are durable.
  *
- * Errors: as spanlog_store_append_batch() with group durability.
+ * Errors: as spanlog_store_append_many() with group durability.
  */
-SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_append_batch_durable(
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_append_many_durable(
     spanlog_store *store, const spanlog_message *messages, size_t count, spanlog_receipt *receipt,
     spanlog_error **error);
 
@@ -777,7 +777,7 @@ struct spanlog_message_view {
     /** The topic. */
     spanlog_bytes topic;
     /**
-     * The payload, decompressed if the producer compressed it. If that fails, `data` is NULL and
+     * The body, decompressed if the producer compressed it. If that fails, `data` is NULL and
      * `body_status` is the reason.
      */
     spanlog_bytes body;
@@ -816,7 +816,7 @@ struct spanlog_message_view {
     /** How many times the message was sent back for redelivery. */
     int32_t reconsume_times;
     /**
-     * SPANLOG_STATUS_OK if `body` is the payload. SPANLOG_STATUS_CORRUPT if the body cannot be
+     * SPANLOG_STATUS_OK if `body` is the body. SPANLOG_STATUS_CORRUPT if the body cannot be
      * decompressed or its decompressed length exceeds 64 MiB. SPANLOG_STATUS_TOO_LARGE if earlier
      * messages in the same result already contain 64 MiB of decompressed bodies: then read the
      * message with spanlog_store_get().
@@ -866,14 +866,14 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_flush(
  */
 SPANLOG_API spanlog_status spanlog_store_wait_indexed(spanlog_store *store, spanlog_error **error);
 
-/* 3. Record queues: open, push, pop, commit =================================================== */
+/* 3. Record queues: open, push, pop, acknowledge ============================================== */
 
 /**
  * A persistent queue of records with a fixed budget of memory and disk space.
  *
  * Records are pushed at the end and popped in order by named readers, each with its own position.
- * A record is kept until every reader has committed it. If there is no reader yet, all records are
- * kept. Pushes from several threads run one at a time.
+ * A record is kept until every reader has acknowledged it. If there is no reader yet, all records
+ * are kept. Pushes from several threads run one at a time.
  */
 typedef struct spanlog_queue spanlog_queue;
 
@@ -923,8 +923,7 @@ SPANLOG_API spanlog_status spanlog_queue_close(spanlog_queue *queue, spanlog_err
  * - SPANLOG_STATUS_IO: a disk operation failed.
  */
 SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_queue_push(
-    spanlog_queue *queue, const void *payload, size_t payload_len, uint64_t *end,
-    spanlog_error **error);
+    spanlog_queue *queue, const void *body, size_t body_len, uint64_t *end, spanlog_error **error);
 
 /**
  * Pushes `count` records atomically and writes the position of the end of the last one to `end`,
@@ -933,11 +932,11 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_queue_push(
  * Errors: as spanlog_queue_push().
  */
 SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_queue_push_many(
-    spanlog_queue *queue, const spanlog_bytes *payloads, size_t count, uint64_t *end,
+    spanlog_queue *queue, const spanlog_bytes *bodies, size_t count, uint64_t *end,
     spanlog_error **error);
 
 /**
- * Makes all records pushed and all commits made before the call durable.
+ * Makes all records pushed and all acknowledgements made before the call durable.
  *
  * Errors:
  * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the flush failed. Pushes and flushes then fail with
@@ -962,8 +961,8 @@ SPANLOG_API spanlog_status spanlog_queue_remove_reader(
 
 /**
  * Does the work of the background threads that is due: preallocates a segment, and flushes records
- * and commits. For queues opened with `background` off. Writes to `next_ms` when to call this
- * again, like spanlog_store_run().
+ * and acknowledgements. For queues opened with `background` off. Writes to `next_ms` when to call
+ * this again, like spanlog_store_run().
  *
  * Errors: SPANLOG_STATUS_INVALID if the queue has background threads. Otherwise any error of a
  * flush.
@@ -975,28 +974,28 @@ SPANLOG_API spanlog_status spanlog_queue_run(
  * A named reader of a record queue. It pops records in the order in which they were pushed. Free
  * the handle with spanlog_reader_free().
  *
- * Records that were popped but not committed are delivered again after spanlog_reader_rewind() and
- * after the queue is reopened. All handles of the same name share one position. A handle can
+ * Records that were popped but not acknowledged are delivered again after spanlog_reader_rewind()
+ * and after the queue is reopened. All handles of the same name share one position. A handle can
  * outlive the queue; its calls then fail with SPANLOG_STATUS_CLOSED.
  */
 typedef struct spanlog_reader spanlog_reader;
 
 /**
  * Records that were popped together. Free them with spanlog_records_free(): until then their
- * payloads stay valid, even after the records were committed and after the queue was closed, and
+ * bodies stay valid, even after the records were acknowledged and after the queue was closed, and
  * the segment files in use count against the capacity of the queue.
  */
 typedef struct spanlog_records spanlog_records;
 
 /** A record of a record queue. */
 typedef struct spanlog_record {
-    /** The payload. */
-    spanlog_bytes payload;
+    /** The body. */
+    spanlog_bytes body;
     /** Position of the start of the record, in bytes. */
     uint64_t position;
     /**
-     * Position of the end of the record, in bytes. Pass it to spanlog_reader_commit() to commit
-     * all records up to this one.
+     * Position of the end of the record, in bytes. Pass it to spanlog_reader_ack_up_to() to
+     * acknowledge all records up to this one.
      */
     uint64_t end;
     /** Number of the record in the queue, from 0. */
@@ -1018,7 +1017,7 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_queue_reader(
     spanlog_queue *queue, const char *name, spanlog_reader **reader, spanlog_error **error);
 
 /**
- * Pops up to `max_records` records (0 for 256) with up to `max_bytes` bytes of payload (0 for 1
+ * Pops up to `max_records` records (0 for 256) with up to `max_bytes` bytes of body (0 for 1
  * MiB), but at least one. If there is none, waits for one until `timeout_ms` elapses, and then
  * returns SPANLOG_STATUS_TIMEOUT and NULL for the records. 0 checks without waiting, a negative
  * number waits forever.
@@ -1027,7 +1026,7 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_queue_reader(
  * - SPANLOG_STATUS_GONE: the queue was full and dropped records that this call would have popped.
  *   spanlog_error_range() returns the dropped range; the next call continues after it. Each range
  *   is reported once. After the queue is reopened it is reported again, unless the reader has
- *   committed a later record.
+ *   acknowledged a later record.
  * - SPANLOG_STATUS_CORRUPT: there is no valid record at the reader's position. See
  *   spanlog_reader_skip_damaged().
  * - SPANLOG_STATUS_OFFLINE: the segment file of the next record is missing.
@@ -1060,23 +1059,23 @@ SPANLOG_API spanlog_status spanlog_reader_peek(
     spanlog_reader *reader, spanlog_records **records, spanlog_error **error);
 
 /**
- * Commits all records up to `end`: the `end` of a popped record. They are not delivered again, and
- * their space can be reused.
+ * Acknowledges all records up to `end`: the `end` of a popped record. They are not delivered
+ * again, and their space can be reused.
  *
- * A commit survives a crash of the process immediately, and a power loss once the queue was
- * flushed. Committing the same records again does nothing.
+ * An acknowledgement survives a crash of the process immediately, and a power loss once the queue
+ * was flushed. Acknowledging the same records again does nothing.
  *
  * Errors:
  * - SPANLOG_STATUS_INVALID: no popped record ends at `end`.
- * - SPANLOG_STATUS_FULL, SPANLOG_STATUS_IO: the commit cannot be saved. It is effective until the
- *   queue is reopened.
+ * - SPANLOG_STATUS_FULL, SPANLOG_STATUS_IO: the acknowledgement cannot be saved. It is effective
+ *   until the queue is reopened.
  */
-SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_reader_commit(
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_reader_ack_up_to(
     spanlog_reader *reader, uint64_t end, spanlog_error **error);
 
 /**
- * Moves back to the first uncommitted record. If records from there on were dropped, the next pop
- * returns SPANLOG_STATUS_GONE.
+ * Moves back to the first unacknowledged record. If records from there on were dropped, the next
+ * pop returns SPANLOG_STATUS_GONE.
  */
 SPANLOG_API spanlog_status spanlog_reader_rewind(spanlog_reader *reader, spanlog_error **error);
 
@@ -1121,7 +1120,7 @@ SPANLOG_API spanlog_status spanlog_reader_clear_event(
 
 /**
  * Frees the handle of a reader. Does nothing if it is NULL or already freed. The queue keeps the
- * reader's uncommitted records until spanlog_queue_remove_reader().
+ * reader's unacknowledged records until spanlog_queue_remove_reader().
  */
 SPANLOG_API void spanlog_reader_free(spanlog_reader *reader);
 
@@ -1136,7 +1135,7 @@ SPANLOG_API void spanlog_reader_free(spanlog_reader *reader);
  * its handle is closed or the process is killed.
  *
  * An acknowledgement survives a kill of the process when the call returns, and a power failure
- * after spanlog_cursor_commit(). Closing the cursor or the store commits too.
+ * after spanlog_cursor_flush(). Closing the cursor or the store flushes too.
  */
 typedef struct spanlog_cursor spanlog_cursor;
 
@@ -1232,17 +1231,17 @@ typedef struct spanlog_cursor_options {
  * - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the cursor cannot be saved.
  */
 SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_store_cursor(
-    spanlog_store *store, const char *name, const char *topic,
+    spanlog_store *store, const char *topic, const char *name,
     const spanlog_cursor_options *options, spanlog_cursor **cursor, spanlog_error **error);
 
 /**
- * Commits and closes the cursor, and frees the handle. Messages that this handle received and did
+ * Flushes and closes the cursor, and frees the handle. Messages that this handle received and did
  * not acknowledge are delivered again at once. Does nothing if `cursor` is NULL. If the store is
- * already closed, it has committed the cursor.
+ * already closed, it has flushed the cursor.
  *
  * Calls that wait in other threads return SPANLOG_STATUS_CLOSED within 100 ms.
  *
- * Errors: SPANLOG_STATUS_IO or SPANLOG_STATUS_FULL if the commit fails. The cursor is closed
+ * Errors: SPANLOG_STATUS_IO or SPANLOG_STATUS_FULL if the flush fails. The cursor is closed
  * nevertheless.
  */
 SPANLOG_API spanlog_status spanlog_cursor_close(spanlog_cursor *cursor, spanlog_error **error);
@@ -1342,7 +1341,7 @@ SPANLOG_API spanlog_status spanlog_cursor_dead_letter(
  * Errors: SPANLOG_STATUS_IO or SPANLOG_STATUS_FULL if the changes cannot be saved: the call may be
  * repeated.
  */
-SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_cursor_commit(
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_cursor_flush(
     spanlog_cursor *cursor, spanlog_error **error);
 
 /** Where a cursor continues, for spanlog_seek. */
@@ -1376,7 +1375,7 @@ typedef struct spanlog_seek {
 
 /**
  * Moves the cursor. It forgets the messages that were delivered and not acknowledged. The new
- * position is durable after the next commit.
+ * position is durable after the next flush.
  *
  * Errors:
  * - SPANLOG_STATUS_GONE: retention deleted the offset. spanlog_error_limit() returns the first one

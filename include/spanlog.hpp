@@ -278,7 +278,7 @@ public:
 
     std::string_view topic() const noexcept { return detail::view(raw_->topic); }
     std::uint32_t queue() const noexcept { return raw_->queue; }
-    /// Returns the payload, decompressed if the producer compressed it. Throws if that fails.
+    /// Returns the body, decompressed if the producer compressed it. Throws if that fails.
     std::string_view body() const {
         if (raw_->body_status < 0) throw Error(static_cast<spanlog_status>(raw_->body_status));
         return detail::view(raw_->body);
@@ -511,7 +511,7 @@ struct CursorOptions {
 };
 
 /// An open cursor: a named consumer of a topic. It can be opened several times, and each message is
-/// delivered to one of these objects. The destructor commits and closes it, but only close()
+/// delivered to one of these objects. The destructor flushes and closes it, but only close()
 /// reports errors.
 class Cursor {
 public:
@@ -577,9 +577,9 @@ public:
         }).value();
     }
     /// Makes everything that the cursors of the store have saved survive a power failure.
-    void commit() {
+    void flush() {
         detail::called([&](auto error) {
-            return spanlog_cursor_commit(cursor_.get(), error);
+            return spanlog_cursor_flush(cursor_.get(), error);
         }).value();
     }
     /// Moves the cursor. Messages that were delivered and not acknowledged are no longer pending.
@@ -619,7 +619,7 @@ public:
         }).value();
         return Watch(watch);
     }
-    /// Commits and closes the cursor. Messages that it delivered and that are not acknowledged are
+    /// Flushes and closes the cursor. Messages that it delivered and that are not acknowledged are
     /// delivered again at once.
     void close() {
         spanlog_cursor *cursor = cursor_.release();
@@ -698,7 +698,7 @@ public:
     }
     /// Like append(), but returns errors.
     Result<spanlog_receipt> try_append(const std::vector<Message> &messages) {
-        return appended(spanlog_store_append_batch, messages);
+        return appended(spanlog_store_append_many, messages);
     }
     /// Like append(), but always waits until the messages are durable.
     spanlog_receipt append_durable(const std::vector<Message> &messages) {
@@ -706,7 +706,7 @@ public:
     }
     /// Like append_durable(), but returns errors.
     Result<spanlog_receipt> try_append_durable(const std::vector<Message> &messages) {
-        return appended(spanlog_store_append_batch_durable, messages);
+        return appended(spanlog_store_append_many_durable, messages);
     }
 
     /// Reads messages of a queue, starting at offset `from`.
@@ -802,12 +802,12 @@ public:
     }
 
     /// Opens the cursor `name` of a topic, or creates it. It can be opened several times.
-    Cursor cursor(const std::string &name, const std::string &topic,
+    Cursor cursor(const std::string &topic, const std::string &name,
                   const CursorOptions &options = {}) {
         const spanlog_cursor_options raw = options.raw();
         spanlog_cursor *cursor = nullptr;
         call([&](auto error) {
-            return spanlog_store_cursor(store_.get(), name.c_str(), topic.c_str(), &raw, &cursor,
+            return spanlog_store_cursor(store_.get(), topic.c_str(), name.c_str(), &raw, &cursor,
                                         error);
         });
         return Cursor(cursor);
@@ -1247,9 +1247,10 @@ private:
 class Record {
 public:
     explicit Record(const spanlog_record &raw) noexcept : raw_(&raw) {}
-    std::string_view payload() const noexcept { return detail::view(raw_->payload); }
+    std::string_view body() const noexcept { return detail::view(raw_->body); }
     std::uint64_t position() const noexcept { return raw_->position; }
-    /// Returns the position of its end. Pass it to commit() to commit all records up to this one.
+    /// Returns the position of its end. Pass it to ack_up_to() to acknowledge all records up to
+    /// this one.
     std::uint64_t end() const noexcept { return raw_->end; }
     /// Returns the number of the record in the queue, from 0.
     std::uint64_t number() const noexcept { return raw_->number; }
@@ -1275,8 +1276,8 @@ public:
     bool empty() const noexcept { return count_ == 0; }
     Record operator[](std::size_t at) const & noexcept { return Record(rows_[at]); }
     Record operator[](std::size_t at) const && = delete;
-    /// Returns the position of the end of the last record, to commit all of them. Requires: there
-    /// is a record.
+    /// Returns the position of the end of the last record, to acknowledge all of them. Requires:
+    /// there is a record.
     std::uint64_t last_end() const noexcept { return rows_[count_ - 1].end; }
 
 private:
@@ -1314,13 +1315,13 @@ public:
         }).value();
         return Records(records);
     }
-    /// Commits all records up to `end`, the end of a popped record.
-    void commit(std::uint64_t end) {
+    /// Acknowledges all records up to `end`, the end of a popped record.
+    void ack_up_to(std::uint64_t end) {
         detail::called([&](auto error) {
-            return spanlog_reader_commit(reader_.get(), end, error);
+            return spanlog_reader_ack_up_to(reader_.get(), end, error);
         }).value();
     }
-    /// Moves back to the first uncommitted record.
+    /// Moves back to the first unacknowledged record.
     void rewind() {
         detail::called([&](auto error) {
             return spanlog_reader_rewind(reader_.get(), error);
@@ -1381,20 +1382,20 @@ public:
     }
 
     /// Pushes one record. Returns the position of its end.
-    std::uint64_t push(std::string_view payload) { return try_push(payload).value(); }
+    std::uint64_t push(std::string_view body) { return try_push(body).value(); }
     /// Like push(), but returns errors.
-    Result<std::uint64_t> try_push(std::string_view payload) {
+    Result<std::uint64_t> try_push(std::string_view body) {
         std::uint64_t end = 0;
         auto outcome = detail::called([&](auto error) {
-            return spanlog_queue_push(queue_.get(), payload.data(), payload.size(), &end, error);
+            return spanlog_queue_push(queue_.get(), body.data(), body.size(), &end, error);
         });
         if (!outcome) return outcome.error();
         return end;
     }
     /// Pushes several records atomically. Returns the position of the end of the last one.
-    std::uint64_t push(const std::vector<std::string_view> &payloads) {
+    std::uint64_t push(const std::vector<std::string_view> &bodies) {
         std::vector<spanlog_bytes> raw;
-        for (std::string_view payload : payloads) raw.push_back({payload.data(), payload.size()});
+        for (std::string_view body : bodies) raw.push_back({body.data(), body.size()});
         std::uint64_t end = 0;
         detail::called([&](auto error) {
             return spanlog_queue_push_many(queue_.get(), raw.data(), raw.size(), &end, error);
@@ -1432,7 +1433,7 @@ public:
         }).value();
         return fd;
     }
-    /// Makes all records pushed and all commits made before the call durable.
+    /// Makes all records pushed and all acknowledgements made before the call durable.
     void flush() {
         detail::called([&](auto error) {
             return spanlog_queue_flush(queue_.get(), error);

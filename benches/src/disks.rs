@@ -104,7 +104,7 @@ fn seconds_per_byte(
     let batch = vec![message(0, &body, &[]); 16];
     let start = Instant::now();
     let mut batches = 1;
-    while store.append_batch(&batch)?.end.get() < bytes {
+    while store.append_many(&batch)?.end.get() < bytes {
         batches += 1;
     }
     store.flush()?;

@@ -137,7 +137,7 @@ pub fn child(name: &str, dir: &Path) -> Outcome<()> {
     }
     let store = Store::open(dir, options)?;
     let mut producer = Producer::new(QUEUES);
-    let mut append = |count| producer.append_many(&store, &body, count).map(drop);
+    let mut append = |count| producer.append_each(&store, &body, count).map(drop);
     append(WARM_UP)?;
     wait_indexed(&store)?;
     match name {

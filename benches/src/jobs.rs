@@ -31,7 +31,7 @@ impl Jobs {
     /// Opens the store and its cursor.
     pub fn open(dir: &Path, options: Options, batch: usize) -> Outcome<Self> {
         let store = Store::open(dir, options)?;
-        let cursor = store.cursor("workers", TOPIC, CursorOptions::default())?;
+        let cursor = store.cursor(TOPIC, "workers", CursorOptions::default())?;
         Ok(Self { cursor, store, batch })
     }
 
@@ -43,7 +43,7 @@ impl Jobs {
         while done < count {
             match &jobs[..] {
                 [job] => self.store.append(job)?,
-                jobs => self.store.append_batch(jobs)?,
+                jobs => self.store.append_many(jobs)?,
             };
             for job in self.cursor.poll(limits, Duration::MAX)?.iter() {
                 job.decode_verified()?;

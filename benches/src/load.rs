@@ -64,7 +64,7 @@ impl Producer {
     }
 
     /// Appends `count` messages one by one, and returns `count`.
-    pub fn append_many(&mut self, store: &Store, body: &[u8], count: u64) -> Outcome<u64> {
+    pub fn append_each(&mut self, store: &Store, body: &[u8], count: u64) -> Outcome<u64> {
         for _ in 0..count {
             self.append(store, body)?;
         }
@@ -72,7 +72,7 @@ impl Producer {
     }
 
     /// Appends a batch, and returns the number of its messages.
-    pub fn append_batch(&mut self, store: &Store, body: &[u8]) -> Outcome<u64> {
+    pub fn append_many(&mut self, store: &Store, body: &[u8]) -> Outcome<u64> {
         let queue = self.next_queue();
         for key in &mut self.batch_keys {
             increment(&mut self.key);
@@ -80,7 +80,7 @@ impl Producer {
         }
         let keys: Vec<_> = self.batch_keys.iter().map(|key| [key.as_str()]).collect();
         let batch: Vec<_> = keys.iter().map(|keys| message(queue, body, keys)).collect();
-        store.append_batch(&batch)?;
+        store.append_many(&batch)?;
         Ok(STEP)
     }
 

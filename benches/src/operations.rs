@@ -126,7 +126,7 @@ fn lookups(dir: &Path) -> Outcome<()> {
     let store = Store::open(dir, options())?;
     let mut producer = Producer::new(QUEUES);
     let first_ms = producer.append(&store, b"x")?.store_ms;
-    producer.append_many(&store, b"x", count)?;
+    producer.append_each(&store, b"x", count)?;
     let span_ms = producer.append(&store, b"x")?.store_ms.abs_diff(first_ms) + 1;
     wait_indexed(&store)?;
     let scattered = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 16;

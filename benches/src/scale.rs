@@ -110,7 +110,7 @@ pub fn waiter(dir: &Path) -> Outcome<()> {
         let mut producer = Producer::new(QUEUES);
         let cost = cost(|| {
             let count =
-                repeat(sample_time(), u64::MAX, || producer.append_many(&store, BODY, STEP))?;
+                repeat(sample_time(), u64::MAX, || producer.append_each(&store, BODY, STEP))?;
             wait_indexed(&store)?;
             Ok(count)
         })?;

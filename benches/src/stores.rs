@@ -43,9 +43,9 @@ struct Messages {
 impl Peer for Messages {
     fn write(&mut self, body: &[u8]) -> Outcome<u64> {
         if self.in_batches {
-            self.producer.append_batch(&self.store, body)
+            self.producer.append_many(&self.store, body)
         } else {
-            self.producer.append_many(&self.store, body, STEP)
+            self.producer.append_each(&self.store, body, STEP)
         }
     }
 
@@ -84,7 +84,7 @@ impl Peer for Queue {
         let mut batch = QueueBatch::new();
         let mut count = 0;
         while reader.pop_into(&mut batch, STEP as usize, u64::MAX, Duration::ZERO)? > 0 {
-            batch.iter().for_each(|record| copy.copy_from_slice(record.payload));
+            batch.iter().for_each(|record| copy.copy_from_slice(record.body));
             count += batch.len() as u64;
         }
         self.remove_reader("bench")?;

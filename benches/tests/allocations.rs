@@ -92,7 +92,7 @@ fn batch_appends_do_not_allocate() {
         (0..8).map(|queue| (0..16).map(|_| message(queue, &body)).collect()).collect();
     let append = |count: usize| {
         for number in 0..count {
-            store.append_batch(&batches[number % 8]).expect("append failed");
+            store.append_many(&batches[number % 8]).expect("append failed");
         }
     };
     append(100);
@@ -106,7 +106,7 @@ fn batch_appends_do_not_allocate() {
 fn jobs_are_put_and_acknowledged_without_allocating() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(&dir);
-    let cursor = store.cursor("workers", "orders", CursorOptions::default()).unwrap();
+    let cursor = store.cursor("orders", "workers", CursorOptions::default()).unwrap();
     let process = |_| {
         let put_calls = count_calls(|| {
             store.append(&message(0, b"job")).expect("append failed");
@@ -136,7 +136,7 @@ fn pushes_and_pops_do_not_allocate() {
             let popped = reader.pop_into(&mut batch, 1, u64::MAX, Duration::ZERO);
             assert_eq!(popped.expect("a record"), 1);
         }
-        reader.commit(batch.end().expect("a record")).expect("commit failed");
+        reader.ack_up_to(batch.end().expect("a record")).expect("acknowledge failed");
     };
     (0..20).for_each(|_| push_and_pop(1_000));
     while queue.run().expect("preallocation failed") == Next::Again {}

@@ -192,8 +192,8 @@ class Cursor {
     }
   }
 
-  async commit() {
-    await nativeAsync(() => this.#native.commit());
+  async flush() {
+    await nativeAsync(() => this.#native.flush());
   }
 
   #call(method, args = {}) {

@@ -31,9 +31,9 @@ function toInteger(name, value, preset, max = Number.MAX_SAFE_INTEGER, min = 0) 
 const BIGINTS = new Set([
   'limit', 'preparedPosition',
   // Generated from the reports (bigints):
-  'acknowledged', 'appended', 'base', 'committed', 'device', 'divergedAt', 'end', 'flushed',
-  'indexed', 'leaderEnd', 'max', 'min', 'next', 'offset', 'position', 'queueOffset', 'reading',
-  'scannedFrom', 'start',
+  'acknowledged', 'appended', 'base', 'device', 'divergedAt', 'end', 'flushed', 'indexed',
+  'leaderEnd', 'max', 'min', 'next', 'offset', 'position', 'queueOffset', 'reading', 'scannedFrom',
+  'start',
   // End of the generated lines.
 ]);
 

@@ -131,14 +131,9 @@ class QueueReader {
     return this.#records(() => this.#native.peek())[0];
   }
 
-  commit(record) {
-    if (!(record instanceof QueueRecord)) throw wrongType('commit expects a popped record');
-    native(() => this.#native.commit(record.end));
-  }
-
-  commitTo(end) {
-    const position = toOffset('end', end);
-    native(() => this.#native.commit(position));
+  ackUpTo(record) {
+    const end = record instanceof QueueRecord ? record.end : toOffset('record', record);
+    native(() => this.#native.ackUpTo(end));
   }
 
   #call(method) {

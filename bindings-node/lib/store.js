@@ -278,13 +278,13 @@ class Store {
     }
   }
 
-  async cursor(name, topic, options) {
-    checkString('name', name);
+  async cursor(topic, name, options) {
     checkString('topic', topic);
+    checkString('name', name);
     const checked = { ...checkOptions('cursor', options, FIELDS.CursorOptions) };
     if (checked.visibilityMs === Infinity) checked.visibilityMs = MAX_U64;
     const json = toJson(checked);
-    const handle = await nativeAsync(() => this.#native.cursor(name, topic, json));
+    const handle = await nativeAsync(() => this.#native.cursor(topic, name, json));
     const append = (message) => this.append(message);
     const onClose = (cursor) => this.#cursors.delete(cursor);
     const cursor = new Cursor(handle, { name, topic, waiters: this.#waiters, append, onClose });

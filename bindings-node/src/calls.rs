@@ -75,7 +75,7 @@ impl Calls<Store> {
     pub fn append<'env>(self: &Rc<Self>, env: &'env Env) -> Result<Function<'env, u32, ()>> {
         self.function(env, "append", |calls, count: u32| {
             let receipt = calls.handle.with(|store| {
-                calls.scratch.with_messages(count as usize, |all| store.append_batch(all))
+                calls.scratch.with_messages(count as usize, |all| store.append_many(all))
             })?;
             let Receipt { position, queue_offset, end, store_ms, is_duplicate } = receipt;
             let time = store_ms as u64;

@@ -38,14 +38,14 @@ impl NativeCursor {
         self.cursor.borrow().clone().ok_or_else(|| closed("cursor"))
     }
 
-    /// Detaches the cursor from this object. Returns a function that commits and closes it.
+    /// Detaches the cursor from this object. Returns a function that flushes and closes it.
     fn detach(&self) -> impl FnOnce() -> spanlog::Result<()> + Send + use<> {
         let cursor = self.cursor.take();
         move || match cursor.map(Arc::try_unwrap) {
             None => Ok(()),
             Some(Ok(cursor)) => cursor.close(),
-            // A concurrent commit still uses the cursor. Dropping the last reference closes it.
-            Some(Err(cursor)) => cursor.commit(),
+            // A concurrent flush still uses the cursor. Dropping the last reference closes it.
+            Some(Err(cursor)) => cursor.flush(),
         }
     }
 }
@@ -112,9 +112,9 @@ impl NativeCursor {
     }
 
     #[napi(catch_unwind)]
-    pub fn commit(&self) -> AsyncTask<Work> {
+    pub fn flush(&self) -> AsyncTask<Work> {
         let cursor = self.opened();
-        Work::json(move || cursor?.commit().map(|()| Value::Null))
+        Work::json(move || cursor?.flush().map(|()| Value::Null))
     }
 
     /// Moves a message to the dead-letter topic. The arguments are JSON.
@@ -158,7 +158,7 @@ impl NativeCursor {
         })
     }
 
-    /// Commits and closes the cursor.
+    /// Flushes and closes the cursor.
     #[napi(catch_unwind)]
     pub fn close(&self) -> AsyncTask<Work> {
         let close = self.detach();

@@ -22,7 +22,7 @@ use crate::scratch::Scratch;
 use crate::work::{Outcome, Work};
 
 /// Number of 64-bit values per record: its number, its end position, the offset and length of its
-/// payload in the block as two 32-bit values, and its start position. `lib/queue.js` has the same
+/// body in the block as two 32-bit values, and its start position. `lib/queue.js` has the same
 /// constant.
 const COLUMNS: usize = 4;
 
@@ -205,7 +205,7 @@ impl NativeReader {
         pop: impl FnOnce(&QueueReader) -> spanlog::Result<Vec<QueueRecord>>,
     ) -> Result<Popped> {
         let records = self.with(pop)?;
-        let bytes = records.iter().map(|record| record.payload.len()).sum::<usize>() as f64;
+        let bytes = records.iter().map(|record| record.body.len()).sum::<usize>() as f64;
         let count = records.len() as u32;
         *self.popped.borrow_mut() = records;
         Ok(Popped { count, bytes })
@@ -236,10 +236,10 @@ impl NativeReader {
         guarded(|| block::fill(rows, bytes, |rows, bytes| write_records(&popped, rows, bytes)))
     }
 
-    /// Commits all records before the position `end`.
+    /// Acknowledges all records before the position `end`.
     #[napi(catch_unwind)]
-    pub fn commit(&self, end: BigInt) -> Result<()> {
-        self.with(|reader| reader.commit(Position::new(end.get_u64().1)))
+    pub fn ack_up_to(&self, end: BigInt) -> Result<()> {
+        self.with(|reader| reader.ack_up_to(Position::new(end.get_u64().1)))
     }
 
     /// Calls a method by name. The result is JSON.
@@ -267,7 +267,7 @@ impl NativeReader {
     }
 }
 
-/// Writes a row for each record, and the payloads.
+/// Writes a row for each record, and the bodies.
 fn write_records(
     popped: &[QueueRecord],
     rows: &mut [u64],
@@ -278,8 +278,8 @@ fn write_records(
         rows.get_mut(..COLUMNS * popped.len()).ok_or_else(too_small)?.chunks_exact_mut(COLUMNS);
     let mut at = 0;
     for (record, row) in popped.iter().zip(rows) {
-        let len = record.payload.len();
-        bytes.get_mut(at..at + len).ok_or_else(too_small)?.copy_from_slice(&record.payload);
+        let len = record.body.len();
+        bytes.get_mut(at..at + len).ok_or_else(too_small)?.copy_from_slice(&record.body);
         let location = pair(at as u32, len as u32);
         row.copy_from_slice(&[record.number, record.end.get(), location, record.position.get()]);
         at += len;

@@ -163,7 +163,7 @@ impl NativeStore {
         self.work(move |store| {
             packed.with_messages(count as usize, |all| {
                 if atomic {
-                    return store.append_batch_durable(all).map(|receipt| json!(receipt));
+                    return store.append_many_durable(all).map(|receipt| json!(receipt));
                 }
                 Ok(store.append_each_durable(all)?.into_iter().map(result_to_json).collect())
             })
@@ -262,10 +262,10 @@ impl NativeStore {
 
     /// Opens a cursor. Creates it if it does not exist.
     #[napi(catch_unwind)]
-    pub fn cursor(&self, name: String, topic: String, options: String) -> AsyncTask<Work<Cursor>> {
+    pub fn cursor(&self, topic: String, name: String, options: String) -> AsyncTask<Work<Cursor>> {
         let shared = self.handle.shared();
         Work::start(move || {
-            shared?.opened.cursor(&name, &topic, Arguments::parse(&options)?.cursor()?)
+            shared?.opened.cursor(&topic, &name, Arguments::parse(&options)?.cursor()?)
         })
     }
 

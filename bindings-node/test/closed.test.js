@@ -35,7 +35,7 @@ const STORE = {
   prepare: [{ topic: 'orders', body: 'tea' }],
   commit: ['id'],
   rollback: ['id'],
-  cursor: ['billing', 'orders'],
+  cursor: ['orders', 'billing'],
   metricsText: [],
   waitSpace: [],
   setState: ['key', ''],
@@ -69,7 +69,7 @@ const CURSOR = {
   [Symbol.asyncIterator]: [],
   release: ['0:0:0:0'],
   ackUpTo: [0, 0],
-  commit: [],
+  flush: [],
   seek: ['end'],
   lag: [],
   counts: [],
@@ -107,7 +107,7 @@ const READER = {
   peek: [],
   records: [],
   [Symbol.asyncIterator]: [],
-  commitTo: [0],
+  ackUpTo: [0],
   rewind: [],
   stat: [],
   skipDamaged: [],
@@ -128,7 +128,7 @@ test('the lists contain all public methods', () => {
     [Store, STORE, CLOSING],
     [Cursor, CURSOR, [...CLOSING, 'name', 'topic', 'ack', 'nack', 'extend', 'deadLetter']],
     [Queue, QUEUE, CLOSING],
-    [QueueReader, READER, ['name', 'commit']],
+    [QueueReader, READER, ['name']],
   ];
   for (const [Class, methods, others] of rows) {
     const names = Reflect.ownKeys(Class.prototype).filter((name) => name !== 'constructor');
@@ -146,7 +146,7 @@ test('calls on a closed cursor fail', async () => {
   for (const close of CLOSING) {
     const store = open(folder(), SMALL);
     store.append(tea);
-    const [one, two] = [await store.cursor('one', 'orders'), await store.cursor('two', 'orders')];
+    const [one, two] = [await store.cursor('orders', 'one'), await store.cursor('orders', 'two')];
     const [message] = one.pollNow();
     two.pollNow();
     await one[close]();
@@ -176,7 +176,7 @@ test('calls on a closed queue and its readers fail', async () => {
     await queue[close]();
     await assertClosed(queue, QUEUE);
     await assertClosed(reader, READER);
-    assert.throws(() => reader.commit(record), { code: 'SPANLOG_CLOSED' });
+    assert.throws(() => reader.ackUpTo(record), { code: 'SPANLOG_CLOSED' });
     for (const method of CLOSING) await queue[method]();
     assert.equal(other.reader().popNow().text(), 'tea');
     await other.close();

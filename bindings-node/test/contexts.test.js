@@ -37,7 +37,7 @@ test('the package works in a context with its own globals', async () => {
   const code = (expected) => (error) => error instanceof other.SpanlogError && error.code === expected;
   assert.throws(() => other.open(root), code('SPANLOG_LOCKED'));
   assert.throws(() => store.append({ topic: 'a/b', body: '' }), code('SPANLOG_INVALID'));
-  await assert.rejects(store.cursor('a/b', 'orders'), code('SPANLOG_INVALID'));
+  await assert.rejects(store.cursor('orders', 'a/b'), code('SPANLOG_INVALID'));
   store.append({ topic: 'orders', body: new Uint8Array([116, 101, 97]) });
   store.append({ topic: 'orders', body: new Uint8Array([116, 101, 97]).buffer });
   const { signal } = new AbortController();
@@ -51,7 +51,7 @@ test('reports and their parts are converted to JSON', async () => {
   const queue = spanlog.openQueue(folder());
   const store = spanlog.open(folder(), SMALL);
   store.append({ topic: 'orders', body: 'tea' });
-  const cursor = await store.cursor('billing', 'orders');
+  const cursor = await store.cursor('orders', 'billing');
   const reports = [
     queue.reader().stat(), queue.stat(), queue.stat().readers, await queue.verify(),
     store.inspect(), store.bounds('orders'), cursor.report(),

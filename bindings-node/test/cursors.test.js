@@ -25,7 +25,7 @@ test('acknowledgements survive reopening the store', async () => {
   const root = folder();
   const store = open(root, SMALL);
   for (let number = 0; number < 10; number += 1) store.append(tea(number));
-  const cursor = await store.cursor('billing', 'orders', { visibilityMs: HANG_TIMEOUT_MS });
+  const cursor = await store.cursor('orders', 'billing', { visibilityMs: HANG_TIMEOUT_MS });
   assert.deepEqual([cursor.name, cursor.topic], ['billing', 'orders']);
   const polledMs = Date.now() - 1000; // the store's clock may lag by some milliseconds
   const delivery = cursor.pollNow({ maxMessages: 4 });
@@ -36,7 +36,7 @@ test('acknowledgements survive reopening the store', async () => {
   cursor.ack(delivery.at(2));
   cursor.ack(delivery.at(2));
   cursor.ackUpTo(0, 2);
-  await cursor.commit();
+  await cursor.flush();
   const [{ queues: [queue], lag, isOpen, holdBytes }] = store.cursors();
   assert.deepEqual([queue.acknowledged, queue.next, lag.messages, isOpen, holdBytes], [3n, 4n, 7, true, undefined]);
   assert.ok(lag.bytes > 0 && lag.ageMs >= 0);
@@ -45,7 +45,7 @@ test('acknowledgements survive reopening the store', async () => {
   cursor.ack(delivery.at(3).lease);
   await store.close();
   const reopened = open(root, SMALL);
-  const other = await reopened.cursor('billing', 'orders', { visibilityMs: HANG_TIMEOUT_MS });
+  const other = await reopened.cursor('orders', 'billing', { visibilityMs: HANG_TIMEOUT_MS });
   assert.deepEqual(texts(other.pollNow()), ['4', '5', '6', '7', '8', '9']);
   assert.equal(other.pollNow().length, 0);
   await reopened.close();
@@ -53,7 +53,7 @@ test('acknowledgements survive reopening the store', async () => {
 
 test('unacknowledged messages are delivered again', async () => {
   const store = filled(1);
-  const cursor = await store.cursor('billing', 'orders', { visibilityMs: 30 });
+  const cursor = await store.cursor('orders', 'billing', { visibilityMs: 30 });
   for (const attempt of [1, 2, 3]) {
     const delivery = await cursor.poll();
     assert.deepEqual([delivery.at(0).text(), delivery.at(0).attempt], ['0', attempt]);
@@ -68,7 +68,7 @@ test('unacknowledged messages are delivered again', async () => {
 test('poll waits for messages until aborted, timed out or closed', async () => {
   const store = open(folder(), SMALL);
   const options = { maxPending: 1, visibilityMs: HANG_TIMEOUT_MS };
-  const cursor = await store.cursor('billing', 'orders', options);
+  const cursor = await store.cursor('orders', 'billing', options);
   assert.equal((await cursor.poll({ timeoutMs: 0 })).length, 0);
   for (let number = 0; number < 100; number += 1) {
     const poll = cursor.poll({ maxMessages: 1 });
@@ -101,7 +101,7 @@ test('poll waits for messages until aborted, timed out or closed', async () => {
   await end;
   store.append(tea('last'));
   assert.equal(await other, true);
-  const last = await store.cursor('billing', 'orders');
+  const last = await store.cursor('orders', 'billing');
   assert.deepEqual(texts(await last.poll()), ['last']);
   const over = assert.rejects(last.poll(), { code: 'SPANLOG_CLOSED' });
   await store.close();
@@ -110,7 +110,7 @@ test('poll waits for messages until aborted, timed out or closed', async () => {
 
 test('iteration delivers existing and new messages', async () => {
   const store = filled(500);
-  const cursor = await store.cursor('billing', 'orders', { visibilityMs: HANG_TIMEOUT_MS });
+  const cursor = await store.cursor('orders', 'billing', { visibilityMs: HANG_TIMEOUT_MS });
   const found = [];
   for await (const message of cursor) {
     found.push(Number(message.text()));
@@ -140,19 +140,19 @@ test('iteration delivers existing and new messages', async () => {
 
 test('iteration polls one message at a time', async () => {
   const store = filled(9);
-  const cursor = await store.cursor('billing', 'orders', { visibilityMs: HANG_TIMEOUT_MS });
+  const cursor = await store.cursor('orders', 'billing', { visibilityMs: HANG_TIMEOUT_MS });
   assert.equal((await cursor.messages().next()).done, false);
   assert.equal(cursor.pollNow().length, 8);
   await store.close();
 });
 
-test('concurrent close calls succeed and commit', async () => {
+test('concurrent close calls succeed and flush', async () => {
   const root = folder();
   for (const closedTwice of ['store', 'cursor']) {
     const store = open(root, SMALL);
     store.append(tea(0));
     const names = ['a', 'b', 'c', 'd', 'e', 'f'];
-    const cursors = await Promise.all(names.map((name) => store.cursor(name, 'orders')));
+    const cursors = await Promise.all(names.map((name) => store.cursor('orders', name)));
     for (const cursor of cursors) for (const message of cursor.pollNow()) cursor.ack(message);
     const first = closedTwice === 'store' ? [store] : cursors;
     await Promise.all([...first, store].map((opened) => opened.close()));
@@ -164,7 +164,7 @@ test('concurrent close calls succeed and commit', async () => {
 
 test('seek moves a cursor to offsets and times', async () => {
   const store = filled(10);
-  const cursor = await store.cursor('billing', 'orders', { queues: [0, 5], fromEnd: true });
+  const cursor = await store.cursor('orders', 'billing', { queues: [0, 5], fromEnd: true });
   assert.equal(cursor.pollNow().length, 0);
   cursor.seek({ queue: 0, offset: 3n });
   assert.deepEqual(texts(cursor.pollNow()), ['6', '8']);
@@ -184,16 +184,16 @@ test('seek moves a cursor to offsets and times', async () => {
   assert.throws(() => cursor.ack({ queue: 0, queueOffset: 0n }), TypeError);
   assert.throws(() => cursor.pollNow({ maxMessages: 0 }), { code: 'SPANLOG_INVALID' });
   for (const options of [{ visibilityMs: 0 }, { maxPending: 0 }, { queues: [-1] }, { holdBytes: 'a' }]) {
-    await assert.rejects(store.cursor('a', 'orders', options), { code: 'SPANLOG_INVALID' });
+    await assert.rejects(store.cursor('orders', 'a', options), { code: 'SPANLOG_INVALID' });
   }
-  await assert.rejects(store.cursor('a/b', 'orders'), { code: 'SPANLOG_INVALID' });
+  await assert.rejects(store.cursor('orders', 'a/b'), { code: 'SPANLOG_INVALID' });
   await assert.rejects(store.cursor('a'), TypeError);
   await store.close();
 });
 
 test('cursors can be listed and deleted', async () => {
   const store = filled(10);
-  const cursor = await store.cursor('billing', 'orders', { holdAgeMs: 1000 });
+  const cursor = await store.cursor('orders', 'billing', { holdAgeMs: 1000 });
   cursor.pollNow();
   cursor.ackUpTo(0, 2);
   cursor.ackUpTo(1, 5);
@@ -211,8 +211,8 @@ test('cursors can be listed and deleted', async () => {
 test('messages deleted by retention are reported once', async () => {
   const options = { ...SMALL, segmentSize: 4096, retention: '0ms', background: false };
   const store = open(folder(), options);
-  const one = await store.cursor('one', 'orders', { holdBytes: 0 });
-  const two = await store.cursor('two', 'orders', { holdBytes: 0 });
+  const one = await store.cursor('orders', 'one', { holdBytes: 0 });
+  const two = await store.cursor('orders', 'two', { holdBytes: 0 });
   for (let number = 0; number < 100; number += 1) store.append(tea(number));
   while (store.bounds('orders').min === 0n) {
     store.cleanNow();
@@ -240,7 +240,7 @@ test('poll reports corrupt messages as failures', async () => {
   bytes.write('BODY', at);
   fs.writeFileSync(file, bytes);
   const reopened = open(root, { ...SMALL, onDamage: 'skip' });
-  const cursor = await reopened.cursor('billing', 'orders');
+  const cursor = await reopened.cursor('orders', 'billing');
   const { length, failures } = cursor.pollNow();
   assert.equal(length, 2);
   assert.deepEqual(failures.map(({ queue, error }) => [queue, error.code]), [[0, 'SPANLOG_CORRUPT']]);
@@ -257,7 +257,7 @@ test('acknowledgements survive a crash', async () => {
     (async () => {
       const store = spanlog.open(root);
       const queue = spanlog.openQueue(root + '-queue');
-      const cursor = await store.cursor('billing', 'orders');
+      const cursor = await store.cursor('orders', 'billing');
       for (let number = 0; number < 4; number += 1) store.append({ topic: 'orders', body: 'tea' });
       await cursor.poll();
       cursor.ackUpTo(0, 1);
@@ -270,7 +270,7 @@ test('acknowledgements survive a crash', async () => {
   `, root).catch(({ stdout, signal }) => [stdout, signal]);
   assert.deepEqual(printed, ['exit\n', 'SIGKILL']);
   const store = open(root);
-  const cursor = await store.cursor('billing', 'orders');
+  const cursor = await store.cursor('orders', 'billing');
   const delivery = await cursor.poll();
   const found = Array.from(delivery, ({ queueOffset, attempt }) => [queueOffset, attempt]);
   assert.deepEqual(found, [[1n, 2], [2n, 2], [3n, 2]]);

@@ -56,7 +56,7 @@ test('undefined and inherited fields are ignored', async () => {
 });
 
 test('all options reject unknown fields', async () => {
-  const cursor = await store.cursor('billing', 'orders');
+  const cursor = await store.cursor('orders', 'billing');
   const reader = queue.reader();
   const next = (generator) => generator.next();
   const none = path.join(root, 'none');
@@ -73,7 +73,7 @@ test('all options reject unknown fields', async () => {
     ['wait', (it) => store.wait('orders', 0, 0, it)],
     ['waitAppended', (it) => store.waitAppended(0, it)],
     ['follow', (it) => next(store.follow('orders', 0, 0, it))],
-    ['cursor', (it) => store.cursor('other', 'orders', it)],
+    ['cursor', (it) => store.cursor('orders', 'other', it)],
     ['verify', (it) => store.verify(it)],
     ['planClean', (it) => store.planClean(it)],
     ['promote', (it) => store.promote(it)],

@@ -86,12 +86,12 @@ test('a store reports a refusal and then space', async () => {
   await store.close();
 });
 
-test('a commit ends the waits for space of a queue', async () => {
+test('an acknowledgement ends the waits for space of a queue', async () => {
   const queue = openQueue(folder(), { segmentSize: 4096, capacity: 16384 });
   assert.throws(() => { for (;;) queue.push(Buffer.alloc(1000)); }, { code: 'SPANLOG_FULL' });
   assert.match(queue.metricsText(), /^spanlog_queue_records 16$/m);
   const [waits, reader] = [[queue.waitSpace(), queue.waitSpace()], queue.reader()];
-  reader.commit(reader.popManyNow().at(-1));
+  reader.ackUpTo(reader.popManyNow().at(-1));
   assert.deepEqual(await Promise.all(waits), [true, true]);
   await queue.close();
 });

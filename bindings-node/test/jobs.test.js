@@ -14,7 +14,7 @@ const PATIENT = { visibilityMs: HANG_TIMEOUT_MS };
 /** Opens a new store and the cursor `workers` of its topic `jobs`. */
 async function opened(options = PATIENT) {
   const store = open(folder(), SMALL);
-  return { store, jobs: await store.cursor('workers', 'jobs', options) };
+  return { store, jobs: await store.cursor('jobs', 'workers', options) };
 }
 
 const summary = (message) => [message.text(), message.attempt];
@@ -147,14 +147,14 @@ test('cursors deliver only messages that match their filters', async () => {
   }
   assert.deepEqual(Array.from(jobs.pollNow(), (job) => job.text()), ['mail 7', 'print 9']);
   for (const options of [{ where: 'price >' }, { tags: '||' }, { tags: 5 }, { maxAttempts: 0 }]) {
-    await assert.rejects(store.cursor('other', 'jobs', options), { code: 'SPANLOG_INVALID' });
+    await assert.rejects(store.cursor('jobs', 'other', options), { code: 'SPANLOG_INVALID' });
   }
   await store.close();
 });
 
 test('closing a handle returns its messages to the other handles', async () => {
   const { store, jobs } = await opened();
-  const other = await store.cursor('workers', 'jobs', PATIENT);
+  const other = await store.cursor('jobs', 'workers', PATIENT);
   jobs.put('wash');
   assert.deepEqual(summary(await jobs.get()), ['wash', 1]);
   const next = other.get();

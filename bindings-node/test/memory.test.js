@@ -125,20 +125,20 @@ test('waits do not leak', async () => {
 });
 
 test('cursors do not leak', async () => {
-  const setup = `${OPENED} let cursor = await store.cursor('billing', 'orders');`;
+  const setup = `${OPENED} let cursor = await store.cursor('orders', 'billing');`;
   const body = `
     const poll = cursor.poll();
     const other = cursor.poll({ timeoutMs: 1 });
     store.append(tea);
     cursor.ack((await poll).at(0));
     await other;
-    await cursor.commit();
+    await cursor.flush();
     const iterator = cursor.messages();
     store.append(tea);
     cursor.ack((await iterator.next()).value);
     await iterator.return();
     await cursor.close();
-    cursor = await store.cursor('billing', 'orders');
+    cursor = await store.cursor('orders', 'billing');
   `;
   await assertNoLeak(setup, body, 60, 8000, 5);
 });
@@ -152,7 +152,7 @@ test('queues do not leak', async () => {
     await queue.pushAsync('tea');
     await Promise.all(waits);
     for (let i = 0; i < 10; i += 1) reader.popNow();
-    reader.commit(reader.popManyNow().at(-1));
+    reader.ackUpTo(reader.popManyNow().at(-1));
     await queue.close();
   `;
   await assertNoLeak('', body, 20, 10_000);

@@ -1,5 +1,5 @@
 'use strict';
-// Record queues: pushing, popping, committing, readers, full queues, threads and crashes.
+// Record queues: pushing, popping, acknowledging, readers, full queues, threads and crashes.
 
 const assert = require('node:assert/strict');
 const fs = require('node:fs');
@@ -26,7 +26,7 @@ function closeAfterTests(queue) {
 
 const texts = (records) => records.map((record) => record.text());
 
-test('uncommitted records are popped again after reopening', async () => {
+test('unacknowledged records are popped again after reopening', async () => {
   const root = folder();
   const queue = openQueue(root);
   const ends = [queue.push('tea'), queue.pushMany(['milk', Buffer.from('sugar'), new Uint8Array(3)])];
@@ -35,7 +35,7 @@ test('uncommitted records are popped again after reopening', async () => {
   const first = reader.popNow();
   assert.ok(first instanceof QueueRecord);
   assert.deepEqual([first.text(), first.number, first.end], ['tea', 0n, ends[0]]);
-  reader.commit(first);
+  reader.ackUpTo(first);
   assert.deepEqual(texts(reader.popManyNow({ maxRecords: 2 })), ['milk', 'sugar']);
   assert.deepEqual(texts(await reader.popMany()), ['\0\0\0']);
   assert.equal(reader.popNow(), undefined);
@@ -54,10 +54,10 @@ test('uncommitted records are popped again after reopening', async () => {
   other.rewind();
   assert.equal(other.popManyNow({ maxBytes: 5 }).length, 1);
   assert.equal(other.popManyNow().length, 2);
-  other.commitTo(ends[1]);
+  other.ackUpTo(ends[1]);
   assert.equal(reopened.stat().records, 0);
-  assert.throws(() => other.commitTo(ends[1] + 1n), { code: 'SPANLOG_INVALID' });
-  assert.throws(() => other.commit({ end: ends[1] }), TypeError);
+  assert.throws(() => other.ackUpTo(ends[1] + 1n), { code: 'SPANLOG_INVALID' });
+  assert.throws(() => other.ackUpTo({ end: ends[1] }), TypeError);
   assert.throws(() => reopened.push(5), TypeError);
   assert.throws(() => reopened.pushMany('tea'), TypeError);
   assert.throws(() => other.popManyNow({ maxRecords: 0 }), RangeError);
@@ -87,7 +87,7 @@ test('pop waits for records until aborted or closed', async () => {
     queue.push(`${number}`);
     const record = await pop;
     assert.equal(record.text(), `${number}`);
-    reader.commit(record);
+    reader.ackUpTo(record);
   }
   const controller = new AbortController();
   const reason = new Error('enough');
@@ -121,7 +121,7 @@ test('iteration pops existing and new records', async () => {
   const consume = async () => {
     for await (const record of reader) {
       found.push(Number(record.text()));
-      reader.commit(record);
+      reader.ackUpTo(record);
       if (found.length === 200) break;
     }
   };
@@ -135,11 +135,11 @@ test('iteration pops existing and new records', async () => {
   assert.equal(queue.stat().records, 0);
 });
 
-test('records are kept until every reader has committed them', async () => {
+test('records are kept until every reader has acknowledged them', async () => {
   const queue = closeAfterTests(openQueue(folder()));
   const [one, two] = [queue.reader('one'), queue.reader('two')];
   queue.push('tea');
-  one.commit(one.popNow());
+  one.ackUpTo(one.popNow());
   assert.equal(two.popNow().text(), 'tea');
   assert.equal(queue.stat().records, 1);
   queue.removeReader('two');
@@ -162,7 +162,7 @@ test('a full queue refuses, drops or blocks', async () => {
   const before = refusing.stat().records;
   assert.throws(() => refusing.pushMany(Array(8).fill(Buffer.alloc(1000))), { code: 'SPANLOG_FULL' });
   assert.equal(refusing.stat().records, before);
-  kept.commit(kept.popManyNow().at(-1));
+  kept.ackUpTo(kept.popManyNow().at(-1));
   fill(refusing, 3);
 
   const dropping = closeAfterTests(openQueue(folder(), { ...TINY, onFull: 'drop-oldest' }));
@@ -178,7 +178,7 @@ test('a full queue refuses, drops or blocks', async () => {
   for (let number = 0; number < 100; number += 1) {
     const record = await slow.pop();
     assert.equal(parseInt(record.text(), 10), number);
-    slow.commit(record);
+    slow.ackUpTo(record);
   }
   const ends = await Promise.all(pushes);
   assert.deepEqual(ends, ends.toSorted((a, b) => Number(a - b)));
@@ -206,7 +206,7 @@ test('invalid options are rejected', () => {
 });
 
 test('all durability options store pushed records', async () => {
-  const several = ['none', 'interval', 'group', 'each', 'interval=5ms,3'];
+  const several = ['none', 'async', 'group', 'each', 'async=5ms,3'];
   for (const durability of several) {
     const [root, more] = [folder(), folder()];
     const queue = openQueue(root, { durability, directories: [more, path.join(root, 'own')], background: false });
@@ -263,7 +263,7 @@ test('one thread pushes and another one pops', async () => {
   for (let number = 0; number < 2000; number += 1) {
     const record = await reader.pop();
     assert.equal(record.text(), `${number}`);
-    reader.commit(record);
+    reader.ackUpTo(record);
   }
   assert.deepEqual(await exit, [0]);
   const other = attachQueue(queue.token);
@@ -274,7 +274,7 @@ test('one thread pushes and another one pops', async () => {
   assert.throws(() => attachQueue('1'), TypeError);
 });
 
-test('pushed records and commits survive SIGKILL', async () => {
+test('pushed records and acknowledgements survive SIGKILL', async () => {
   const root = folder();
   const child = start(`
     const queue = spanlog.openQueue(root);
@@ -282,7 +282,7 @@ test('pushed records and commits survive SIGKILL', async () => {
     const reader = queue.reader();
     for (let number = 0; ; number += 1) {
       queue.push('number ' + number);
-      if (number === 100) reader.commit(reader.popManyNow({ maxRecords: 50 }).at(-1));
+      if (number === 100) reader.ackUpTo(reader.popManyNow({ maxRecords: 50 }).at(-1));
       fs.writeSync(1, number + '\\n');
     }
   `, root);

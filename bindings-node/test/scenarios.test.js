@@ -198,12 +198,12 @@ const OPERATIONS = {
   append: (world, { message }, store) => receiptResult(store.append(toMessage(message))),
   append_durable: async (world, { message }, store) =>
     receiptResult(await store.appendDurable(toMessage(message))),
-  append_batch: (world, { messages }, store) =>
+  append_many: (world, { messages }, store) =>
     receiptResult(store.appendMany(messages.map(toMessage))),
-  append_batch_durable: async (world, { messages }, store) =>
+  append_many_durable: async (world, { messages }, store) =>
     receiptResult(await store.appendManyDurable(messages.map(toMessage))),
   prepare: async (world, { message }, store) => ({ id: await store.prepare(toMessage(message)) }),
-  commit_transaction: (world, { id }, store) => store.commit(id),
+  commit: (world, { id }, store) => store.commit(id),
   rollback: (world, { id }, store) => store.rollback(id),
   refresh: (world, step, store) => ({ changed: store.refresh() }),
   run(world, { task, times = 1 }, store) {
@@ -249,7 +249,7 @@ const cursorOf = (world, { cursor = 'main' }) => world.cursors.get(cursor);
 
 const CURSORS = {
   async open_cursor(world, { cursor = 'main', name, topic, options }, store) {
-    world.cursors.set(cursor, await store.cursor(name, topic, camelFields(options)));
+    world.cursors.set(cursor, await store.cursor(topic, name, camelFields(options)));
   },
   async poll(world, step) {
     const { max_messages: maxMessages, max_bytes: maxBytes, timeout_ms: timeoutMs = 0 } = step;
@@ -271,7 +271,7 @@ const CURSORS = {
   release: (world, step) => cursorOf(world, step).release(deliveredOf(world, step)),
   extend: (world, step) => cursorOf(world, step).extend(deliveredOf(world, step), step.time_ms),
   ack_up_to: (world, step) => cursorOf(world, step).ackUpTo(step.queue, toInteger(step.end)),
-  commit: (world, step) => cursorOf(world, step).commit(),
+  flush_cursor: (world, step) => cursorOf(world, step).flush(),
   close_cursor: (world, step) => cursorOf(world, step).close(),
   seek: (world, step) => cursorOf(world, step).seek(toSeek(step)),
   lag: (world, step) => cursorOf(world, step).lag(),
@@ -302,7 +302,7 @@ const QUEUES = {
     const record = readerOf(world, step).peek();
     return recordsResult(record ? [record] : []);
   },
-  queue_commit: (world, step) => readerOf(world, step).commitTo(toInteger(step.end)),
+  queue_ack_up_to: (world, step) => readerOf(world, step).ackUpTo(toInteger(step.end)),
   queue_rewind: (world, step) => readerOf(world, step).rewind(),
   queue_remove_reader: (world, step) => queueOf(world, step).removeReader(step.reader),
   /** There is no function that only waits: pops a record and rewinds. */

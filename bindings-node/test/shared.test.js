@@ -19,11 +19,11 @@ test('a waiting worker gets the job of an owner that was killed', async () => {
   const root = folder();
   const owner = await started(`
     const store = spanlog.open(root, { shared: true, segmentSize: 65536 });
-    const jobs = await store.cursor('workers', 'jobs', { visibilityMs: 3600000 });
+    const jobs = await store.cursor('jobs', 'workers', { visibilityMs: 3600000 });
     jobs.put('wash');
     const kept = [store, jobs, await jobs.get()]`, root);
   const store = open(root, { shared: true });
-  const waiting = (await store.cursor('workers', 'jobs')).get();
+  const waiting = (await store.cursor('jobs', 'workers')).get();
   owner.kill('SIGKILL');
   const job = await waiting;
   assert.deepEqual([job.text(), job.attempt], ['wash', 2]);

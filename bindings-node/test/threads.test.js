@@ -37,11 +37,11 @@ test('threads append to one store and wait for each other', async () => {
 
 test('threads share the messages of a cursor', async () => {
   const store = open(folder(), SMALL);
-  const jobs = await store.cursor('workers', 'jobs');
+  const jobs = await store.cursor('jobs', 'workers');
   const found = [];
   const workers = [1, 2, 3].map(() => worker(store, `
     (async () => {
-      const jobs = await store.cursor('workers', 'jobs');
+      const jobs = await store.cursor('jobs', 'workers');
       for await (const job of jobs) {
         if (job.text() === 'stop') break;
         parentPort.postMessage(Number(job.text()));

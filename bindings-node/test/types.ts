@@ -61,7 +61,7 @@ export async function everything(): Promise<void> {
 }
 
 export async function consuming(store: Store): Promise<void> {
-  await using cursor: Cursor = await store.cursor('billing', 'orders', {
+  await using cursor: Cursor = await store.cursor('orders', 'billing', {
     queues: [0], visibilityMs: 5, holdBytes: 1 << 30, maxAttempts: 3, tags: 'a || b', where: 'c > 1',
   });
   const { signal } = new AbortController();
@@ -74,7 +74,7 @@ export async function consuming(store: Store): Promise<void> {
   for await (const message of cursor) cursor.ackUpTo(message.queue, message.queueOffset + 1n);
   const lag: Lag = cursor.lag();
   const acknowledged: bigint | undefined = cursor.report().queues[0]?.acknowledged;
-  await cursor.commit();
+  await cursor.flush();
   await store.deleteCursor('orders', 'other');
   console.log(code, lag.ageMs, acknowledged, cursor.nextDueMs, store.cursors()[0]?.isOpen);
 }
@@ -98,8 +98,8 @@ export async function queueing(): Promise<void> {
   const later: bigint = await other.pushAsync('tea') + await other.pushManyAsync(['tea']);
   const reader: QueueReader = attachQueue(queue.token).reader('billing');
   const record: QueueRecord | undefined = await reader.pop({ timeoutMs: 5 }) ?? reader.peek();
-  if (record) reader.commit(record);
-  for await (const one of reader.records({ persistent: false })) reader.commitTo(one.end);
+  if (record) reader.ackUpTo(record);
+  for await (const one of reader.records({ persistent: false })) reader.ackUpTo(one.end);
   const sound: boolean = (await queue.verify()).isSound;
   const skipped: bigint | undefined = reader.skipDamaged()?.end;
   console.log(end, later, sound, skipped, reader.stat().unreadBytes, queue.stat().readers[0]?.reading);
@@ -133,8 +133,8 @@ export function invalid(store: Store, cursor: Cursor, queue: Queue): void {
   queue.push(5);
   // @ts-expect-error: unknown option
   openQueue('/root', { retention: '1h' });
-  // @ts-expect-error: only readers can commit
-  queue.commit(5n);
+  // @ts-expect-error: only readers can acknowledge
+  queue.ackUpTo(5n);
   // @ts-expect-error: missing body
   store.append({ topic: 'orders' });
   // @ts-expect-error: properties must be strings

@@ -113,7 +113,7 @@ test('iterating over a backlog does not block the event loop', async () => {
   const many = Array(1000).fill(tea());
   for (const message of many) store.append(message);
   queue.pushMany(many.map(({ body }) => body));
-  const cursor = await store.cursor('billing', 'orders');
+  const cursor = await store.cursor('orders', 'billing');
   for (const messages of [store.follow('orders', 0, 0), cursor, queue.reader()]) {
     let turns = 0;
     const count = () => {

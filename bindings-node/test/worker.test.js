@@ -17,7 +17,7 @@ const DAY_MS = 24 * HOUR_MS;
 async function opened(t, options) {
   const store = open(folder(), { ...SMALL, testClock: true });
   t.after(() => store.close());
-  const jobs = await store.cursor('workers', 'jobs', { visibilityMs: DAY_MS, ...options });
+  const jobs = await store.cursor('jobs', 'workers', { visibilityMs: DAY_MS, ...options });
   const reasons = () => {
     return [...store.read('%DLQ%workers', 0, 0)].map((dead) => dead.properties.DLQ_REASON);
   };
@@ -198,7 +198,7 @@ test('a worker outlasts a corrupt job, and ends when the store is closed', async
   fs.writeFileSync(segment, content.replace('second', 'sec0nd'), 'latin1');
   store = open(root);
   const seen = [];
-  await new Worker(await store.cursor('workers', 'jobs'), async (job) => {
+  await new Worker(await store.cursor('jobs', 'workers'), async (job) => {
     seen.push(job.text());
     if (job.text() === 'third') await store.close();
   }, { onError: (error) => seen.push(error.code) }).run();
@@ -209,7 +209,7 @@ test('a worker outlasts a corrupt job, and ends when the store is closed', async
 const PROGRAM = `
   const stopping = require('node:events').once(process, 'SIGTERM');
   spanlog.open(root, { shared: true })
-    .cursor('workers', 'jobs', { visibilityMs: ${DAY_MS} })
+    .cursor('jobs', 'workers', { visibilityMs: ${DAY_MS} })
     .then((jobs) => new spanlog.Worker(jobs, (job) => (console.log(job.text()), stopping)).run());
 `;
 

@@ -87,12 +87,12 @@ def state(folder: Path, stack: ExitStack) -> Step:
 
 
 def jobs(folder: Path, stack: ExitStack) -> Step:
-    cursor = stack.enter_context(spanlog.open(folder / "store")).cursor("workers", "orders")
+    cursor = stack.enter_context(spanlog.open(folder / "store")).cursor("orders", "workers")
 
     def step(_: int) -> None:
         cursor.put(BODY, durable=True)
         cursor.ack(next(cursor))
-        cursor.commit()
+        cursor.flush()
 
     return step
 
@@ -118,7 +118,7 @@ def pops(folder: Path, stack: ExitStack) -> Step:
 
     def step(_: int) -> None:
         queue.push(BODY)
-        reader.commit(next(reader))
+        reader.ack_up_to(next(reader))
 
     return step
 
@@ -160,8 +160,8 @@ WORKLOADS: dict[str, Workload] = {
     "append with a key to 100 queues": partial(keyed, queues=100),
     "*SQLite: insert with an index*": partial(sqlite, queues=8),
     "delayed append and its delivery": delayed,
-    "durable put, acknowledgement and commit": jobs,
-    "push, pop and commit": pops,
+    "durable put, acknowledgement and flush": jobs,
+    "push, pop and acknowledge": pops,
     "*SQLite: insert, and a second commit*": partial(sqlite, consumes=True),
 }
 

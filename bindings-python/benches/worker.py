@@ -112,7 +112,7 @@ class LmdbMany(Lmdb):
 class Jobs(Peer):
     def __init__(self, folder: str) -> None:
         self.store = spanlog.open(folder, shared=True, **BURST)
-        self.cursor = self.store.cursor("workers", TOPIC)
+        self.cursor = self.store.cursor(TOPIC, "workers")
 
     def write(self, body: bytes) -> int:
         cursor = self.cursor

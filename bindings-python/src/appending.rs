@@ -46,7 +46,7 @@ impl Store {
     ///
     /// Args:
     ///     topic: The topic: 1 to 255 ASCII letters, digits, %, |, _ and -.
-    ///     body: The payload (bytes, a str, or a dict or list for JSON), or a NewMessage.
+    ///     body: Bytes, a str, a dict or list for JSON, or a NewMessage.
     ///     queue: Number of the queue within the topic, 0 to 2^31 - 1. Default: 0.
     ///     tags: The tags, by which consumers filter messages. Default: None.
     ///     keys: A list of keys, by which the message can be looked up. Default: None.
@@ -131,7 +131,7 @@ impl Store {
     ///
     /// Args:
     ///     topic: The topic.
-    ///     messages: A list of payloads and NewMessage objects, at least one.
+    ///     messages: A list of bodies and NewMessage objects, at least one.
     ///     queue: Number of the queue within the topic, 0 to 2^31 - 1. Default: 0.
     ///     tags: The tags of all messages that are not a NewMessage. Default: None.
     ///     durable: Whether to wait until all messages are durable. Default: False.
@@ -153,7 +153,7 @@ impl Store {
         #[pyo3(from_py_with = arguments::durable)] durable: bool,
     ) -> PyResult<Receipt> {
         let store = self.inner()?;
-        let expected = "a list of payloads and spanlog.NewMessage objects";
+        let expected = "a list of bodies and spanlog.NewMessage objects";
         let given =
             items("messages", expected, messages, |name, item| MessageArgument::new(name, item))?;
         let new_messages = given.iter().map(MessageArgument::new_message).enumerate();
@@ -164,11 +164,8 @@ impl Store {
         for (at, lists) in &lists {
             lists.apply_to(&mut messages[*at]);
         }
-        let append = if durable {
-            spanlog::Store::append_batch_durable
-        } else {
-            spanlog::Store::append_batch
-        };
+        let append =
+            if durable { spanlog::Store::append_many_durable } else { spanlog::Store::append_many };
         let receipt = call(py, || append(store, &messages))?;
         Ok(receipt.into())
     }

@@ -9,7 +9,7 @@ use pyo3::exceptions::{PyAttributeError, PyOverflowError, PyTypeError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyDict, PyList, PyString};
-use spanlog::{Error, ErrorKind, Lease};
+use spanlog::{Error, ErrorKind, Lease, Position};
 
 use crate::errors::into_exception;
 use crate::message::{Message, QueueRecord};
@@ -139,10 +139,14 @@ pub fn visibility_ms(value: &Bound<'_, PyAny>) -> PyResult<Option<u64>> {
     extract("visibility_ms", value)
 }
 
-/// Converts a record that was popped.
-pub fn record<'a>(value: &'a Bound<'_, PyAny>) -> PyResult<&'a QueueRecord> {
-    let wrong_type = |error: PyErr| argument_error("record", "a spanlog.QueueRecord", value, error);
-    value.cast::<QueueRecord>().map(Bound::get).map_err(|error| wrong_type(error.into()))
+/// Converts a record that was popped, or its end, to that position.
+pub fn record_end(value: &Bound<'_, PyAny>) -> PyResult<Position> {
+    if let Ok(record) = value.cast::<QueueRecord>() {
+        return Ok(record.get().0.end);
+    }
+    let expected = "a spanlog.QueueRecord or its end";
+    let end = value.extract().map_err(|error| argument_error("record", expected, value, error))?;
+    Ok(Position::new(end))
 }
 
 /// Checks the callback for the progress of a verification.

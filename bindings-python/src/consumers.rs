@@ -19,8 +19,8 @@ impl Store {
     /// the cursor. Their defaults apply to a new cursor; an existing one keeps the saved value.
     ///
     /// Args:
-    ///     name: Name of the cursor, like that of a consumer group.
     ///     topic: The topic.
+    ///     name: Name of the cursor, like that of a consumer group.
     ///     queues: Queues to consume, a list of numbers. Default: None (all queues of the topic,
     ///         including those created later).
     ///     from_end: Whether a new cursor starts at the end of its queues instead of at their
@@ -61,7 +61,7 @@ impl Store {
     ///     StorageError, FullError: The cursor cannot be saved.
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
-        name, topic, *, queues=None, from_end=false, visibility_ms=None, max_pending=None,
+        topic, name, *, queues=None, from_end=false, visibility_ms=None, max_pending=None,
         hold_age_ms=None, hold_bytes=None, max_attempts=None, by_priority=None, ordered=None,
         keep_leases=false, tags=None, r#where=None
     ))]
@@ -69,8 +69,8 @@ impl Store {
     fn cursor(
         slf: Py<Self>,
         py: Python<'_>,
-        #[pyo3(from_py_with = arguments::name)] name: &str,
         #[pyo3(from_py_with = arguments::topic)] topic: &str,
+        #[pyo3(from_py_with = arguments::name)] name: &str,
         #[pyo3(from_py_with = arguments::queues)] queues: Option<Vec<u32>>,
         #[pyo3(from_py_with = arguments::from_end)] from_end: bool,
         #[pyo3(from_py_with = arguments::visibility_ms)] visibility_ms: Option<u64>,
@@ -100,7 +100,7 @@ impl Store {
             condition,
         };
         let store = slf.get().inner()?;
-        let cursor = call(py, || store.cursor(name, topic, options))?;
+        let cursor = call(py, || store.cursor(topic, name, options))?;
         Ok(Cursor::new(slf, cursor))
     }
 }

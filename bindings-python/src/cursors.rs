@@ -22,7 +22,7 @@ use crate::watch::{Watch, sleep_on, wait_or_sleep};
 /// A persistent job queue: put a job, get the next one, then ack it, or nack it for a retry.
 ///
 /// Example:
-///     jobs = store.cursor("workers", "jobs", max_attempts=5)
+///     jobs = store.cursor("jobs", "workers", max_attempts=5)
 ///     jobs.put(b"resize 17.png")
 ///     for job in jobs:  # like repeated get(), until the cursor or its store is closed
 ///         try:
@@ -36,10 +36,10 @@ use crate::watch::{Watch, sleep_on, wait_or_sleep};
 /// Any number of threads can take jobs, and each job goes to one of them. A job that is not
 /// acknowledged within the visibility time is delivered again. After a crash, this happens at once,
 /// or after 2 seconds if the process was the owner of a shared store.
-/// Acknowledgements survive a crash of the process, and after a commit also a power failure.
+/// Acknowledgements survive a crash of the process, and after a flush also a power failure.
 ///
 /// A Queue, in contrast, is a stream of records with positions. Its readers process the records in
-/// order and commit all of them up to a position. A cursor tracks each message, so workers can
+/// order and flush all of them up to a position. A cursor tracks each message, so workers can
 /// finish in any order.
 ///
 /// The jobs are messages of a topic. They remain readable after they were acknowledged, until
@@ -301,14 +301,14 @@ impl Cursor {
     /// Raises:
     ///     StorageError, FullError: They cannot be saved. The call may be repeated.
     ///     ClosedError: The cursor or its store was closed.
-    fn commit(&self, py: Python<'_>) -> PyResult<()> {
+    fn flush(&self, py: Python<'_>) -> PyResult<()> {
         let cursor = self.inner()?;
-        call(py, || cursor.commit())
+        call(py, || cursor.flush())
     }
 
     /// Moves the cursor. Deliveries that were not acknowledged are forgotten.
     ///
-    /// The new position is durable after the next commit. After an error the cursor has not moved.
+    /// The new position is durable after the next flush. After an error the cursor has not moved.
     ///
     /// Args:
     ///     to: "start" or "end" of all queues. Default: None.
@@ -398,16 +398,16 @@ impl Cursor {
         Ok(self.inner()?.topic().to_owned())
     }
 
-    /// Commits and closes the cursor. Messages that it has not acknowledged are delivered again, to
+    /// Flushes and closes the cursor. Messages that it has not acknowledged are delivered again, to
     /// another handle or when the cursor is opened again.
     ///
     /// Closing a closed cursor does nothing.
     ///
     /// Raises:
-    ///     StorageError, FullError: The commit failed. The cursor is closed nevertheless.
+    ///     StorageError, FullError: The flush failed. The cursor is closed nevertheless.
     fn close(&self, py: Python<'_>) -> PyResult<()> {
         if self.store.get().inner().is_err() {
-            // Closing the store has committed it. After a fork it belongs to the parent.
+            // Closing the store has flushed it. After a fork it belongs to the parent.
             return Ok(());
         }
         let cursor = self.cursor.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -418,7 +418,7 @@ impl Cursor {
             Some(Err(cursor)) => {
                 // Without a free descriptor, that thread has none to sleep on either.
                 drop(EventFd::get_or_create(&self.closed_event).map(EventFd::raise));
-                call(py, || cursor.commit())
+                call(py, || cursor.flush())
             }
             None => Ok(()),
         }

@@ -16,7 +16,7 @@ impl Cursor {
     /// Appends a message to the cursor's topic.
     ///
     /// Args:
-    ///     body: The payload (bytes, a str, or a dict or list for JSON), or a NewMessage.
+    ///     body: Bytes, a str, a dict or list for JSON, or a NewMessage.
     ///     queue: Number of the queue within the topic, 0 to 2^31 - 1. Default: 0.
     ///     tags: The tags, by which consumers filter messages. Default: None.
     ///     keys: A list of keys, by which the message can be looked up. Default: None.

@@ -80,7 +80,7 @@ impl Message {
     }
 
     /// Returns the body. Its address does not change while the message exists.
-    fn payload(&self, py: Python<'_>) -> PyResult<&[u8]> {
+    fn content(&self, py: Python<'_>) -> PyResult<&[u8]> {
         if let Some(range) = &self.plain_body {
             return Ok(&self.bytes()[range.clone()]);
         }
@@ -94,10 +94,10 @@ impl Message {
 
 #[pymethods]
 impl Message {
-    /// The payload, copied. memoryview(message) returns it without copying.
+    /// The body, copied. memoryview(message) returns it without copying.
     #[getter]
     fn body<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        Ok(PyBytes::new(py, self.payload(py)?))
+        Ok(PyBytes::new(py, self.content(py)?))
     }
 
     /// The body as stored, copied: still compressed if the producer compressed it.
@@ -271,7 +271,7 @@ impl Message {
     }
 
     fn __len__(&self, py: Python<'_>) -> PyResult<usize> {
-        Ok(self.payload(py)?.len())
+        Ok(self.content(py)?.len())
     }
 
     fn __repr__(&self) -> String {
@@ -293,7 +293,7 @@ impl Message {
         view: *mut ffi::Py_buffer,
         flags: c_int,
     ) -> PyResult<()> {
-        let body = slf.get().payload(slf.py())?;
+        let body = slf.get().content(slf.py())?;
         // SAFETY: `view` is valid as required above. The message owns its body, which never
         // changes or moves.
         unsafe { fill_buffer(slf.as_any(), body, view, flags) }
@@ -302,17 +302,17 @@ impl Message {
 
 /// A record popped from a queue.
 ///
-/// It is a read-only buffer of its payload: memoryview(record) copies nothing, and stays valid
-/// after the record was committed and the queue was closed.
+/// It is a read-only buffer of its body: memoryview(record) copies nothing, and stays valid
+/// after the record was acknowledged and the queue was closed.
 #[pyclass(frozen, module = "spanlog")]
 pub struct QueueRecord(pub spanlog::QueueRecord);
 
 #[pymethods]
 impl QueueRecord {
-    /// The payload, copied. memoryview(record) returns it without copying.
+    /// The body, copied. memoryview(record) returns it without copying.
     #[getter]
     fn body<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
-        PyBytes::new(py, &self.0.payload)
+        PyBytes::new(py, &self.0.body)
     }
 
     /// Position of the start of the record, in bytes.
@@ -321,8 +321,8 @@ impl QueueRecord {
         self.0.position.get()
     }
 
-    /// Position of the end of the record, in bytes. QueueReader.commit_to commits all records up to
-    /// it.
+    /// Position of the end of the record, in bytes. QueueReader.ack_up_to acknowledges all records
+    /// up to it.
     #[getter]
     fn end(&self) -> u64 {
         self.0.end.get()
@@ -360,13 +360,13 @@ impl QueueRecord {
         self.body(py)
     }
 
-    /// True even if the payload is empty.
+    /// True even if the body is empty.
     fn __bool__(&self) -> bool {
         true
     }
 
     fn __len__(&self) -> usize {
-        self.0.payload.len()
+        self.0.body.len()
     }
 
     fn __repr__(&self) -> String {
@@ -380,9 +380,9 @@ impl QueueRecord {
         view: *mut ffi::Py_buffer,
         flags: c_int,
     ) -> PyResult<()> {
-        // SAFETY: `view` is valid as required above. The record owns its payload, which never
+        // SAFETY: `view` is valid as required above. The record owns its body, which never
         // changes or moves.
-        unsafe { fill_buffer(slf.as_any(), &slf.get().0.payload, view, flags) }
+        unsafe { fill_buffer(slf.as_any(), &slf.get().0.body, view, flags) }
     }
 }
 

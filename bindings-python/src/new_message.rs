@@ -13,7 +13,7 @@ use spanlog::Message;
 
 use crate::arguments::{self, Properties, argument_error};
 
-/// A payload that cannot change while other Python code runs: `bytes` and `str` are borrowed, other
+/// A body that cannot change while other Python code runs: `bytes` and `str` are borrowed, other
 /// buffers are copied.
 pub enum Body {
     /// A `bytes` object of the caller.
@@ -66,10 +66,10 @@ fn to_json(object: &Bound<'_, PyAny>) -> PyResult<PyBackedStr> {
     py.import("json")?.call_method("dumps", (object,), Some(&options))?.extract()
 }
 
-/// A message to append, for use where a payload is not enough.
+/// A message to append, for use where a body is not enough.
 ///
 /// Args:
-///     body: The payload: bytes or another buffer, a str, or a dict or list for JSON.
+///     body: Bytes or another buffer, a str, or a dict or list for JSON.
 ///     tags: The tags, by which consumers filter messages. Default: None.
 ///     keys: A list of keys, by which the message can be looked up. Default: None.
 ///     properties: Additional properties, a dict of str to str. Default: None.
@@ -191,9 +191,9 @@ pub fn parse_host(name: &str, text: &str) -> PyResult<SocketAddr> {
 
 /// An argument of `append` or an item of `append_many`.
 pub enum MessageArgument<'py> {
-    /// A payload of the most common type, which needs no conversion.
+    /// A body of the most common type, which needs no conversion.
     Bytes(Bound<'py, PyBytes>),
-    /// Another payload.
+    /// Another body.
     Body(Body),
     /// A message with all its fields.
     NewMessage(Bound<'py, NewMessage>),
@@ -213,7 +213,7 @@ impl<'py> MessageArgument<'py> {
         Body::convert(name, expected, object).map(Self::Body)
     }
 
-    /// Returns the message, if this is not a payload only.
+    /// Returns the message, if this is not a body only.
     pub fn new_message(&self) -> Option<&NewMessage> {
         match self {
             Self::NewMessage(new_message) => Some(new_message.get()),
@@ -221,7 +221,7 @@ impl<'py> MessageArgument<'py> {
         }
     }
 
-    /// Returns the message, without keys and properties. `tags` are those of a payload.
+    /// Returns the message, without keys and properties. `tags` are those of a body.
     #[inline]
     pub fn message<'a>(&'a self, topic: &'a str, queue: u32, tags: Option<&'a str>) -> Message<'a> {
         let body = match self {

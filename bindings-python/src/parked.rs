@@ -16,7 +16,7 @@ impl Store {
     ///
     /// Args:
     ///     topic: The topic.
-    ///     body: The payload (bytes, a str, or a dict or list for JSON), or a NewMessage.
+    ///     body: Bytes, a str, a dict or list for JSON, or a NewMessage.
     ///     queue: Number of the queue within the topic, 0 to 2^31 - 1. Default: 0.
     ///     id: The id of the transaction. Nothing is stored if the topic has had it within the
     ///         option id_window, or has an open transaction with it. Default: None (the id of the

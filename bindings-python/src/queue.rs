@@ -18,8 +18,8 @@ use crate::reports;
 /// A persistent queue of records with a fixed budget of memory and disk space.
 ///
 /// Records are pushed at the end and popped in order by named readers, each with its own position.
-/// A record is kept until every reader has committed it. If there is no reader yet, all records are
-/// kept.
+/// A record is kept until every reader has acknowledged it. If there is no reader yet, all records
+/// are kept.
 ///
 /// Queue(root) opens the queue at `root`, or creates it. A queue that was not closed cleanly is
 /// recovered first. Most options are saved with the queue. One that is None stays as it is saved,
@@ -47,9 +47,9 @@ use crate::reports;
 ///         oldest segment with all its records) or wait for readers, as in `block=10s`. Default: as
 ///         saved, or "refuse".
 ///     durability: When pushed records are flushed to disk: `none` (when the operating system
-///         decides), `interval` (every second or 10,000 records, or with other limits as in
-///         `interval=50ms,100`), `group` (before a push returns; concurrent pushes share a flush)
-///         or `each` (before a push returns, with its own flush). Default: as saved, or "interval".
+///         decides), `async` (every second or 10,000 records, or with other limits as in
+///         `async=50ms,100`), `group` (before a push returns; concurrent pushes share a flush) or
+///         `each` (before a push returns, with its own flush). Default: as saved, or "async".
 ///     thresholds: Disk usage thresholds, each a used ratio or free space as in `refuse:2GiB`. A
 ///         directory above `force` takes no new segment file while another one can; once all are
 ///         above `refuse`, pushes that need a new file fail. The default ones apply only without a
@@ -60,8 +60,8 @@ use crate::reports;
 ///     owner_timeout: Time after which a call fails with the error `unresponsive` if the owner of a
 ///         shared queue has not answered. Default: "20s"; range: "100ms" to "1d".
 ///     read_only: Whether to only look at the records that the queue has when it is opened. This
-///         takes no lock and changes no file: new readers are not saved, and pushes and commits
-///         fail. Default: False.
+///         takes no lock and changes no file: new readers are not saved, and pushes and
+///         acknowledgements fail. Default: False.
 ///     create: Whether to create the queue if it does not exist. Default: True.
 ///     background: Whether background threads preallocate segments and flush; otherwise the caller
 ///         runs these tasks by calling `run`. Default: True.
@@ -113,7 +113,7 @@ impl Queue {
     /// durability it also survives a power failure.
     ///
     /// Args:
-    ///     payload: bytes or another buffer, a str, or a dict or list for JSON.
+    ///     body: bytes or another buffer, a str, or a dict or list for JSON.
     ///
     /// Returns:
     ///     The position of the end of the record, in bytes.
@@ -124,28 +124,28 @@ impl Queue {
     ///     PoisonedError: An earlier flush failed. Close and reopen the queue.
     ///     StorageError: A disk operation failed.
     ///     ClosedError: The queue was closed.
-    fn push(&self, py: Python<'_>, #[pyo3(from_py_with = payload)] payload: Body) -> PyResult<u64> {
+    fn push(&self, py: Python<'_>, #[pyo3(from_py_with = body)] body: Body) -> PyResult<u64> {
         let queue = self.0.get()?;
-        Ok(call(py, || queue.push(&payload))?.get())
+        Ok(call(py, || queue.push(&body))?.get())
     }
 
     /// Pushes several records atomically. After a crash the queue contains all of them or none.
     ///
     /// Args:
-    ///     payloads: A list of payloads, as for push.
+    ///     bodies: A list of bodies, as for push.
     ///
     /// Returns:
     ///     The position of the end of the last record, in bytes.
     ///
     /// Raises:
     ///     SpanlogError: Any error of push.
-    fn push_many(&self, py: Python<'_>, payloads: &Bound<'_, PyAny>) -> PyResult<u64> {
+    fn push_many(&self, py: Python<'_>, bodies: &Bound<'_, PyAny>) -> PyResult<u64> {
         let queue = self.0.get()?;
         let expected = "a list of bytes";
-        let payloads = items("payloads", expected, payloads, |name, item| Body::new(name, item))?;
+        let bodies = items("bodies", expected, bodies, |name, item| Body::new(name, item))?;
         let end = call(py, || {
-            let payloads: Vec<&[u8]> = payloads.iter().map(|payload| &**payload).collect();
-            queue.push_many(&payloads)
+            let bodies: Vec<&[u8]> = bodies.iter().map(|body| &**body).collect();
+            queue.push_many(&bodies)
         })?;
         Ok(end.get())
     }
@@ -196,7 +196,7 @@ impl Queue {
         call(py, || queue.remove_reader(name))
     }
 
-    /// Makes all records pushed and all commits made before the call durable.
+    /// Makes all records pushed and all acknowledgements made before the call durable.
     ///
     /// Raises:
     ///     StorageError, FullError: The flush failed. Close and reopen the queue, unless the
@@ -286,7 +286,7 @@ impl Queue {
     }
 
     /// Does the work of the background threads that is due: preallocates a segment, and flushes
-    /// records and commits. For queues opened with background=False.
+    /// records and acknowledgements. For queues opened with background=False.
     ///
     /// Returns:
     ///     True if there is more to do.
@@ -340,7 +340,7 @@ impl Queue {
     }
 }
 
-/// Converts the argument `payload`.
-fn payload(value: &Bound<'_, PyAny>) -> PyResult<Body> {
-    Body::new("payload", value)
+/// Converts the argument `body`.
+fn body(value: &Bound<'_, PyAny>) -> PyResult<Body> {
+    Body::new("body", value)
 }

@@ -17,8 +17,8 @@ use crate::watch::{sleep_on, wait_or_sleep};
 
 /// A named reader of a queue. It pops records in the order in which they were pushed.
 ///
-/// Records that were popped but not committed are delivered again after rewind and after the queue
-/// is reopened. Iterating waits for new records until the queue is closed.
+/// Records that were popped but not acknowledged are delivered again after rewind and after the
+/// queue is reopened. Iterating waits for new records until the queue is closed.
 #[pyclass(frozen, module = "spanlog")]
 pub struct QueueReader {
     queue: Arc<Handle<spanlog::Queue>>,
@@ -86,7 +86,7 @@ impl QueueReader {
     ///
     /// Args:
     ///     max_records: Maximum number of records, at least 1. Default: 256.
-    ///     max_bytes: Maximum total length of the payloads, in bytes. The first record is returned
+    ///     max_bytes: Maximum total length of the bodies, in bytes. The first record is returned
     ///         whatever its length. Default: 1 MiB.
     ///     timeout: Maximum time to wait for a record, in seconds, or None for no limit. Default: 0
     ///         (check without waiting).
@@ -124,41 +124,29 @@ impl QueueReader {
         Ok(self.queue.call_briefly(|_| self.reader.peek())?.map(QueueRecord))
     }
 
-    /// Commits `record` and all records before it.
+    /// Acknowledges `record` and all records before it.
     ///
     /// They are not delivered again, and their space can be reused.
     ///
-    /// A commit survives a crash of the process immediately, and a power failure once the queue was
-    /// flushed.
+    /// An acknowledgement survives a crash of the process immediately, and a power failure once the
+    /// queue was flushed.
     ///
     /// Args:
-    ///     record: A popped QueueRecord.
+    ///     record: A popped QueueRecord, or its end.
     ///
     /// Raises:
     ///     InvalidError: This reader has not popped the record.
-    ///     StorageError, FullError: The commit cannot be saved. It is effective until the queue is
-    ///         reopened.
+    ///     StorageError, FullError: The acknowledgement cannot be saved. It is effective until the
+    ///         queue is reopened.
     ///     ClosedError: The queue was closed or the reader was removed.
-    fn commit(
+    fn ack_up_to(
         &self,
-        #[pyo3(from_py_with = arguments::record)] record: &QueueRecord,
+        #[pyo3(from_py_with = arguments::record_end)] record: Position,
     ) -> PyResult<()> {
-        self.commit_to(record.0.end.get())
+        self.queue.call_briefly(|_| self.reader.ack_up_to(record))
     }
 
-    /// Commits all records up to a position, like commit.
-    ///
-    /// Args:
-    ///     end: Position of the end of a popped record, in bytes: QueueRecord.end.
-    ///
-    /// Raises:
-    ///     InvalidError: No popped record ends at this position.
-    ///     SpanlogError: Any error of commit.
-    fn commit_to(&self, #[pyo3(from_py_with = arguments::end)] end: u64) -> PyResult<()> {
-        self.queue.call_briefly(|_| self.reader.commit(Position::new(end)))
-    }
-
-    /// Moves back to the first uncommitted record.
+    /// Moves back to the first unacknowledged record.
     ///
     /// If records from there on were dropped, the next pop raises GoneError.
     ///
@@ -168,7 +156,7 @@ impl QueueReader {
         self.queue.call_briefly(|_| self.reader.rewind())
     }
 
-    /// Returns the reader's positions, and how much it has not popped or committed.
+    /// Returns the reader's positions, and how much it has not popped or acknowledged.
     ///
     /// Returns:
     ///     A ReaderStat.

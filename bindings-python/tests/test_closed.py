@@ -41,7 +41,7 @@ CALLS: dict[str, Callable[[Any], Any]] = {
     "commit": lambda store: store.commit("id"),
     "prepare": lambda store: store.prepare("orders", b""),
     "rollback": lambda store: store.rollback("id"),
-    "cursor": lambda store: store.cursor("a", "orders"),
+    "cursor": lambda store: store.cursor("orders", "a"),
     "find_by_id": lambda store: store.find_by_id("orders", "id"),
     "get": lambda store: store.get(0),
     "metrics_text": lambda store: store.metrics_text(),
@@ -140,7 +140,7 @@ def test_forked_child_cannot_use_the_parents_store(root: Path, name: str) -> Non
 @pytest.mark.filterwarnings("ignore:This process.*is multi-threaded:DeprecationWarning")
 def test_workers_of_a_forked_child_raise_an_error(store: spanlog.Store) -> None:
     """They used to end as if there were no more jobs."""
-    cursor = store.cursor("workers", "jobs")
+    cursor = store.cursor("jobs", "workers")
     cursor.put(b"a")
 
     def child() -> None:

@@ -21,7 +21,7 @@ def fill(store: spanlog.Store, count: int) -> None:
 
 
 def test_cursor_is_a_job_queue(store: spanlog.Store) -> None:
-    jobs = store.cursor("workers", "jobs")
+    jobs = store.cursor("jobs", "workers")
     assert jobs.get(timeout=0) is None and jobs.get(timeout=0.15) is None
     receipt = jobs.put(b"a", queue=1, tags="t", keys=["k"], properties={"x": "y"}, durable=True)
     jobs.put(spanlog.NewMessage(b"b", tags="u"))
@@ -39,7 +39,7 @@ def test_cursor_is_a_job_queue(store: spanlog.Store) -> None:
 
 
 def test_jobs_are_counted_listed_purged_and_sent_back(store: spanlog.Store) -> None:
-    jobs = store.cursor("workers", "jobs", visibility_ms=1000 * HANG_TIMEOUT_S)
+    jobs = store.cursor("jobs", "workers", visibility_ms=1000 * HANG_TIMEOUT_S)
     for body in (b"dies", b"runs", b"waits"):
         jobs.put(body)
     jobs.dead_letter(next(jobs))
@@ -54,7 +54,7 @@ def test_jobs_are_counted_listed_purged_and_sent_back(store: spanlog.Store) -> N
 
 
 def test_returned_jobs_are_delivered_again(store: spanlog.Store) -> None:
-    jobs = store.cursor("workers", "jobs", visibility_ms=1000 * HANG_TIMEOUT_S)
+    jobs = store.cursor("jobs", "workers", visibility_ms=1000 * HANG_TIMEOUT_S)
     jobs.put(b"a")
     for attempt in range(1, 4):
         job = jobs.get(timeout=HANG_TIMEOUT_S)
@@ -74,7 +74,7 @@ def test_returned_jobs_are_delivered_again(store: spanlog.Store) -> None:
 
 
 def test_lease_stands_for_its_job_and_can_be_endless(store: spanlog.Store) -> None:
-    jobs = store.cursor("workers", "jobs", visibility_ms=float("inf"))
+    jobs = store.cursor("jobs", "workers", visibility_ms=float("inf"))
     jobs.put(b"")
     job = jobs.get(timeout=HANG_TIMEOUT_S)
     assert job and job.lease, "a job without a body is true too"
@@ -82,23 +82,23 @@ def test_lease_stands_for_its_job_and_can_be_endless(store: spanlog.Store) -> No
     assert jobs.next_due_ms is None and store.read("jobs")[0].lease is None
     with pytest.raises(spanlog.InvalidError):
         jobs.ack("not a lease")
-    store.cursor("workers", "jobs").ack(job.lease)
+    store.cursor("jobs", "workers").ack(job.lease)
     assert jobs.qsize() == 0
 
 
 def test_cursor_skips_messages_that_its_filter_excludes(store: spanlog.Store) -> None:
-    jobs = store.cursor("workers", "jobs", tags="a || b", where="price > 10")
+    jobs = store.cursor("jobs", "workers", tags="a || b", where="price > 10")
     for number in range(30):
         jobs.put(b"%d" % number, tags="abc"[number % 3], properties={"price": str(number)})
     assert [int(job.body) for job in jobs.poll()] == [n for n in range(11, 30) if n % 3 != 2]
     assert jobs.get(timeout=0) is None
     with pytest.raises(spanlog.InvalidError) as caught:
-        store.cursor("other", "jobs", where="price >")
+        store.cursor("jobs", "other", where="price >")
     assert caught.value.offset == 7
 
 
 def test_threads_and_handles_share_jobs(store: spanlog.Store) -> None:
-    first, second = (store.cursor("workers", "jobs") for _ in range(2))
+    first, second = (store.cursor("jobs", "workers") for _ in range(2))
     runs: list[int] = []
 
     def work(jobs: spanlog.Cursor) -> None:
@@ -122,10 +122,10 @@ def test_threads_and_handles_share_jobs(store: spanlog.Store) -> None:
 def test_only_unacknowledged_jobs_are_delivered_again_after_a_kill(
     root: Path, python: Callable[..., subprocess.Popen[str]]
 ) -> None:
-    """All jobs since the last commit used to be delivered again."""
+    """All jobs since the last flush used to be delivered again."""
     program = """
 import os, signal, sys, spanlog
-jobs = spanlog.open(sys.argv[1], segment_size=1 << 16).cursor("workers", "jobs")
+jobs = spanlog.open(sys.argv[1], segment_size=1 << 16).cursor("jobs", "workers")
 for number in range(100):
     jobs.put(b"%d" % number)
 for job in jobs:
@@ -137,14 +137,14 @@ for job in jobs:
     assert child.communicate(timeout=HANG_TIMEOUT_S) == ("", "")
     assert child.returncode == -signal.SIGKILL
     with spanlog.open(root) as store:
-        (again,) = store.cursor("workers", "jobs").poll()
+        (again,) = store.cursor("jobs", "workers").poll()
         assert (again.body, again.attempt) == (b"99", 2)
 
 
 def test_acknowledged_messages_are_not_delivered_again(root: Path) -> None:
     with spanlog.open(root, **SMALL) as store:
         fill(store, 9)
-        with store.cursor("billing", "orders") as cursor:
+        with store.cursor("orders", "billing") as cursor:
             assert (cursor.name, cursor.topic) == ("billing", "orders")
             delivery = cursor.poll()
             assert len(delivery) == 9 and {message.attempt for message in delivery} == {1}
@@ -159,7 +159,7 @@ def test_acknowledged_messages_are_not_delivered_again(root: Path) -> None:
         (report,) = store.cursors()
         assert (report.topic, report.name, report.is_open) == ("orders", "billing", False)
         assert [queue.acknowledged for queue in report.queues] == [3, 2, 0]
-        with store.cursor("billing", "orders") as cursor:
+        with store.cursor("orders", "billing") as cursor:
             left = {(message.queue, message.queue_offset) for message in cursor.poll()}
             assert left == {(1, 2), (2, 0), (2, 2)}
             assert "billing" in repr(cursor)
@@ -167,7 +167,7 @@ def test_acknowledged_messages_are_not_delivered_again(root: Path) -> None:
 
 def test_unacknowledged_messages_are_delivered_again(store: spanlog.Store) -> None:
     fill(store, 1)
-    with store.cursor("billing", "orders", visibility_ms=50) as cursor:
+    with store.cursor("orders", "billing", visibility_ms=50) as cursor:
         (first,) = cursor.poll()
         assert cursor.next_due_ms is not None and cursor.next_due_ms >= first.store_ms + 50
         (again,) = cursor.poll(timeout=HANG_TIMEOUT_S)
@@ -178,7 +178,7 @@ def test_unacknowledged_messages_are_delivered_again(store: spanlog.Store) -> No
 
 def test_cursors_can_be_moved_and_deleted(store: spanlog.Store) -> None:
     fill(store, 9)
-    cursor = store.cursor("a", "orders", from_end=True)
+    cursor = store.cursor("orders", "a", from_end=True)
     assert not cursor.poll()
     cursor.seek("start")
     assert len(cursor.poll()) == 9
@@ -195,7 +195,7 @@ def test_cursors_can_be_moved_and_deleted(store: spanlog.Store) -> None:
         store.delete_cursor("orders", "a")
     cursor.close()
     cursor.close()
-    store.cursor("b", "orders").close()
+    store.cursor("orders", "b").close()
     assert [report.name for report in store.cursors()] == ["a", "b"]
     store.delete_cursor("orders", "a")
     assert [report.name for report in store.cursors()] == ["b"]
@@ -204,7 +204,7 @@ def test_cursors_can_be_moved_and_deleted(store: spanlog.Store) -> None:
 CALLS: dict[str, Callable[[spanlog.Cursor], object]] = {
     "release": lambda cursor: cursor.release("0:0:0:0"),
     "ack_up_to": lambda cursor: cursor.ack_up_to(0, 0),
-    "commit": lambda cursor: cursor.commit(),
+    "flush": lambda cursor: cursor.flush(),
     "counts": lambda cursor: cursor.counts(),
     "get": lambda cursor: cursor.get(),
     "jobs": lambda cursor: cursor.jobs("ready"),
@@ -226,11 +226,11 @@ CALLS: dict[str, Callable[[spanlog.Cursor], object]] = {
 def test_every_method_of_a_closed_cursor_raises_closed_error(store: spanlog.Store) -> None:
     public = {name for name in dir(spanlog.Cursor) if not name.startswith("_")}
     assert public - {"close", "ack", "nack", "extend", "dead_letter"} == set(CALLS)
-    cursor = store.cursor("billing", "orders")
+    cursor = store.cursor("orders", "billing")
     fill(store, 1)
     (message,) = cursor.poll()
     cursor.close()
-    other = store.cursor("other", "orders")
+    other = store.cursor("orders", "other")
     store.close()
     with_message: list[Callable[[spanlog.Cursor], object]] = [
         lambda cursor: cursor.ack(message),
@@ -249,7 +249,7 @@ def test_every_method_of_a_closed_cursor_raises_closed_error(store: spanlog.Stor
 @pytest.mark.parametrize("ending", ["store", "cursor"])
 def test_iteration_waits_until_cursor_or_store_is_closed(store: spanlog.Store, ending: str) -> None:
     """Closing the cursor used to leave its workers waiting forever."""
-    cursor = store.cursor("billing", "orders", visibility_ms=1000 * HANG_TIMEOUT_S)
+    cursor = store.cursor("orders", "billing", visibility_ms=1000 * HANG_TIMEOUT_S)
     seen: list[bytes] = []
 
     def work() -> None:
@@ -270,7 +270,7 @@ def test_iteration_waits_until_cursor_or_store_is_closed(store: spanlog.Store, e
 def test_iteration_ends_when_its_own_loop_closes_the_cursor(store: spanlog.Store) -> None:
     """It used to continue with messages that could not be acknowledged any more."""
     fill(store, 9)
-    cursor = store.cursor("billing", "orders")
+    cursor = store.cursor("orders", "billing")
     for number, message in enumerate(cursor):
         assert number == 0
         cursor.ack(message)
@@ -280,7 +280,7 @@ def test_iteration_ends_when_its_own_loop_closes_the_cursor(store: spanlog.Store
 def test_iteration_takes_one_message_at_a_time(store: spanlog.Store) -> None:
     """The first of several threads used to take 256 messages, while the others waited."""
     fill(store, 9)
-    cursor = store.cursor("billing", "orders", visibility_ms=1000 * HANG_TIMEOUT_S)
+    cursor = store.cursor("orders", "billing", visibility_ms=1000 * HANG_TIMEOUT_S)
     next(cursor)
     assert len(cursor.poll()) == 8
 
@@ -288,7 +288,7 @@ def test_iteration_takes_one_message_at_a_time(store: spanlog.Store) -> None:
 def test_iteration_raises_gone_error_once_and_continues(root: Path) -> None:
     options = {**SMALL, "background": False, "retention": "0ms", "delete_hours": "never"}
     with spanlog.open(root, **options) as store:
-        cursor = store.cursor("slow", "orders", hold_bytes=0)
+        cursor = store.cursor("orders", "slow", hold_bytes=0)
         for number in range(40):
             store.append("orders", b"%d" % number * 4000)
         while store.watermarks().start == 0:
@@ -309,7 +309,7 @@ def test_ctrl_c_interrupts_an_iteration(
     program = f"""{INTERRUPTIBLE}
 import sys, spanlog
 with spanlog.open(sys.argv[1], segment_size=1 << 16) as store:
-    cursor = store.cursor("billing", "orders")
+    cursor = store.cursor("orders", "billing")
     try:
         print("waiting", flush=True)
         next(cursor)
@@ -332,7 +332,7 @@ def test_async_tasks_share_jobs(store: spanlog.Store) -> None:
 
     async def main() -> None:
         done: list[bytes] = []
-        with store.cursor("workers", "jobs", visibility_ms=1000 * HANG_TIMEOUT_S) as jobs:
+        with store.cursor("jobs", "workers", visibility_ms=1000 * HANG_TIMEOUT_S) as jobs:
             workers = asyncio.gather(*(work(jobs, done) for _ in range(3)), return_exceptions=True)
             for body in (b"a", b"retry", b"b"):
                 await asyncio.sleep(0)
@@ -349,7 +349,7 @@ def test_async_tasks_share_jobs(store: spanlog.Store) -> None:
 def test_async_deliveries_include_redelivered_messages(store: spanlog.Store) -> None:
     async def consume() -> list[tuple[bytes, int]]:
         seen = []
-        with store.cursor("billing", "orders", visibility_ms=30) as cursor:
+        with store.cursor("orders", "billing", visibility_ms=30) as cursor:
             async for delivery in spanlog.aio.deliveries(cursor):
                 for message in delivery:
                     seen.append((message.body, message.attempt))

@@ -61,7 +61,7 @@ def test_programs_in_documents_print_the_expected_output(
         assert interrupt(child)[0] == ""
 
 
-# First lines of a program whose process ends in deliver(), before it commits the record.
+# First lines of a program whose process ends in deliver(), before it acknowledges the record.
 CRASH = """
 import os
 bodies = []
@@ -73,7 +73,7 @@ def deliver(body):
 """
 
 
-def test_queue_program_gets_uncommitted_record_again_after_crash(tmp_path: Path) -> None:
+def test_queue_program_gets_unacknowledged_record_again_after_crash(tmp_path: Path) -> None:
     body = '{"to": "https://example.org/hook"}'
     for calls in (1, 2):
         program = CRASH.format(calls=calls) + programs("README.md")[0]

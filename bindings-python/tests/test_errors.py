@@ -157,8 +157,8 @@ VALID = {
     "queue": 0,
     "offset": 0,
     "end": 0,
-    "payload": b"tea",
-    "payloads": [b"tea"],
+    "body": b"tea",
+    "bodies": [b"tea"],
     "root": "none",
 }
 
@@ -174,7 +174,7 @@ def methods(thing: object) -> list[Callable[..., object]]:
 
 def test_every_method_names_an_argument_of_the_wrong_type(store: spanlog.Store, root: Path) -> None:
     """The error for append(5, b"tea") used to be "'int' object cannot be cast as 'str'"."""
-    cursor = store.cursor("billing", "orders")
+    cursor = store.cursor("orders", "billing")
     cursor.put(b"tea")
     valid = {**VALID, "message": next(cursor)}
     appended = store.watermarks().appended
@@ -209,7 +209,7 @@ def test_type_error_names_the_list_item(store: spanlog.Store, root: Path) -> Non
     assert str(caught.value) == f"messages[1] is 5: it must be {wanted}"
     with spanlog.Queue(root.with_name("queue")) as queue, pytest.raises(TypeError) as caught:
         queue.push_many([b"tea", b"milk", None])  # type: ignore[list-item]
-    assert str(caught.value).startswith("payloads[2] is None: it must be bytes, a str, or ")
+    assert str(caught.value).startswith("bodies[2] is None: it must be bytes, a str, or ")
     with pytest.raises(TypeError) as caught:
         spanlog.open(root, directories=["disk", 5])  # type: ignore[list-item]
     assert str(caught.value) == "directories[1] is 5: it must be a path or a spanlog.Directory"

@@ -109,7 +109,7 @@ def samples(text: str) -> dict[str, float]:
 def test_parser_of_prometheus_accepts_the_metrics(tmp_path: Path) -> None:
     with spanlog.open(tmp_path / 'a"b\\c', segment_size=4096) as store:
         assert samples(store.metrics_text())["spanlog_appended_messages_total"] == 0
-        store.cursor("workers", "jobs").put(b"tea", durable=True)
+        store.cursor("jobs", "workers").put(b"tea", durable=True)
         found = samples(store.metrics_text())
         assert found["spanlog_lag_messages"] == 1 and found["spanlog_flush_seconds_count"] >= 1
     with spanlog.Queue(tmp_path / "queue") as queue:

@@ -9,7 +9,7 @@ import spanlog
 
 def test_job_is_delivered_after_its_delay(tmp_path: Path) -> None:
     with spanlog.open(tmp_path, segment_size="1MiB") as store:
-        jobs = store.cursor("workers", "jobs")
+        jobs = store.cursor("jobs", "workers")
         jobs.put(b"tomorrow", delay=86400)
         jobs.put(b"overdue", delay=-1)
         jobs.put(b"soon", delay=0.02)
@@ -27,7 +27,7 @@ def test_job_is_delivered_after_its_delay(tmp_path: Path) -> None:
 
 def test_put_and_prepare_accept_an_id_and_a_time_to_live(tmp_path: Path) -> None:
     with spanlog.open(tmp_path, segment_size="1MiB") as store:
-        jobs = store.cursor("workers", "jobs")
+        jobs = store.cursor("jobs", "workers")
         first = jobs.put(b"one", id="a", ttl=86400)
         second = jobs.put(b"other", id="a")
         assert (first.is_duplicate, second.is_duplicate, second) == (False, True, first)

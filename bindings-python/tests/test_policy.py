@@ -29,8 +29,8 @@ def test_queue_keeps_and_changes_its_options(tmp_path: Path) -> None:
 
 def test_cursor_keeps_its_options(tmp_path: Path) -> None:
     with spanlog.open(tmp_path, segment_size="64KiB") as store:
-        store.cursor("workers", "jobs", max_attempts=3, ordered=True).close()
-        store.cursor("workers", "jobs").close()
+        store.cursor("jobs", "workers", max_attempts=3, ordered=True).close()
+        store.cursor("jobs", "workers").close()
         assert (store.cursors()[0].max_attempts, store.cursors()[0].ordered) == (3, True)
-        store.cursor("workers", "jobs", ordered=False).close()
+        store.cursor("jobs", "workers", ordered=False).close()
         assert not store.cursors()[0].ordered

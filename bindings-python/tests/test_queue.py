@@ -1,4 +1,4 @@
-"""Record queues: push, pop, commit, readers, a full queue, asyncio."""
+"""Record queues: push, pop, acknowledge, readers, a full queue, asyncio."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from conftest import HANG_TIMEOUT_S, wait_until
 TINY = {"segment_size": 4096, "capacity": "16KiB"}
 
 
-def test_uncommitted_records_are_popped_again(root: Path) -> None:
+def test_unacknowledged_records_are_popped_again(root: Path) -> None:
     with spanlog.Queue(root) as queue:
         ends = [queue.push(b"tea"), queue.push_many([b"milk", bytearray(b"sugar")])]
         reader = queue.reader()
         first = reader.pop()
         assert first is not None and (first.body, first.number, first.end) == (b"tea", 0, ends[0])
-        reader.commit(first)
+        reader.ack_up_to(first)
         assert [bytes(record) for record in reader.pop_many()] == [b"milk", b"sugar"]
         assert reader.pop() is None and not reader.pop(timeout=0.05)
         stat = queue.stat()
@@ -36,10 +36,10 @@ def test_uncommitted_records_are_popped_again(root: Path) -> None:
         assert len(reader.pop_many(max_records=1)) == 1
         reader.rewind()
         assert len(reader.pop_many()) == 2
-        reader.commit_to(ends[1])
+        reader.ack_up_to(ends[1])
         assert queue.stat().records == 0
         with pytest.raises(spanlog.InvalidError):
-            reader.commit_to(ends[1] + 1)
+            reader.ack_up_to(ends[1] + 1)
 
 
 def test_readers_have_separate_positions(root: Path) -> None:
@@ -145,7 +145,7 @@ CALLS: dict[str, Callable[[spanlog.Queue], object]] = {
 READER_CALLS: dict[str, Callable[[spanlog.QueueReader], object]] = {
     "stat": lambda reader: reader.stat(),
     "clear": lambda reader: reader.clear(),
-    "commit_to": lambda reader: reader.commit_to(0),
+    "ack_up_to": lambda reader: reader.ack_up_to(0),
     "fileno": lambda reader: reader.fileno(),
     "peek": lambda reader: reader.peek(),
     "pop": lambda reader: reader.pop(),
@@ -159,7 +159,7 @@ def test_every_method_of_a_closed_queue_raises_closed_error(root: Path) -> None:
     public = {name for name in dir(spanlog.Queue) if not name.startswith("_")}
     assert public - {"close", "closed", "root"} == set(CALLS)
     public = {name for name in dir(spanlog.QueueReader) if not name.startswith("_")}
-    assert public - {"commit", "name"} == set(READER_CALLS)
+    assert public - {"name"} == set(READER_CALLS)
     queue = spanlog.Queue(root)
     queue.push(b"x")
     reader = queue.reader()
@@ -170,7 +170,7 @@ def test_every_method_of_a_closed_queue_raises_closed_error(root: Path) -> None:
     for call in CALLS.values():
         with pytest.raises(spanlog.ClosedError):
             call(queue)
-    for read in (*READER_CALLS.values(), lambda reader: reader.commit(record)):
+    for read in (*READER_CALLS.values(), lambda reader: reader.ack_up_to(record)):
         with pytest.raises(spanlog.ClosedError):
             read(reader)
     assert queue.closed and "closed" in repr(queue) and queue.root == str(root)

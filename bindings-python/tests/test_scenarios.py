@@ -194,14 +194,14 @@ class World:
     def op_append_durable(self, step: Step) -> Step:
         return self.append(step, durable=True)
 
-    op_append_batch = op_append
-    op_append_batch_durable = op_append_durable
+    op_append_many = op_append
+    op_append_many_durable = op_append_durable
 
     def op_prepare(self, step: Step) -> Step:
         store, given = self.store(step), step["message"]
         return {"id": store.prepare(given["topic"], new_message(given), queue=given["queue"])}
 
-    def op_commit_transaction(self, step: Step) -> None:
+    def op_commit(self, step: Step) -> None:
         self.store(step).commit(step["id"])
 
     def op_rollback(self, step: Step) -> None:
@@ -288,7 +288,7 @@ class World:
 
     def op_open_cursor(self, step: Step) -> None:
         options = step.get("options", {})
-        opened = self.store(step).cursor(step["name"], step["topic"], **options)
+        opened = self.store(step).cursor(step["topic"], step["name"], **options)
         self.cursors[step.get("cursor", "main")] = opened
 
     def op_poll(self, step: Step) -> Step:
@@ -331,8 +331,8 @@ class World:
     def op_extend(self, step: Step) -> None:
         self.cursor(step).extend(self.delivery(step), step["time_ms"] / 1000)
 
-    def op_commit(self, step: Step) -> None:
-        self.cursor(step).commit()
+    def op_flush_cursor(self, step: Step) -> None:
+        self.cursor(step).flush()
 
     def seek(self, step: Step) -> Step:
         return {name: step[name] for name in ("to", "queue", "offset", "time_ms") if name in step}
@@ -396,8 +396,8 @@ class World:
         found = self.reader(step).peek()
         return self.records([] if found is None else [found])
 
-    def op_queue_commit(self, step: Step) -> None:
-        self.reader(step).commit_to(step["end"])
+    def op_queue_ack_up_to(self, step: Step) -> None:
+        self.reader(step).ack_up_to(step["end"])
 
     def op_queue_rewind(self, step: Step) -> None:
         self.reader(step).rewind()

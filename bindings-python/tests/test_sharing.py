@@ -24,7 +24,7 @@ from conftest import HANG_TIMEOUT_S, INTERRUPTIBLE, SMALL, interrupt, wait_until
 APPLICATION = """
 import os, spanlog
 store = spanlog.open("store", shared=os.environ["SHARED"] == "True", segment_size="1MiB")
-jobs = store.cursor("workers", "jobs")
+jobs = store.cursor("jobs", "workers")
 
 def application(environ, start_response):
     try:
@@ -128,7 +128,7 @@ def test_ctrl_c_ends_a_call_of_a_suspended_owner(
 import os, pathlib, sys, spanlog
 connect = lambda: spanlog.open(sys.argv[1], shared=True, owner_timeout="1d")
 store = connect()
-jobs = store.cursor("workers", "jobs")
+jobs = store.cursor("jobs", "workers")
 os.kill({owner.pid}, signal.SIGSTOP)
 threads = pathlib.Path("/proc/{owner.pid}/task")
 while not all(") T " in stat.read_text() for stat in threads.glob("*/stat")):
@@ -149,7 +149,7 @@ def test_other_threads_run_while_a_call_waits_for_the_owner(
     root: Path, owner: subprocess.Popen[str]
 ) -> None:
     with spanlog.open(root, shared=True, owner_timeout=f"{HANG_TIMEOUT_S}s") as store:
-        jobs = store.cursor("workers", "jobs")
+        jobs = store.cursor("jobs", "workers")
         jobs.put(b"a")
         job = jobs.get()
         calls: list[Callable[[], object]] = [
@@ -200,7 +200,7 @@ def test_a_backlog_does_not_starve_other_tasks(root: Path, kind: str) -> None:
         for _ in range(count):
             store.append("jobs", b"a")
             queue.push(b"a")
-        cursor = store.cursor("workers", "jobs")
+        cursor = store.cursor("jobs", "workers")
         iterators: dict[str, AsyncIterator[object]] = {
             "messages": spanlog.aio.messages(store, "jobs"),
             "jobs": spanlog.aio.jobs(cursor),

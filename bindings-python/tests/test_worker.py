@@ -37,7 +37,7 @@ def store(root: Path) -> Iterator[spanlog.Store]:
 
 @pytest.fixture
 def jobs(store: spanlog.Store) -> spanlog.Cursor:
-    return store.cursor("workers", "jobs", visibility_ms=1000 * DAY)
+    return store.cursor("jobs", "workers", visibility_ms=1000 * DAY)
 
 
 def run_in_threads(jobs: spanlog.Cursor, handler: Any, **options: Any) -> None:
@@ -106,7 +106,7 @@ def test_any_exception_becomes_the_reason(store: spanlog.Store, work: Any) -> No
         ValueError("\ud800\x01\x02" + "x" * 100_000),
         spanlog.ClosedError("another store"),
     ]
-    jobs = store.cursor("workers", "jobs", max_attempts=2)
+    jobs = store.cursor("jobs", "workers", max_attempts=2)
     for number in range(len(errors)):
         jobs.put(str(number))
 
@@ -152,7 +152,7 @@ def test_work_that_was_not_done_is_not_acknowledged(store: spanlog.Store) -> Non
     def generator(_job: spanlog.Message) -> Iterator[None]:
         yield
 
-    jobs = store.cursor("workers", "jobs", max_attempts=1)
+    jobs = store.cursor("jobs", "workers", max_attempts=1)
     with pytest.raises(TypeError, match=r"spanlog\.aio\.Worker"):
         spanlog.Worker(jobs, functools.partial(coroutine))
     for work, handler in [
@@ -225,7 +225,7 @@ def test_idle_worker_wakes_for_a_retry_after_the_clock_was_advanced(
 
 @both
 def test_lease_is_renewed_while_the_handler_blocks(store: spanlog.Store, work: Any) -> None:
-    jobs = store.cursor("workers", "jobs", visibility_ms=150)
+    jobs = store.cursor("jobs", "workers", visibility_ms=150)
     jobs.put("")
 
     def handler(_job: spanlog.Message) -> None:
@@ -237,8 +237,8 @@ def test_lease_is_renewed_while_the_handler_blocks(store: spanlog.Store, work: A
 
 
 def test_handlers_learn_of_a_lost_lease(store: spanlog.Store) -> None:
-    jobs = store.cursor("workers", "jobs", visibility_ms=150)
-    thief = store.cursor("workers", "jobs")
+    jobs = store.cursor("jobs", "workers", visibility_ms=150)
+    thief = store.cursor("jobs", "workers")
     noticed = []
 
     def steal() -> None:
@@ -270,7 +270,7 @@ def test_handlers_learn_of_a_lost_lease(store: spanlog.Store) -> None:
 def test_handler_that_settles_its_job_continues_and_its_exception_is_logged(
     store: spanlog.Store, caplog: pytest.LogCaptureFixture, call: str
 ) -> None:
-    jobs = store.cursor("workers", "jobs", visibility_ms=30)
+    jobs = store.cursor("jobs", "workers", visibility_ms=30)
     error = ValueError("afterwards")
 
     async def handler(job: spanlog.Message) -> None:
@@ -293,7 +293,7 @@ def test_handler_that_settles_its_job_continues_and_its_exception_is_logged(
 
 
 def test_handlers_that_hang_time_out_and_do_not_block_the_worker(store: spanlog.Store) -> None:
-    jobs = store.cursor("workers", "jobs", max_attempts=2)
+    jobs = store.cursor("jobs", "workers", max_attempts=2)
     may_end = threading.Event()
     jobs.put("")
     run_in_threads(jobs, lambda _: may_end.wait(), timeout=0.02, backoff=0)
@@ -335,7 +335,7 @@ def test_worker_outlasts_a_corrupt_job_and_ends_when_the_store_is_closed(root: P
             store.close()
 
     with spanlog.open(root) as store:
-        spanlog.Worker(store.cursor("workers", "jobs"), handler).run()
+        spanlog.Worker(store.cursor("jobs", "workers"), handler).run()
     assert done == ["first", "third"]
 
 
@@ -379,7 +379,7 @@ def test_broken_pool_ends_the_worker_and_costs_only_the_attempt_of_its_job(
 PROGRAM = """
 import asyncio, signal, sys, time, spanlog
 store = spanlog.open(sys.argv[1], shared=True)
-jobs = store.cursor("workers", "jobs", visibility_ms=86_400_000)
+jobs = store.cursor("jobs", "workers", visibility_ms=86_400_000)
 def handler(job):
     print("started", job.text(), flush=True)
     while not store.state("go"):
@@ -410,13 +410,13 @@ def test_signals_stop_a_worker_and_lose_no_job(root: Path, python: Start, kind: 
         child.terminate()
         store.set_state("go", b"1")
         assert child.communicate() == ("", "") and child.returncode == 0
-        assert store.cursor("workers", "jobs").qsize() == 0
+        assert store.cursor("jobs", "workers").qsize() == 0
 
 
 FORK = """
 import os, sys, threading, time, warnings, spanlog
 warnings.simplefilter("ignore", DeprecationWarning)
-jobs = spanlog.open(sys.argv[1], shared=True).cursor("workers", "jobs")
+jobs = spanlog.open(sys.argv[1], shared=True).cursor("jobs", "workers")
 started = threading.Event()
 def handler(job):
     started.set()
@@ -434,4 +434,4 @@ started.wait()
 def test_background_worker_survives_a_fork_and_finishes_at_exit(root: Path, python: Start) -> None:
     assert python(FORK, root).communicate() == ("finished at exit\n", "")
     with spanlog.open(root) as store:
-        assert store.cursor("workers", "jobs").qsize() == 0
+        assert store.cursor("jobs", "workers").qsize() == 0

@@ -15,7 +15,7 @@ def use() -> None:
             text: str | None = message.tags
             view: memoryview = memoryview(message)
             print(text, view.nbytes)
-        with store.cursor("workers", "jobs", max_attempts=3, tags="a") as jobs:
+        with store.cursor("jobs", "workers", max_attempts=3, tags="a") as jobs:
             position: int = jobs.put(b"x", tags="a").position
             job: spanlog.Message | None = jobs.get(timeout=1)
             if job is not None and position < jobs.qsize():

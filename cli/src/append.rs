@@ -379,9 +379,9 @@ impl<'a> Appender<'a> {
             });
         }
         if self.args.durable {
-            self.store.append_batch_durable(&messages)
+            self.store.append_many_durable(&messages)
         } else {
-            self.store.append_batch(&messages)
+            self.store.append_many(&messages)
         }
     }
 

@@ -182,9 +182,9 @@ fn append_share(
         let left = usize::try_from(share - done).unwrap_or(usize::MAX);
         let messages = &batch[..batch.len().min(left)];
         if args.durable {
-            store.append_batch_durable(messages)?;
+            store.append_many_durable(messages)?;
         } else {
-            store.append_batch(messages)?;
+            store.append_many(messages)?;
         };
         done += messages.len() as u64;
         // The threads share the progress bar. Updating it for each message would distort the

@@ -24,7 +24,7 @@ Examples:
   spanlog queue import /var/lib/satellite/pipe --root /data/q
 
 A record queue is a persistent first-in, first-out queue with limited disk and memory usage. It has
-its own directory and file format, separate from message stores. `pop` commits records after writing
+its own directory and file format, separate from message stores. `pop` acknowledges records after writing
 them to standard output.";
 
 /// The arguments of `spanlog queue`.

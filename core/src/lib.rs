@@ -9,7 +9,8 @@
 //! # Queue or store?
 //!
 //! Use a [`Queue`] to pass records from one part of a program to another. It is a single stream
-//! with a fixed limit on disk space, and it keeps each record until every reader has committed it.
+//! with a fixed limit on disk space, and it keeps each record until every reader has acknowledged
+//! it.
 //!
 //! ```
 //! use std::time::Duration;
@@ -20,8 +21,8 @@
 //! let queue = Queue::open(path, QueueOptions::new())?;
 //! queue.push(b"tea")?;
 //! while let Some(record) = queue.pop(Duration::ZERO)? {
-//!     assert_eq!(&*record.payload, b"tea");
-//!     queue.commit(record.end)?; // records that are not committed are read again after a restart
+//!     assert_eq!(&*record.body, b"tea");
+//!     queue.ack_up_to(record.end)?; // records that are not acknowledged are read again after a restart
 //! }
 //! queue.close()?;
 //! # Ok::<(), spanlog::Error>(())

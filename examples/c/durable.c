@@ -45,7 +45,7 @@ int main(int argc, char **argv) {
         snprintf(bodies[number], sizeof(bodies[number]), "entry %d", number);
         batch[number] = entry(bodies[number]);
     }
-    check(spanlog_store_append_batch(store, batch, 100, &receipt, &error));
+    check(spanlog_store_append_many(store, batch, 100, &receipt, &error));
     printf("messages up to %llu are durable\n", (unsigned long long)receipt.queue_offset + 99);
     check(spanlog_store_close(store, &error));
     return 0;

@@ -27,7 +27,7 @@ int main(int argc, char **argv) {
     spanlog_cursor_options options = SPANLOG_CURSOR_OPTIONS_INIT;
     options.max_attempts = 3; /* after that, the job is moved to the topic %DLQ%workers */
     check(spanlog_store_open(argv[1], NULL, &store, &error));
-    check(spanlog_store_cursor(store, "workers", "jobs", &options, &cursor, &error));
+    check(spanlog_store_cursor(store, "jobs", "workers", &options, &cursor, &error));
     for (int at = 2; at < argc; at++) {
         spanlog_message job = SPANLOG_MESSAGE_INIT;
         job.topic = "jobs";

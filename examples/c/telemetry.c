@@ -35,8 +35,10 @@ static int upload(spanlog_reader *reader, const char *command) {
     const spanlog_record *all = spanlog_records_all(records, &count);
     FILE *out = count > 0 ? popen(command, "w") : NULL;
     for (size_t i = 0; out && i < count; i++)
-        fwrite(all[i].payload.data, 1, all[i].payload.len, out);
-    if (out && pclose(out) == 0) check(spanlog_reader_commit(reader, all[count - 1].end, &error));
+        fwrite(all[i].body.data, 1, all[i].body.len, out);
+    if (out && pclose(out) == 0) {
+        check(spanlog_reader_ack_up_to(reader, all[count - 1].end, &error));
+    }
     else if (count > 0) check(spanlog_reader_rewind(reader, &error)), sleep(1); /* retry later */
     spanlog_records_free(records);
     return count > 0;

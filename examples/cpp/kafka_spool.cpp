@@ -8,7 +8,7 @@
 #include <spanlog.hpp>
 #include <thread>
 
-// Exiting is safe at any time: the next run sends all records that are not committed.
+// Exiting is safe at any time: the next run sends all records that are not acknowledged.
 [[noreturn]] static void fail(const std::string &reason) {
     std::cerr << reason << '\n';
     std::_Exit(1);
@@ -35,12 +35,12 @@ static void send_all(spanlog::QueueReader reader, const char *brokers, const cha
     while (!input_ended || reader.backlog() > 0) {
         const auto records = reader.pop(std::chrono::milliseconds(100), 1000);
         for (const auto record : records) {
-            std::string line(record.payload());
+            std::string line(record.body());
             check(kafka->produce(topic, /* partition */ 0, RdKafka::Producer::RK_MSG_COPY,
                                  line.data(), line.size(), nullptr, 0, 0, nullptr));
         }
         while (kafka->outq_len() > 0) kafka->poll(100); // until Kafka has acknowledged them all
-        if (!records.empty()) reader.commit(records.last_end());
+        if (!records.empty()) reader.ack_up_to(records.last_end());
     }
 } catch (const spanlog::Error &error) { fail(error.what()); }
 

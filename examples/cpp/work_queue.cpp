@@ -15,12 +15,12 @@ int main(int argc, char **argv) try {
         for (;;) {
             const auto records = reader.pop(std::chrono::milliseconds(-1), 100);
             for (const auto record : records) {
-                if (record.payload().empty()) {     // the end marker that is pushed below
-                    reader.commit(record.end());
+                if (record.body().empty()) {     // the end marker that is pushed below
+                    reader.ack_up_to(record.end());
                     return;
                 }
-                std::cout << "done " << record.number() << ": " << record.payload() << '\n';
-                reader.commit(record.end());        // otherwise it is popped again
+                std::cout << "done " << record.number() << ": " << record.body() << '\n';
+                reader.ack_up_to(record.end());        // otherwise it is popped again
             }
         }
     });

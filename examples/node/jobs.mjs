@@ -6,7 +6,7 @@
 import { Worker, open } from 'spanlog';
 
 const store = open(process.argv[2] ?? 'jobs-store');
-const jobs = await store.cursor('workers', 'jobs', { maxAttempts: 3 });
+const jobs = await store.cursor('jobs', 'workers', { maxAttempts: 3 });
 
 async function run(job) {
   const text = job.text();

@@ -1,7 +1,8 @@
 // A queue between two threads of a program: `node queue.mjs [DIRECTORY] [COUNT]`.
 //
 // The main thread pushes measurements faster than the worker thread processes them. The queue keeps
-// them on disk, within a fixed budget. After a crash, the worker continues at its last commit.
+// them on disk, within a fixed budget. After a crash, the worker continues at its last
+// acknowledgement.
 
 import { Worker, isMainThread, workerData } from 'node:worker_threads';
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -37,7 +38,7 @@ async function consume({ token, count }) {
     const records = await reader.popMany({ maxRecords: 50 });
     for (const record of records) sum += JSON.parse(record.text()).load;
     processed += records.length;
-    reader.commit(records.at(-1)); // and all records before it
+    reader.ackUpTo(records.at(-1)); // and all records before it
     await nextTurn();
   }
   console.log(`processed ${processed} records, average load ${(sum / processed).toFixed(1)}`);

@@ -11,7 +11,7 @@ import { Worker, open } from 'spanlog';
 const [root, url] = process.argv.slice(2);
 const store = open(root);
 // After the last attempt, some hours later, a webhook is moved to the topic %DLQ%sender.
-const hooks = await store.cursor('sender', 'hooks', { maxAttempts: 20 });
+const hooks = await store.cursor('hooks', 'sender', { maxAttempts: 20 });
 
 async function send({ body, properties }, signal) {
   const headers = { 'content-type': 'application/json', 'webhook-id': properties.id };

@@ -4,7 +4,7 @@ import { createServer } from 'node:http';
 import { Worker, open } from 'spanlog';
 
 const store = open('mails', { shared: true });
-const jobs = await store.cursor('mailer', 'mails');
+const jobs = await store.cursor('mails', 'mailer');
 const server = createServer((request, response) => {
   jobs.put({ to: request.url.slice(1) });
   response.writeHead(202).end();

@@ -24,7 +24,7 @@ async def produce(queue: spanlog.Queue) -> None:
 async def consume(reader: spanlog.QueueReader) -> None:
     async for record in spanlog.aio.records(reader):
         print(int(record.body))
-        reader.commit(record)
+        reader.ack_up_to(record)
         if int(record.body) == COUNT - 1:
             return
 

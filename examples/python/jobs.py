@@ -17,7 +17,7 @@ def square(job: spanlog.Message) -> None:
 
 
 with spanlog.open(sys.argv[1]) as store:
-    jobs = store.cursor("workers", "jobs", max_attempts=3)
+    jobs = store.cursor("jobs", "workers", max_attempts=3)
     for number in ("1", "2", "three", "4"):
         jobs.put(number)
     # Without `until_idle`, it waits for more jobs until SIGINT or SIGTERM.

@@ -59,10 +59,10 @@ fn consume(queue: &Queue, is_growing: &AtomicBool) -> Result<()> {
             return Ok(());
         };
         for popped in batch.iter() {
-            assert!(popped.payload == record(number), "unexpected content of record {number}");
+            assert!(popped.body == record(number), "unexpected content of record {number}");
             number += 1;
         }
-        queue.commit(end)?;
+        queue.ack_up_to(end)?;
         while is_growing.load(Ordering::Acquire) && queue.stat()?.records < 3 * (number - first) {
             thread::sleep(Duration::from_millis(2));
         }
@@ -75,8 +75,11 @@ fn report(what: &str, queue: &Queue) -> spanlog::Result<()> {
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or("?");
     let files = stat.segments * stat.segment_size / MIB;
     let pushed = stat.pushed;
-    let committed = stat.pushed - stat.records;
-    print!("{what}: pushed {pushed}, committed {committed}, {} MiB pending", stat.bytes / MIB);
+    let acknowledged = stat.pushed - stat.records;
+    print!(
+        "{what}: pushed {pushed}, acknowledged {acknowledged}, {} MiB pending",
+        stat.bytes / MIB
+    );
     println!(" in {files} MiB of files; resident {}", resident.trim());
     Ok(())
 }

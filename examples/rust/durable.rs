@@ -17,7 +17,7 @@ fn main() -> Result<()> {
     let store = Store::open(&root, Options::new().durability(Durability::Group))?;
     let bodies: Vec<String> = (0..100).map(|number| format!("entry {number}")).collect();
     let batch: Vec<_> = bodies.iter().map(|b| Message::new("audit", 0, b.as_bytes())).collect();
-    let receipt = store.append_batch(&batch)?;
+    let receipt = store.append_many(&batch)?;
     println!("messages up to {} are durable", receipt.queue_offset + (batch.len() as u64 - 1));
     store.close()
 }

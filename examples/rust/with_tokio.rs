@@ -34,8 +34,8 @@ async fn forward(queue: &Queue, store: &Store) -> Result {
     while count < COUNT {
         ready.readable().await?.clear_ready();
         while let Some(record) = reader.pop(Duration::ZERO)? {
-            store.append(&Message::new("numbers", 0, record.payload.trim_ascii()))?;
-            reader.commit(record.end)?;
+            store.append(&Message::new("numbers", 0, record.body.trim_ascii()))?;
+            reader.ack_up_to(record.end)?;
             count += 1;
         }
         reader.clear_event()?;

@@ -140,27 +140,27 @@ pub extern "C" fn spanlog_store_append_durable(
 /// their topics or queues differ.
 #[must_use]
 #[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_append_batch(
+pub extern "C" fn spanlog_store_append_many(
     store: *mut spanlog_store,
     messages: In<'_, spanlog_message<'_>>,
     count: usize,
     receipt: Out<'_, spanlog_receipt>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || append_many(store, messages, count, receipt, Store::append_batch))
+    call(error, || append_many(store, messages, count, receipt, Store::append_many))
 }
 
-/// Like spanlog_store_append_batch(), but always waits until the messages are durable.
+/// Like spanlog_store_append_many(), but always waits until the messages are durable.
 ///
-/// Errors: as spanlog_store_append_batch() with group durability.
+/// Errors: as spanlog_store_append_many() with group durability.
 #[must_use]
 #[unsafe(no_mangle)]
-pub extern "C" fn spanlog_store_append_batch_durable(
+pub extern "C" fn spanlog_store_append_many_durable(
     store: *mut spanlog_store,
     messages: In<'_, spanlog_message<'_>>,
     count: usize,
     receipt: Out<'_, spanlog_receipt>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || append_many(store, messages, count, receipt, Store::append_batch_durable))
+    call(error, || append_many(store, messages, count, receipt, Store::append_many_durable))
 }

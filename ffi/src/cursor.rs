@@ -24,7 +24,7 @@ use crate::wait::{spanlog_watch, timeout};
 /// its handle is closed or the process is killed.
 ///
 /// An acknowledgement survives a kill of the process when the call returns, and a power failure
-/// after spanlog_cursor_commit(). Closing the cursor or the store commits too.
+/// after spanlog_cursor_flush(). Closing the cursor or the store flushes too.
 pub struct spanlog_cursor {
     _opaque: [u8; 0],
 }
@@ -125,8 +125,8 @@ fn options(given: In<'_, spanlog_cursor_options<'_>>) -> Result<CursorOptions> {
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_cursor(
     store: *mut spanlog_store,
-    name: In<'_, c_char>,
     topic: In<'_, c_char>,
+    name: In<'_, c_char>,
     options: In<'_, spanlog_cursor_options<'_>>,
     cursor: Out<'_, *mut spanlog_cursor>,
     error: Out<'_, *mut spanlog_error>,
@@ -134,21 +134,21 @@ pub extern "C" fn spanlog_store_cursor(
     call(error, || {
         let out = cursor.required("cursor")?;
         let open = self::store(store)?;
-        let name = name.text("name")?;
         let topic = topic.text("topic")?;
-        let cursor = open.store().cursor(name, topic, self::options(options)?)?;
+        let name = name.text("name")?;
+        let cursor = open.store().cursor(topic, name, self::options(options)?)?;
         out.write(CURSORS.put(Box::new(cursor))?);
         Ok(())
     })
 }
 
-/// Commits and closes the cursor, and frees the handle. Messages that this handle received and did
+/// Flushes and closes the cursor, and frees the handle. Messages that this handle received and did
 /// not acknowledge are delivered again at once. Does nothing if `cursor` is NULL. If the store is
-/// already closed, it has committed the cursor.
+/// already closed, it has flushed the cursor.
 ///
 /// Calls that wait in other threads return SPANLOG_STATUS_CLOSED within 100 ms.
 ///
-/// Errors: SPANLOG_STATUS_IO or SPANLOG_STATUS_FULL if the commit fails. The cursor is closed
+/// Errors: SPANLOG_STATUS_IO or SPANLOG_STATUS_FULL if the flush fails. The cursor is closed
 /// nevertheless.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_cursor_close(
@@ -312,11 +312,11 @@ pub extern "C" fn spanlog_cursor_dead_letter(
 /// repeated.
 #[must_use]
 #[unsafe(no_mangle)]
-pub extern "C" fn spanlog_cursor_commit(
+pub extern "C" fn spanlog_cursor_flush(
     cursor: *mut spanlog_cursor,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || self::cursor(cursor)?.commit())
+    call(error, || self::cursor(cursor)?.flush())
 }
 
 /// Where a cursor continues, for spanlog_seek.
@@ -364,7 +364,7 @@ pub fn seek(given: In<'_, spanlog_seek>) -> Result<Seek> {
 }
 
 /// Moves the cursor. It forgets the messages that were delivered and not acknowledged. The new
-/// position is durable after the next commit.
+/// position is durable after the next flush.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_GONE: retention deleted the offset. spanlog_error_limit() returns the first one

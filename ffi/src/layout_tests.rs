@@ -78,7 +78,7 @@ fn layouts() -> Vec<Layout> {
         spanlog_delivered { message, lease, attempt, reserved }
         spanlog_missed_range { from, to, queue, reserved }
         spanlog_failure { text, path, offset, queue, status }
-        spanlog_record { payload, position, end, number }
+        spanlog_record { body, position, end, number }
     }
 }
 

@@ -26,9 +26,9 @@ pub struct spanlog_message<'a> {
     pub struct_size: usize,
     /// The topic: 1 to 255 ASCII letters, digits, '%', '|', '_' and '-'.
     pub topic: In<'a, c_char>,
-    /// The payload. It may be empty.
+    /// The body. It may be empty.
     pub body: In<'a, c_void>,
-    /// Length of the payload, in bytes.
+    /// Length of the body, in bytes.
     pub body_len: usize,
     /// The tags, by which consumers filter messages, or NULL.
     pub tags: In<'a, c_char>,

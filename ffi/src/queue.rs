@@ -16,8 +16,8 @@ use crate::status::spanlog_status;
 /// A persistent queue of records with a fixed budget of memory and disk space.
 ///
 /// Records are pushed at the end and popped in order by named readers, each with its own position.
-/// A record is kept until every reader has committed it. If there is no reader yet, all records are
-/// kept. Pushes from several threads run one at a time.
+/// A record is kept until every reader has acknowledged it. If there is no reader yet, all records
+/// are kept. Pushes from several threads run one at a time.
 pub struct spanlog_queue {
     _opaque: [u8; 0],
 }
@@ -99,16 +99,16 @@ pub extern "C" fn spanlog_queue_close(
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_queue_push(
     queue: *mut spanlog_queue,
-    payload: In<'_, c_void>,
-    payload_len: usize,
+    body: In<'_, c_void>,
+    body_len: usize,
     end: Out<'_, u64>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
         let open = self::queue(queue)?;
-        // SAFETY: `payload_len` is the length of `payload`.
-        let payload = unsafe { payload.bytes(payload_len, "payload") }?;
-        end.write(open.push(payload)?.get());
+        // SAFETY: `body_len` is the length of `body`.
+        let body = unsafe { body.bytes(body_len, "body") }?;
+        end.write(open.push(body)?.get());
         Ok(())
     })
 }
@@ -121,26 +121,26 @@ pub extern "C" fn spanlog_queue_push(
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_queue_push_many(
     queue: *mut spanlog_queue,
-    payloads: In<'_, spanlog_bytes>,
+    bodies: In<'_, spanlog_bytes>,
     count: usize,
     end: Out<'_, u64>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
         let open = self::queue(queue)?;
-        // SAFETY: `count` is the length of `payloads`.
-        let given = unsafe { payloads.array(count, "payloads") }?;
-        let mut payloads: SmallVec<[&[u8]; 32]> = SmallVec::with_capacity(given.len());
-        for payload in given {
-            // SAFETY: C code passes valid payloads.
-            payloads.push(unsafe { payload.get("a payload") }?);
+        // SAFETY: `count` is the length of `bodies`.
+        let given = unsafe { bodies.array(count, "bodies") }?;
+        let mut bodies: SmallVec<[&[u8]; 32]> = SmallVec::with_capacity(given.len());
+        for body in given {
+            // SAFETY: C code passes valid bodies.
+            bodies.push(unsafe { body.get("a body") }?);
         }
-        end.write(open.push_many(&payloads)?.get());
+        end.write(open.push_many(&bodies)?.get());
         Ok(())
     })
 }
 
-/// Makes all records pushed and all commits made before the call durable.
+/// Makes all records pushed and all acknowledgements made before the call durable.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_IO, SPANLOG_STATUS_FULL: the flush failed. Pushes and flushes then fail with
@@ -173,8 +173,8 @@ pub extern "C" fn spanlog_queue_remove_reader(
 }
 
 /// Does the work of the background threads that is due: preallocates a segment, and flushes records
-/// and commits. For queues opened with `background` off. Writes to `next_ms` when to call this
-/// again, like spanlog_store_run().
+/// and acknowledgements. For queues opened with `background` off. Writes to `next_ms` when to call
+/// this again, like spanlog_store_run().
 ///
 /// Errors: SPANLOG_STATUS_INVALID if the queue has background threads. Otherwise any error of a
 /// flush.

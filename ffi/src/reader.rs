@@ -18,15 +18,15 @@ use crate::wait::timeout;
 /// A named reader of a record queue. It pops records in the order in which they were pushed. Free
 /// the handle with spanlog_reader_free().
 ///
-/// Records that were popped but not committed are delivered again after spanlog_reader_rewind() and
-/// after the queue is reopened. All handles of the same name share one position. A handle can
+/// Records that were popped but not acknowledged are delivered again after spanlog_reader_rewind()
+/// and after the queue is reopened. All handles of the same name share one position. A handle can
 /// outlive the queue; its calls then fail with SPANLOG_STATUS_CLOSED.
 pub struct spanlog_reader {
     _opaque: [u8; 0],
 }
 
 /// Records that were popped together. Free them with spanlog_records_free(): until then their
-/// payloads stay valid, even after the records were committed and after the queue was closed, and
+/// bodies stay valid, even after the records were acknowledged and after the queue was closed, and
 /// the segment files in use count against the capacity of the queue.
 pub struct spanlog_records {
     _opaque: [u8; 0],
@@ -43,12 +43,12 @@ fn reader(handle: *const spanlog_reader) -> Result<Held<'static, Box<QueueReader
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_record {
-    /// The payload.
-    pub payload: spanlog_bytes,
+    /// The body.
+    pub body: spanlog_bytes,
     /// Position of the start of the record, in bytes.
     pub position: u64,
-    /// Position of the end of the record, in bytes. Pass it to spanlog_reader_commit() to commit
-    /// all records up to this one.
+    /// Position of the end of the record, in bytes. Pass it to spanlog_reader_ack_up_to() to
+    /// acknowledge all records up to this one.
     pub end: u64,
     /// Number of the record in the queue, from 0.
     pub number: u64,
@@ -57,7 +57,7 @@ pub struct spanlog_record {
 impl From<QueueRecord<&[u8]>> for spanlog_record {
     fn from(record: QueueRecord<&[u8]>) -> Self {
         Self {
-            payload: spanlog_bytes::new(record.payload),
+            body: spanlog_bytes::new(record.body),
             position: record.position.get(),
             end: record.end.get(),
             number: record.number,
@@ -72,7 +72,7 @@ struct Popped {
     _peeked: Option<QueueRecord>,
 }
 
-// SAFETY: the rows point to payloads that do not change.
+// SAFETY: the rows point to bodies that do not change.
 unsafe impl Send for Popped {}
 // SAFETY: as for `Send`.
 unsafe impl Sync for Popped {}
@@ -86,8 +86,8 @@ impl From<QueueBatch> for Popped {
 
 impl From<QueueRecord> for Popped {
     fn from(record: QueueRecord) -> Self {
-        let QueueRecord { position, end, number, ref payload } = record;
-        let row = QueueRecord { position, end, number, payload: &payload[..] }.into();
+        let QueueRecord { position, end, number, ref body } = record;
+        let row = QueueRecord { position, end, number, body: &body[..] }.into();
         Self { rows: vec![row], _batch: QueueBatch::default(), _peeked: Some(record) }
     }
 }
@@ -130,7 +130,7 @@ pub extern "C" fn spanlog_queue_reader(
     })
 }
 
-/// Pops up to `max_records` records (0 for 256) with up to `max_bytes` bytes of payload (0 for 1
+/// Pops up to `max_records` records (0 for 256) with up to `max_bytes` bytes of body (0 for 1
 /// MiB), but at least one. If there is none, waits for one until `timeout_ms` elapses, and then
 /// returns SPANLOG_STATUS_TIMEOUT and NULL for the records. 0 checks without waiting, a negative
 /// number waits forever.
@@ -139,7 +139,7 @@ pub extern "C" fn spanlog_queue_reader(
 /// - SPANLOG_STATUS_GONE: the queue was full and dropped records that this call would have popped.
 ///   spanlog_error_range() returns the dropped range; the next call continues after it. Each range
 ///   is reported once. After the queue is reopened it is reported again, unless the reader has
-///   committed a later record.
+///   acknowledged a later record.
 /// - SPANLOG_STATUS_CORRUPT: there is no valid record at the reader's position. See
 ///   spanlog_reader_skip_damaged().
 /// - SPANLOG_STATUS_OFFLINE: the segment file of the next record is missing.
@@ -210,28 +210,28 @@ pub extern "C" fn spanlog_reader_peek(
     })
 }
 
-/// Commits all records up to `end`: the `end` of a popped record. They are not delivered again, and
-/// their space can be reused.
+/// Acknowledges all records up to `end`: the `end` of a popped record. They are not delivered
+/// again, and their space can be reused.
 ///
-/// A commit survives a crash of the process immediately, and a power loss once the queue was
-/// flushed. Committing the same records again does nothing.
+/// An acknowledgement survives a crash of the process immediately, and a power loss once the queue
+/// was flushed. Acknowledging the same records again does nothing.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_INVALID: no popped record ends at `end`.
-/// - SPANLOG_STATUS_FULL, SPANLOG_STATUS_IO: the commit cannot be saved. It is effective until the
-///   queue is reopened.
+/// - SPANLOG_STATUS_FULL, SPANLOG_STATUS_IO: the acknowledgement cannot be saved. It is effective
+///   until the queue is reopened.
 #[must_use]
 #[unsafe(no_mangle)]
-pub extern "C" fn spanlog_reader_commit(
+pub extern "C" fn spanlog_reader_ack_up_to(
     reader: *mut spanlog_reader,
     end: u64,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
-    call(error, || self::reader(reader)?.commit(Position::new(end)))
+    call(error, || self::reader(reader)?.ack_up_to(Position::new(end)))
 }
 
-/// Moves back to the first uncommitted record. If records from there on were dropped, the next pop
-/// returns SPANLOG_STATUS_GONE.
+/// Moves back to the first unacknowledged record. If records from there on were dropped, the next
+/// pop returns SPANLOG_STATUS_GONE.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_reader_rewind(
     reader: *mut spanlog_reader,
@@ -313,7 +313,7 @@ pub extern "C" fn spanlog_reader_clear_event(
 }
 
 /// Frees the handle of a reader. Does nothing if it is NULL or already freed. The queue keeps the
-/// reader's uncommitted records until spanlog_queue_remove_reader().
+/// reader's unacknowledged records until spanlog_queue_remove_reader().
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_reader_free(reader: *mut spanlog_reader) {
     call_or((), || READERS.take(reader).ok().map(drop));

@@ -19,7 +19,7 @@ use crate::status::spanlog_status;
 pub struct spanlog_message_view {
     /// The topic.
     pub topic: spanlog_bytes,
-    /// The payload, decompressed if the producer compressed it. If that fails, `data` is NULL and
+    /// The body, decompressed if the producer compressed it. If that fails, `data` is NULL and
     /// `body_status` is the reason.
     pub body: spanlog_bytes,
     /// The body as stored: still compressed if the producer compressed it.
@@ -52,7 +52,7 @@ pub struct spanlog_message_view {
     pub sys_flag: i32,
     /// How many times the message was sent back for redelivery.
     pub reconsume_times: i32,
-    /// SPANLOG_STATUS_OK if `body` is the payload. SPANLOG_STATUS_CORRUPT if the body cannot be
+    /// SPANLOG_STATUS_OK if `body` is the body. SPANLOG_STATUS_CORRUPT if the body cannot be
     /// decompressed or its decompressed length exceeds 64 MiB. SPANLOG_STATUS_TOO_LARGE if earlier
     /// messages in the same result already contain 64 MiB of decompressed bodies: then read the
     /// message with spanlog_store_get().
@@ -68,7 +68,7 @@ unsafe impl Send for spanlog_message_view {}
 unsafe impl Sync for spanlog_message_view {}
 
 impl spanlog_message_view {
-    /// Creates the view of a message, with its payload or the reason why there is none.
+    /// Creates the view of a message, with its body or the reason why there is none.
     pub fn new(
         view: &MessageView<'_>,
         queue_offset: u64,

@@ -253,7 +253,7 @@ pub fn cursors(data: &[u8]) {
 /// Consumes all messages of the cursors in a store.
 fn consume(store: &Store) {
     for name in ["a", "b"] {
-        let Ok(cursor) = store.cursor(name, "orders", CursorOptions::default()) else { continue };
+        let Ok(cursor) = store.cursor("orders", name, CursorOptions::default()) else { continue };
         let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).expect("poll failed");
         for message in delivery.iter() {
             cursor.ack(message.lease()).expect("ack failed");

@@ -122,12 +122,12 @@ static void watch_wakes_threads_and_descriptors(const std::string &folder) {
     closer.join();
 }
 
-static void cursor_destructor_commits(const std::string &folder) {
+static void cursor_destructor_flushes(const std::string &folder) {
     spanlog::Store store(folder + "/cursor", SMALL);
     store.append({"orders", 2, "tea"});
     store.append({"orders", 2, "milk"});
     {
-        auto cursor = store.cursor("billing", "orders");
+        auto cursor = store.cursor("orders", "billing");
         auto watch = cursor.watch();
         const auto delivery = cursor.poll(HANG_TIMEOUT);
         CHECK(delivery.size() == 2 && delivery.missed().empty() && delivery.failures().empty());
@@ -144,11 +144,11 @@ static void cursor_destructor_commits(const std::string &folder) {
             CHECK(error.status() == SPANLOG_STATUS_INVALID);
         }
     }
-    auto cursor = store.cursor("billing", "orders");
+    auto cursor = store.cursor("orders", "billing");
     const auto rest = cursor.poll(std::chrono::milliseconds(0), 1);
     CHECK(rest.size() == 1 && (*rest.begin()).body() == "milk" && (*rest.begin()).attempt() == 2);
     cursor.ack_up_to(2, 2);
-    cursor.commit();
+    cursor.flush();
     spanlog_seek start = SPANLOG_SEEK_INIT;
     start.kind = SPANLOG_SEEK_KIND_START;
     cursor.seek(start);
@@ -171,7 +171,7 @@ static void rejected_jobs_become_dead_letters(const std::string &folder) {
     options.where = "TAGS <> 'sweet'";
     options.hold_age = std::chrono::hours(1);
     options.hold_bytes = 1 << 20;
-    auto cursor = store.cursor("workers", "jobs", options);
+    auto cursor = store.cursor("jobs", "workers", options);
     CHECK(contains(cursor.report(), "\"hold_age_ms\":3600000,\"hold_bytes\":1048576,"));
     const auto delivery = cursor.poll(HANG_TIMEOUT);
     CHECK(delivery.size() == 1 && (*delivery.begin()).body() == "tea");
@@ -188,22 +188,22 @@ static void rejected_jobs_become_dead_letters(const std::string &folder) {
     CHECK(dead.size() == 1 && dead[0].body() == "tea");
     options.ordered = options.keep_leases = true;
     options.visibility = std::chrono::hours(1);
-    const auto leased = store.cursor("broker", "jobs", options).poll(HANG_TIMEOUT);
-    auto broker = store.cursor("broker", "jobs", options);
+    const auto leased = store.cursor("jobs", "broker", options).poll(HANG_TIMEOUT);
+    auto broker = store.cursor("jobs", "broker", options);
     CHECK(leased.size() == 1 && broker.poll(std::chrono::milliseconds(0)).empty());
     broker.dead_letter(*leased.begin());
     CHECK(store.read("%DLQ%broker", 0, 0).size() == 1);
     CHECK(options.raw().ordered == SPANLOG_SWITCH_ON);
     options.visibility = std::chrono::seconds(0);
     try {
-        store.cursor("workers", "jobs", options);
+        store.cursor("jobs", "workers", options);
         FAIL("expected an error");
     } catch (const spanlog::Error &error) {
         CHECK(error.status() == SPANLOG_STATUS_INVALID);
     }
 }
 
-static void uncommitted_records_are_popped_again(const std::string &folder) {
+static void unacknowledged_records_are_popped_again(const std::string &folder) {
     spanlog::Queue queue(folder + "/queue", {"capacity=16MiB"});
     CHECK(!spanlog::Queue::try_open(folder + "/queue"));
     auto reader = queue.reader();
@@ -212,16 +212,16 @@ static void uncommitted_records_are_popped_again(const std::string &folder) {
     const auto end = queue.push("tea");
     CHECK(queue.push({"milk", "sugar"}) > end && poll(&ready, 1, 0) == 1);
     const auto peeked = reader.peek();
-    CHECK(peeked[0].payload() == "tea" && reader.backlog() == 3);
+    CHECK(peeked[0].body() == "tea" && reader.backlog() == 3);
     const auto first = reader.pop(HANG_TIMEOUT, 1);
     CHECK(first.size() == 1 && first[0].end() == end && first[0].number() == 0);
     CHECK(reader.pop(std::chrono::milliseconds(0)).size() == 2);
     reader.clear_event();
     CHECK(poll(&ready, 1, 0) == 0 && reader.peek().empty());
-    reader.commit(end);
+    reader.ack_up_to(end);
     reader.rewind();
     std::string seen;
-    for (const auto record : reader.pop(std::chrono::milliseconds(0))) seen += record.payload();
+    for (const auto record : reader.pop(std::chrono::milliseconds(0))) seen += record.body();
     CHECK(seen == "milksugar" && contains(queue.report("stat"), "\"records\":2,"));
     reader.rewind();
     CHECK(reader.pop(HANG_TIMEOUT).last_end() > end);
@@ -231,7 +231,7 @@ static void uncommitted_records_are_popped_again(const std::string &folder) {
     CHECK(reader.try_pop(std::chrono::seconds(0)).error().status() == SPANLOG_STATUS_CLOSED);
     queue.close();
     CHECK(queue.try_push("x").error().status() == SPANLOG_STATUS_INVALID);
-    CHECK(first[0].payload() == "tea");
+    CHECK(first[0].body() == "tea");
 }
 
 static void lookups_find_messages(const std::string &folder) {
@@ -265,10 +265,10 @@ static void cursors_are_listed_and_deleted(const std::string &folder) {
     spanlog::Store store(folder + "/cursors", SMALL);
     store.append(spanlog::Message("orders", 0, "tea"));
     CHECK(store.report("cursors") == "[]");
-    store.cursor("billing", "orders").close();
+    store.cursor("orders", "billing").close();
     spanlog::CursorOptions at_end;
     at_end.from_end = true;
-    store.cursor("audit", "orders", at_end).close();
+    store.cursor("orders", "audit", at_end).close();
     const auto all = store.report("cursors");
     CHECK(contains(all, "\"audit\"") && contains(all, "\"billing\""));
     store.delete_cursor("orders", "audit");
@@ -297,7 +297,7 @@ static void reports_describe_the_store(const std::string &folder) {
     CHECK(contains(store.report("inspection"), "\"used_bytes\":10,"));
     store.remove_directory(other);
     CHECK(contains(spanlog::Verification(store).report(), "\"records\":2,"));
-    auto cursor = store.cursor("billing", "orders");
+    auto cursor = store.cursor("orders", "billing");
     CHECK(contains(cursor.report(), "\"lag\":{\"messages\":2,"));
     CHECK(!cursor.next_due_ms() && cursor.poll(std::chrono::milliseconds(0)).size() == 2);
     CHECK(cursor.next_due_ms());
@@ -406,9 +406,9 @@ int main(int argc, char **argv) {
     corrupt_compressed_body_throws(argv[1]);
     directories_have_their_own_thresholds(argv[1]);
     watch_wakes_threads_and_descriptors(argv[1]);
-    cursor_destructor_commits(argv[1]);
+    cursor_destructor_flushes(argv[1]);
     rejected_jobs_become_dead_letters(argv[1]);
-    uncommitted_records_are_popped_again(argv[1]);
+    unacknowledged_records_are_popped_again(argv[1]);
     messages_are_delayed_and_prepared(argv[1]);
     lookups_find_messages(argv[1]);
     cursors_are_listed_and_deleted(argv[1]);

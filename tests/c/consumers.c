@@ -99,7 +99,7 @@ spanlog_status open_cursor(spanlog_store *store, const cJSON *step, spanlog_erro
         }
     }
     spanlog_cursor *cursor = NULL;
-    spanlog_status status = spanlog_store_cursor(store, text(step, "name"), text(step, "topic"),
+    spanlog_status status = spanlog_store_cursor(store, text(step, "topic"), text(step, "name"),
                                                  &options, &cursor, error);
     if (status >= 0) *named_handle(cursors, step, "cursor", 1) = cursor;
     return status;
@@ -153,9 +153,9 @@ static spanlog_status lag_of(spanlog_cursor *cursor, cJSON *result, spanlog_erro
 
 int on_cursor(const char *op, const cJSON *step, cJSON *result, spanlog_error **error,
               spanlog_status *status) {
-    static const char *const known[] = {"poll",   "ack",  "ack_up_to", "nack",   "extend",
-                                        "commit", "seek", "lag",       "report", "close_cursor",
-                                        "dead_letter", "release", NULL};
+    static const char *const known[] = {
+        "poll", "ack",    "ack_up_to",    "nack",        "extend",  "flush_cursor", "seek",
+        "lag",  "report", "close_cursor", "dead_letter", "release", NULL};
     if (word(op, known) == INT32_MAX) return 0;
     spanlog_cursor *cursor = *named_handle(cursors, step, "cursor", 0);
     uint32_t queue = (uint32_t)number(step, "queue", 0);
@@ -174,7 +174,7 @@ int on_cursor(const char *op, const cJSON *step, cJSON *result, spanlog_error **
     if (IS("ack_up_to")) {
         *status = spanlog_cursor_ack_up_to(cursor, queue, number(step, "end", 0), error);
     }
-    if (IS("commit")) *status = spanlog_cursor_commit(cursor, error);
+    if (IS("flush_cursor")) *status = spanlog_cursor_flush(cursor, error);
     if (IS("seek")) *status = spanlog_cursor_seek(cursor, &seek, error);
     if (IS("lag")) *status = lag_of(cursor, result, error);
     if (IS("report")) *status = report_cursor(cursor, result, error);
@@ -218,7 +218,7 @@ static void put_records(cJSON *result, spanlog_records *records) {
     const spanlog_record *rows = spanlog_records_all(records, &count);
     for (size_t at = 0; at < count; at++) {
         cJSON *row = cJSON_CreateObject();
-        cJSON_AddItemToObject(row, "body", hex_of(rows[at].payload));
+        cJSON_AddItemToObject(row, "body", hex_of(rows[at].body));
         put_number(row, "number", rows[at].number);
         put_number(row, "position", rows[at].position);
         put_number(row, "end", rows[at].end);
@@ -248,8 +248,8 @@ static spanlog_status on_reader(const char *op, spanlog_queue *queue, const cJSO
     } else if (IS("queue_peek")) {
         status = spanlog_reader_peek(reader, &records, error);
         put_records(result, records);
-    } else if (IS("queue_commit")) {
-        status = spanlog_reader_commit(reader, number(step, "end", 0), error);
+    } else if (IS("queue_ack_up_to")) {
+        status = spanlog_reader_ack_up_to(reader, number(step, "end", 0), error);
     } else if (IS("queue_rewind")) {
         status = spanlog_reader_rewind(reader, error);
     } else if (IS("queue_wait")) {

@@ -28,7 +28,7 @@ static spanlog_cursor *cursor_of(spanlog_store *store, uint64_t visibility_ms) {
     spanlog_cursor_options options = SPANLOG_CURSOR_OPTIONS_INIT;
     options.visibility_ms = visibility_ms;
     spanlog_cursor *cursor = NULL;
-    CHECK_OK(spanlog_store_cursor(store, "billing", "orders", &options, &cursor, &error), error);
+    CHECK_OK(spanlog_store_cursor(store, "orders", "billing", &options, &cursor, &error), error);
     return cursor;
 }
 
@@ -128,10 +128,10 @@ static void filters_are_set_when_a_cursor_is_opened(void) {
     options.tags = "drink || sweet";
     options.where = "price <";
     spanlog_cursor *cursor = NULL;
-    CHECK(spanlog_store_cursor(store, "cheap", "orders", &options, &cursor, NULL) ==
+    CHECK(spanlog_store_cursor(store, "orders", "cheap", &options, &cursor, NULL) ==
           SPANLOG_STATUS_INVALID);
     options.where = "price < 10";
-    CHECK_OK(spanlog_store_cursor(store, "cheap", "orders", &options, &cursor, &error), error);
+    CHECK_OK(spanlog_store_cursor(store, "orders", "cheap", &options, &cursor, &error), error);
     spanlog_read_options filter = SPANLOG_READ_OPTIONS_INIT;
     filter.tags = "drink";
     spanlog_delivery *delivery = NULL;
@@ -146,20 +146,20 @@ static void filters_are_set_when_a_cursor_is_opened(void) {
 }
 
 static void acknowledged_messages_are_not_redelivered(void) {
-    spanlog_store *store = open_in("commit");
+    spanlog_store *store = open_in("flush");
     append(store, 0, "tea");
     append(store, 0, "milk");
     spanlog_cursor *cursor = cursor_of(store, 0);
     CHECK_TEXT(cursor, "tea1 milk1 ");
     CHECK_OK(spanlog_cursor_ack(cursor, &leases[0][0], &error), error);
-    CHECK_OK(spanlog_cursor_commit(cursor, &error), error);
-    /* Closing the store commits its cursors. */
+    CHECK_OK(spanlog_cursor_flush(cursor, &error), error);
+    /* Closing the store flushes its cursors. */
     CHECK_OK(spanlog_cursor_ack(cursor, &leases[0][1], &error), error);
     CHECK_OK(spanlog_store_close(store, &error), error);
     CHECK(spanlog_cursor_ack(cursor, &leases[0][1], NULL) == SPANLOG_STATUS_CLOSED);
     CHECK(spanlog_cursor_close(cursor, NULL) == SPANLOG_STATUS_OK);
     CHECK(spanlog_cursor_close(cursor, NULL) == SPANLOG_STATUS_CLOSED);
-    store = open_in("commit");
+    store = open_in("flush");
     cursor = cursor_of(store, 0);
     append(store, 0, "sugar");
     CHECK_TEXT(cursor, "sugar1 ");
@@ -211,7 +211,7 @@ static void cursors_are_listed_and_deleted(void) {
     CHECK_OK(spanlog_cursor_report(cursor, &report, &error), error);
     CHECK(contains(report, "{\"queue\":2,\"acknowledged\":1,"));
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
-    CHECK_OK(spanlog_store_cursor(store, "audit", "orders", NULL, &cursor, &error), error);
+    CHECK_OK(spanlog_store_cursor(store, "orders", "audit", NULL, &cursor, &error), error);
     CHECK_OK(spanlog_store_report(store, "cursors", &report, &error), error);
     CHECK(contains(report, "\"name\":\"audit\",\"is_open\":true,"
                            "\"hold_age_ms\":null,\"hold_bytes\":null,\"visibility_ms\":30000,"
@@ -249,7 +249,7 @@ static void deleted_messages_are_reported_once(void) {
     spanlog_cursor_options options = SPANLOG_CURSOR_OPTIONS_INIT;
     options.hold_bytes = SPANLOG_ZERO;
     spanlog_cursor *cursor = NULL;
-    CHECK_OK(spanlog_store_cursor(store, "billing", "orders", &options, &cursor, &error), error);
+    CHECK_OK(spanlog_store_cursor(store, "orders", "billing", &options, &cursor, &error), error);
     char body[1000];
     memset(body, 'x', sizeof(body));
     body[sizeof(body) - 1] = '\0';

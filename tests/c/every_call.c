@@ -79,8 +79,8 @@ static void call_with_null(void) {
     check("spanlog_store_destroy", spanlog_store_destroy(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_append", spanlog_store_append(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_append_durable", spanlog_store_append_durable(NULL, NULL, NULL, &error), ANY_ERROR);
-    check("spanlog_store_append_batch", spanlog_store_append_batch(NULL, NULL, 0, NULL, &error), ANY_ERROR);
-    check("spanlog_store_append_batch_durable", spanlog_store_append_batch_durable(NULL, NULL, 0, NULL, &error), ANY_ERROR);
+    check("spanlog_store_append_many", spanlog_store_append_many(NULL, NULL, 0, NULL, &error), ANY_ERROR);
+    check("spanlog_store_append_many_durable", spanlog_store_append_many_durable(NULL, NULL, 0, NULL, &error), ANY_ERROR);
     check("spanlog_store_read", spanlog_store_read(NULL, NULL, 0, 0, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_store_bounds", spanlog_store_bounds(NULL, NULL, 0, NULL, &error), ANY_ERROR);
     (void)spanlog_batch_messages(NULL, NULL);
@@ -102,7 +102,7 @@ static void call_with_null(void) {
     (void)spanlog_records_all(NULL, NULL);
     spanlog_records_free(NULL);
     check("spanlog_reader_peek", spanlog_reader_peek(NULL, NULL, &error), ANY_ERROR);
-    check("spanlog_reader_commit", spanlog_reader_commit(NULL, 0, &error), ANY_ERROR);
+    check("spanlog_reader_ack_up_to", spanlog_reader_ack_up_to(NULL, 0, &error), ANY_ERROR);
     check("spanlog_reader_rewind", spanlog_reader_rewind(NULL, &error), ANY_ERROR);
     check("spanlog_reader_backlog", spanlog_reader_backlog(NULL, NULL, NULL, &error), ANY_ERROR);
     check("spanlog_reader_skip_damaged", spanlog_reader_skip_damaged(NULL, NULL, NULL, &error), ANY_ERROR);
@@ -118,7 +118,7 @@ static void call_with_null(void) {
     check("spanlog_cursor_release", spanlog_cursor_release(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_cursor_extend", spanlog_cursor_extend(NULL, NULL, 0, &error), ANY_ERROR);
     check("spanlog_cursor_dead_letter", spanlog_cursor_dead_letter(NULL, NULL, NULL, &error), ANY_ERROR);
-    check("spanlog_cursor_commit", spanlog_cursor_commit(NULL, &error), ANY_ERROR);
+    check("spanlog_cursor_flush", spanlog_cursor_flush(NULL, &error), ANY_ERROR);
     check("spanlog_cursor_seek", spanlog_cursor_seek(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_cursor_lag", spanlog_cursor_lag(NULL, NULL, &error), ANY_ERROR);
     check("spanlog_cursor_watch", spanlog_cursor_watch(NULL, NULL, &error), ANY_ERROR);
@@ -205,8 +205,8 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_store_close", spanlog_store_close(freed.store, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_append", spanlog_store_append(freed.store, &spanlog_message_1, &spanlog_receipt_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_append_durable", spanlog_store_append_durable(freed.store, &spanlog_message_1, &spanlog_receipt_1, &error), SPANLOG_STATUS_CLOSED);
-    check("spanlog_store_append_batch", spanlog_store_append_batch(freed.store, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_CLOSED);
-    check("spanlog_store_append_batch_durable", spanlog_store_append_batch_durable(freed.store, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_append_many", spanlog_store_append_many(freed.store, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_store_append_many_durable", spanlog_store_append_many_durable(freed.store, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_read", spanlog_store_read(freed.store, "t", 1, 1, &spanlog_read_options_1, &spanlog_batch_2, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_store_bounds", spanlog_store_bounds(freed.store, "t", 1, &spanlog_bounds_1, &error), SPANLOG_STATUS_CLOSED);
     (void)spanlog_batch_messages(freed.batch, &size_t_1);
@@ -225,7 +225,7 @@ static void call_with_freed_handles(struct handles freed) {
     (void)spanlog_records_all(freed.records, &size_t_1);
     spanlog_records_free(freed.records);
     check("spanlog_reader_peek", spanlog_reader_peek(freed.reader, &spanlog_records_2, &error), SPANLOG_STATUS_CLOSED);
-    check("spanlog_reader_commit", spanlog_reader_commit(freed.reader, 1, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_reader_ack_up_to", spanlog_reader_ack_up_to(freed.reader, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_reader_rewind", spanlog_reader_rewind(freed.reader, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_reader_backlog", spanlog_reader_backlog(freed.reader, &uint64_t_1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_reader_skip_damaged", spanlog_reader_skip_damaged(freed.reader, &uint64_t_1, &uint64_t_1, &error), SPANLOG_STATUS_CLOSED);
@@ -241,7 +241,7 @@ static void call_with_freed_handles(struct handles freed) {
     check("spanlog_cursor_release", spanlog_cursor_release(freed.cursor, &spanlog_lease_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_extend", spanlog_cursor_extend(freed.cursor, &spanlog_lease_1, 1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_dead_letter", spanlog_cursor_dead_letter(freed.cursor, &spanlog_lease_1, "t", &error), SPANLOG_STATUS_CLOSED);
-    check("spanlog_cursor_commit", spanlog_cursor_commit(freed.cursor, &error), SPANLOG_STATUS_CLOSED);
+    check("spanlog_cursor_flush", spanlog_cursor_flush(freed.cursor, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_seek", spanlog_cursor_seek(freed.cursor, &spanlog_seek_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_lag", spanlog_cursor_lag(freed.cursor, &spanlog_lag_1, &error), SPANLOG_STATUS_CLOSED);
     check("spanlog_cursor_watch", spanlog_cursor_watch(freed.cursor, &spanlog_watch_2, &error), SPANLOG_STATUS_CLOSED);
@@ -324,8 +324,8 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_store_close", spanlog_store_close((void *)handles.batch, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_append", spanlog_store_append((void *)handles.batch, &spanlog_message_1, &spanlog_receipt_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_append_durable", spanlog_store_append_durable((void *)handles.batch, &spanlog_message_1, &spanlog_receipt_1, &error), SPANLOG_STATUS_INVALID);
-    check("spanlog_store_append_batch", spanlog_store_append_batch((void *)handles.batch, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_INVALID);
-    check("spanlog_store_append_batch_durable", spanlog_store_append_batch_durable((void *)handles.batch, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_append_many", spanlog_store_append_many((void *)handles.batch, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_store_append_many_durable", spanlog_store_append_many_durable((void *)handles.batch, &spanlog_message_1, 1, &spanlog_receipt_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_read", spanlog_store_read((void *)handles.batch, "t", 1, 1, &spanlog_read_options_1, &spanlog_batch_2, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_store_bounds", spanlog_store_bounds((void *)handles.batch, "t", 1, &spanlog_bounds_1, &error), SPANLOG_STATUS_INVALID);
     (void)spanlog_batch_messages((void *)handles.store, &size_t_1);
@@ -344,7 +344,7 @@ static void call_with_wrong_handles(struct handles handles) {
     (void)spanlog_records_all((void *)handles.store, &size_t_1);
     spanlog_records_free((void *)handles.store);
     check("spanlog_reader_peek", spanlog_reader_peek((void *)handles.store, &spanlog_records_2, &error), SPANLOG_STATUS_INVALID);
-    check("spanlog_reader_commit", spanlog_reader_commit((void *)handles.store, 1, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_reader_ack_up_to", spanlog_reader_ack_up_to((void *)handles.store, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_reader_rewind", spanlog_reader_rewind((void *)handles.store, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_reader_backlog", spanlog_reader_backlog((void *)handles.store, &uint64_t_1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_reader_skip_damaged", spanlog_reader_skip_damaged((void *)handles.store, &uint64_t_1, &uint64_t_1, &error), SPANLOG_STATUS_INVALID);
@@ -360,7 +360,7 @@ static void call_with_wrong_handles(struct handles handles) {
     check("spanlog_cursor_release", spanlog_cursor_release((void *)handles.store, &spanlog_lease_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_extend", spanlog_cursor_extend((void *)handles.store, &spanlog_lease_1, 1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_dead_letter", spanlog_cursor_dead_letter((void *)handles.store, &spanlog_lease_1, "t", &error), SPANLOG_STATUS_INVALID);
-    check("spanlog_cursor_commit", spanlog_cursor_commit((void *)handles.store, &error), SPANLOG_STATUS_INVALID);
+    check("spanlog_cursor_flush", spanlog_cursor_flush((void *)handles.store, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_seek", spanlog_cursor_seek((void *)handles.store, &spanlog_seek_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_lag", spanlog_cursor_lag((void *)handles.store, &spanlog_lag_1, &error), SPANLOG_STATUS_INVALID);
     check("spanlog_cursor_watch", spanlog_cursor_watch((void *)handles.store, &spanlog_watch_2, &error), SPANLOG_STATUS_INVALID);
@@ -441,8 +441,8 @@ static void call_with_handles_only(struct handles handles) {
     (void)spanlog_error_is_fatal(handles.error);
     check("spanlog_store_append", spanlog_store_append(handles.store, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_append_durable", spanlog_store_append_durable(handles.store, NULL, NULL, &error), ANY_STATUS);
-    check("spanlog_store_append_batch", spanlog_store_append_batch(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
-    check("spanlog_store_append_batch_durable", spanlog_store_append_batch_durable(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
+    check("spanlog_store_append_many", spanlog_store_append_many(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
+    check("spanlog_store_append_many_durable", spanlog_store_append_many_durable(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
     check("spanlog_store_read", spanlog_store_read(handles.store, NULL, 0, 0, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_store_bounds", spanlog_store_bounds(handles.store, NULL, 0, NULL, &error), ANY_STATUS);
     (void)spanlog_batch_messages(handles.batch, NULL);
@@ -458,7 +458,7 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_reader_pop", spanlog_reader_pop(handles.reader, 0, 0, 0, NULL, &error), ANY_STATUS);
     (void)spanlog_records_all(handles.records, NULL);
     check("spanlog_reader_peek", spanlog_reader_peek(handles.reader, NULL, &error), ANY_STATUS);
-    check("spanlog_reader_commit", spanlog_reader_commit(handles.reader, 0, &error), ANY_STATUS);
+    check("spanlog_reader_ack_up_to", spanlog_reader_ack_up_to(handles.reader, 0, &error), ANY_STATUS);
     check("spanlog_reader_rewind", spanlog_reader_rewind(handles.reader, &error), ANY_STATUS);
     check("spanlog_reader_backlog", spanlog_reader_backlog(handles.reader, NULL, NULL, &error), ANY_STATUS);
     check("spanlog_reader_skip_damaged", spanlog_reader_skip_damaged(handles.reader, NULL, NULL, &error), ANY_STATUS);
@@ -472,7 +472,7 @@ static void call_with_handles_only(struct handles handles) {
     check("spanlog_cursor_release", spanlog_cursor_release(handles.cursor, NULL, &error), ANY_STATUS);
     check("spanlog_cursor_extend", spanlog_cursor_extend(handles.cursor, NULL, 0, &error), ANY_STATUS);
     check("spanlog_cursor_dead_letter", spanlog_cursor_dead_letter(handles.cursor, NULL, NULL, &error), ANY_STATUS);
-    check("spanlog_cursor_commit", spanlog_cursor_commit(handles.cursor, &error), ANY_STATUS);
+    check("spanlog_cursor_flush", spanlog_cursor_flush(handles.cursor, &error), ANY_STATUS);
     check("spanlog_cursor_seek", spanlog_cursor_seek(handles.cursor, NULL, &error), ANY_STATUS);
     check("spanlog_cursor_lag", spanlog_cursor_lag(handles.cursor, NULL, &error), ANY_STATUS);
     check("spanlog_cursor_watch", spanlog_cursor_watch(handles.cursor, NULL, &error), ANY_STATUS);
@@ -549,7 +549,7 @@ static struct handles create_handles(int argc, char **argv) {
     CHECK(spanlog_store_watch(all.store, NULL, 0, &all.watch, NULL) == SPANLOG_STATUS_OK);
     CHECK(spanlog_store_verify(all.store, &all.verification, NULL) == SPANLOG_STATUS_OK);
     CHECK(spanlog_store_append(all.store, &message, NULL, NULL) == SPANLOG_STATUS_OK);
-    CHECK(spanlog_store_cursor(all.store, "c", "t", NULL, &all.cursor, NULL) == 0);
+    CHECK(spanlog_store_cursor(all.store, "t", "c", NULL, &all.cursor, NULL) == 0);
     CHECK(spanlog_cursor_poll(all.cursor, NULL, 0, &all.delivery, NULL) == SPANLOG_STATUS_OK);
     CHECK(spanlog_queue_open(root, NULL, &all.queue, NULL) == SPANLOG_STATUS_OK);
     CHECK(spanlog_queue_push(all.queue, "x", 1, NULL, NULL) == SPANLOG_STATUS_OK);

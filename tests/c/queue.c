@@ -46,8 +46,8 @@ static const char *popped(spanlog_reader *reader, size_t most, uint64_t *end) {
     const spanlog_record *rows = spanlog_records_all(records, &count);
     text[0] = '\0';
     for (size_t at = 0; at < count; at++) {
-        len += (size_t)snprintf(text + len, sizeof(text) - len, "%.*s ", (int)rows[at].payload.len,
-                                rows[at].payload.data);
+        len += (size_t)snprintf(text + len, sizeof(text) - len, "%.*s ", (int)rows[at].body.len,
+                                rows[at].body.data);
     }
     if (count > 0 && end != NULL) *end = rows[count - 1].end;
     spanlog_records_free(records);
@@ -60,8 +60,8 @@ static const char *popped(spanlog_reader *reader, size_t most, uint64_t *end) {
         if (strcmp(text_, expected) != 0) FAIL("got %s, expected %s", text_, expected); \
     } while (0)
 
-static void committed_records_are_not_redelivered(void) {
-    spanlog_queue *queue = open_in("commit");
+static void acknowledged_records_are_not_redelivered(void) {
+    spanlog_queue *queue = open_in("acknowledge");
     spanlog_reader *reader = reader_of(queue, NULL);
     static const spanlog_bytes many[] = {{"milk", 4}, {NULL, 0}, {"sugar", 5}};
     uint64_t end = push(queue, "tea"), last = 0, done = 0;
@@ -71,14 +71,14 @@ static void committed_records_are_not_redelivered(void) {
     CHECK(done == end);
     CHECK_TEXT(popped(reader, 0, NULL), "milk  sugar ");
     CHECK_TEXT(popped(reader, 0, NULL), "");
-    CHECK(spanlog_reader_commit(reader, end + 1, NULL) == SPANLOG_STATUS_INVALID);
-    CHECK_OK(spanlog_reader_commit(reader, end, &error), error);
+    CHECK(spanlog_reader_ack_up_to(reader, end + 1, NULL) == SPANLOG_STATUS_INVALID);
+    CHECK_OK(spanlog_reader_ack_up_to(reader, end, &error), error);
     CHECK_OK(spanlog_reader_rewind(reader, &error), error);
     spanlog_records *records = NULL;
     CHECK(spanlog_reader_peek(reader, &records, NULL) == SPANLOG_STATUS_OK);
     size_t count = 0;
     const spanlog_record *next = spanlog_records_all(records, &count);
-    CHECK(count == 1 && next->number == 1 && next->position >= end && next->payload.len == 4);
+    CHECK(count == 1 && next->number == 1 && next->position >= end && next->body.len == 4);
     spanlog_records_free(records);
     CHECK(spanlog_records_all(records, &count) == NULL && count == 0);
     uint64_t waiting = 0, bytes = 0;
@@ -88,7 +88,7 @@ static void committed_records_are_not_redelivered(void) {
     CHECK_OK(spanlog_queue_close(queue, &error), error);
     CHECK(spanlog_reader_rewind(reader, NULL) == SPANLOG_STATUS_CLOSED);
     spanlog_reader_free(reader);
-    queue = open_in("commit");
+    queue = open_in("acknowledge");
     reader = reader_of(queue, "default");
     CHECK_TEXT(popped(reader, 0, NULL), "milk  sugar ");
     CHECK(spanlog_reader_peek(reader, &records, NULL) == SPANLOG_STATUS_END && records == NULL);
@@ -115,12 +115,12 @@ static void records_are_kept_for_the_slowest_reader(void) {
     push(queue, "tea");
     uint64_t end = push(queue, "milk");
     CHECK_TEXT(popped(fast, 0, NULL), "tea milk ");
-    CHECK_OK(spanlog_reader_commit(fast, end, &error), error);
+    CHECK_OK(spanlog_reader_ack_up_to(fast, end, &error), error);
     CHECK(number(queue, "records") == 2 && number(queue, "end") == end);
     CHECK(number(queue, "capacity_segments") == 4 && number(queue, "segment_size") == 4096);
     spanlog_report *report = NULL;
     CHECK_OK(spanlog_queue_report(queue, "stat", &report, &error), error);
-    CHECK(contains(report, "{\"name\":\"slow\",\"committed\":0,\"reading\":0,\"records\":2,"));
+    CHECK(contains(report, "{\"name\":\"slow\",\"acknowledged\":0,\"reading\":0,\"records\":2,"));
     CHECK_OK(spanlog_queue_remove_reader(queue, "slow", &error), error);
     CHECK(spanlog_queue_remove_reader(queue, "slow", NULL) == SPANLOG_STATUS_INVALID);
     CHECK(spanlog_reader_rewind(slow, NULL) == SPANLOG_STATUS_CLOSED);
@@ -131,10 +131,10 @@ static void records_are_kept_for_the_slowest_reader(void) {
 }
 
 static spanlog_status fill(spanlog_queue *queue) {
-    static char payload[1500];
+    static char body[1500];
     spanlog_status status = SPANLOG_STATUS_OK;
     for (int at = 0; at < 40 && status == SPANLOG_STATUS_OK; at++) {
-        status = spanlog_queue_push(queue, payload, sizeof(payload), NULL, NULL);
+        status = spanlog_queue_push(queue, body, sizeof(body), NULL, NULL);
     }
     return status;
 }
@@ -242,7 +242,7 @@ static void records_outlive_their_queue(void) {
     CHECK_OK(spanlog_queue_close(queue, &error), error);
     size_t count = 0;
     const spanlog_record *rows = spanlog_records_all(records, &count);
-    CHECK(count == 1 && memcmp(rows->payload.data, "tea", 3) == 0);
+    CHECK(count == 1 && memcmp(rows->body.data, "tea", 3) == 0);
     spanlog_records_free(records);
 }
 
@@ -288,7 +288,7 @@ static void verification_finds_corrupt_records(void) {
 
 int main(int argc, char **argv) {
     static const test tests[] = {
-        TEST(committed_records_are_not_redelivered),
+        TEST(acknowledged_records_are_not_redelivered),
         TEST(records_are_kept_for_the_slowest_reader),
         TEST(on_full_selects_the_behavior_of_a_full_queue),
         TEST(corrupt_records_are_reported_and_skipped),

@@ -80,10 +80,10 @@ static spanlog_status append(spanlog_store *store, const char *op, const cJSON *
         status = spanlog_store_append(store, messages, &receipt, error);
     } else if (strcmp(op, "append_durable") == 0) {
         status = spanlog_store_append_durable(store, messages, &receipt, error);
-    } else if (strcmp(op, "append_batch") == 0) {
-        status = spanlog_store_append_batch(store, messages, count, &receipt, error);
+    } else if (strcmp(op, "append_many") == 0) {
+        status = spanlog_store_append_many(store, messages, count, &receipt, error);
     } else {
-        status = spanlog_store_append_batch_durable(store, messages, count, &receipt, error);
+        status = spanlog_store_append_many_durable(store, messages, count, &receipt, error);
     }
     for (size_t at = 0; at < count; at++) free(drafts[at].body);
     if (status < 0) return status;
@@ -222,7 +222,7 @@ static spanlog_status on_store(const char *op, const cJSON *step, cJSON *result,
     if (strncmp(op, "append", 6) == 0) return append(store, op, step, result, error);
     if (strncmp(op, "read", 4) == 0) return read_queue(store, step, result, error);
     if (IS("prepare")) return prepare(store, step, result, error);
-    if (IS("commit_transaction")) return spanlog_store_commit(store, text(step, "id"), error);
+    if (IS("commit")) return spanlog_store_commit(store, text(step, "id"), error);
     if (IS("rollback")) return spanlog_store_rollback(store, text(step, "id"), error);
     if (IS("get")) return get(store, step, result, error);
     if (IS("query")) return query(store, step, result, error);

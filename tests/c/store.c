@@ -132,7 +132,7 @@ static void decompressed_bodies_of_a_batch_are_limited(void) {
     /* A delivery cannot end early, so its second message has no body. */
     spanlog_cursor *cursor = NULL;
     spanlog_delivery *delivery = NULL;
-    CHECK_OK(spanlog_store_cursor(store, "billing", "orders", NULL, &cursor, &error), error);
+    CHECK_OK(spanlog_store_cursor(store, "orders", "billing", NULL, &cursor, &error), error);
     CHECK_OK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, &error), error);
     size_t count = 0;
     const spanlog_delivered *delivered = spanlog_delivery_messages(delivery, &count);

@@ -108,7 +108,7 @@ def test_kafka_spool(tmp_path, data):
     # Delivery is at least once.
     assert list(dict.fromkeys(kafka.read_until(lines[-1]))) == lines
 
-    # Everything is committed, so another run needs no broker.
+    # Everything is acknowledged, so another run needs no broker.
     subprocess.run([program, data, "", "events"], input=b"", timeout=HANG_TIMEOUT_S, check=True)
 
 

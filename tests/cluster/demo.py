@@ -91,7 +91,7 @@ def demonstrate(group):
     if broken := group.finish():
         sys.exit(f"   {BAD}FAILED{OFF} {broken}")
     print(f"   {history.summarize(group.events)}")
-    confirm("nothing acknowledged is lost, nothing read is removed, no committed job has returned")
+    confirm("nothing acknowledged is lost, nothing read is removed, no flushed job has returned")
 
 
 def main():

@@ -10,7 +10,7 @@ pairs of a queue offset and a body. All processes have the same clock.
 | refused | an append of `body` failed with an error that says that nothing was written |
 | read | a reader got messages |
 | delivered | a poll that `began` in `epoch` or later returned jobs |
-| committed | jobs were acknowledged and committed, in `epoch` or earlier |
+| flushed | jobs were acknowledged and flushed, in `epoch` or earlier |
 | counted | a durable update raised the counter in the state to `count` |
 | trimmed | the messages before `offset` may be deleted |
 | ended | each final event has to cover what happened before this one |
@@ -61,16 +61,16 @@ def find_refused(events):
 
 
 def find_returned_jobs(events):
-    """A leader that does not know yet of its successor cannot know what the successor commits, so
+    """A leader that does not know yet of its successor cannot know what the successor flushes, so
     only the deliveries of the same and of later epochs count."""
-    commits = defaultdict(list)
-    for commit in select(events, "committed"):
-        for job in collect_messages([commit]):
-            commits[job].append(commit)
+    flushes = defaultdict(list)
+    for flush in select(events, "flushed"):
+        for job in collect_messages([flush]):
+            flushes[job].append(flush)
     for delivery in select(events, "delivered"):
         for job in collect_messages([delivery]):
-            for commit in commits[job]:
-                if commit["time"] < delivery["began"] and commit["epoch"] <= delivery["epoch"]:
+            for flush in flushes[job]:
+                if flush["time"] < delivery["began"] and flush["epoch"] <= delivery["epoch"]:
                     yield delivery["node"], job
 
 
@@ -101,7 +101,7 @@ def check(events):
         "an offset has two messages": find_ambiguous(messages),
         "a message is stored twice": find_ambiguous((body, offset) for offset, body in messages),
         "a refused message is stored": find_refused(events),
-        "a committed job returns": find_returned_jobs(events),
+        "a flushed job returns": find_returned_jobs(events),
         "a job is never delivered": find_skipped_jobs(events),
         "an update of the state is lost": find_lost_counts(events),
     }
@@ -120,6 +120,6 @@ def summarize(events):
 
     reads = sum(len(event["messages"]) for event in select(events, "read"))
     return (
-        f"{count('appended')} messages acknowledged, {reads} read, {count('committed')} jobs "
-        f"committed, {len(select(events, 'counted'))} updates of the state"
+        f"{count('appended')} messages acknowledged, {reads} read, {count('flushed')} jobs "
+        f"flushed, {len(select(events, 'counted'))} updates of the state"
     )

@@ -117,7 +117,7 @@ class Worker(Reader):
 
     @functools.cached_property
     def cursor(self):
-        return self.store.cursor("billing", TOPIC, visibility_ms=2000)
+        return self.store.cursor(TOPIC, "billing", visibility_ms=2000)
 
     def consume(self):
         began, epoch = time.monotonic(), self.store.replication().epoch
@@ -125,8 +125,8 @@ class Worker(Reader):
             note("delivered", began=began, epoch=epoch, messages=list_messages(jobs))
             for job in jobs:
                 self.cursor.ack(job)
-            self.cursor.commit()
-            note("committed", epoch=self.store.replication().epoch, messages=list_messages(jobs))
+            self.cursor.flush()
+            note("flushed", epoch=self.store.replication().epoch, messages=list_messages(jobs))
 
     def count(self):
         count, value = self.get_count()

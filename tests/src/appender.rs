@@ -85,14 +85,14 @@ pub fn queue(number: u64) -> u32 {
     (number % u64::from(QUEUES)) as u32
 }
 
-/// Returns the payload of message `member` of batch `number`.
+/// Returns the body of message `member` of batch `number`.
 #[must_use]
 pub fn body(number: u64, member: u64) -> Vec<u8> {
     let filler = "0123456789".repeat((number * 13 % 61) as usize);
     format!("{number} {member} {filler}").into_bytes()
 }
 
-/// Returns the batch number and the member number in a payload.
+/// Returns the batch number and the member number in a body.
 #[must_use]
 pub fn parse(body: &[u8]) -> Option<(u64, u64)> {
     let text = std::str::from_utf8(body).ok()?;
@@ -190,7 +190,7 @@ fn stored_batches_of(
         }
         for stored in batch.iter() {
             let view = stored.decode_verified().unwrap();
-            let (number, member) = parse(view.stored_body()).expect("unexpected payload");
+            let (number, member) = parse(view.stored_body()).expect("unexpected body");
             assert_eq!(view.stored_body(), body(number, member), "{number}");
             assert_eq!(queue(number), queue_number, "{number}");
             assert_eq!(members.insert(number, member).map_or(0, |last| last + 1), member);

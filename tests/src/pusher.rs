@@ -11,7 +11,7 @@ pub fn options(dir: &Path, durability: &str) -> QueueOptions {
     let durability = match durability {
         "group" => QueueDurability::Group,
         "each" => QueueDurability::Each,
-        _ => QueueDurability::Interval { interval_ms: 5, records: 100 },
+        _ => QueueDurability::Async { interval_ms: 5, records: 100 },
     };
     let options = QueueOptions::new()
         .segment_size(16 * 1024)
@@ -28,10 +28,10 @@ pub fn push_len(number: u64) -> u64 {
     if number.is_multiple_of(5) { 2 + number % 3 } else { 1 }
 }
 
-/// Returns the payload of record `member` of push `number`. Some payloads are longer than a
+/// Returns the body of record `member` of push `number`. Some bodies are longer than a
 /// segment.
 #[must_use]
-pub fn payload(number: u64, member: u64) -> Vec<u8> {
+pub fn body(number: u64, member: u64) -> Vec<u8> {
     let repeats = if number.is_multiple_of(31) { 2000 } else { number * 13 % 61 };
     format!("{number} {member} {}", "0123456789".repeat(repeats as usize)).into_bytes()
 }

@@ -36,7 +36,7 @@ const NO_WAIT: Duration = Duration::ZERO;
 /// A record that was pushed.
 #[derive(Clone, Debug)]
 struct Entry {
-    payload: Vec<u8>,
+    body: Vec<u8>,
     /// Position after the record, once a push or pop returned it.
     end: Option<Position>,
     /// True if the next record belongs to the same push.
@@ -46,9 +46,9 @@ struct Entry {
 /// Progress of a reader, as numbers of records.
 #[derive(Clone, Copy, Debug, Default)]
 struct Progress {
-    /// Committed records that survive a power failure.
+    /// Acknowledged records that survive a power failure.
     durable: usize,
-    committed: usize,
+    acknowledged: usize,
     reading: usize,
     /// True if the reader has read nothing since the queue was opened. It may then be notified
     /// again about dropped records.
@@ -252,21 +252,25 @@ impl QueueWorld {
         self.durable = self.durable.min(total);
         for at in 0..READERS.len() {
             let reader = stat.readers[at].clone();
-            let committed = total.saturating_sub(reader.records as usize);
+            let acknowledged = total.saturating_sub(reader.records as usize);
             let before = self.readers[at];
-            let least = if power { before.durable } else { before.committed };
-            let is_less = committed < least.min(total);
+            let least = if power { before.durable } else { before.acknowledged };
+            let is_less = acknowledged < least.min(total);
             ensure!(
                 !is_less || self.faulted,
-                "reader {at} committed {committed}, expected at least {least}"
+                "reader {at} acknowledged {acknowledged}, expected at least {least}"
             );
-            let is_more = committed > before.committed && !self.drops_oldest();
+            let is_more = acknowledged > before.acknowledged && !self.drops_oldest();
             ensure!(
                 !is_more || self.faulted,
-                "reader {at} committed {committed}, more than {before:?}"
+                "reader {at} acknowledged {acknowledged}, more than {before:?}"
             );
-            self.readers[at] =
-                Progress { durable: committed, committed, reading: committed, is_reopened: true };
+            self.readers[at] = Progress {
+                durable: acknowledged,
+                acknowledged,
+                reading: acknowledged,
+                is_reopened: true,
+            };
         }
         self.verify()
     }
@@ -333,7 +337,7 @@ fn options(rng: &mut Rng, dirs: &[PathBuf]) -> QueueOptions {
         0 => QueueDurability::None,
         1 => QueueDurability::Group,
         2 => QueueDurability::Each,
-        _ => QueueDurability::Interval { interval_ms: 1000, records: rng.u64(1..20) },
+        _ => QueueDurability::Async { interval_ms: 1000, records: rng.u64(1..20) },
     };
     let on_full = if rng.u8(..) < 80 { OnFull::DropOldest } else { OnFull::Refuse };
     let segment_size = 4096 * rng.u64(1..=3);

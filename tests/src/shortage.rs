@@ -169,7 +169,7 @@ pub fn check_all(shortage: &mut dyn Shortage) {
     let interval = Durability::Async { interval_ms: 1, bytes: 4096 };
     let stores =
         [Durability::Group, interval].map(|kind| check_store(home().path(), kind, shortage));
-    let interval = QueueDurability::Interval { interval_ms: 1, records: 1 };
+    let interval = QueueDurability::Async { interval_ms: 1, records: 1 };
     let queues = [QueueDurability::Group, QueueDurability::Each, interval]
         .map(|kind| check_queue(home().path(), kind, shortage));
     assert!(stores.iter().any(|refused| *refused > 0), "{stores:?}");

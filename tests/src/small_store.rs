@@ -46,7 +46,7 @@ pub fn open_at(
     Store::open_on(disk, Arc::new(Clock::manual(now_ms)), ROOT, options)
 }
 
-/// Returns the payload of message `number`: 30 to 230 bytes.
+/// Returns the body of message `number`: 30 to 230 bytes.
 #[must_use]
 pub fn body(number: u32) -> String {
     let filler = "abcdefghij".repeat((number % 21) as usize);
@@ -151,9 +151,9 @@ fn survivors_of(store: &Store, queue: u32, found: &mut Survivors) {
     }
 }
 
-/// Returns the number in a payload. Panics if the payload is corrupt.
-fn number_in(payload: &[u8]) -> u32 {
-    let text = String::from_utf8_lossy(payload);
+/// Returns the number in a body. Panics if the body is corrupt.
+fn number_in(bytes: &[u8]) -> u32 {
+    let text = String::from_utf8_lossy(bytes);
     let number = text.split_whitespace().nth(1).and_then(|word| word.parse().ok());
     let number = number.unwrap_or_else(|| panic!("undetected corruption: {text}"));
     assert_eq!(text, body(number), "undetected corruption");

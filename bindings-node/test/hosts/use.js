@@ -13,7 +13,7 @@ async function useStore({ Message, SpanlogError, open, openAsync }) {
   await assert.rejects(openAsync(root), isLocked);
   assert.throws(() => store.append({ topic: 1, body: '' }), TypeError);
 
-  const cursor = await store.cursor('billing', 'orders');
+  const cursor = await store.cursor('orders', 'billing');
   const waiting = cursor.get();
   await store.appendDurable({ topic: 'orders', body: Uint8Array.of(116, 101, 97), keys: ['k'] });
   const message = await waiting;

@@ -9,14 +9,14 @@ Most programs need only a queue. It keeps its records when the program ends or c
         reader = queue.reader()
         for record in reader:  # waits for the next record
             deliver(record.body)
-            reader.commit(record)  # crash before this line, and you get the record again
+            reader.ack_up_to(record)  # crash before this line, and you get the record again
 
 For jobs that several threads share, with retries, use a cursor of a store::
 
     import spanlog
 
     with spanlog.open("store") as store:
-        jobs = store.cursor("workers", "jobs")
+        jobs = store.cursor("jobs", "workers")
         jobs.put("resize 17.png")  # or bytes, or a dict for JSON
         # Retries a job if the handler raises an exception or the process crashes.
         spanlog.Worker(jobs, lambda job: deliver(job.body), concurrency=4).run()

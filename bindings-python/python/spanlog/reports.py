@@ -694,7 +694,7 @@ class QueueRecovery:
             segments.
         found_records: Number of records recovered after the last position known to be durable.
         clamped: Names of readers that continue at the end of the queue, because records that they
-            had committed were lost in a power loss.
+            had acknowledged were lost in a power loss.
         ignored: Files in the directories that are not part of the queue. They were renamed or left
             in place.
     """
@@ -734,7 +734,7 @@ class QueueStat:
         flushed: Position before which all records are durable.
         pushed: Number of records pushed since the queue was created, without those lost in a power
             loss.
-        records: Number of records kept because a reader has not committed them.
+        records: Number of records kept because a reader has not acknowledged them.
         bytes: Number of bytes from `start` to `end`, including record headers.
         dropped: Number of records dropped because the queue was full.
         segment_size: Length of each segment in bytes.
@@ -764,15 +764,15 @@ class ReaderStat:
 
     Attributes:
         name: Name of the reader.
-        committed: Position before which all records are committed.
+        acknowledged: Position before which all records are acknowledged.
         reading: Position of the next record to be popped.
-        records: Number of records that the reader has not committed.
+        records: Number of records that the reader has not acknowledged.
         unread_records: Number of records that the reader has not popped.
         unread_bytes: Number of bytes that the reader has not popped, including record headers.
     """
 
     name: str
-    committed: int
+    acknowledged: int
     reading: int
     records: int
     unread_records: int

@@ -21,7 +21,7 @@ class Worker:
     """Calls a handler for each job of a cursor, in threads.
 
     Example:
-        jobs = store.cursor("mailer", "mails")
+        jobs = store.cursor("mails", "mailer")
         jobs.put({"to": "ann@example.org"})
         spanlog.Worker(jobs, lambda job: send(job.json()), concurrency=4).run()
 

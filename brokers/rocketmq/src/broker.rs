@@ -238,7 +238,7 @@ impl Broker {
             return Err(Refusal::new(Code::TooManyRequests, text));
         }
         // If another request is faster, this one is closed after the lock is released.
-        let opened = Arc::new(Subscription::open(&self.store, &key.0, &key.1, group)?);
+        let opened = Arc::new(Subscription::open(&self.store, &key.1, &key.0, group)?);
         Ok(Arc::clone(self.subscriptions.lock().entry(key).or_insert_with(|| Arc::clone(&opened))))
     }
 
@@ -269,7 +269,7 @@ impl Broker {
             open.extract_if(|_, one| Arc::strong_count(one) == 1 && one.is_idle()).collect();
         let any = open.values().next().cloned();
         drop(open);
-        // One commit includes all cursors of the store.
-        Ok(any.map_or(Ok(()), |subscription| subscription.cursor.commit())?)
+        // One flush includes all cursors of the store.
+        Ok(any.map_or(Ok(()), |subscription| subscription.cursor.flush())?)
     }
 }

@@ -101,7 +101,7 @@ impl Broker {
 
     /// Appends messages of one queue, all or none.
     pub fn append(&self, messages: &[Message<'_>]) -> Result<Receipt> {
-        let receipt = self.store.append_batch(messages)?;
+        let receipt = self.store.append_many(messages)?;
         let bytes = messages.iter().map(|message| message.body.len() as u64).sum();
         self.produced.add(messages[0].topic, messages.len(), bytes);
         Ok(receipt)

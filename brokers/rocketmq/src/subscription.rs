@@ -98,7 +98,7 @@ pub struct Renewal {
 
 impl Subscription {
     /// Opens the cursor of a group. May wait for the disk.
-    pub fn open(store: &Store, name: &str, topic: &str, group: &Group) -> Reply<Self> {
+    pub fn open(store: &Store, topic: &str, name: &str, group: &Group) -> Reply<Self> {
         let options = CursorOptions {
             ordered: Some(group.fifo),
             // Given, because the takeover of a broker saves another value.
@@ -113,7 +113,7 @@ impl Subscription {
         // Without options, this changes nothing, and only fails if the cursor does not exist.
         let unchanged = store.configure_cursor(topic, name, &CursorOptions::default());
         let is_missing = unchanged.is_err_and(|error| error.kind() == ErrorKind::Invalid);
-        let cursor = store.cursor(name, topic, options.clone())?;
+        let cursor = store.cursor(topic, name, options.clone())?;
         // SAFETY: the descriptor stays open and the same for as long as the watch exists.
         let watch = unsafe { AsyncFd::register(cursor.watch()?) }
             .map_err(|error| Refusal::new(Code::InternalServerError, error.to_string()))?;
@@ -147,7 +147,7 @@ impl Subscription {
         let (tags, condition) = parse_filter(&terms.0.expression_type, &terms.0.expression)?;
         let visibility_ms = Some(u64::try_from(terms.1.as_millis()).unwrap_or(u64::MAX).max(1));
         let options = CursorOptions { tags, condition, visibility_ms, ..self.options.clone() };
-        let handle = Arc::new(store.cursor(self.cursor.name(), self.cursor.topic(), options)?);
+        let handle = Arc::new(store.cursor(self.cursor.topic(), self.cursor.name(), options)?);
         if handles.len() == MAX_HANDLES {
             handles.pop_front();
         }

@@ -139,7 +139,7 @@ fn redeliver(
         ordered: Some(false),
         ..CursorOptions::default()
     };
-    let cursor = store.cursor(name, topic, options)?;
+    let cursor = store.cursor(topic, name, options)?;
     cursor.seek(Seek::Offset { queue, offset })?;
     let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
     while let Some(stored) = cursor.poll(one, Duration::ZERO)?.iter().next() {

@@ -13,7 +13,7 @@ use crate::failure::{Failure, Outcome};
 use crate::options::AllFlags;
 use crate::output::Output;
 
-/// Default number of payload bytes per record size.
+/// Default number of body bytes per record size.
 const DEFAULT_BYTES: u64 = 128 << 20;
 
 /// The arguments of `spanlog queue bench`.
@@ -47,10 +47,10 @@ fn measure(args: &BenchArgs, dir: &Path, output: &mut Output) -> Outcome<()> {
     let sizes = if args.sizes.is_empty() { &[128, 1024, 8192][..] } else { &args.sizes };
     for &size in sizes {
         let records = args.records.unwrap_or(DEFAULT_BYTES / size.max(1));
-        let payload = vec![7; usize::try_from(size).unwrap_or(usize::MAX)];
+        let body = vec![7; usize::try_from(size).unwrap_or(usize::MAX)];
         let start = Instant::now();
         for _ in 0..records {
-            queue.push(&payload)?;
+            queue.push(&body)?;
         }
         print("push", size, records, start.elapsed(), output)?;
         let start = Instant::now();
@@ -65,7 +65,7 @@ fn drain(queue: &Queue) -> Outcome<()> {
     let reader = queue.reader("bench")?;
     let mut batch = QueueBatch::new();
     while reader.pop_into(&mut batch, 1000, 1 << 20, Duration::ZERO)? > 0 {
-        batch.end().map_or(Ok(()), |end| reader.commit(end))?;
+        batch.end().map_or(Ok(()), |end| reader.ack_up_to(end))?;
     }
     Ok(())
 }

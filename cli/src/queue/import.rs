@@ -39,13 +39,13 @@ pub fn run(args: &ImportArgs, output: &mut Output) -> Outcome<()> {
         if output.is_json() {
             return output.object(&json!({
                 "imported": records,
-                "payload_bytes": bytes,
+                "body_bytes": bytes,
                 "taken_beyond_watermark_bytes": imported,
                 "left_beyond_watermark_bytes": skipped,
             }));
         }
         let bytes = HumanBytes(bytes);
-        output.line(format_args!("imported {}, {bytes} of payload", counted(records, "record")))?;
+        output.line(format_args!("imported {}, {bytes} of body", counted(records, "record")))?;
         output.line(format_args!(
             "after the watermark: imported {imported} bytes, skipped {skipped} invalid bytes"
         ))
@@ -70,7 +70,7 @@ fn import(
                 Failure::from(error).during(format!("after {}", counted(records, "record")))
             })?;
             records += batch.len() as u64;
-            bytes += batch.iter().map(|payload| payload.len() as u64).sum::<u64>();
+            bytes += batch.iter().map(|body| body.len() as u64).sum::<u64>();
             batch.clear();
         }
         if is_end {

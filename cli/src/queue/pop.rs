@@ -12,13 +12,13 @@ use crate::failure::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::output::Output;
 
-/// Maximum number of records per batch. A batch is popped, printed and committed together.
+/// Maximum number of records per batch. A batch is popped, printed and acknowledged together.
 const BATCH_RECORDS: usize = 1000;
 
 /// Maximum number of bytes per batch. Limits the number of mapped segments.
 const BATCH_BYTES: u64 = 1 << 20;
 
-/// How often to make commits durable.
+/// How often to make acknowledgements durable.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often to check for signals while waiting for records.
@@ -31,15 +31,15 @@ pub struct PopArgs {
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     pub count: Option<u64>,
     /// Name of the reader. Each reader gets all records; space is reused once all readers have
-    /// committed them
+    /// acknowledged them
     #[arg(long, value_name = "NAME", default_value = "default")]
     pub reader: String,
     /// How long to wait for the next record if the queue is empty [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = quantity::parse_duration_ms)]
     pub wait: Option<u64>,
-    /// Do not commit the records: the next pop returns them again
+    /// Do not acknowledge the records: the next pop returns them again
     #[arg(long)]
-    pub no_commit: bool,
+    pub no_ack: bool,
     /// Skip corrupt ranges with a warning instead of failing
     #[arg(long)]
     pub skip_damaged: bool,
@@ -60,7 +60,7 @@ pub struct PeekArgs {
 /// Runs `spanlog queue pop`.
 pub fn run(args: &PopArgs, output: &mut Output) -> Outcome<()> {
     let interrupt = Interrupt::listen()?;
-    let queue = if args.no_commit && args.wait.is_none() {
+    let queue = if args.no_ack && args.wait.is_none() {
         args.queue.open_read_only()?
     } else {
         args.queue.open_existing()?
@@ -76,9 +76,9 @@ fn pop_all(
     output: &mut Output,
 ) -> Outcome<()> {
     let is_new = queue.stat()?.readers.iter().all(|reader| reader.name != args.reader);
-    if is_new && args.no_commit && args.wait.is_some() {
-        // A new reader that never commits would keep all records for good.
-        let text = format!("--no-commit with --wait needs an existing reader: {}", args.reader);
+    if is_new && args.no_ack && args.wait.is_some() {
+        // A new reader that never acknowledges would keep all records for good.
+        let text = format!("--no-ack with --wait needs an existing reader: {}", args.reader);
         return Err(Error::new(ErrorKind::Invalid, text).at(&args.queue.root).into());
     }
     let reader = queue.reader(&args.reader)?;
@@ -93,11 +93,11 @@ fn pop_all(
         (0..batch.len())
             .filter_map(|at| batch.get(at))
             .try_for_each(|record| print(&record, output))?;
-        // Commit only records that were written to the output.
+        // Acknowledge only records that were written to the output.
         output.flush()?;
         left -= batch.len() as u64;
-        if let Some(end) = batch.end().filter(|_| !args.no_commit) {
-            reader.commit(end)?;
+        if let Some(end) = batch.end().filter(|_| !args.no_ack) {
+            reader.ack_up_to(end)?;
             if flushed.elapsed() >= FLUSH_INTERVAL {
                 queue.flush()?;
                 flushed = Instant::now();
@@ -154,7 +154,7 @@ fn print(record: &QueueRecord, output: &mut Output) -> Outcome<()> {
     if output.is_json() {
         return output.object(&record_object(record));
     }
-    output.bytes(&record.payload)?;
+    output.bytes(&record.body)?;
     output.bytes(b"\n")
 }
 
@@ -175,13 +175,13 @@ pub fn peek(args: &PeekArgs, output: &mut Output) -> Outcome<()> {
 
 /// Returns a record in JSON: as text if it is valid UTF-8, otherwise in base64.
 fn record_object(record: &QueueRecord) -> Value {
-    let (text, base64) = crate::message::text_or_base64(&record.payload);
+    let (text, base64) = crate::message::text_or_base64(&record.body);
     json!({
         "number": record.number,
         "position": record.position.get(),
         "end": record.end.get(),
-        "payload": text,
-        "payload_base64": base64,
+        "body": text,
+        "body_base64": base64,
     })
 }
 

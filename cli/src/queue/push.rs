@@ -17,15 +17,15 @@ use crate::output::{Output, counted};
 
 /// The arguments of `spanlog queue push`.
 #[derive(Args, Debug)]
-#[command(group = clap::ArgGroup::new("input").required(true).args(["payload", "lines"]))]
+#[command(group = clap::ArgGroup::new("input").required(true).args(["body", "lines"]))]
 pub struct PushArgs {
     /// Content of the record
-    pub payload: Option<OsString>,
+    pub body: Option<OsString>,
     /// Push each line of FILE as a record. Without FILE, read standard input
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
     pub lines: Option<PathBuf>,
     /// Push N lines in one atomic batch, from 1 to 1,000,000
-    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "payload",
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with = "body",
         value_parser = value_parser!(u32).range(1..=1_000_000))]
     pub batch: u32,
     /// Print one line after each push: the number of records so far and their end position
@@ -43,11 +43,11 @@ pub fn run(args: &PushArgs, output: &mut Output) -> Outcome<()> {
     let lines = args.lines.as_ref().map(|path| Lines::open(path, max_len)).transpose()?;
     let queue = args.queue.open()?;
     let mut pusher =
-        Pusher { queue: &queue, args, output, payloads: Vec::new(), pushed: 0, end: None };
-    let outcome = match (lines, &args.payload) {
+        Pusher { queue: &queue, args, output, bodies: Vec::new(), pushed: 0, end: None };
+    let outcome = match (lines, &args.body) {
         (Some(lines), _) => pusher.lines(lines, &interrupt),
-        (None, Some(payload)) => pusher.add(payload.as_bytes().to_vec()),
-        (None, None) => Err(Failure::usage("no record given: use PAYLOAD or --lines")),
+        (None, Some(body)) => pusher.add(body.as_bytes().to_vec()),
+        (None, None) => Err(Failure::usage("no record given: use BODY or --lines")),
     };
     let outcome = outcome.and_then(|()| pusher.finish());
     close_after(&queue, outcome)
@@ -58,26 +58,26 @@ struct Pusher<'a> {
     queue: &'a Queue,
     args: &'a PushArgs,
     output: &'a mut Output,
-    payloads: Vec<Vec<u8>>,
+    bodies: Vec<Vec<u8>>,
     pushed: u64,
     end: Option<Position>,
 }
 
 impl Pusher<'_> {
-    fn add(&mut self, payload: Vec<u8>) -> Outcome<()> {
-        self.payloads.push(payload);
-        if self.payloads.len() < self.args.batch as usize { Ok(()) } else { self.push() }
+    fn add(&mut self, body: Vec<u8>) -> Outcome<()> {
+        self.bodies.push(body);
+        if self.bodies.len() < self.args.batch as usize { Ok(()) } else { self.push() }
     }
 
     fn push(&mut self) -> Outcome<()> {
-        if self.payloads.is_empty() {
+        if self.bodies.is_empty() {
             return Ok(());
         }
-        let end = self.queue.push_many(&self.payloads).map_err(|error| {
+        let end = self.queue.push_many(&self.bodies).map_err(|error| {
             Failure::from(error).during(format!("after {}", counted(self.pushed, "record")))
         })?;
-        self.pushed += self.payloads.len() as u64;
-        self.payloads.clear();
+        self.pushed += self.bodies.len() as u64;
+        self.bodies.clear();
         self.end = Some(end);
         if self.args.acks {
             self.report()?;

@@ -182,7 +182,7 @@ impl SatelliteQueue {
         Ok(Some(file))
     }
 
-    /// Returns the payload of the next uncommitted record, or `None` at the end.
+    /// Returns the payload of the next unacknowledged record, or `None` at the end.
     ///
     /// # Errors
     /// * [`ErrorKind::Corrupt`]: there is no valid record, although data was flushed.
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn uncommitted_records_are_read_across_segments() {
+    fn unacknowledged_records_are_read_across_segments() {
         let mut source = SatelliteDir::new();
         (0..10).for_each(|number| source.push(&payload(number)));
         source.committed = source.writing;

@@ -46,10 +46,10 @@ fn text(stat: &QueueStat, output: &mut Output) -> Outcome<()> {
             counted(stat.dropped, "record")
         ))?;
     }
-    let mut table = Table::new(&["reader", ">committed", ">reading", ">records", ">unread"]);
+    let mut table = Table::new(&["reader", ">acknowledged", ">reading", ">records", ">unread"]);
     for row in &stat.readers {
         let unread = HumanBytes(row.unread_bytes).to_string();
-        let numbers = [row.committed.get(), row.reading.get(), row.records].map(Cell::from);
+        let numbers = [row.acknowledged.get(), row.reading.get(), row.records].map(Cell::from);
         table.row([Cell::from(&row.name)].into_iter().chain(numbers).chain([unread.into()]));
     }
     if stat.readers.is_empty() { Ok(()) } else { table.write(output) }

@@ -71,9 +71,9 @@ fn dump_supports_record_queues() {
     cli.run_with("queue push --lines -", b"tea\ncoffee\n").text();
     cli.run("queue pop --count 1 --reader waiter").text();
     let records = elements(&cli, "store/segments/00000000000000000000");
-    let payloads: Vec<_> = records.iter().flat_map(|record| values(record, "payload")).collect();
-    assert_eq!(payloads, ["tea", "coffee"]);
-    assert!(dump(&cli, "store/.spanlog/queue", &[]).text().contains("waiter: committed 32"));
+    let bodies: Vec<_> = records.iter().flat_map(|record| values(record, "body")).collect();
+    assert_eq!(bodies, ["tea", "coffee"]);
+    assert!(dump(&cli, "store/.spanlog/queue", &[]).text().contains("waiter: acknowledged 32"));
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn jobs_are_managed_while_a_shared_store_is_in_use() {
     let options = Options::new().shared(true).segment_size(1 << 16);
     let store = Store::open(cli.path("store"), options).unwrap();
     let patient = CursorOptions { visibility_ms: Some(3_600_000), ..CursorOptions::default() };
-    let cursor = store.cursor("workers", "mail", patient).unwrap();
+    let cursor = store.cursor("mail", "workers", patient).unwrap();
     for body in ["dies", "runs", "waits"] {
         store.append(&Message::new("mail", 0, body.as_bytes())).unwrap();
     }

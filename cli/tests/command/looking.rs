@@ -41,7 +41,7 @@ const LOOKING: &[&str] = &[
     "queue config",
     "queue peek",
     "queue peek --reader unknown",
-    "queue pop --no-commit",
+    "queue pop --no-ack",
     "queue stat",
     "queue verify",
 ];
@@ -117,7 +117,7 @@ fn looking_changes_nothing() {
         store.append(&Message::new("web", 0, &[7; 40_000]).keys(&["key"])).unwrap();
     }
     store.append(&Message::new("web", 0, b"due").delay(Duration::from_millis(1))).unwrap();
-    drop(store.cursor("billing", "web", CursorOptions::default()).unwrap());
+    drop(store.cursor("web", "billing", CursorOptions::default()).unwrap());
     store.set_state("key", Some(b"value")).unwrap();
     let options = QueueOptions::new().segment_size(4096).background(false);
     let queue = Queue::open(cli.path("queue"), options).unwrap();
@@ -132,7 +132,8 @@ fn looking_changes_nothing() {
     look(&cli, "in need of recovery");
 }
 
-/// Regression test: `peek` created a reader that never committed, so the queue filled up for good.
+/// Regression test: `peek` created a reader that never acknowledged, so the queue filled up for
+/// good.
 #[test]
 fn looking_at_a_shared_queue_leaves_no_reader() {
     let cli = Cli::new();
@@ -141,9 +142,9 @@ fn looking_at_a_shared_queue_leaves_no_reader() {
         [(); 2].map(|()| Queue::open(cli.path("store"), options.clone()).unwrap());
     owner.push(b"tea").unwrap();
     assert_eq!(cli.run("queue peek --shared").text(), "tea\n");
-    assert_eq!(cli.run("queue pop --no-commit --wait 1ms --shared").code, 3);
+    assert_eq!(cli.run("queue pop --no-ack --wait 1ms --shared").code, 3);
     for queue in [&owner, &client] {
-        assert_eq!(&*queue.peek().unwrap().unwrap().payload, b"tea");
+        assert_eq!(&*queue.peek().unwrap().unwrap().body, b"tea");
     }
     assert_eq!(owner.stat().unwrap().readers, []);
 }

@@ -28,17 +28,17 @@ fn pushed_lines_can_be_popped() {
     let verified = cli.run("queue verify --json").object();
     assert_eq!(verified["records"], 5001);
     // A new reader starts at the first record that is still in the queue. From then on, the queue
-    // keeps records until this reader has committed them.
+    // keeps records until this reader has acknowledged them.
     assert_eq!(cli.run("queue pop --count 1 --reader other").text(), "line 0\n");
     assert_eq!(cli.run("queue peek").text(), "line 1\n");
     let first = cli.run("queue pop --count 2 --json").objects();
-    assert_eq!((&first[0]["payload"], &first[1]["number"]), (&json!("line 1"), &json!(2)));
-    assert_eq!(cli.run("queue pop --count 1 --no-commit").text(), "line 3\n");
+    assert_eq!((&first[0]["body"], &first[1]["number"]), (&json!("line 1"), &json!(2)));
+    assert_eq!(cli.run("queue pop --count 1 --no-ack").text(), "line 3\n");
     let rest = cli.run("queue pop --wait 10ms");
     assert_eq!((rest.code, &*rest.stdout), (0, &text[21..]));
     assert_eq!(cli.run("queue pop").text(), "");
     let last = cli.run("queue pop --reader other --json").objects();
-    assert_eq!(last[4999]["payload_base64"], "//4=");
+    assert_eq!(last[4999]["body_base64"], "//4=");
     assert!(cli.run("queue stat").text().contains("other"));
 }
 
@@ -116,7 +116,7 @@ fn inspecting_a_queue_respects_its_capacity() {
     cli.run(INIT_SMALL).text();
     cli.run_with("queue push --lines", &lines(100)).text();
     assert!(segment_files(&cli) <= 4);
-    for action in ["stat", "peek", "verify", "pop --count 1", "pop --no-commit"] {
+    for action in ["stat", "peek", "verify", "pop --count 1", "pop --no-ack"] {
         let ran = cli.run(&format!("queue {action}"));
         let files = segment_files(&cli);
         assert!(ran.code == 0 && files <= 4, "{action}: {files} files, {ran:?}");
@@ -162,7 +162,7 @@ fn reader_is_warned_of_dropped_records() {
     for action in ["peek", "pop"] {
         let ran = cli.run(&format!("queue {action}"));
         assert!(ran.code == 0 && ran.stdout.starts_with(b"line 1"), "{action}: {ran:?}");
-        assert!(ran.stderr.contains("records before they were committed"), "{action}: {ran:?}");
+        assert!(ran.stderr.contains("records before they were acknowledged"), "{action}: {ran:?}");
     }
     assert_eq!(cli.run("queue pop").text(), "");
 }

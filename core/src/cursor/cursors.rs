@@ -209,10 +209,10 @@ impl Cursors {
     /// Makes everything saved so far survive a power failure, and a failover.
     ///
     /// # Errors
-    /// `Corrupt` if the journal is corrupt, or any error of [`Journal::commit`]. The call may be
-    /// repeated.
-    pub fn commit(&self) -> Result<()> {
-        self.journal()?.commit()
+    /// `Corrupt` if the journal is corrupt, or any error of [`Journal::make_durable`]. The call may
+    /// be repeated.
+    pub fn make_durable(&self) -> Result<()> {
+        self.journal()?.make_durable()
     }
 
     /// Truncates the cursors to the ends of their queues, once the missing end of the log was
@@ -283,7 +283,7 @@ impl Cursors {
         log::info!("cursor {name} of topic {topic} changed from {old_options} to {new_options}");
         // Handles may have room for more messages now.
         self.engine.wake_topic(&entry.queues);
-        entry.commit()
+        entry.make_durable()
     }
 
     /// Creates the cursor `to` durably, with the progress of the cursor `from`.
@@ -304,7 +304,7 @@ impl Cursors {
         state.dead_from = end_of_letters(&self.engine, to);
         state.is_redriving = false;
         self.put(topic, to, state)?;
-        self.commit()
+        self.make_durable()
     }
 
     /// Deletes a cursor durably.
@@ -324,7 +324,7 @@ impl Cursors {
         entries.remove(&entry.key());
         drop(entries);
         self.engine.note_released();
-        self.commit()
+        self.make_durable()
     }
 }
 

@@ -305,9 +305,9 @@ impl Entry {
     }
 
     /// Like [`Entry::flush`], and waits for followers.
-    pub fn commit(&self) -> Result<()> {
+    pub fn make_durable(&self) -> Result<()> {
         self.save(&mut self.state())?;
-        self.journal.commit()
+        self.journal.make_durable()
     }
 
     /// Saves the cursor, and returns its [`CursorState::floors`]. That of another process or node

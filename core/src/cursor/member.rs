@@ -1,4 +1,4 @@
-//! A member of a cursor, in the process that has the store open: acknowledges, commits and seeks.
+//! A member of a cursor, in the process that has the store open: acknowledges, flushes and seeks.
 
 use std::mem;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::cursor::seek::{Seek, targets};
 use crate::cursor::settings::Settings;
 use crate::cursor::state::CursorState;
 use crate::cursor::time::{CursorTime, NEVER};
-use crate::cursor::uncommitted::Uncommitted;
+use crate::cursor::unflushed::Unflushed;
 
 /// Maximum length of the reason for a dead letter.
 const MAX_REASON_BYTES: usize = 1024;
@@ -42,7 +42,22 @@ pub struct Member {
     pub(super) id: u32,
     /// The value of [`Lease::cursor`].
     pub(super) cursor_id: u64,
-    uncommitted: Uncommitted,
+    unflushed: Unflushed,
+}
+
+/// Logs a warning before a cursor is created whose topic and name look swapped. It would get no
+/// messages. This is not an error, because the topic may really be new.
+fn warn_if_swapped(cursors: &Cursors, topic: &str, name: &str) {
+    if cursors.find(topic, name).is_some() {
+        return;
+    }
+    let has_messages = |topic: &str| cursors.engine.queues.find(topic, 0).is_some();
+    if !has_messages(topic) && (has_messages(name) || cursors.find(name, topic).is_some()) {
+        log::warn!(
+            "creating the cursor {name} of the empty topic {topic}, although {name} is a topic: \
+             the first argument is the topic, and the second one the name"
+        );
+    }
 }
 
 impl Member {
@@ -50,8 +65,8 @@ impl Member {
     /// Those of an existing one are changed by [`Member::save_options`].
     pub(crate) fn open(
         cursors: &Arc<Cursors>,
-        name: &str,
         topic: &str,
+        name: &str,
         options: CursorOptions,
     ) -> Result<Self> {
         let engine = &cursors.engine;
@@ -62,14 +77,15 @@ impl Member {
         let initial = initial_state(engine, topic, &options);
         // The letters of an earlier cursor with this name may have been sent back.
         let initial = CursorState { dead_from: end_of_letters(engine, name), ..initial };
+        warn_if_swapped(cursors, topic, name);
         let (entry, id) = cursors.join(topic, name, initial)?;
         entry.state().is_ordered |= options.settings().ordered();
         entry.state().is_deleted = false;
         let cursor_id = cursor_id(cursors.journal.origin(), topic, name);
         let engine = Arc::clone(engine);
         let cursors = Arc::clone(cursors);
-        let uncommitted = Uncommitted::default();
-        Ok(Self { engine, cursors, entry, options, id, cursor_id, uncommitted })
+        let unflushed = Unflushed::default();
+        Ok(Self { engine, cursors, entry, options, id, cursor_id, unflushed })
     }
 
     /// Saves the options that were given for this handle.
@@ -219,7 +235,7 @@ impl Member {
             progress.all_due_ms() < all_due_ms && (state.is_ordered || state.settings.ordered());
         let outcome = self.entry.save(&mut state);
         drop(state);
-        self.uncommitted.add(term);
+        self.unflushed.add(term);
         note_finished(&self.engine, self.topic(), queue, finished);
         if is_sooner || is_back || has_room || is_unblocked {
             self.engine.wake_topic(&self.entry.queues);
@@ -232,17 +248,17 @@ impl Member {
         self.cursors.journal.term()
     }
 
-    pub fn commit(&self) -> Result<()> {
-        self.uncommitted.commit(|term| self.commit_since(term))
+    pub fn flush(&self) -> Result<()> {
+        self.unflushed.flush(|term| self.flush_since(term))
     }
 
-    /// Commits changes of which the first was made in `term`.
-    pub(crate) fn commit_since(&self, term: u64) -> Result<()> {
+    /// Flushes changes of which the first was made in `term`.
+    pub(crate) fn flush_since(&self, term: u64) -> Result<()> {
         self.engine.check_open()?;
-        self.entry.commit()?;
+        self.entry.make_durable()?;
         if term != 0 && term != self.term() {
             let text = "the leader has changed: messages that were acknowledged since the last \
-                        commit may be delivered again";
+                        flush may be delivered again";
             return Err(Error::new(ErrorKind::LeaseLost, text));
         }
         Ok(())
@@ -258,7 +274,7 @@ impl Member {
         }
         self.entry.save(&mut state)?;
         drop(state);
-        self.uncommitted.add(term);
+        self.unflushed.add(term);
         self.engine.directories.shortage.reconsider();
         self.engine.wake_topic(&self.entry.queues);
         Ok(())
@@ -299,8 +315,8 @@ impl Member {
         due_ms.filter(|&due_ms| due_ms != NEVER)
     }
 
-    /// Makes the messages of this handle due again, and commits. If the store was closed, that has
-    /// already committed the cursor.
+    /// Makes the messages of this handle due again, and flushes. If the store was closed, that has
+    /// already flushed the cursor.
     pub(crate) fn close(&self) -> Result<()> {
         for progress in self.entry.state().queues.values_mut() {
             progress.abandon(self.id..=self.id);
@@ -317,9 +333,9 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // After `close`, there is nothing left to commit.
+        // After `close`, there is nothing left to flush.
         if let Err(error) = self.close() {
-            log::warn!("cannot commit cursor {}: {error}", self.name());
+            log::warn!("cannot flush cursor {}: {error}", self.name());
         }
         self.entry.leave();
         self.cursors.remove_if_deleted(&self.entry);

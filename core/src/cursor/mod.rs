@@ -45,7 +45,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod time;
-mod uncommitted;
+mod unflushed;
 mod view;
 
 pub(crate) use cursors::{AppendDeadLetter, Cursors};
@@ -62,5 +62,5 @@ pub use report::{CursorOffsets, CursorQueue, CursorReport, Lag};
 pub use saved::{SavedCursors, decode_cursors, decode_value};
 pub use seek::Seek;
 pub use state::CursorState;
-pub use uncommitted::Uncommitted;
+pub use unflushed::Unflushed;
 pub use view::CursorView;

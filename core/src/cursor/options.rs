@@ -20,8 +20,8 @@ use crate::filter::PropertyFilter;
 /// # let dir = tempfile::tempdir().unwrap();
 /// let store = Store::open(dir.path(), Options::new())?;
 /// let options = CursorOptions { visibility_ms: Some(5000), ..CursorOptions::default() };
-/// drop(store.cursor("workers", "jobs", options)?);
-/// let later = store.cursor("workers", "jobs", CursorOptions::default())?;
+/// drop(store.cursor("jobs", "workers", options)?);
+/// let later = store.cursor("jobs", "workers", CursorOptions::default())?;
 /// assert_eq!(later.report()?.visibility_ms, 5000);
 /// # Ok::<(), spanlog::Error>(())
 /// ```

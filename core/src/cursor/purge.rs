@@ -69,7 +69,7 @@ impl Cursors {
         };
         // A queue that is processed in order may be able to continue.
         self.engine.wake_topic(&entry.queues);
-        entry.commit()?;
+        entry.make_durable()?;
         self.engine.note_released();
         purged
     }
@@ -120,7 +120,7 @@ impl Cursors {
         let outcome = redrive.run(&self.engine);
         entry.state().is_redriving = false;
         self.engine.note_released();
-        outcome.and_then(|()| entry.commit()).map(|()| redrive.sent)
+        outcome.and_then(|()| entry.make_durable()).map(|()| redrive.sent)
     }
 
     /// Calls `delete`, which deletes the messages of the cursors' topic, and empties the cursors.

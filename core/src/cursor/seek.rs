@@ -43,7 +43,7 @@ impl Cursors {
             state.queues.insert(queue, Progress::new(offset));
         }
         self.put(topic, name, state)?;
-        self.commit()
+        self.make_durable()
     }
 }
 

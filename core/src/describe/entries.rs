@@ -24,8 +24,8 @@ const CHUNK_BYTES: u64 = 1 << 20;
 /// Number of bytes that a search reads at once. Longer records are not found after corrupt bytes.
 const SEARCH_BYTES: u64 = 64 << 20;
 
-/// Number of bytes shown of a payload of a record queue.
-const SHOWN_PAYLOAD_BYTES: u64 = 64;
+/// Number of bytes shown of a body of a record queue.
+const SHOWN_BODY_BYTES: u64 = 64;
 
 /// A file that is read in chunks.
 struct Source {
@@ -132,10 +132,10 @@ fn frame(source: &Source, from: u64) -> Result<Option<Element>> {
     let mut element = Element::new("queue record", at, head.frame_bytes());
     element.add("position", head.position);
     element.add("number", head.number);
-    element.add("payload_bytes", head.len);
+    element.add("body_bytes", head.len);
     element.add("push_continues", head.more);
-    let shown = source.read(at + FRAME_HEAD_BYTES, SHOWN_PAYLOAD_BYTES.min(head.len.into()))?;
-    element.add("payload", shown.escape_ascii());
+    let shown = source.read(at + FRAME_HEAD_BYTES, SHOWN_BODY_BYTES.min(head.len.into()))?;
+    element.add("body", shown.escape_ascii());
     Ok(Some(element))
 }
 

@@ -178,8 +178,8 @@ fn queue_meta(mut element: Element, payload: &[u8]) -> Option<Element> {
     element.add("writing", meta.writing);
     element.add("dropped", meta.dropped);
     for reader in &meta.readers {
-        let committed = reader.committed.position;
-        element.add("reader", format!("{}: committed {committed}", reader.name()));
+        let acknowledged = reader.acknowledged.position;
+        element.add("reader", format!("{}: acknowledged {acknowledged}", reader.name()));
     }
     Some(element)
 }

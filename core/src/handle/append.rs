@@ -52,7 +52,7 @@ impl Store {
     /// ```
     #[inline]
     pub fn append(&self, message: &Message<'_>) -> Result<Receipt> {
-        self.append_batch(std::slice::from_ref(message))
+        self.append_many(std::slice::from_ref(message))
     }
 
     /// Appends messages of one topic and queue, one after the other. Either all of them are
@@ -68,7 +68,7 @@ impl Store {
     /// # Errors
     /// As [`Store::append`]. Also `Invalid` if there are no messages, or if their topics, queues or
     /// transaction types differ.
-    pub fn append_batch(&self, messages: &[Message<'_>]) -> Result<Receipt> {
+    pub fn append_many(&self, messages: &[Message<'_>]) -> Result<Receipt> {
         match self.backend()? {
             Local(store) => store.append(messages, false),
             Remote(remote) => remote.append(messages, false),
@@ -80,14 +80,14 @@ impl Store {
     /// # Errors
     /// As [`Store::append`] with group durability.
     pub fn append_durable(&self, message: &Message<'_>) -> Result<Receipt> {
-        self.append_batch_durable(std::slice::from_ref(message))
+        self.append_many_durable(std::slice::from_ref(message))
     }
 
-    /// Like [`Store::append_batch`], but always waits until the messages are durable.
+    /// Like [`Store::append_many`], but always waits until the messages are durable.
     ///
     /// # Errors
-    /// As [`Store::append_batch`] with group durability.
-    pub fn append_batch_durable(&self, messages: &[Message<'_>]) -> Result<Receipt> {
+    /// As [`Store::append_many`] with group durability.
+    pub fn append_many_durable(&self, messages: &[Message<'_>]) -> Result<Receipt> {
         match self.backend()? {
             Local(store) => store.append(messages, true),
             Remote(remote) => remote.append(messages, true),

@@ -24,14 +24,14 @@ use crate::sharing::{CursorRequest, RemoteCursor};
 /// [keeps leases](crate::CursorOptions::keep_leases).
 ///
 /// Acknowledgements survive a crash of the process as soon as the call returns, and a power failure
-/// after [`Cursor::commit`]. Closing the cursor or the store commits too.
+/// after [`Cursor::flush`]. Closing the cursor or the store flushes too.
 ///
 /// ```
 /// use std::time::Duration;
 /// use spanlog::{CursorOptions, Message, Options, ReadLimits, Store};
 /// let dir = tempfile::tempdir().unwrap();
 /// let store = Store::open(dir.path(), Options::new())?;
-/// let cursor = store.cursor("billing", "orders", CursorOptions::default())?;
+/// let cursor = store.cursor("orders", "billing", CursorOptions::default())?;
 /// store.append(&Message::new("orders", 0, b"tea"))?;
 /// let delivery = cursor.poll(ReadLimits::default(), Duration::from_secs(10))?;
 /// for message in delivery.iter() {
@@ -183,17 +183,17 @@ impl Cursor {
     /// # Errors
     /// - `Io`, `Full`, `Unreplicated`: the changes cannot be saved. The call may be repeated.
     /// - `LeaseLost`: the leader has changed, which may have undone the acknowledgements of this
-    ///   handle since its last commit. This is reported once, and the handle can still be used.
+    ///   handle since its last flush. This is reported once, and the handle can still be used.
     /// - `NotLeader`, `Closed`: the store is a follower, or was closed.
-    pub fn commit(&self) -> Result<()> {
+    pub fn flush(&self) -> Result<()> {
         match self.0.get()? {
-            Local(member) => member.commit(),
-            Remote(remote) => remote.commit(),
+            Local(member) => member.flush(),
+            Remote(remote) => remote.flush(),
         }
     }
 
     /// Moves the cursor. Messages that were delivered and not acknowledged are no longer pending.
-    /// The new position is durable after the next commit.
+    /// The new position is durable after the next flush.
     ///
     /// # Errors
     /// - `Gone`: retention deleted the offset. [`Error::limit`] is the first one kept.
@@ -256,11 +256,11 @@ impl Cursor {
         }
     }
 
-    /// Commits and closes the cursor, which can then be opened again. If the store is already
-    /// closed, this does nothing: closing the store has committed the cursor.
+    /// Flushes and closes the cursor, which can then be opened again. If the store is already
+    /// closed, this does nothing: closing the store has flushed the cursor.
     ///
     /// # Errors
-    /// `Io` or `Full` if the commit fails. The cursor is closed nevertheless.
+    /// `Io` or `Full` if the flush fails. The cursor is closed nevertheless.
     pub fn close(self) -> Result<()> {
         match self.0.close() {
             Some(Local(member)) => member.close(),

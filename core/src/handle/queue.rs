@@ -38,9 +38,9 @@ const DEFAULT_READER: &str = "default";
 /// A persistent queue of records with a fixed budget of memory and disk space.
 ///
 /// Records are pushed at the end and popped in order by named readers, each with its own position.
-/// A record is kept until every reader has committed it. If there is no reader yet, all records are
-/// kept. [`Queue::pop`], [`Queue::commit`] and the like use the reader `default`; [`Queue::reader`]
-/// returns others.
+/// A record is kept until every reader has acknowledged it. If there is no reader yet, all records
+/// are kept. [`Queue::pop`], [`Queue::ack_up_to`] and the like use the reader `default`;
+/// [`Queue::reader`] returns others.
 ///
 /// Threads can share a `Queue`; pushes run one at a time. Only one process can have it open, unless
 /// it is [shared](QueueOptions::shared). Dropping the handle closes the queue, but only
@@ -55,10 +55,10 @@ const DEFAULT_READER: &str = "default";
 /// queue.push_many(&[&b"milk"[..], b"sugar"])?;
 ///
 /// let record = queue.pop(Duration::ZERO)?.expect("a record was pushed");
-/// assert_eq!(&*record.payload, b"tea");
-/// queue.commit(record.end)?; // it is not delivered again
+/// assert_eq!(&*record.body, b"tea");
+/// queue.ack_up_to(record.end)?; // it is not delivered again
 /// let rest = queue.pop_many(100, 1 << 20, Duration::ZERO)?;
-/// assert!(rest.iter().map(|record| record.payload).eq([&b"milk"[..], b"sugar"]));
+/// assert!(rest.iter().map(|record| record.body).eq([&b"milk"[..], b"sugar"]));
 /// queue.close()?;
 /// # Ok::<(), spanlog::Error>(())
 /// ```
@@ -189,15 +189,15 @@ impl Queue {
     }
 
     #[inline]
-    fn push_slices(&self, payloads: &[&[u8]]) -> Result<Position> {
+    fn push_slices(&self, bodies: &[&[u8]]) -> Result<Position> {
         let queue = match self.backend()? {
             Local(local) => &local.queue,
-            Remote(remote) => return remote.push(payloads),
+            Remote(remote) => return remote.push(bodies),
         };
         if queue.live.blocks() && is_interruptible() {
-            return repeat_push(|waited| push_briefly(queue, payloads, waited));
+            return repeat_push(|waited| push_briefly(queue, bodies, waited));
         }
-        queue.push(payloads, Duration::MAX)
+        queue.push(bodies, Duration::MAX)
     }
 
     /// Pushes one record and returns the position of its end, in bytes.
@@ -217,8 +217,8 @@ impl Queue {
     /// * [`ErrorKind::Closed`]: the queue was closed.
     /// * [`ErrorKind::Io`]: a disk operation failed.
     #[inline]
-    pub fn push(&self, payload: &[u8]) -> Result<Position> {
-        self.push_slices(&[payload])
+    pub fn push(&self, body: &[u8]) -> Result<Position> {
+        self.push_slices(&[body])
     }
 
     /// Pushes several records atomically and returns the position of the end of the last one. After
@@ -226,9 +226,9 @@ impl Queue {
     ///
     /// # Errors
     /// Same as [`Queue::push`].
-    pub fn push_many<P: AsRef<[u8]>>(&self, payloads: &[P]) -> Result<Position> {
-        let payloads: Vec<&[u8]> = payloads.iter().map(AsRef::as_ref).collect();
-        self.push_slices(&payloads)
+    pub fn push_many<P: AsRef<[u8]>>(&self, bodies: &[P]) -> Result<Position> {
+        let bodies: Vec<&[u8]> = bodies.iter().map(AsRef::as_ref).collect();
+        self.push_slices(&bodies)
     }
 
     /// Returns a handle of the reader `name`. Creates the reader if it does not exist; it then
@@ -306,15 +306,16 @@ impl Queue {
         }
     }
 
-    /// Commits all records up to `end` for the reader `default`: see [`QueueReader::commit`].
+    /// Acknowledges all records up to `end` for the reader `default`: see
+    /// [`QueueReader::ack_up_to`].
     ///
     /// # Errors
-    /// Same as [`QueueReader::commit`].
-    pub fn commit(&self, end: Position) -> Result<()> {
-        self.reader(DEFAULT_READER)?.commit(end)
+    /// Same as [`QueueReader::ack_up_to`].
+    pub fn ack_up_to(&self, end: Position) -> Result<()> {
+        self.reader(DEFAULT_READER)?.ack_up_to(end)
     }
 
-    /// Moves the reader `default` back to its first uncommitted record: see
+    /// Moves the reader `default` back to its first unacknowledged record: see
     /// [`QueueReader::rewind`].
     ///
     /// # Errors
@@ -323,7 +324,7 @@ impl Queue {
         self.reader(DEFAULT_READER)?.rewind()
     }
 
-    /// Makes all records pushed and all commits made before the call durable.
+    /// Makes all records pushed and all acknowledgements made before the call durable.
     ///
     /// # Errors
     /// * [`ErrorKind::Io`], [`ErrorKind::Full`]: the flush failed. Pushes and flushes then fail
@@ -410,7 +411,7 @@ impl Queue {
     }
 
     /// Does the work of the background threads that is due: preallocates a segment, and flushes
-    /// records and commits. Returns when to call this again. Only for queues opened with
+    /// records and acknowledgements. Returns when to call this again. Only for queues opened with
     /// [`QueueOptions::background`] set to false.
     ///
     /// # Errors

@@ -256,13 +256,13 @@ impl Store {
     /// - `Corrupt`: the journal is corrupt. Repair the store.
     /// - `Io`, `Full`: the cursor cannot be saved.
     /// - `Closed`: the store was closed.
-    pub fn cursor(&self, name: &str, topic: &str, options: CursorOptions) -> Result<Cursor> {
-        let name = name.to_owned();
+    pub fn cursor(&self, topic: &str, name: &str, options: CursorOptions) -> Result<Cursor> {
         let topic = topic.to_owned();
+        let name = name.to_owned();
         let opened = self.0.open_dependent(move |store| match store.current() {
-            Local(store) => store.cursor(&name, &topic, options.clone()).map(Local),
+            Local(store) => store.cursor(&topic, &name, options.clone()).map(Local),
             Remote(remote) => {
-                RemoteCursor::open(&remote.client, &name, &topic, options.clone()).map(Remote)
+                RemoteCursor::open(&remote.client, &topic, &name, options.clone()).map(Remote)
             }
         })?;
         // Only now: after a fork or a takeover, the saved options may have been changed.

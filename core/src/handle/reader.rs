@@ -20,17 +20,17 @@ use crate::sharing::{ReaderRequest, RemoteReader};
 /// A named reader of a [`Queue`](crate::Queue). It pops records in the order in which they were
 /// pushed.
 ///
-/// Records that were popped but not committed are delivered again after [`QueueReader::rewind`] and
-/// after the queue is reopened.
+/// Records that were popped but not acknowledged are delivered again after [`QueueReader::rewind`]
+/// and after the queue is reopened.
 ///
 /// Threads can share a reader, and all handles of the same name share one position. Dropping a
-/// handle does not remove the reader: the queue keeps its uncommitted records until
+/// handle does not remove the reader: the queue keeps its unacknowledged records until
 /// [`Queue::remove_reader`](crate::Queue::remove_reader). A handle can outlive the queue; its calls
 /// then fail with [`ErrorKind::Closed`].
 ///
 /// In a [shared](crate::QueueOptions::shared) queue, each record is delivered to one of the
-/// processes that use the reader. A process commits and rewinds only the records that it popped. If
-/// it ends, the others get those that it has not committed.
+/// processes that use the reader. A process acknowledges and rewinds only the records that it
+/// popped. If it ends, the others get those that it has not acknowledged.
 #[derive(Clone)]
 pub struct QueueReader(pub(super) PerProcess<Backend<LocalReader, Arc<RemoteReader>>>);
 
@@ -57,7 +57,7 @@ impl QueueReader {
     /// * [`ErrorKind::Gone`]: the queue was full and dropped records that this call would have
     ///   popped. [`Error::range`] is the dropped range; the next call continues after it. Each
     ///   range is reported once. After the queue is reopened it is reported again, unless the
-    ///   reader has committed a later record.
+    ///   reader has acknowledged a later record.
     /// * [`ErrorKind::Corrupt`]: there is no valid record at the reader's position. See
     ///   [`QueueReader::skip_damaged`].
     /// * [`ErrorKind::Offline`]: the segment file of the next record is missing.
@@ -71,7 +71,7 @@ impl QueueReader {
         Ok(batch.get(0))
     }
 
-    /// Pops up to `max_records` records with up to `max_bytes` bytes of payload, but at least one.
+    /// Pops up to `max_records` records with up to `max_bytes` bytes of body, but at least one.
     /// If there is none, waits for one until `timeout` elapses and then returns an empty batch.
     ///
     /// # Errors
@@ -136,27 +136,26 @@ impl QueueReader {
         Ok(batch.get(0))
     }
 
-    /// Commits all records up to `end`: the [`QueueRecord::end`] of a popped record or the
+    /// Acknowledges all records up to `end`: the [`QueueRecord::end`] of a popped record or the
     /// [`QueueBatch::end`] of a batch. They are not delivered again, and their space can be reused.
     ///
-    /// A commit survives a crash of the process immediately, and a power loss once the queue was
-    /// flushed.
-    /// Committing the same records again does nothing.
+    /// An acknowledgement survives a crash of the process immediately, and a power loss once the
+    /// queue was flushed. Acknowledging the same records again does nothing.
     ///
     /// # Errors
     /// * [`ErrorKind::Invalid`]: no popped record ends at `end`.
     /// * [`ErrorKind::Closed`]: the queue was closed or the reader was removed.
-    /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the commit cannot be saved. It is effective until
-    ///   the queue is reopened.
-    pub fn commit(&self, end: Position) -> Result<()> {
+    /// * [`ErrorKind::Full`], [`ErrorKind::Io`]: the acknowledgement cannot be saved. It is
+    ///   effective until the queue is reopened.
+    pub fn ack_up_to(&self, end: Position) -> Result<()> {
         match self.0.get()? {
-            Local(reader) => reader.commit(end),
-            Remote(remote) => remote.commit(end),
+            Local(reader) => reader.ack_up_to(end),
+            Remote(remote) => remote.ack_up_to(end),
         }
     }
 
-    /// Moves back to the first uncommitted record. If records from there on were dropped, the next
-    /// pop returns [`ErrorKind::Gone`].
+    /// Moves back to the first unacknowledged record. If records from there on were dropped, the
+    /// next pop returns [`ErrorKind::Gone`].
     ///
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.
@@ -167,7 +166,7 @@ impl QueueReader {
         }
     }
 
-    /// Returns the reader's positions, and how much it has not popped or committed.
+    /// Returns the reader's positions, and how much it has not popped or acknowledged.
     ///
     /// # Errors
     /// [`ErrorKind::Closed`] if the queue was closed or the reader was removed.

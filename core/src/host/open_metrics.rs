@@ -212,7 +212,7 @@ fn write_queue(out: &mut Output<'_>, stat: &QueueStat) -> fmt::Result {
     out.gauge("queue_bytes", "Length of the records kept.", stat.bytes)?;
     out.gauge("queue_unflushed_bytes", "Bytes that are not durable.", unflushed)?;
     out.gauge("queue_capacity_bytes", "Maximum length of the segment files.", capacity)?;
-    out.gauges("queue_lag_records", "Uncommitted records.", lags.collect())
+    out.gauges("queue_lag_records", "Unacknowledged records.", lags.collect())
 }
 
 /// One value of a metric, and the names and values of its labels.

@@ -48,8 +48,8 @@ pub struct Journal {
     engine: Arc<Engine>,
     /// The options in the map replace those of the store. The leader of a standby keeps its own.
     adopts_policy: AtomicBool,
-    /// A change of the options has begun, and was not committed yet.
-    commits_policy: AtomicBool,
+    /// A change of the options has begun, and is not durable yet.
+    is_changing_policy: AtomicBool,
     /// The map cannot be used, or it or the file on the disk has the entry [`INCOMPLETE`]. Only
     /// kept in a node.
     is_incomplete: AtomicBool,
@@ -100,7 +100,7 @@ impl Journal {
         let journal = Arc::new(Self {
             engine: Arc::clone(engine),
             adopts_policy: AtomicBool::new(false),
-            commits_policy: AtomicBool::new(false),
+            is_changing_policy: AtomicBool::new(false),
             is_incomplete: AtomicBool::new(state.is_err()),
             has_master: options.master.is_some(),
             state: Mutex::new(state),
@@ -192,17 +192,17 @@ impl Journal {
     }
 
     /// Returns a number that changes whenever a failover may have undone changes that were not
-    /// committed, or 0 in a store without replication.
+    /// durable, or 0 in a store without replication.
     #[inline]
     pub fn term(&self) -> u64 {
         let first = self.first_term.load(Ordering::Relaxed);
         if first != 0 { first + self.engine.log.term().0 } else { 0 }
     }
 
-    /// Returns the outcome of a commit, unless a failover since `term` may have undone its changes.
-    pub fn check_term(&self, term: u64, committed: Result<()>) -> Result<()> {
+    /// Returns `outcome`, unless a failover since `term` may have undone the changes.
+    pub fn check_term(&self, term: u64, outcome: Result<()>) -> Result<()> {
         if term == 0 || term == self.term() {
-            return committed;
+            return outcome;
         }
         Err(Error::new(ErrorKind::Unreplicated, "the leader has changed during the call"))
     }
@@ -213,8 +213,8 @@ impl Journal {
         origin.unwrap_or_else(|| self.engine.directories.registry().store)
     }
 
-    /// Like [`Engine::configure`]. Only a leader changes the options of its group, and it commits
-    /// them.
+    /// Like [`Engine::configure`]. Only a leader changes the options of its group, and it waits
+    /// until its followers have them.
     pub fn configure(&self, changes: &EngineOptions) -> Result<Vec<OptionChange>> {
         let engine = &self.engine;
         let term = self.term();
@@ -225,20 +225,20 @@ impl Journal {
             self.check_leading()?;
             applied.clear();
         }
-        // First, because a shorter retention may be what makes room for the commit.
+        // First, because a shorter retention may be what makes room for the change.
         let made = engine.configure(changes)?;
         if term == 0 || engine.log.is_fenced() || !has_group_options(changes) {
             return Ok(made);
         }
-        // An earlier call may have failed to commit. Otherwise a client that only repeats the
-        // options must not wait for followers.
+        // An earlier call may have failed to make it durable. Otherwise a client that only repeats
+        // the options must not wait for followers.
         let is_saved = self.read(|values| values.get(POLICY) == Some(&policy))?;
-        if !is_saved || self.commits_policy.load(Ordering::Relaxed) {
-            self.commits_policy.store(true, Ordering::Relaxed);
+        if !is_saved || self.is_changing_policy.load(Ordering::Relaxed) {
+            self.is_changing_policy.store(true, Ordering::Relaxed);
             self.write(&mut [(POLICY.to_owned(), Some(policy))])?;
             drop(applied);
-            self.check_term(term, self.commit())?;
-            self.commits_policy.store(false, Ordering::Relaxed);
+            self.check_term(term, self.make_durable())?;
+            self.is_changing_policy.store(false, Ordering::Relaxed);
         }
         Ok(made)
     }
@@ -295,10 +295,10 @@ impl Journal {
     /// Gives the changes so far the durability of an append.
     ///
     /// # Errors
-    /// As [`Journal::commit`].
+    /// As [`Journal::make_durable`].
     pub fn complete(&self, durable: bool) -> Result<()> {
         if durable || self.engine.is_group_durable() {
-            return self.commit();
+            return self.make_durable();
         }
         self.flush_later()
     }
@@ -315,7 +315,7 @@ impl Journal {
     ///
     /// # Errors
     /// As [`Journal::flush`] and [`Store::append`](crate::Store::append).
-    pub fn commit(&self) -> Result<()> {
+    pub fn make_durable(&self) -> Result<()> {
         let engine = &self.engine;
         let term = engine.log.term();
         self.flush()?;

@@ -14,8 +14,8 @@ use crate::queue::read_buffer::ReadBuffer;
 
 /// Records that were popped together.
 ///
-/// Their payloads stay valid and unchanged as long as the batch exists, even after the records were
-/// committed and after the queue was closed. The segment files in use cannot be reused until the
+/// Their bodies stay valid and unchanged as long as the batch exists, even after the records were
+/// acknowledged and after the queue was closed. The segment files in use cannot be reused until the
 /// batch is cleared, refilled or dropped, so they count against the capacity of the queue.
 ///
 /// To avoid allocations, reuse a batch with
@@ -23,26 +23,27 @@ use crate::queue::read_buffer::ReadBuffer;
 #[derive(Debug, Default)]
 pub struct QueueBatch {
     maps: Vec<Arc<Map>>,
-    /// The payload of each record is a range of the mapping with this index.
+    /// The body of each record is a range of the mapping with this index.
     records: Vec<QueueRecord<(usize, Range<u64>)>>,
-    /// The payloads of a batch from another process, which has no mappings.
+    /// The bodies of a batch from another process, which has no mappings.
     copies: Vec<Slice>,
-    payload_bytes: u64,
+    body_bytes: u64,
 }
 
-/// A popped record. Its payload stays valid as long as the record exists.
+/// A popped record. Its body stays valid as long as the record exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueRecord<P = Slice> {
     /// Position of the start of the record, in bytes.
     pub position: Position,
     /// Position of the end of the record, in bytes. Pass it to
-    /// [`QueueReader::commit`](crate::QueueReader::commit) to commit all records up to this one.
+    /// [`QueueReader::ack_up_to`](crate::QueueReader::ack_up_to) to acknowledge all records up to
+    /// this one.
     pub end: Position,
     /// Number of the record in the queue, from 0.
     pub number: u64,
-    /// The payload: a [`Slice`], which can be cloned without copying the bytes, or a `&[u8]` that
+    /// The body: a [`Slice`], which can be cloned without copying the bytes, or a `&[u8]` that
     /// is borrowed from a [`QueueBatch`].
-    pub payload: P,
+    pub body: P,
 }
 
 impl QueueBatch {
@@ -64,40 +65,40 @@ impl QueueBatch {
         self.records.is_empty()
     }
 
-    /// Returns the total length of all payloads in bytes.
+    /// Returns the total length of all bodies in bytes.
     #[must_use]
-    pub fn payload_bytes(&self) -> u64 {
-        self.payload_bytes
+    pub fn body_bytes(&self) -> u64 {
+        self.body_bytes
     }
 
     /// Returns the position of the end of the last record, or `None` for an empty batch. Pass it to
-    /// [`QueueReader::commit`](crate::QueueReader::commit) to commit the whole batch.
+    /// [`QueueReader::ack_up_to`](crate::QueueReader::ack_up_to) to acknowledge the whole batch.
     #[must_use]
     pub fn end(&self) -> Option<Position> {
         self.records.last().map(|record| record.end)
     }
 
-    /// Returns the record at `index`, without copying the payload.
+    /// Returns the record at `index`, without copying the body.
     #[must_use]
     pub fn get(&self, index: usize) -> Option<QueueRecord> {
         let record = self.records.get(index)?;
         if let Some(copy) = self.copies.get(index) {
-            return Some(record.with_payload(copy.clone()));
+            return Some(record.with_body(copy.clone()));
         }
-        let (map, range) = &record.payload;
-        let payload = self.maps[*map].slice(range.clone(), Published::all());
-        Some(record.with_payload(payload.expect("popped records can be read")))
+        let (map, range) = &record.body;
+        let body = self.maps[*map].slice(range.clone(), Published::all());
+        Some(record.with_body(body.expect("popped records can be read")))
     }
 
     /// Iterates over the records without copying them.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = QueueRecord<&[u8]>> {
         self.records.iter().enumerate().map(|(index, record)| {
             if let Some(copy) = self.copies.get(index) {
-                return record.with_payload(&**copy);
+                return record.with_body(&**copy);
             }
-            let (map, range) = &record.payload;
-            let payload = self.maps[*map].bytes(range.clone(), Published::all());
-            record.with_payload(payload.expect("popped records can be read"))
+            let (map, range) = &record.body;
+            let body = self.maps[*map].bytes(range.clone(), Published::all());
+            record.with_body(body.expect("popped records can be read"))
         })
     }
 
@@ -106,25 +107,25 @@ impl QueueBatch {
         self.maps.clear();
         self.copies.clear();
         self.records.clear();
-        self.payload_bytes = 0;
+        self.body_bytes = 0;
     }
 
     /// Adds a record that another process has sent.
     pub(crate) fn add_copy(&mut self, record: QueueRecord) {
         debug_assert!(self.maps.is_empty(), "a batch has either copies or mappings");
-        self.records.push(record.with_payload(Default::default()));
-        self.payload_bytes += record.payload.len() as u64;
-        self.copies.push(record.payload);
+        self.records.push(record.with_body(Default::default()));
+        self.body_bytes += record.body.len() as u64;
+        self.copies.push(record.body);
     }
 
     /// Adds the record that was just read into `frames`.
     ///
     /// # Errors
-    /// `Io` if the process has no memory for a copy of a payload that spans several segments.
+    /// `Io` if the process has no memory for a copy of a body that spans several segments.
     #[inline]
     pub(super) fn add(&mut self, head: &FrameHead, frames: &ReadBuffer) -> Result<()> {
         debug_assert!(self.copies.is_empty(), "a batch has either copies or mappings");
-        let at = match frames.mapped_payload() {
+        let at = match frames.mapped_body() {
             Some((map, at)) => {
                 if !self.maps.last().is_some_and(|last| Arc::ptr_eq(last, map)) {
                     self.maps.push(Arc::clone(map));
@@ -136,18 +137,18 @@ impl QueueBatch {
                 0
             }
         };
-        let payload = (self.maps.len() - 1, at..at + u64::from(head.len));
+        let body = (self.maps.len() - 1, at..at + u64::from(head.len));
         let position = Position::new(head.position);
         let end = RecordBoundary::after(head).position;
-        self.records.push(QueueRecord { position, end, number: head.number, payload });
-        self.payload_bytes += u64::from(head.len);
+        self.records.push(QueueRecord { position, end, number: head.number, body });
+        self.body_bytes += u64::from(head.len);
         Ok(())
     }
 }
 
 impl<P> QueueRecord<P> {
     #[inline]
-    pub(crate) fn with_payload<T>(&self, payload: T) -> QueueRecord<T> {
-        QueueRecord { position: self.position, end: self.end, number: self.number, payload }
+    pub(crate) fn with_body<T>(&self, body: T) -> QueueRecord<T> {
+        QueueRecord { position: self.position, end: self.end, number: self.number, body }
     }
 }

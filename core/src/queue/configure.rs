@@ -94,7 +94,7 @@ impl RecordQueue {
         let capacity = capacity * self.options.segment_size;
         let text = format!(
             "the capacity of {capacity} bytes is less than the {used} bytes in use; use a larger \
-             one until readers have committed more"
+             one until readers have acknowledged more"
         );
         let error = Error::new(ErrorKind::Invalid, text).at(&self.root);
         Err(error.with_offset(used).with_limit(capacity))

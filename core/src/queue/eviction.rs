@@ -6,8 +6,8 @@
 /// Positions of a queue's readers and of its writer, as segment numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EvictionContext {
-    /// Segment of the oldest record that is not committed by all readers. It may be read again.
-    pub committed: u64,
+    /// Segment of the oldest record that is not acknowledged by all readers. It may be read again.
+    pub acknowledged: u64,
     /// Segment at each reader's position.
     pub reading: Vec<u64>,
     /// Segment being written.
@@ -19,8 +19,8 @@ pub struct EvictionContext {
 /// Eviction rank of a mapping. The lowest rank is evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// Committed by all readers: oldest first.
-    Committed(u64),
+    /// Acknowledged by all readers: oldest first.
+    Acknowledged(u64),
     /// Written recently and not yet read: newest first, since it is the farthest from the readers.
     Written(u64),
     /// Any other segment: the farthest from all positions first.
@@ -35,8 +35,8 @@ impl EvictionContext {
     pub fn rank(&self, number: u64) -> Rank {
         let within = |end: u64| number < end && end - number <= self.max;
         let is_next = |&reading: &u64| number == reading || number == reading + 1;
-        if within(self.committed) {
-            Rank::Committed(number)
+        if within(self.acknowledged) {
+            Rank::Acknowledged(number)
         } else if number == self.writing || self.reading.iter().any(is_next) {
             Rank::Near
         } else if within(self.writing) {
@@ -48,7 +48,7 @@ impl EvictionContext {
 
     /// Returns the distance to the nearest position, in segments.
     fn distance(&self, number: u64) -> u64 {
-        let positions = self.reading.iter().chain([&self.committed, &self.writing]);
+        let positions = self.reading.iter().chain([&self.acknowledged, &self.writing]);
         positions.map(|position| position.abs_diff(number)).min().unwrap_or(0)
     }
 

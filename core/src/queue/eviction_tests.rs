@@ -2,8 +2,8 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-fn eviction_context(committed: u64, reading: &[u64], writing: u64, max: u64) -> EvictionContext {
-    EvictionContext { committed, reading: reading.to_vec(), writing, max }
+fn eviction_context(acknowledged: u64, reading: &[u64], writing: u64, max: u64) -> EvictionContext {
+    EvictionContext { acknowledged, reading: reading.to_vec(), writing, max }
 }
 
 /// A queue's mappings as the eviction order alone determines them. A segment is mapped on demand;
@@ -128,7 +128,7 @@ fn mapping_fails_if_all_are_held() {
 
 /// Satellite's queue considers only the segments before the writer.
 #[test]
-fn eviction_order_is_committed_written_far_near() {
+fn eviction_order_is_acknowledged_written_far_near() {
     let now = eviction_context(20, &[20, 30], 90, 8);
     let mut all: Vec<u64> = vec![19, 12, 20, 21, 30, 31, 40, 60, 82, 89, 90, 11];
     all.sort_by_key(|&number| now.rank(number));

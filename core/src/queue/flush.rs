@@ -27,7 +27,7 @@ impl RecordQueue {
         self.meta.lock().flushed
     }
 
-    /// Returns the position from which the next flush has to write. It skips committed segments.
+    /// Returns the position from which the next flush has to write. It skips acknowledged segments.
     fn first_unflushed(&self) -> Position {
         let capacity = self.capacity() * self.options.segment_size;
         let kept = self.limit.load(Ordering::Acquire).saturating_sub(capacity);
@@ -47,8 +47,8 @@ impl RecordQueue {
         keep_pace(throttle, pace, &self.flush_notifier, || self.persist());
     }
 
-    /// Makes all commits and records durable. The commits come first, because durably committed
-    /// records need no flush.
+    /// Makes all acknowledgements and records durable. The acknowledgements come first, because
+    /// durably acknowledged records need no flush.
     ///
     /// # Errors
     /// Same as [`RecordQueue::flush_before`].
@@ -82,7 +82,8 @@ impl RecordQueue {
         // Checked under the lock: a flush that failed in the meantime may have lost these records.
         self.poison.check()?;
         let free = self.ring.base_of(self.free_below.load(Ordering::Acquire));
-        // Records that all readers have durably committed are never read again and need no flush.
+        // Records that all readers have durably acknowledged are never read again and need no
+        // flush.
         let from = self.flushed.load().max(free);
         self.throttle.begin_flush(boundary.position.since(from));
         let outcome = self.flush_locked(from, boundary);
@@ -103,7 +104,7 @@ impl RecordQueue {
         self.gauge.count_flush();
         let ring = &self.ring;
         let last = ring.number_of(Position::new(boundary.position.get() - 1));
-        // Segments that were committed in the meantime may already be reused, and are skipped.
+        // Segments that were acknowledged in the meantime may already be reused, and are skipped.
         let segments = || (ring.number_of(from)..=last).filter_map(|number| ring.get(number));
         for segment in segments() {
             let part = from.max(segment.base())..boundary.position.min(segment.end());
@@ -237,7 +238,7 @@ impl RecordQueue {
     /// earlier.
     fn flush_interval(&self) -> (u64, u64) {
         match self.live.durability() {
-            QueueDurability::Interval { interval_ms, records } => (interval_ms, records),
+            QueueDurability::Async { interval_ms, records } => (interval_ms, records),
             _ => (META_INTERVAL_MS, u64::MAX),
         }
     }

@@ -1,17 +1,17 @@
-//! Record format of a record queue: a 24-byte header, then the payload, then padding up to a
+//! Record format of a record queue: a 24-byte header, then the body, then padding up to a
 //! multiple of eight bytes. The padding's content is undefined.
 //!
 //! | bytes | content |
 //! |---|---|
-//! | 0-3 | payload length; the top bit is set if the next record belongs to the same push |
-//! | 4-7 | checksum of queue identity and header, where this field holds the payload's checksum |
+//! | 0-3 | body length; the top bit is set if the next record belongs to the same push |
+//! | 4-7 | checksum of queue identity and header, where this field holds the body's checksum |
 //! | 8-15 | position of the header |
 //! | 16-23 | number of the record, starting at 0 |
-//! | 24- | payload |
+//! | 24- | body |
 //!
 //! The checksum covers the position, and each position is used only once. So neither the old
 //! content of a recycled segment file nor a record of another queue is mistaken for a record. A
-//! payload may continue in the next segment. A header may not: if it does not fit, the record
+//! body may continue in the next segment. A header may not: if it does not fit, the record
 //! starts in the next segment.
 
 use spanlog_engine::base::bytes::{array, put};
@@ -24,8 +24,8 @@ pub const FRAME_HEAD_BYTES: u64 = 24;
 /// Alignment of each frame, in bytes.
 pub const FRAME_ALIGN_BYTES: u64 = 8;
 
-/// Maximum length of a payload, in bytes.
-pub const MAX_FRAME_PAYLOAD_BYTES: u64 = MORE as u64 - 1;
+/// Maximum length of a body, in bytes.
+pub const MAX_FRAME_BODY_BYTES: u64 = MORE as u64 - 1;
 
 /// Set in the length field if the next record belongs to the same push.
 const MORE: u32 = 1 << 31;
@@ -44,7 +44,7 @@ pub fn frame_seed(identity: Option<u64>) -> u32 {
 /// Header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHead {
-    /// Payload length, in bytes.
+    /// Body length, in bytes.
     pub len: u32,
     /// True if the next record belongs to the same push.
     pub more: bool,
@@ -55,18 +55,18 @@ pub struct FrameHead {
 }
 
 impl FrameHead {
-    /// Returns the encoded header of a payload with the given checksum.
+    /// Returns the encoded header of a body with the given checksum.
     ///
     /// # Panics
-    /// If the payload is longer than [`MAX_FRAME_PAYLOAD_BYTES`].
+    /// If the body is longer than [`MAX_FRAME_BODY_BYTES`].
     #[must_use]
     #[inline]
-    pub fn encode(&self, seed: u32, payload_checksum: u32) -> [u8; FRAME_HEAD_BYTES as usize] {
-        assert!(self.len < MORE, "payload length {} exceeds {MAX_FRAME_PAYLOAD_BYTES}", self.len);
+    pub fn encode(&self, seed: u32, body_checksum: u32) -> [u8; FRAME_HEAD_BYTES as usize] {
+        assert!(self.len < MORE, "body length {} exceeds {MAX_FRAME_BODY_BYTES}", self.len);
         let mut bytes = [0; FRAME_HEAD_BYTES as usize];
         let len_field = if self.more { self.len | MORE } else { self.len };
         put(&mut bytes, 0, &len_field.to_be_bytes());
-        put(&mut bytes, CHECKSUM_AT, &payload_checksum.to_be_bytes());
+        put(&mut bytes, CHECKSUM_AT, &body_checksum.to_be_bytes());
         put(&mut bytes, POSITION_AT, &self.position.to_be_bytes());
         put(&mut bytes, NUMBER_AT, &self.number.to_be_bytes());
         let sum = extend_checksum(seed, &bytes);
@@ -87,15 +87,15 @@ impl FrameHead {
     }
 
     /// Returns true if `bytes`, from which the header was decoded, match the queue's seed and the
-    /// payload's checksum.
+    /// body's checksum.
     #[must_use]
     #[inline]
-    pub fn is_valid(&self, seed: u32, bytes: &[u8], payload_checksum: u32) -> bool {
-        let expected = self.encode(seed, payload_checksum);
+    pub fn is_valid(&self, seed: u32, bytes: &[u8], body_checksum: u32) -> bool {
+        let expected = self.encode(seed, body_checksum);
         bytes.get(..expected.len()).is_some_and(|found| found == expected)
     }
 
-    /// Returns the length of the frame, in bytes: header, payload and padding.
+    /// Returns the length of the frame, in bytes: header, body and padding.
     #[must_use]
     #[inline]
     pub fn frame_bytes(&self) -> u64 {
@@ -123,11 +123,11 @@ impl RecordBoundary {
     }
 }
 
-/// Returns the length of a frame with the given payload length, in bytes.
+/// Returns the length of a frame with the given body length, in bytes.
 #[must_use]
 #[inline]
-pub fn frame_bytes(payload_bytes: u64) -> u64 {
-    (FRAME_HEAD_BYTES + payload_bytes).next_multiple_of(FRAME_ALIGN_BYTES)
+pub fn frame_bytes(body_bytes: u64) -> u64 {
+    (FRAME_HEAD_BYTES + body_bytes).next_multiple_of(FRAME_ALIGN_BYTES)
 }
 
 /// Returns the start of the next frame: `position`, or the next segment if the header does not fit

@@ -4,16 +4,16 @@ use super::*;
 
 const SEGMENT: u64 = 4096;
 
-fn framed(position: u64, number: u64, more: bool, payload: &[u8]) -> Vec<u8> {
-    let head = FrameHead { len: payload.len() as u32, more, position, number };
-    [&head.encode(frame_seed(None), checksum(payload))[..], payload].concat()
+fn framed(position: u64, number: u64, more: bool, body: &[u8]) -> Vec<u8> {
+    let head = FrameHead { len: body.len() as u32, more, position, number };
+    [&head.encode(frame_seed(None), checksum(body))[..], body].concat()
 }
 
 /// Reads the frame at `position` and verifies its checksum, as a queue reader does.
 fn read(bytes: &[u8], position: u64) -> Option<(FrameHead, Vec<u8>)> {
     let head = FrameHead::decode(bytes, position)?;
-    let payload = bytes.get(24..24 + head.len as usize)?;
-    head.is_valid(frame_seed(None), bytes, checksum(payload)).then(|| (head, payload.to_vec()))
+    let body = bytes.get(24..24 + head.len as usize)?;
+    head.is_valid(frame_seed(None), bytes, checksum(body)).then(|| (head, body.to_vec()))
 }
 
 #[test]
@@ -30,10 +30,10 @@ fn frame_bytes_match_format_document() {
 #[test]
 fn frame_round_trip() {
     for len in [0, 1, 7, 8, 128, 5000] {
-        let payload: Vec<u8> = (0..len).map(|at| at as u8).collect();
+        let body: Vec<u8> = (0..len).map(|at| at as u8).collect();
         for more in [false, true] {
-            let (head, back) = read(&framed(64, 9, more, &payload), 64).expect("a whole frame");
-            assert_eq!((head.more, head.number, back), (more, 9, payload.clone()));
+            let (head, back) = read(&framed(64, 9, more, &body), 64).expect("a whole frame");
+            assert_eq!((head.more, head.number, back), (more, 9, body.clone()));
         }
     }
 }

@@ -1,5 +1,5 @@
 //! A reader that several processes use. The owner records which client has popped each record, and
-//! commits the reader only up to the first record that is still in process.
+//! acknowledges the reader only up to the first record that is still in process.
 //!
 //! Leases are not saved: a new owner delivers everything from that record on again.
 
@@ -83,8 +83,8 @@ impl LeasingReader {
         });
         self.read_returned(&mut leases, || self.local.take(&mut batch, max, bytes, advance))?;
         let popped = batch.iter().filter(|_| advance);
-        leases.held.extend(popped.map(|record| (record.number, record.with_payload(self.client))));
-        // A full queue may drop records that are never committed.
+        leases.held.extend(popped.map(|record| (record.number, record.with_body(self.client))));
+        // A full queue may drop records that are never acknowledged.
         let start = self.local.queue.meta.lock().start;
         while let Some(dropped) = leases.held.first_entry().filter(|at| *at.key() < start.number) {
             dropped.remove();
@@ -92,7 +92,7 @@ impl LeasingReader {
         Ok(((0..).map_while(|at| batch.get(at)).collect(), start.position))
     }
 
-    pub fn commit(&self, records: &[QueueRecord<()>]) -> Result<()> {
+    pub fn ack_up_to(&self, records: &[QueueRecord<()>]) -> Result<()> {
         let mut leases = self.leases();
         for &QueueRecord { number, end, .. } in records {
             if leases.held.remove(&number).or(leases.returned.remove(&number)).is_none() {
@@ -103,7 +103,7 @@ impl LeasingReader {
         }
         let open = first_of(&leases.held).into_iter().chain(first_of(&leases.returned));
         let first = open.fold(self.next()?, Ord::min);
-        self.local.queue.commit(&self.local.reader, first)
+        self.local.queue.ack_up_to(&self.local.reader, first)
     }
 
     /// Returns the records of this client to the reader.
@@ -117,7 +117,7 @@ impl LeasingReader {
         let mut leases = self.leases();
         let Leases { held, returned, .. } = &mut *leases;
         let is_returned =
-            |record: &QueueRecord<u64>| record.payload == self.client && is_selected(record.number);
+            |record: &QueueRecord<u64>| record.body == self.client && is_selected(record.number);
         returned.extend(held.iter().filter(|(_, record)| is_returned(record)));
         held.retain(|_, record| !is_returned(record));
         let has_returned = !returned.is_empty();
@@ -148,7 +148,8 @@ impl LeasingReader {
     pub fn stat(&self) -> Result<ReaderStat> {
         let leases = self.leases();
         let mut stat = self.local.stat()?;
-        for record in leases.returned.values().filter(|record| record.position >= stat.committed) {
+        for record in leases.returned.values().filter(|record| record.position >= stat.acknowledged)
+        {
             stat.reading = stat.reading.min(record.position);
             stat.unread_records += 1;
             stat.unread_bytes += record.end - record.position;

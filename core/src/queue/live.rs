@@ -31,7 +31,7 @@ impl LiveOptions {
         let order = Ordering::Relaxed;
         self.segments.store(options.segments(), order);
         self.record_limit.store(options.record_limit(), order);
-        let has_interval = matches!(options.durability, QueueDurability::Interval { .. });
+        let has_interval = matches!(options.durability, QueueDurability::Async { .. });
         self.has_interval.store(has_interval, order);
         self.is_group.store(options.durability == QueueDurability::Group, order);
         self.is_each.store(options.durability == QueueDurability::Each, order);
@@ -58,7 +58,7 @@ impl LiveOptions {
         self.segments.load(Ordering::Relaxed)
     }
 
-    /// Returns the maximum length of a payload.
+    /// Returns the maximum length of a body.
     #[inline]
     pub fn record_limit(&self) -> u64 {
         self.record_limit.load(Ordering::Relaxed)

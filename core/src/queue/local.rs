@@ -132,7 +132,7 @@ impl LocalQueue {
                 at = RecordBoundary::after(&head).position;
                 continue;
             }
-            // The record may have been committed in the meantime, and its file reused.
+            // The record may have been acknowledged in the meantime, and its file reused.
             let kept = queue.current_start()?.position;
             if at < kept {
                 at = kept;

@@ -35,7 +35,7 @@ impl LocalReader {
         &self.reader.condition().name
     }
 
-    pub fn commit(&self, end: Position) -> Result<()> {
+    pub fn ack_up_to(&self, end: Position) -> Result<()> {
         let mut frames = self.open()?;
         let boundary = match self.known_boundary(end)? {
             Some(known) => known,
@@ -45,20 +45,20 @@ impl LocalReader {
                 Ok(found) => found,
             },
         };
-        self.queue.commit(&self.reader, boundary)
+        self.queue.ack_up_to(&self.reader, boundary)
     }
 
     /// Returns the boundary at `end` if it is known without reading the segments. Returns the last
-    /// commit if all records before `end` were committed or dropped.
+    /// acknowledge if all records before `end` were acknowledged or dropped.
     fn known_boundary(&self, end: Position) -> Result<Option<RecordBoundary>> {
         let mut meta = self.queue.meta.lock();
         let start = meta.start;
         let progress = meta.progress(&self.reader)?;
-        let committed = progress.committed;
-        let mut known = progress.skipped.iter().chain([&progress.next, &committed, &start]);
+        let acknowledged = progress.acknowledged;
+        let mut known = progress.skipped.iter().chain([&progress.next, &acknowledged, &start]);
         let found = known.find(|boundary| boundary.position == end).copied();
-        let is_done = end < committed.max(start).position;
-        Ok(found.or(is_done.then_some(committed)))
+        let is_done = end < acknowledged.max(start).position;
+        Ok(found.or(is_done.then_some(acknowledged)))
     }
 
     /// Reads the boundary at `end`, which must be the end of a popped record.
@@ -79,7 +79,7 @@ impl LocalReader {
         let mut frames = self.open()?;
         let mut meta = self.queue.meta.lock();
         let progress = meta.progress(&self.reader)?;
-        progress.next = progress.committed.max(progress.reported);
+        progress.next = progress.acknowledged.max(progress.reported);
         frames.release_unless_covering(progress.next.position);
         Ok(())
     }
@@ -106,8 +106,8 @@ impl LocalReader {
         let next = queue.find_record(&mut frames, from)?;
         let mut meta = queue.meta.lock();
         let progress = meta.progress(&self.reader)?;
-        let committed = progress.committed;
-        progress.skipped.retain(|boundary| *boundary > committed && *boundary != before);
+        let acknowledged = progress.acknowledged;
+        progress.skipped.retain(|boundary| *boundary > acknowledged && *boundary != before);
         progress.skipped.push(before);
         progress.next = next;
         frames.release_unless_covering(next.position);
@@ -182,7 +182,7 @@ impl LocalReader {
         while batch.len() < max_records && next.position < visible.end() {
             match self.read_record(&mut frames, next, visible) {
                 Ok(head) => {
-                    let bytes = batch.payload_bytes() + u64::from(head.len);
+                    let bytes = batch.body_bytes() + u64::from(head.len);
                     if !batch.is_empty() && bytes > max_bytes {
                         break;
                     }
@@ -228,7 +228,7 @@ impl LocalReader {
         }
         let lost = start.number - next.number;
         let text =
-            format!("the queue was full and dropped {lost} records before they were committed");
+            format!("the queue was full and dropped {lost} records before they were acknowledged");
         let range = next.position.get()..start.position.get();
         let error = Error::new(ErrorKind::Gone, text).with_offset(next.position.get());
         Err(error.with_limit(start.position.get()).with_range(range))
@@ -249,7 +249,7 @@ impl LocalReader {
     }
 }
 
-/// Returns the error for a commit at `end` by a reader that pops at `next`.
+/// Returns the error for an acknowledgement at `end` by a reader that pops at `next`.
 pub fn not_popped(end: Position, next: Position) -> Error {
     let error = Error::new(ErrorKind::Invalid, "no popped record ends at this position");
     error.with_offset(end.get()).with_limit(next.get())

@@ -185,8 +185,8 @@ impl Meta {
         self.synced = self.synced.max(version);
     }
 
-    /// Returns true if the written page has changes that must become durable, such as a commit, or
-    /// if enough records were flushed to justify writing another block.
+    /// Returns true if the written page has changes that must become durable, such as an
+    /// acknowledgement, or if enough records were flushed to justify writing another block.
     pub fn needs_sync(&self) -> bool {
         self.changes > self.synced.changes
             || self.flushed.position.since(self.synced.flushed) >= Slots::WORTHWHILE_BYTES
@@ -227,9 +227,9 @@ impl Meta {
         for positions in &self.readers {
             out.push(u8::try_from(positions.name().len()).expect("at most MAX_READER_NAME_BYTES"));
             out.extend_from_slice(positions.name().as_bytes());
-            let committed = positions.committed;
+            let acknowledged = positions.acknowledged;
             for number in
-                [committed.position.get(), committed.number, positions.next.position.get()]
+                [acknowledged.position.get(), acknowledged.number, positions.next.position.get()]
             {
                 out.extend_from_slice(&number.to_be_bytes());
             }
@@ -260,9 +260,9 @@ impl Meta {
         for _ in 0..*from.get(1)? {
             let len = usize::from(*from.get(at)?);
             let name = str::from_utf8(from.get(at + 1..at + 1 + len)?).ok()?;
-            let committed = boundary(at + 1 + len)?;
+            let acknowledged = boundary(at + 1 + len)?;
             let reader = readable.register(Reader::new(name));
-            page.readers.push(ReaderPositions::new(reader, committed));
+            page.readers.push(ReaderPositions::new(reader, acknowledged));
             at += READER_BYTES + len;
         }
         (from.len() >= at).then_some(page)

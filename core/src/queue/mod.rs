@@ -2,8 +2,8 @@
 //! same segments and disk interface as the commit log, with a record format of its own.
 //!
 //! Records are pushed at the end and popped by named readers, each with its own position. Once
-//! every reader has committed all records of a segment, its file is renamed and reused, or removed
-//! if it is not needed.
+//! every reader has acknowledged all records of a segment, its file is renamed and reused, or
+//! removed if it is not needed.
 //!
 //! [`RecordQueue`] is the shared state. `open`, `push`, `preallocate`, `flush`, `shrink`, `read`
 //! and `readers` each add one activity to it. [`LocalQueue`], [`LocalReader`] and [`LeasingReader`]

@@ -43,7 +43,7 @@ pub struct QueueRecovery {
     /// Number of records recovered after the last position known to be durable.
     pub found_records: u64,
     /// Names of readers that continue at the end of the queue, because records that they had
-    /// committed were lost in a power loss.
+    /// acknowledged were lost in a power loss.
     pub clamped: Vec<String>,
     /// Files in the directories that are not part of the queue. They were renamed or left in place.
     #[serde(serialize_with = "path_texts")]
@@ -217,7 +217,7 @@ impl RecordQueue {
         options.shared = is_shared;
 
         let interval_ms = match options.durability {
-            QueueDurability::Interval { interval_ms, .. } => interval_ms,
+            QueueDurability::Async { interval_ms, .. } => interval_ms,
             _ => 0,
         };
         Ok(Self {
@@ -255,7 +255,7 @@ impl RecordQueue {
     }
 
     /// Returns the segment files of the queue. Corrupt files before the start are removed: all
-    /// their records are committed, but the files cannot be reused.
+    /// their records are acknowledged, but the files cannot be reused.
     fn collect_inventory(&self) -> Result<Inventory> {
         let mut inventory = self.directories.inventory(None)?;
         let start = self.current_start()?.position;
@@ -300,11 +300,13 @@ impl RecordQueue {
         self.set_start(&mut meta, start);
         // A reader before the start keeps its position, so that the dropped records are reported to
         // it.
-        for positions in
-            meta.readers.iter_mut().filter(|positions| positions.committed.position > end.position)
+        for positions in meta
+            .readers
+            .iter_mut()
+            .filter(|positions| positions.acknowledged.position > end.position)
         {
             recovery.clamped.push(positions.name().to_owned());
-            positions.committed = end;
+            positions.acknowledged = end;
             positions.next = end;
         }
         drop(meta);

@@ -16,7 +16,7 @@ use spanlog_engine::quantity::{format_duration_ms, parse_duration_ms};
 use spanlog_engine::{option_table, values};
 
 use crate::options::saved_options;
-use crate::queue::frame::{MAX_FRAME_PAYLOAD_BYTES, frame_bytes};
+use crate::queue::frame::{MAX_FRAME_BODY_BYTES, frame_bytes};
 
 /// Segment lengths are multiples of this page size.
 const PAGE_BYTES: u64 = 4096;
@@ -36,12 +36,11 @@ pub enum OnFull {
     /// Fails immediately with `Full`.
     #[default]
     Refuse,
-    /// Waits until readers have committed enough records. Fails with `Full` if that
+    /// Waits until readers have acknowledged enough records. Fails with `Full` if that
     /// takes longer than this duration.
     Block(Duration),
-    /// Drops the oldest segment with all its records. Readers that have not committed these records
-    /// get `Gone` once, and [`QueueStat::dropped`](crate::QueueStat::dropped) counts
-    /// them.
+    /// Drops the oldest segment with all its records. Readers that have not acknowledged these
+    /// records get `Gone` once, and [`QueueStat::dropped`](crate::QueueStat::dropped) counts them.
     DropOldest,
 }
 
@@ -55,7 +54,7 @@ pub enum QueueDurability {
     /// them.
     None,
     /// Flushes in the background once either limit is reached since the last flush.
-    Interval {
+    Async {
         /// Time in milliseconds, from 1 to 86,400,000 (one day).
         interval_ms: u64,
         /// Number of records, at least 1.
@@ -71,7 +70,7 @@ pub enum QueueDurability {
 impl Default for QueueDurability {
     /// Returns an interval of one second or 10,000 records.
     fn default() -> Self {
-        Self::Interval { interval_ms: 1000, records: 10_000 }
+        Self::Async { interval_ms: 1000, records: 10_000 }
     }
 }
 
@@ -81,27 +80,27 @@ impl QueueDurability {
             Self::None => "none".into(),
             Self::Group => "group".into(),
             Self::Each => "each".into(),
-            _ if *value == Self::default() => "interval".into(),
-            Self::Interval { interval_ms, records } => {
-                format!("interval={},{records}", format_duration_ms(interval_ms))
+            _ if *value == Self::default() => "async".into(),
+            Self::Async { interval_ms, records } => {
+                format!("async={},{records}", format_duration_ms(interval_ms))
             }
         }
     }
 
-    /// Parses a name. `interval=` can be followed by both limits.
+    /// Parses a name. `async=` can be followed by both limits.
     fn from_text(text: &str) -> Option<Self> {
         match text.split_once('=') {
             None => Some(match text {
                 "none" => Self::None,
-                "interval" => Self::default(),
+                "async" => Self::default(),
                 "group" => Self::Group,
                 "each" => Self::Each,
                 _ => return None,
             }),
-            Some(("interval", limits)) => {
+            Some(("async", limits)) => {
                 let (interval, records) = limits.split_once(',')?;
                 let interval_ms = parse_duration_ms(interval).ok()?;
-                Some(Self::Interval { interval_ms, records: records.parse().ok()? })
+                Some(Self::Async { interval_ms, records: records.parse().ok()? })
             }
             _ => None,
         }
@@ -133,7 +132,7 @@ values! {
     OnFull: OptionKind::Choice(&["refuse", "drop-oldest", "block=DURATION"]), Self::from_text,
         Self::to_text;
     QueueDurability: OptionKind::Choice(
-        &["none", "interval", "interval=DURATION,NUMBER", "group", "each"]
+        &["none", "async", "async=DURATION,NUMBER", "group", "each"]
     ), Self::from_text, Self::to_text;
 }
 
@@ -170,10 +169,10 @@ option_table! {
     /// segment with all its records) or wait for readers, as in `block=10s`.
     on_full: OnFull = "refuse";
     /// When pushed records are flushed to disk: `none` (when the operating system decides),
-    /// `interval` (every second or 10,000 records, or with other limits as in `interval=50ms,100`),
+    /// `async` (every second or 10,000 records, or with other limits as in `async=50ms,100`),
     /// `group` (before a push returns; concurrent pushes share a flush) or `each` (before a push
     /// returns, with its own flush).
-    durability: QueueDurability = "interval";
+    durability: QueueDurability = "async";
     /// Disk usage thresholds, each a used ratio or free space as in `refuse:2GiB`. A directory
     /// above `force` takes no new segment file while another one can; once all are above `refuse`,
     /// pushes that need a new file fail. The default ones apply only without a `capacity`: with
@@ -186,7 +185,7 @@ option_table! {
     /// has not answered.
     owner_timeout: Duration = "20s" from "100ms" to "1d" in Opening;
     /// Whether to only look at the records that the queue has when it is opened. This takes no lock
-    /// and changes no file: new readers are not saved, and pushes and commits fail.
+    /// and changes no file: new readers are not saved, and pushes and acknowledgements fail.
     read_only: bool = "false" in Opening;
     /// Whether to create the queue if it does not exist.
     create: bool = "true" in Opening;
@@ -202,12 +201,12 @@ impl QueueOptions {
         if self.capacity == 0 { MAX_SEGMENTS } else { self.capacity / self.segment_size }
     }
 
-    /// Returns the maximum payload length in bytes that the options and the capacity allow.
+    /// Returns the maximum body length in bytes that the options and the capacity allow.
     #[must_use]
     pub(super) fn record_limit(&self) -> u64 {
         // One segment less, because a record can start in the middle of a segment.
         let available = (self.segments() - 1).saturating_mul(self.segment_size);
-        let available = available.min(MAX_FRAME_PAYLOAD_BYTES + 1);
+        let available = available.min(MAX_FRAME_BODY_BYTES + 1);
         self.max_record.min(available - frame_bytes(0))
     }
 
@@ -228,7 +227,7 @@ impl QueueOptions {
             let max = MAX_SEGMENTS * self.segment_size;
             check_range("capacity", self.capacity, min..=max)?;
         }
-        if let QueueDurability::Interval { interval_ms, records } = self.durability {
+        if let QueueDurability::Async { interval_ms, records } = self.durability {
             check_range("durability.interval_ms", interval_ms, 1..=DAY_MS)?;
             check_range("durability.records", records, 1..=u64::MAX)?;
         }

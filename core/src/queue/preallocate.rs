@@ -177,7 +177,8 @@ impl RecordQueue {
     }
 
     /// Returns the segment below which files may be reused. It must be durable that they are free:
-    /// otherwise a power loss could undo the commit of records that are already overwritten.
+    /// otherwise a power loss could undo the acknowledgement of records that are already
+    /// overwritten.
     fn free_below(&self) -> u64 {
         self.free_below.load(Ordering::Acquire)
     }

@@ -33,20 +33,20 @@ fn is_failed_write(error: &Error) -> bool {
 }
 
 impl RecordQueue {
-    /// Pushes `payloads` atomically and returns the position of the end of the last one. `max_wait`
+    /// Pushes `bodies` atomically and returns the position of the end of the last one. `max_wait`
     /// shortens the timeout of [`OnFull::Block`].
     ///
     /// # Errors
     /// Same as [`Queue::push`](crate::Queue::push).
-    pub fn push(&self, payloads: &[&[u8]], max_wait: Duration) -> Result<Position> {
+    pub fn push(&self, bodies: &[&[u8]], max_wait: Duration) -> Result<Position> {
         self.check_writable()?;
-        let Some(first) = payloads.first() else { return Ok(self.appended.load()) };
-        self.check_lengths(payloads)?;
+        let Some(first) = bodies.first() else { return Ok(self.appended.load()) };
+        self.check_lengths(bodies)?;
         let first_checksum = checksum(first);
-        let (start, pushed) = match self.try_push(payloads, first_checksum) {
+        let (start, pushed) = match self.try_push(bodies, first_checksum) {
             Err(error) if error.kind() == ErrorKind::Full => {
-                let pushed = self.push_when_full(payloads, first_checksum, max_wait, error);
-                pushed.inspect_err(|error| self.signal_refusal(payloads, error))
+                let pushed = self.push_when_full(bodies, first_checksum, max_wait, error);
+                pushed.inspect_err(|error| self.signal_refusal(bodies, error))
             }
             pushed => pushed,
         }?;
@@ -68,9 +68,9 @@ impl RecordQueue {
     }
 
     #[cold]
-    fn signal_refusal(&self, payloads: &[&[u8]], error: &Error) {
+    fn signal_refusal(&self, bodies: &[&[u8]], error: &Error) {
         if error.kind() == ErrorKind::Full {
-            let end = self.end_after(self.appended.load(), payloads);
+            let end = self.end_after(self.appended.load(), bodies);
             self.directories.space.clear(end);
             // A reader may have freed the space since the push was refused.
             if end.get() <= self.limit.load(Ordering::Acquire) {
@@ -79,9 +79,9 @@ impl RecordQueue {
         }
     }
 
-    fn check_lengths(&self, payloads: &[&[u8]]) -> Result<()> {
+    fn check_lengths(&self, bodies: &[&[u8]]) -> Result<()> {
         let limit = self.live.record_limit();
-        match payloads.iter().find(|payload| payload.len() as u64 > limit) {
+        match bodies.iter().find(|body| body.len() as u64 > limit) {
             None => Ok(()),
             Some(long) => Err(Error::new(ErrorKind::TooLarge, "the record is too long")
                 .with_offset(long.len() as u64)
@@ -89,13 +89,13 @@ impl RecordQueue {
         }
     }
 
-    fn try_push(&self, payloads: &[&[u8]], first_checksum: u32) -> Result<Pushed> {
+    fn try_push(&self, bodies: &[&[u8]], first_checksum: u32) -> Result<Pushed> {
         let mut tail = self.tail.lock();
         self.poison.check()?;
         // Checked under the lock: `close` waits for it.
         self.check_open()?;
         let start = tail.end;
-        let end = self.end_after(start, payloads);
+        let end = self.end_after(start, bodies);
         debug_assert!(end > start, "a push has at least one record");
         self.check_space(start, end)?;
         self.open_segments_to(&mut tail, end)?;
@@ -106,14 +106,14 @@ impl RecordQueue {
             tail.erase_failed_push()?;
         }
         tail.is_fast = self.gauge.count_write(end - tail.end);
-        if let Err(error) = self.write_records(&mut tail, payloads, first_checksum) {
+        if let Err(error) = self.write_records(&mut tail, bodies, first_checksum) {
             tail.failed_end = end;
             return Err(error);
         }
         if self.live.drops_oldest() {
-            self.save_first_records(&mut tail, payloads);
+            self.save_first_records(&mut tail, bodies);
         }
-        tail.number += payloads.len() as u64;
+        tail.number += bodies.len() as u64;
         tail.end = end;
         let boundary = tail.boundary();
         if self.live.is_each() {
@@ -127,12 +127,12 @@ impl RecordQueue {
         Ok((start, boundary))
     }
 
-    /// Returns the end of the last payload if the first one is written at `at`.
+    /// Returns the end of the last body if the first one is written at `at`.
     #[inline]
-    fn end_after(&self, at: Position, payloads: &[&[u8]]) -> Position {
+    fn end_after(&self, at: Position, bodies: &[&[u8]]) -> Position {
         let segment_len = self.options.segment_size;
-        let end = payloads.iter().fold(at.get(), |at, payload| {
-            frame_start(at, segment_len) + frame_bytes(payload.len() as u64)
+        let end = bodies.iter().fold(at.get(), |at, body| {
+            frame_start(at, segment_len) + frame_bytes(body.len() as u64)
         });
         Position::new(end)
     }
@@ -149,7 +149,7 @@ impl RecordQueue {
         if end.get() <= limit {
             return Ok(());
         }
-        let text = "the queue is full: the slowest reader has not committed enough records";
+        let text = "the queue is full: the slowest reader has not acknowledged enough records";
         Err(Error::new(ErrorKind::Full, text)
             .at(&self.root)
             .with_offset(end.get())
@@ -191,20 +191,20 @@ impl RecordQueue {
     }
 
     /// Saves the first record of each segment, so that dropping the oldest records does not have to
-    /// search for it. `payloads` were written at the end of `tail`.
-    fn save_first_records(&self, tail: &mut QueueTail, payloads: &[&[u8]]) {
+    /// search for it. `bodies` were written at the end of `tail`.
+    fn save_first_records(&self, tail: &mut QueueTail, bodies: &[&[u8]]) {
         debug_assert!(self.live.drops_oldest(), "no other policy needs them");
         let number_of = |first: &RecordBoundary| self.ring.number_of(first.position);
         let mut last = tail.first_records.back().map(number_of);
         let mut at = tail.boundary();
-        for payload in payloads {
+        for body in bodies {
             let start = frame_start(at.position.get(), self.options.segment_size);
             at.position = Position::new(start);
             if last < Some(number_of(&at)) {
                 last = Some(number_of(&at));
                 tail.first_records.push_back(at);
             }
-            at.position += frame_bytes(payload.len() as u64);
+            at.position += frame_bytes(body.len() as u64);
             at.number += 1;
         }
         while tail.first_records.len() as u64 > self.capacity() + 1 {
@@ -218,20 +218,19 @@ impl RecordQueue {
     fn write_records(
         &self,
         tail: &mut QueueTail,
-        payloads: &[&[u8]],
+        bodies: &[&[u8]],
         first_checksum: u32,
     ) -> Result<()> {
         debug_assert!(tail.failed_end <= tail.end, "the data of a failed push was erased");
         let start = tail.boundary();
-        if tail.is_fast || payloads.len() == 1 {
-            return self
-                .put_frames(start, payloads, first_checksum, |at, part| tail.write(at, part));
+        if tail.is_fast || bodies.len() == 1 {
+            return self.put_frames(start, bodies, first_checksum, |at, part| tail.write(at, part));
         }
         // Otherwise each record would take two system calls.
         let first = Position::new(frame_start(start.position.get(), self.options.segment_size));
         let mut bytes = mem::take(&mut tail.gathered);
-        bytes.resize((self.end_after(first, payloads) - first) as usize, 0);
-        self.put_frames(start, payloads, first_checksum, |at, part| {
+        bytes.resize((self.end_after(first, bodies) - first) as usize, 0);
+        self.put_frames(start, bodies, first_checksum, |at, part| {
             put(&mut bytes, (at - first) as usize, part);
             Ok(())
         })?;
@@ -243,31 +242,31 @@ impl RecordQueue {
         Ok(())
     }
 
-    /// Passes the payloads and headers of the records after `start` to `write`, each with its
+    /// Passes the bodies and headers of the records after `start` to `write`, each with its
     /// position. The first header is passed last.
     #[inline]
     fn put_frames(
         &self,
         start: RecordBoundary,
-        payloads: &[&[u8]],
+        bodies: &[&[u8]],
         first_checksum: u32,
         mut write: impl FnMut(Position, &[u8]) -> Result<()>,
     ) -> Result<()> {
         let mut at = start.position.get();
         let mut first = None;
-        for (index, payload) in payloads.iter().enumerate() {
+        for (index, body) in bodies.iter().enumerate() {
             at = frame_start(at, self.options.segment_size);
             let head = FrameHead {
-                len: payload.len() as u32,
-                more: index + 1 < payloads.len(),
+                len: body.len() as u32,
+                more: index + 1 < bodies.len(),
                 position: at,
                 number: start.number + index as u64,
             };
-            write(Position::new(at + FRAME_HEAD_BYTES), payload)?;
+            write(Position::new(at + FRAME_HEAD_BYTES), body)?;
             if index == 0 {
                 first = Some((at, head.encode(self.seed, first_checksum)));
             } else {
-                write(Position::new(at), &head.encode(self.seed, checksum(payload)))?;
+                write(Position::new(at), &head.encode(self.seed, checksum(body)))?;
             }
             at += head.frame_bytes();
         }
@@ -278,13 +277,13 @@ impl RecordQueue {
     #[cold]
     fn push_when_full(
         &self,
-        payloads: &[&[u8]],
+        bodies: &[&[u8]],
         first_checksum: u32,
         max_wait: Duration,
         mut error: Error,
     ) -> Result<Pushed> {
         while is_failed_write(&error) && !is_out_of_resources(&error) && self.remove_free_file()? {
-            match self.try_push(payloads, first_checksum) {
+            match self.try_push(bodies, first_checksum) {
                 Err(again) if again.kind() == ErrorKind::Full => error = again,
                 pushed => return pushed,
             }
@@ -297,27 +296,27 @@ impl RecordQueue {
         loop {
             match deadline {
                 Some(deadline) if deadline.remaining().is_zero() => return Err(error),
-                Some(deadline) => self.wait_for_space(payloads, deadline.remaining())?,
+                Some(deadline) => self.wait_for_space(bodies, deadline.remaining())?,
                 // Dropping records does not help if the process lacks a resource.
                 None if is_out_of_resources(&error) => return Err(error),
                 None if is_failed_write(&error) => return Err(error),
                 None if self.live.drops_oldest() && self.drop_oldest()? => {}
                 None => return Err(error),
             }
-            match self.try_push(payloads, first_checksum) {
+            match self.try_push(bodies, first_checksum) {
                 Err(again) if again.kind() == ErrorKind::Full => error = again,
                 pushed => return pushed,
             }
         }
     }
 
-    /// Blocks until readers have committed enough records. If the capacity is already sufficient,
-    /// blocks only briefly: a disk is full, or a batch still uses a free file.
-    fn wait_for_space(&self, payloads: &[&[u8]], left: Duration) -> Result<()> {
-        let end = self.end_after(self.end_boundary().position, payloads).get();
+    /// Blocks until readers have acknowledged enough records. If the capacity is already
+    /// sufficient, blocks only briefly: a disk is full, or a batch still uses a free file.
+    fn wait_for_space(&self, bodies: &[&[u8]], left: Duration) -> Result<()> {
+        let end = self.end_after(self.end_boundary().position, bodies).get();
         let waiter = self.space.register(end);
-        // A commit holds this lock while it raises `limit`: either it finds this waiter, or the new
-        // limit is seen below.
+        // An acknowledgement holds this lock while it raises `limit`: either it finds this waiter,
+        // or the new limit is seen below.
         drop(self.meta.lock());
         let has_capacity = self.limit.load(Ordering::Acquire) >= end;
         waiter.wait(if has_capacity { left.min(RECHECK_INTERVAL) } else { left });

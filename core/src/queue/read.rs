@@ -41,29 +41,29 @@ impl RecordQueue {
         if visible.end().since(start) < head.frame_bytes() {
             return Ok(None);
         }
-        let payload = from + FRAME_HEAD_BYTES..from + FRAME_HEAD_BYTES + u64::from(head.len);
+        let body = from + FRAME_HEAD_BYTES..from + FRAME_HEAD_BYTES + u64::from(head.len);
         // In a read-only queue, the file may be reused at any time: only a copy stays valid.
-        if payload.end > segment_len || self.options.read_only {
+        if body.end > segment_len || self.options.read_only {
             let head_bytes: [u8; FRAME_HEAD_BYTES as usize] =
                 head_bytes.and_then(|bytes| bytes.try_into().ok()).expect("checked by decode");
-            let is_valid = self.gather_payload(frames, &head, visible)?
+            let is_valid = self.gather_body(frames, &head, visible)?
                 && head.is_valid(self.seed, &head_bytes, checksum(&frames.gathered));
-            frames.payload_at = None;
+            frames.body_at = None;
             return Ok(is_valid.then_some(head));
         }
-        let bytes = map.bytes(payload.clone(), readable).expect("below the checked end");
+        let bytes = map.bytes(body.clone(), readable).expect("below the checked end");
         // The record after the next one, if they are as long as this one.
         map.prefetch(from + 2 * head.frame_bytes(), head.len + FRAME_HEAD_BYTES as u32);
-        let payload_checksum = checksum(bytes);
+        let body_checksum = checksum(bytes);
         let is_valid =
-            head_bytes.is_some_and(|found| head.is_valid(self.seed, found, payload_checksum));
-        frames.payload_at = Some(payload.start);
+            head_bytes.is_some_and(|found| head.is_valid(self.seed, found, body_checksum));
+        frames.body_at = Some(body.start);
         Ok(is_valid.then_some(head))
     }
 
-    /// Collects a payload that continues in later segments. Returns false if one of them is
+    /// Collects a body that continues in later segments. Returns false if one of them is
     /// missing.
-    fn gather_payload(
+    fn gather_body(
         &self,
         frames: &mut ReadBuffer,
         head: &FrameHead,
@@ -86,7 +86,7 @@ impl RecordQueue {
                 .extend_from_slice(bytes.expect("below the end that the caller checked"));
             at = to;
         }
-        debug_assert_eq!(frames.gathered.len(), head.len as usize, "the payload is complete");
+        debug_assert_eq!(frames.gathered.len(), head.len as usize, "the body is complete");
         Ok(true)
     }
 
@@ -155,7 +155,7 @@ impl RecordQueue {
                     batch.add(&head, &frames)?;
                     return Ok(batch.get(0));
                 }
-                // The record was committed or dropped in the meantime.
+                // The record was acknowledged or dropped in the meantime.
                 _ if self.current_start()? != start => {}
                 Ok(None) => return Err(self.corrupt(start.position)),
                 Err(error) => return Err(error),

@@ -6,23 +6,23 @@ use spanlog_engine::base::offsets::Position;
 use spanlog_engine::disk::Map;
 use spanlog_engine::segment::Segment;
 
-/// The segment that is being read, and the payload of the last record.
+/// The segment that is being read, and the body of the last record.
 #[derive(Debug, Default)]
 pub struct ReadBuffer {
     /// The segment being read. Its file is not reused as long as this exists.
     pub current: Option<(Arc<Segment>, Arc<Map>)>,
-    /// Offset of the last payload in the mapping. None if it spans several segments and was
+    /// Offset of the last body in the mapping. None if it spans several segments and was
     /// gathered.
-    pub payload_at: Option<u64>,
+    pub body_at: Option<u64>,
     pub gathered: Vec<u8>,
 }
 
 impl ReadBuffer {
-    /// Returns the mapping that contains the last payload, and the offset in it. Returns None if
-    /// the payload was gathered from several segments.
+    /// Returns the mapping that contains the last body, and the offset in it. Returns None if
+    /// the body was gathered from several segments.
     #[inline]
-    pub fn mapped_payload(&self) -> Option<(&Arc<Map>, u64)> {
-        self.current.as_ref().map(|(_, map)| map).zip(self.payload_at)
+    pub fn mapped_body(&self) -> Option<(&Arc<Map>, u64)> {
+        self.current.as_ref().map(|(_, map)| map).zip(self.body_at)
     }
 
     /// Releases the current segment unless it contains `position`.

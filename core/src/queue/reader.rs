@@ -69,12 +69,12 @@ impl Reader {
     }
 }
 
-/// The positions of a reader. Only `committed` is restored from the meta page.
+/// The positions of a reader. Only `acknowledged` is restored from the meta page.
 #[derive(Debug)]
 pub struct ReaderPositions {
     pub reader: Arc<Waiter<Reader>>,
-    /// Boundary before which all records are committed.
-    pub committed: RecordBoundary,
+    /// Boundary before which all records are acknowledged.
+    pub acknowledged: RecordBoundary,
     /// The next record to be read.
     pub next: RecordBoundary,
     /// Dropped records before this boundary were reported to the reader.
@@ -85,12 +85,12 @@ pub struct ReaderPositions {
 }
 
 impl ReaderPositions {
-    /// Returns the positions of a reader that continues after its last commit.
-    pub fn new(reader: Arc<Waiter<Reader>>, committed: RecordBoundary) -> Self {
+    /// Returns the positions of a reader that continues after its last acknowledgement.
+    pub fn new(reader: Arc<Waiter<Reader>>, acknowledged: RecordBoundary) -> Self {
         Self {
             reader,
-            committed,
-            next: committed,
+            acknowledged,
+            next: acknowledged,
             reported: RecordBoundary::default(),
             skipped: Vec::new(),
         }
@@ -102,10 +102,10 @@ impl ReaderPositions {
     }
 }
 
-/// The records of a reader that were popped and not committed, by number.
+/// The records of a reader that were popped and not acknowledged, by number.
 #[derive(Debug, Default)]
 pub struct Leases {
-    /// Records in process. The payload identifies the client.
+    /// Records in process. The body identifies the client.
     pub held: BTreeMap<u64, QueueRecord<u64>>,
     /// Records whose client has ended or rewound. They are delivered first.
     pub returned: BTreeMap<u64, QueueRecord<u64>>,

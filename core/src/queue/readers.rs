@@ -1,4 +1,4 @@
-//! Creating, committing and removing readers. The slowest one determines which records are kept.
+//! Creating, acknowledging and removing readers. The slowest one determines which records are kept.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -91,28 +91,29 @@ impl RecordQueue {
         self.readable.notify_one(waiter, |reader| reader.check(appended));
     }
 
-    /// Commits all records before `boundary` for a reader. Does nothing if they are committed.
+    /// Acknowledges all records before `boundary` for a reader. Does nothing if they are
+    /// acknowledged.
     ///
     /// # Errors
-    /// `Closed` if the reader was removed, or an error from writing the meta page: the commit is
-    /// then effective until the queue is reopened.
-    pub fn commit(&self, reader: &Arc<Waiter<Reader>>, boundary: RecordBoundary) -> Result<()> {
+    /// `Closed` if the reader was removed, or an error from writing the meta page: the
+    /// acknowledgement is then effective until the queue is reopened.
+    pub fn ack_up_to(&self, reader: &Arc<Waiter<Reader>>, boundary: RecordBoundary) -> Result<()> {
         self.check_writable()?;
         let mut meta = self.meta.lock();
-        let committed = &mut meta.progress(reader)?.committed;
-        if boundary <= *committed {
+        let acknowledged = &mut meta.progress(reader)?.acknowledged;
+        if boundary <= *acknowledged {
             return Ok(());
         }
-        *committed = boundary;
+        *acknowledged = boundary;
         let outcome = self.update_start(&mut meta);
         drop(meta);
         self.notify_space();
         outcome
     }
 
-    /// Moves the start to the last commit of the slowest reader and writes the meta page.
+    /// Moves the start to the last acknowledgement of the slowest reader and writes the meta page.
     fn update_start(&self, meta: &mut Meta) -> Result<()> {
-        let slowest = meta.readers.iter().map(|positions| positions.committed).min();
+        let slowest = meta.readers.iter().map(|positions| positions.acknowledged).min();
         let start = slowest.map_or(meta.start, |slowest| slowest.max(meta.start));
         self.set_start(meta, start);
         self.write_meta(meta, false)

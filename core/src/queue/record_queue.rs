@@ -60,7 +60,7 @@ pub struct RecordQueue {
     pub flush_due_ms: AtomicI64,
     /// End of the capacity: no record may extend past this position.
     pub limit: AtomicU64,
-    /// Segments below this number can be reused: it is durable that all readers have committed
+    /// Segments below this number can be reused: it is durable that all readers have acknowledged
     /// them.
     pub free_below: AtomicU64,
     /// An earlier value of `free_below`. Files below it that still exist were not needed since.
@@ -115,7 +115,7 @@ impl RecordQueue {
     }
 
     /// Returns the first record kept. A read-only queue first reads it again: the process that has
-    /// the queue open may reuse the file of any record that all readers have committed.
+    /// the queue open may reuse the file of any record that all readers have acknowledged.
     pub fn current_start(&self) -> Result<RecordBoundary> {
         if self.options.read_only {
             let identity = self.meta.lock().identity;
@@ -164,7 +164,7 @@ impl RecordQueue {
         let number_of = |boundary: RecordBoundary| self.ring.number_of(boundary.position);
         let meta = self.meta.lock();
         EvictionContext {
-            committed: number_of(meta.start),
+            acknowledged: number_of(meta.start),
             reading: meta.readers.iter().map(|positions| number_of(positions.next)).collect(),
             writing: self.ring.number_of(self.appended.load()),
             max: self.options.max_maps as u64,

@@ -17,7 +17,7 @@ pub struct QueueStat {
     pub flushed: Position,
     /// Number of records pushed since the queue was created, without those lost in a power loss.
     pub pushed: u64,
-    /// Number of records kept because a reader has not committed them.
+    /// Number of records kept because a reader has not acknowledged them.
     pub records: u64,
     /// Number of bytes from `start` to `end`, including record headers.
     pub bytes: u64,
@@ -40,11 +40,11 @@ pub struct QueueStat {
 pub struct ReaderStat {
     /// Name of the reader.
     pub name: String,
-    /// Position before which all records are committed.
-    pub committed: Position,
+    /// Position before which all records are acknowledged.
+    pub acknowledged: Position,
     /// Position of the next record to be popped.
     pub reading: Position,
-    /// Number of records that the reader has not committed.
+    /// Number of records that the reader has not acknowledged.
     pub records: u64,
     /// Number of records that the reader has not popped.
     pub unread_records: u64,
@@ -59,13 +59,13 @@ impl ReaderStat {
         start: RecordBoundary,
         end: RecordBoundary,
     ) -> Self {
-        let committed = positions.committed.max(start);
+        let acknowledged = positions.acknowledged.max(start);
         let next = positions.next.max(start);
         Self {
             name: positions.name().to_owned(),
-            committed: committed.position,
+            acknowledged: acknowledged.position,
             reading: next.position,
-            records: end.number.saturating_sub(committed.number),
+            records: end.number.saturating_sub(acknowledged.number),
             unread_records: end.number.saturating_sub(next.number),
             unread_bytes: end.position.since(next.position),
         }

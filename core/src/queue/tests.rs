@@ -39,15 +39,15 @@ fn new() -> (Arc<MemDisk>, Queue) {
 fn fill(queue: &Queue) -> (u64, Error) {
     let mut count = 0;
     loop {
-        match queue.push(&payload(count, 1000)) {
+        match queue.push(&body(count, 1000)) {
             Ok(_) => count += 1,
             Err(error) => return (count, error),
         }
     }
 }
 
-/// Returns a payload that identifies the record.
-fn payload(number: u64, len: usize) -> Vec<u8> {
+/// Returns a body that identifies the record.
+fn body(number: u64, len: usize) -> Vec<u8> {
     (0..len as u64).map(|at| (number * 31 + at) as u8).collect()
 }
 
@@ -56,13 +56,13 @@ fn kind<T>(outcome: Result<T>) -> ErrorKind {
 }
 
 /// Pushes one record for each number.
-fn push_all(queue: &Queue, numbers: std::ops::Range<u64>, payload: impl Fn(u64) -> Vec<u8>) {
-    numbers.for_each(|number| assert!(queue.push(&payload(number)).is_ok(), "{number}"));
+fn push_all(queue: &Queue, numbers: std::ops::Range<u64>, body: impl Fn(u64) -> Vec<u8>) {
+    numbers.for_each(|number| assert!(queue.push(&body(number)).is_ok(), "{number}"));
 }
 
 fn pop_all(queue: &Queue) -> Vec<Vec<u8>> {
     let batch = queue.pop_many(usize::MAX, u64::MAX, NO_WAIT).expect("pop all records");
-    batch.iter().map(|record| record.payload.to_vec()).collect()
+    batch.iter().map(|record| record.body.to_vec()).collect()
 }
 
 /// Returns the disk as it is after the process was killed: nothing is lost.
@@ -84,14 +84,11 @@ fn records_round_trip_in_order() {
     let (_disk, queue) = new();
     let lens = [0, 1, 7, 8, 100, 4047, 4048, 4049, 4072, 4096, 9000];
     for (number, &len) in lens.iter().enumerate() {
-        queue.push(&payload(number as u64, len)).unwrap();
+        queue.push(&body(number as u64, len)).unwrap();
     }
     for (number, &len) in lens.iter().enumerate() {
         let record = queue.pop(NO_WAIT).unwrap().expect("expected another record");
-        assert_eq!(
-            (record.number, &*record.payload),
-            (number as u64, &*payload(number as u64, len))
-        );
+        assert_eq!((record.number, &*record.body), (number as u64, &*body(number as u64, len)));
     }
     assert!(queue.pop(NO_WAIT).unwrap().is_none());
 }
@@ -101,14 +98,11 @@ fn records_round_trip_in_order() {
 fn records_can_start_at_any_offset_before_segment_end() {
     for left in (0..=64).step_by(8) {
         let (disk, queue) = new();
-        queue.push(&payload(1, 4096 - 24 - left)).unwrap();
-        queue.push(&payload(2, 5000)).unwrap();
+        queue.push(&body(1, 4096 - 24 - left)).unwrap();
+        queue.push(&body(2, 5000)).unwrap();
         queue.push(b"third").unwrap();
         let queue = open(&after_kill(&disk, queue));
-        assert_eq!(
-            pop_all(&queue),
-            [payload(1, 4096 - 24 - left), payload(2, 5000), b"third".into()]
-        );
+        assert_eq!(pop_all(&queue), [body(1, 4096 - 24 - left), body(2, 5000), b"third".into()]);
     }
 }
 
@@ -118,7 +112,7 @@ fn mapped_segment_counts_match_satellite() {
     let disk = Arc::new(MemDisk::new());
     let queue = open_with(&disk, options().capacity(100 * 4096)).unwrap();
     let count = |_| {
-        queue.push(&payload(0, 2200)).unwrap();
+        queue.push(&body(0, 2200)).unwrap();
         queue.stat().unwrap().mapped_segments
     };
     let trace: Vec<u64> = (0..20).map(count).collect();
@@ -131,36 +125,36 @@ fn segment_files_are_reused_within_capacity() {
     // With fewer mappings than files, free files are reused instead of creating new ones.
     let queue = open_with(&disk, options().max_maps(4)).unwrap();
     for number in 0..500 {
-        queue.push(&payload(number, 1500)).unwrap();
+        queue.push(&body(number, 1500)).unwrap();
         if number % 3 == 2 {
             let batch = queue.pop_many(3, u64::MAX, NO_WAIT).unwrap();
-            assert_eq!(*batch.get(2).unwrap().payload, payload(number, 1500));
+            assert_eq!(*batch.get(2).unwrap().body, body(number, 1500));
             let end = batch.end().unwrap();
             drop(batch);
-            queue.commit(end).unwrap();
+            queue.ack_up_to(end).unwrap();
         }
         assert!(disk.list(Path::new("/queue/segments")).unwrap().len() <= 8);
     }
     let stat = queue.stat().unwrap();
     assert!(stat.end.get() > 8 * 8 * 4096, "files are reused many times: {stat:?}");
-    assert!(stat.segments <= 4, "committed segments are reused: {stat:?}");
+    assert!(stat.segments <= 4, "acknowledged segments are reused: {stat:?}");
 }
 
 /// If the consumer keeps up, only the meta page has to be written to the disk.
 #[test]
-fn committed_records_are_not_flushed() {
+fn acknowledged_records_are_not_flushed() {
     let (disk, queue) = new();
-    let last = (0..7).map(|number| queue.push(&payload(number, 3000)).unwrap()).max().unwrap();
+    let last = (0..7).map(|number| queue.push(&body(number, 3000)).unwrap()).max().unwrap();
     let end = queue.pop_many(6, u64::MAX, NO_WAIT).unwrap().end().unwrap();
-    queue.commit(end).unwrap();
+    queue.ack_up_to(end).unwrap();
     queue.flush().unwrap();
     let after = Arc::new(disk.crash(&mut || false));
     let first = after.open(Path::new("/queue/segments/00000000000000000000"), Access::Read);
     let mut bytes = [1; 4096];
     first.unwrap().read_at(0, &mut bytes).unwrap();
-    assert_eq!(bytes, [0; 4096], "committed records are not flushed");
+    assert_eq!(bytes, [0; 4096], "acknowledged records are not flushed");
     let queue = open(&after);
-    assert_eq!(queue.pop(NO_WAIT).unwrap().unwrap().payload[..], payload(6, 3000));
+    assert_eq!(queue.pop(NO_WAIT).unwrap().unwrap().body[..], body(6, 3000));
     assert_eq!(queue.stat().unwrap().end, last);
 }
 
@@ -170,7 +164,7 @@ fn committed_records_are_not_flushed() {
 fn memory_use_is_independent_of_backlog() {
     let disk = Arc::new(MemDisk::new());
     let growing = open_with(&disk, options().capacity(2000 * 4096)).unwrap();
-    push_all(&growing, 0..2000, |number| payload(number, 3000));
+    push_all(&growing, 0..2000, |number| body(number, 3000));
     assert!(growing.stat().unwrap().segments > 1000, "{:?}", growing.stat().unwrap());
     let live = growing.local().unwrap().ring.live_segments();
     assert!(live <= 128, "{live} segments in memory");
@@ -178,9 +172,9 @@ fn memory_use_is_independent_of_backlog() {
 
     let (_disk, recycling) = new();
     for number in 0..2000 {
-        recycling.push(&payload(number, 3000)).unwrap();
+        recycling.push(&body(number, 3000)).unwrap();
         let end = recycling.pop(NO_WAIT).unwrap().unwrap().end;
-        recycling.commit(end).unwrap();
+        recycling.ack_up_to(end).unwrap();
     }
     let registered = recycling.local().unwrap().budget.registered();
     assert!(registered <= 32, "the budget tracks {registered} segments");
@@ -193,45 +187,45 @@ fn killed_process_loses_no_records() {
     let (mut disk, mut queue) = new();
     for round in 0..20_u64 {
         for number in 0..5 {
-            queue.push(&payload(round * 5 + number, 1000)).unwrap();
+            queue.push(&body(round * 5 + number, 1000)).unwrap();
         }
         disk = after_kill(&disk, queue);
         queue = open(&disk);
         let records = pop_all(&queue);
         assert_eq!(records.len(), 5, "round {round}");
-        assert_eq!(records[4], payload(round * 5 + 4, 1000));
-        queue.commit(queue.stat().unwrap().end).unwrap();
+        assert_eq!(records[4], body(round * 5 + 4, 1000));
+        queue.ack_up_to(queue.stat().unwrap().end).unwrap();
     }
 }
 
 #[test]
 fn power_loss_keeps_flushed_records_in_order() {
     let (disk, queue) = new();
-    push_all(&queue, 0..4, |number| payload(number, 1500));
+    push_all(&queue, 0..4, |number| body(number, 1500));
     queue.flush().unwrap();
-    queue.push(&payload(4, 1500)).unwrap();
+    queue.push(&body(4, 1500)).unwrap();
     let queue = open(&after_power_loss(&disk, queue));
-    assert_eq!(pop_all(&queue), (0..4).map(|n| payload(n, 1500)).collect::<Vec<_>>());
+    assert_eq!(pop_all(&queue), (0..4).map(|n| body(n, 1500)).collect::<Vec<_>>());
     assert_eq!(queue.stat().unwrap().records, 4);
 }
 
 /// The read position is not restored, and neither are the records that were not flushed.
 #[test]
-fn power_loss_resumes_after_last_commit() {
+fn power_loss_resumes_after_last_ack() {
     let (disk, queue) = new();
-    let number = |from, to| (from..to).map(|n| payload(n, 10)).collect::<Vec<_>>();
-    push_all(&queue, 0..10, |n| payload(n, 10));
+    let number = |from, to| (from..to).map(|n| body(n, 10)).collect::<Vec<_>>();
+    push_all(&queue, 0..10, |n| body(n, 10));
     queue.flush().unwrap();
-    push_all(&queue, 10..15, |n| payload(n, 10));
+    push_all(&queue, 10..15, |n| body(n, 10));
     assert_eq!(queue.pop_many(6, u64::MAX, NO_WAIT).unwrap().len(), 6);
-    queue.commit(queue.stat().unwrap().readers[0].reading).unwrap();
+    queue.ack_up_to(queue.stat().unwrap().readers[0].reading).unwrap();
     queue.pop_many(2, u64::MAX, NO_WAIT).unwrap();
     queue.local().unwrap().sync_meta(false).unwrap();
     let queue = open(&after_power_loss(&disk, queue));
     assert_eq!(pop_all(&queue), number(6, 10));
 }
 
-/// Satellite reads old data as records if more was committed than flushed.
+/// Satellite reads old data as records if more was acknowledged than flushed.
 #[test]
 fn reader_past_end_is_clamped_after_power_loss() {
     let (disk, queue) = new();
@@ -241,7 +235,7 @@ fn reader_past_end_is_clamped_after_power_loss() {
     queue.flush().unwrap();
     queue.push(b"lost").unwrap();
     let batch = fast.pop_many(2, u64::MAX, NO_WAIT).unwrap();
-    fast.commit(batch.end().unwrap()).unwrap();
+    fast.ack_up_to(batch.end().unwrap()).unwrap();
     queue.local().unwrap().sync_meta(false).unwrap();
     drop((batch, fast, slow));
     let queue = open(&after_power_loss(&disk, queue));
@@ -249,17 +243,17 @@ fn reader_past_end_is_clamped_after_power_loss() {
     let fast = queue.reader("fast").unwrap();
     assert!(fast.pop(NO_WAIT).unwrap().is_none());
     queue.push(b"new").unwrap();
-    assert_eq!(&*fast.pop(NO_WAIT).unwrap().unwrap().payload, b"new");
-    assert_eq!(&*queue.reader("slow").unwrap().pop(NO_WAIT).unwrap().unwrap().payload, b"kept");
+    assert_eq!(&*fast.pop(NO_WAIT).unwrap().unwrap().body, b"new");
+    assert_eq!(&*queue.reader("slow").unwrap().pop(NO_WAIT).unwrap().unwrap().body, b"kept");
 }
 
-/// All records were committed and none was flushed: the queue continues after the lost range.
+/// All records were acknowledged and none was flushed: the queue continues after the lost range.
 #[test]
-fn committed_records_lost_in_power_loss_do_not_reappear() {
+fn acknowledged_records_lost_in_power_loss_do_not_reappear() {
     let (disk, queue) = new();
     queue.push(b"lost").unwrap();
     let end = queue.pop(NO_WAIT).unwrap().unwrap().end;
-    queue.commit(end).unwrap();
+    queue.ack_up_to(end).unwrap();
     queue.local().unwrap().sync_meta(false).unwrap();
     let queue = open(&after_power_loss(&disk, queue));
     assert!(queue.pop(NO_WAIT).unwrap().is_none());
@@ -273,7 +267,7 @@ fn committed_records_lost_in_power_loss_do_not_reappear() {
 fn records_past_recovered_end_never_reappear() {
     let (disk, queue) = new();
     for number in 0..3 {
-        queue.push(&payload(number, 1000)).unwrap();
+        queue.push(&body(number, 1000)).unwrap();
     }
     let file = "/queue/segments/00000000000000000000";
     drop(queue.local().unwrap().tail.lock());
@@ -281,9 +275,9 @@ fn records_past_recovered_end_never_reappear() {
     disk.flip(Path::new(file), 30, 1).expect("flip a bit of the first record");
     let queue = open(&disk);
     assert_eq!(queue.stat().unwrap().records, 0, "the corrupt record ends the queue");
-    queue.push(&payload(7, 1000)).unwrap();
+    queue.push(&body(7, 1000)).unwrap();
     let queue = open(&after_kill(&disk, queue));
-    assert_eq!(pop_all(&queue), [payload(7, 1000)]);
+    assert_eq!(pop_all(&queue), [body(7, 1000)]);
 }
 
 #[test]
@@ -291,7 +285,7 @@ fn push_many_is_all_or_nothing_after_recovery() {
     for corrupt in 0..3_u64 {
         let (disk, queue) = new();
         queue.push(b"before").unwrap();
-        let batch: Vec<_> = (0..3).map(|number| payload(number, 200)).collect();
+        let batch: Vec<_> = (0..3).map(|number| body(number, 200)).collect();
         queue.push_many(&batch).unwrap();
         let disk = after_kill(&disk, queue);
         let file = Path::new("/queue/segments/00000000000000000000");
@@ -307,46 +301,42 @@ fn full_queue_rejects_push_without_writing() {
     let (count, full) = fill(&queue);
     assert_eq!(full.kind(), ErrorKind::Full);
     assert_eq!(full.limit(), Some(8 * 4096));
-    assert_eq!(kind(queue.push_many(&[payload(0, 10), payload(0, 4000)])), ErrorKind::Full);
+    assert_eq!(kind(queue.push_many(&[body(0, 10), body(0, 4000)])), ErrorKind::Full);
     assert_eq!(queue.stat().unwrap().records, count);
     let first = queue.pop(NO_WAIT).unwrap().unwrap();
-    assert_eq!(
-        kind(queue.push(&payload(count, 1000))),
-        ErrorKind::Full,
-        "a pop alone frees no space"
-    );
+    assert_eq!(kind(queue.push(&body(count, 1000))), ErrorKind::Full, "a pop alone frees no space");
     (1..5).for_each(|_| drop(queue.pop(NO_WAIT).unwrap()));
     drop(first);
-    queue.commit(queue.stat().unwrap().readers[0].reading).unwrap();
-    queue.push(&payload(count, 1000)).unwrap();
+    queue.ack_up_to(queue.stat().unwrap().readers[0].reading).unwrap();
+    queue.push(&body(count, 1000)).unwrap();
 }
 
-/// Satellite overwrites records that were read but not committed.
+/// Satellite overwrites records that were read but not acknowledged.
 #[test]
-fn uncommitted_records_are_never_overwritten() {
+fn unacknowledged_records_are_never_overwritten() {
     let (disk, queue) = new();
     let mut pushed = 0;
-    while queue.push(&payload(pushed, 900)).is_ok() {
+    while queue.push(&body(pushed, 900)).is_ok() {
         pushed += 1;
         drop(queue.pop(NO_WAIT).unwrap());
     }
     let queue = open(&after_kill(&disk, queue));
     let again = pop_all(&queue);
     assert_eq!(again.len() as u64, pushed);
-    assert!((0..pushed).all(|number| again[number as usize] == payload(number, 900)));
+    assert!((0..pushed).all(|number| again[number as usize] == body(number, 900)));
 }
 
 #[test]
 fn records_exceeding_capacity_are_too_large() {
     let (_disk, queue) = new();
-    assert_eq!(kind(queue.push(&payload(0, 8 * 4096))), ErrorKind::TooLarge);
-    let half = payload(0, 15_000);
+    assert_eq!(kind(queue.push(&body(0, 8 * 4096))), ErrorKind::TooLarge);
+    let half = body(0, 15_000);
     assert_eq!(kind(queue.push_many(&[&half, &half])), ErrorKind::TooLarge);
     assert_eq!(queue.stat().unwrap().records, 0);
-    let longest = payload(1, 7 * 4096 - 24);
+    let longest = body(1, 7 * 4096 - 24);
     assert_eq!(longest.len() as u64, options().record_limit());
     queue.push(&longest).unwrap();
-    assert_eq!(&*queue.pop(NO_WAIT).unwrap().unwrap().payload, &*longest);
+    assert_eq!(&*queue.pop(NO_WAIT).unwrap().unwrap().body, &*longest);
 }
 
 #[test]
@@ -355,7 +345,7 @@ fn drop_oldest_counts_and_reports_dropped_records() {
     let queue = open_with(&disk, options().on_full(OnFull::DropOldest)).unwrap();
     let reader = queue.reader("slow").unwrap();
     for number in 0..200 {
-        queue.push(&payload(number, 1500)).unwrap();
+        queue.push(&body(number, 1500)).unwrap();
     }
     let stat = queue.stat().unwrap();
     assert!(stat.dropped > 150 && stat.segments <= 8, "{stat:?}");
@@ -365,8 +355,8 @@ fn drop_oldest_counts_and_reports_dropped_records() {
     assert_eq!(gone.start(), Some(stat.start));
     let rest = reader.pop_many(1000, u64::MAX, NO_WAIT).unwrap();
     assert_eq!(rest.len() as u64, 200 - stat.dropped);
-    assert_eq!(*rest.get(0).unwrap().payload, payload(stat.dropped, 1500));
-    assert_eq!(*rest.get(rest.len() - 1).unwrap().payload, payload(199, 1500));
+    assert_eq!(*rest.get(0).unwrap().body, body(stat.dropped, 1500));
+    assert_eq!(*rest.get(rest.len() - 1).unwrap().body, body(199, 1500));
 }
 
 /// Regression test: a reader that was not in use while the queue dropped records got no error.
@@ -375,12 +365,12 @@ fn dropped_records_are_reported_after_reopen() {
     let disk = Arc::new(MemDisk::new());
     let queue = open_with(&disk, options().on_full(OnFull::DropOldest)).unwrap();
     queue.reader("idle").unwrap();
-    push_all(&queue, 0..100, |number| payload(number, 1500));
+    push_all(&queue, 0..100, |number| body(number, 1500));
     let dropped = queue.stat().unwrap().dropped;
     let start = queue.stat().unwrap().start;
     queue.close().unwrap();
     for _ in 0..2 {
-        // The error is repeated after each reopen until the reader commits a record.
+        // The error is repeated after each reopen until the reader acknowledges a record.
         let queue = open(&disk);
         let reader = queue.reader("idle").unwrap();
         let gone = reader.pop(NO_WAIT).unwrap_err();
@@ -390,20 +380,20 @@ fn dropped_records_are_reported_after_reopen() {
     let queue = open(&disk);
     let reader = queue.reader("idle").unwrap();
     reader.pop(NO_WAIT).unwrap_err();
-    reader.commit(reader.pop(NO_WAIT).unwrap().unwrap().end).unwrap();
+    reader.ack_up_to(reader.pop(NO_WAIT).unwrap().unwrap().end).unwrap();
     drop((reader, queue));
     let queue = open(&disk);
     assert_eq!(queue.reader("idle").unwrap().pop(NO_WAIT).unwrap().unwrap().number, dropped + 1);
 }
 
-/// Regression test: a rewind silently skipped the records dropped since the last commit.
+/// Regression test: a rewind silently skipped the records dropped since the last acknowledgement.
 #[test]
 fn rewind_reports_records_dropped_since() {
     let disk = Arc::new(MemDisk::new());
     let queue = open_with(&disk, options().on_full(OnFull::DropOldest)).unwrap();
     let reader = queue.reader("slow").unwrap();
     let fill = || {
-        push_all(&queue, 0..100, |number| payload(number, 1500));
+        push_all(&queue, 0..100, |number| body(number, 1500));
         queue.stat().unwrap().start.get()
     };
     let range = |reader: &QueueReader| {
@@ -415,14 +405,14 @@ fn rewind_reports_records_dropped_since() {
     let first = fill();
     assert_eq!(range(&reader), Some((ErrorKind::Gone, 0..first)));
     assert_eq!(range(&reader), None, "each range is reported once");
-    // Everything was read and nothing committed.
+    // Everything was read and nothing acknowledged.
     reader.pop_many(1000, u64::MAX, NO_WAIT).unwrap();
     let second = fill();
     assert_eq!(range(&reader), Some((ErrorKind::Gone, first..second)));
-    // A commit is valid even if the committed records were dropped before it.
+    // An acknowledgement is valid even if the acknowledged records were dropped before it.
     let end = reader.pop_many(1000, u64::MAX, NO_WAIT).unwrap().end().unwrap();
     let third = fill();
-    reader.commit(end).unwrap();
+    reader.ack_up_to(end).unwrap();
     assert!(end.get() < third);
     assert_eq!(range(&reader), Some((ErrorKind::Gone, end.get()..third)));
 }
@@ -434,9 +424,9 @@ fn dropped_records_are_neither_backlog_nor_corruption() {
     let disk = Arc::new(MemDisk::new());
     let queue = open_with(&disk, options().on_full(OnFull::DropOldest)).unwrap();
     let reader = queue.reader("idle").unwrap();
-    push_all(&queue, 0..100, |number| payload(number, 1500));
+    push_all(&queue, 0..100, |number| body(number, 1500));
     let stat = queue.stat().unwrap();
-    let positions = (stat.readers[0].committed, stat.readers[0].reading);
+    let positions = (stat.readers[0].acknowledged, stat.readers[0].reading);
     assert_eq!(positions, (stat.start, stat.start));
     let check = |reader: &QueueReader| {
         let progress = reader.stat().unwrap();
@@ -457,9 +447,9 @@ fn nothing_is_written_after_close() {
     let end = queue.push(b"one").unwrap();
     let late = queue.local().unwrap().reader("late").unwrap();
     queue.close().unwrap();
-    let committed =
-        queue.local().unwrap().commit(&late, RecordBoundary { position: end, number: 1 });
-    assert_eq!(kind(committed), ErrorKind::Closed);
+    let acknowledged =
+        queue.local().unwrap().ack_up_to(&late, RecordBoundary { position: end, number: 1 });
+    assert_eq!(kind(acknowledged), ErrorKind::Closed);
     assert_eq!(kind(queue.local().unwrap().reader("later")), ErrorKind::Closed);
     let queue = open(&disk);
     assert!(queue.recovery().was_clean);
@@ -512,12 +502,12 @@ fn drop_oldest_keeps_only_whole_records() {
     let disk = Arc::new(MemDisk::new());
     let queue = open_with(&disk, options().on_full(OnFull::DropOldest)).unwrap();
     for number in 0..100 {
-        queue.push(&payload(number, 9000)).unwrap();
+        queue.push(&body(number, 9000)).unwrap();
         let last = queue.local().unwrap().end_boundary().number - 1;
         assert_eq!(last, number);
     }
     let rest = pop_all_after_gone(&queue);
-    assert_eq!(rest.last(), Some(&payload(99, 9000)));
+    assert_eq!(rest.last(), Some(&body(99, 9000)));
     assert!(rest.len() >= 2);
 }
 
@@ -532,7 +522,7 @@ fn drop_oldest_finds_next_record_without_reading() {
         let len = |number: u64| lens[(first + number as usize) % lens.len()];
         let mut number = 0;
         while queue.stat().unwrap().dropped == 0 {
-            queue.push_many(&[payload(number, len(number)), payload(1, 33)]).unwrap();
+            queue.push_many(&[body(number, len(number)), body(1, 33)]).unwrap();
             number += 1;
         }
         let reopened = open(&Arc::new(disk.kill()));
@@ -554,7 +544,7 @@ fn drop_oldest_finds_next_record_without_reading() {
 
 fn pop_all_after_gone(queue: &Queue) -> Vec<Vec<u8>> {
     match queue.pop_many(usize::MAX, u64::MAX, NO_WAIT) {
-        Ok(batch) => batch.iter().map(|record| record.payload.to_vec()).collect(),
+        Ok(batch) => batch.iter().map(|record| record.body.to_vec()).collect(),
         Err(error) => {
             assert_eq!(error.kind(), ErrorKind::Gone);
             pop_all(queue)
@@ -566,45 +556,45 @@ fn pop_all_after_gone(queue: &Queue) -> Vec<Vec<u8>> {
 fn slowest_reader_retains_space() {
     let (_disk, queue) = new();
     let readers = ["a", "b"].map(|name| queue.reader(name).unwrap());
-    while queue.push(&payload(0, 1000)).is_ok() {}
+    while queue.push(&body(0, 1000)).is_ok() {}
     let all = readers[0].pop_many(usize::MAX, u64::MAX, NO_WAIT).unwrap();
-    readers[0].commit(all.end().unwrap()).unwrap();
+    readers[0].ack_up_to(all.end().unwrap()).unwrap();
     drop(all);
-    assert_eq!(kind(queue.push(&payload(0, 1000))), ErrorKind::Full);
+    assert_eq!(kind(queue.push(&body(0, 1000))), ErrorKind::Full);
     queue.remove_reader("b").unwrap();
     assert_eq!(kind(readers[1].pop(NO_WAIT)), ErrorKind::Closed);
-    queue.push(&payload(0, 1000)).unwrap();
+    queue.push(&body(0, 1000)).unwrap();
 }
 
 #[test]
-fn rewind_redelivers_uncommitted_records() {
+fn rewind_redelivers_unacknowledged_records() {
     let (_disk, queue) = new();
-    let ends: Vec<Position> = (0..4).map(|n| queue.push(&payload(n, 50)).unwrap()).collect();
+    let ends: Vec<Position> = (0..4).map(|n| queue.push(&body(n, 50)).unwrap()).collect();
     assert_eq!(pop_all(&queue).len(), 4);
-    queue.commit(ends[1]).unwrap();
+    queue.ack_up_to(ends[1]).unwrap();
     queue.rewind().unwrap();
-    assert_eq!(pop_all(&queue), [payload(2, 50), payload(3, 50)]);
-    queue.commit(ends[0]).expect("committing again is allowed");
+    assert_eq!(pop_all(&queue), [body(2, 50), body(3, 50)]);
+    queue.ack_up_to(ends[0]).expect("acknowledging again is allowed");
     for wrong in [ends[3] + 8, ends[2] + 8, Position::new(u64::MAX)] {
-        assert_eq!(kind(queue.commit(wrong)), ErrorKind::Invalid, "{wrong}");
+        assert_eq!(kind(queue.ack_up_to(wrong)), ErrorKind::Invalid, "{wrong}");
     }
-    queue.commit(ends[3]).unwrap();
+    queue.ack_up_to(ends[3]).unwrap();
     assert_eq!(queue.stat().unwrap().records, 0);
 }
 
 #[test]
 fn read_only_queue_survives_the_reuse_of_its_files() {
     let (disk, queue) = new();
-    push_all(&queue, 0..10, |number| payload(number, 1500));
+    push_all(&queue, 0..10, |number| body(number, 1500));
     let view = open_with(&disk, options().read_only(true)).unwrap();
     let first = view.pop(NO_WAIT).unwrap().unwrap();
-    assert_eq!(kind(view.commit(first.end)), ErrorKind::Invalid);
+    assert_eq!(kind(view.ack_up_to(first.end)), ErrorKind::Invalid);
     assert_eq!(kind(view.push(b"tea")), ErrorKind::Invalid);
     for number in 10..100 {
         let end = queue.pop(NO_WAIT).unwrap().unwrap().end;
-        queue.commit(end).and_then(|()| queue.push(&payload(number, 1500))).unwrap();
+        queue.ack_up_to(end).and_then(|()| queue.push(&body(number, 1500))).unwrap();
     }
-    assert_eq!(*first.payload, payload(0, 1500));
+    assert_eq!(*first.body, body(0, 1500));
     assert!(view.verify().unwrap().is_sound);
     assert_eq!(kind(view.pop(NO_WAIT)), ErrorKind::Gone);
     view.close().unwrap();
@@ -617,7 +607,7 @@ fn peek_keeps_record_in_backlog() {
     queue.push(b"one").unwrap();
     queue.push(b"two").unwrap();
     let reader = queue.reader("default").unwrap();
-    assert_eq!(&*queue.peek().unwrap().unwrap().payload, b"one");
+    assert_eq!(&*queue.peek().unwrap().unwrap().body, b"one");
     let unread = || reader.stat().map(|stat| (stat.unread_records, stat.unread_bytes)).unwrap();
     assert_eq!(unread(), (2, 64));
     reader.pop(NO_WAIT).unwrap();
@@ -625,19 +615,19 @@ fn peek_keeps_record_in_backlog() {
 }
 
 #[test]
-fn payloads_stay_valid_after_commit_and_close() {
+fn bodies_stay_valid_after_ack_and_close() {
     let (_disk, queue) = new();
-    queue.push(&payload(1, 3000)).unwrap();
+    queue.push(&body(1, 3000)).unwrap();
     let held = queue.pop(NO_WAIT).unwrap().unwrap();
-    queue.commit(held.end).unwrap();
+    queue.ack_up_to(held.end).unwrap();
     for number in 0..100 {
-        queue.push(&payload(number, 3000)).unwrap();
+        queue.push(&body(number, 3000)).unwrap();
         let record = queue.pop(NO_WAIT).unwrap().unwrap();
-        queue.commit(record.end).unwrap();
+        queue.ack_up_to(record.end).unwrap();
     }
-    assert_eq!(&*held.payload, &*payload(1, 3000));
+    assert_eq!(&*held.body, &*body(1, 3000));
     queue.close().unwrap();
-    assert_eq!(&*held.payload, &*payload(1, 3000));
+    assert_eq!(&*held.body, &*body(1, 3000));
 }
 
 #[test]
@@ -667,17 +657,17 @@ fn capacity_is_checked_with_the_segment_length_of_an_existing_queue() {
 #[test]
 fn capacity_can_grow_but_not_shrink_below_usage() {
     let (disk, queue) = new();
-    while queue.push(&payload(0, 1000)).is_ok() {}
+    while queue.push(&body(0, 1000)).is_ok() {}
     let count = queue.stat().unwrap().records;
     queue.close().unwrap();
     let refused: Error = open_with(&disk, options().capacity(7 * 4096)).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Invalid);
     assert_eq!((refused.offset(), refused.limit()), (Some(8 * 4096), Some(7 * 4096)));
     let queue = open_with(&disk, options().capacity(16 * 4096)).unwrap();
-    while queue.push(&payload(0, 1000)).is_ok() {}
+    while queue.push(&body(0, 1000)).is_ok() {}
     assert!(queue.stat().unwrap().records >= 2 * count);
     while let Some(end) = queue.pop_many(10, u64::MAX, NO_WAIT).unwrap().end() {
-        queue.commit(end).unwrap();
+        queue.ack_up_to(end).unwrap();
     }
     queue.close().unwrap();
     let queue = open_with(&disk, options().capacity(5 * 4096)).unwrap();
@@ -732,20 +722,20 @@ fn store_and_queue_reject_each_others_directories() {
 #[test]
 fn corrupt_records_are_reported_and_can_be_skipped() {
     let (disk, queue) = new();
-    push_all(&queue, 0..3, |number| payload(number, 500));
+    push_all(&queue, 0..3, |number| body(number, 500));
     queue.close().unwrap();
     let file = PathBuf::from("/queue/segments/00000000000000000000");
     disk.flip(&file, 528 + 100, 4).expect("flip a bit of the second record");
     let queue = open(&disk);
     assert_eq!(queue.verify().unwrap().findings[0].range, Some(528..1056));
-    assert_eq!(pop_all(&queue), [payload(0, 500)]);
+    assert_eq!(pop_all(&queue), [body(0, 500)]);
     let damaged = queue.pop(NO_WAIT).unwrap_err();
     assert_eq!((damaged.kind(), damaged.path()), (ErrorKind::Corrupt, Some(&*file)));
     assert_eq!(damaged.offset(), Some(528));
     let reader = queue.reader("default").unwrap();
     assert_eq!(reader.skip_damaged().unwrap(), Some(528..1056));
     assert_eq!(reader.skip_damaged().unwrap(), None);
-    assert_eq!(pop_all(&queue), [payload(2, 500)]);
+    assert_eq!(pop_all(&queue), [body(2, 500)]);
 }
 
 /// Checks the order of eviction with real segments. Satellite loops forever over the middle
@@ -762,13 +752,13 @@ fn long_records_are_read_within_the_mapping_limit() {
             let mut taken = 0;
             let mut step = |pushes: bool, pops: bool| {
                 if pushes {
-                    queue.push(&payload(pushed, segments * 4096 - 24)).unwrap();
+                    queue.push(&body(pushed, segments * 4096 - 24)).unwrap();
                     pushed += 1;
                 }
                 peak = peak.max(queue.stat().unwrap().mapped_segments);
                 if pops {
                     let record = queue.pop(NO_WAIT).unwrap().expect("a pushed record");
-                    assert_eq!(*record.payload, payload(taken, segments * 4096 - 24));
+                    assert_eq!(*record.body, body(taken, segments * 4096 - 24));
                     taken += 1;
                 }
                 peak = peak.max(queue.stat().unwrap().mapped_segments);
@@ -783,8 +773,8 @@ fn long_records_are_read_within_the_mapping_limit() {
     }
 }
 
-/// Regression: a commit wrote the meta page with the position of one flush and the record number of
-/// the previous one. After a kill, recovery discarded all records from there on.
+/// Regression: an acknowledgement wrote the meta page with the position of one flush and the record
+/// number of the previous one. After a kill, recovery discarded all records from there on.
 #[test]
 fn flushed_position_and_number_are_saved_together() {
     const FRAME_BYTES: u64 = 128;
@@ -797,7 +787,7 @@ fn flushed_position_and_number_are_saved_together() {
                 let end = queue.push(&body).unwrap();
                 queue.flush().unwrap();
                 queue.pop(NO_WAIT).unwrap();
-                queue.commit(end).unwrap();
+                queue.ack_up_to(end).unwrap();
                 queue.run().unwrap();
             }
         });
@@ -823,8 +813,8 @@ fn disk_above_refuse_threshold_reuses_files_only() {
     for number in 0..2 * count {
         let end =
             queue.pop_many(8, u64::MAX, NO_WAIT).unwrap().end().expect("at least eight records");
-        queue.commit(end).unwrap();
-        (0..8).for_each(|_| assert!(queue.push(&payload(number, 1000)).is_ok(), "{number}"));
+        queue.ack_up_to(end).unwrap();
+        (0..8).for_each(|_| assert!(queue.push(&body(number, 1000)).is_ok(), "{number}"));
     }
     assert_eq!(queue.stat().unwrap().segments, files);
 }

@@ -12,7 +12,7 @@ use spanlog_engine::disk::Deadline;
 use spanlog_engine::error::Result;
 use spanlog_engine::read::ReadLimits;
 
-use crate::cursor::{CursorOptions, Delivery, Lease, Member, Seek, Uncommitted};
+use crate::cursor::{CursorOptions, Delivery, Lease, Member, Seek, Unflushed};
 use crate::encoding::{decode, encode};
 use crate::filter::PropertyFilter;
 use crate::sharing::client::{Client, Handle, Restore};
@@ -69,8 +69,8 @@ pub enum CursorRequest {
     Release(Lease),
     Extend(Lease, Duration),
     Seek(Seek),
-    /// Has the term that the first change since the last commit has returned.
-    Commit(u64),
+    /// Has the term that the first change since the last flush has returned.
+    Flush(u64),
     Report,
     NextDue,
     SaveOptions,
@@ -117,15 +117,15 @@ pub struct RemoteCursor {
     /// Locked during the calls that change it, so that no reclaim misses their results.
     held: Arc<TimedMutex<Held>>,
     /// Kept here, because a new owner does not know what the old one has answered.
-    uncommitted: Uncommitted,
+    unflushed: Unflushed,
 }
 
 impl RemoteCursor {
     /// See [`Store::cursor`](crate::Store::cursor).
     pub fn open(
         client: &Arc<Client>,
-        name: &str,
         topic: &str,
+        name: &str,
         options: CursorOptions,
     ) -> Result<Self> {
         let condition = options.condition.as_ref().map(|condition| condition.as_str().to_owned());
@@ -136,8 +136,8 @@ impl RemoteCursor {
             Box::new(move |handle| reclaim(handle, &held))
         };
         let handle = Handle::open(client, &request, Some(restore))?;
-        let uncommitted = Uncommitted::default();
-        Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, held, uncommitted })
+        let unflushed = Unflushed::default();
+        Ok(Self { name: name.to_owned(), topic: topic.to_owned(), handle, held, unflushed })
     }
 
     pub fn call<T: DeserializeOwned>(&self, request: CursorRequest) -> Result<T> {
@@ -172,7 +172,7 @@ impl RemoteCursor {
     /// Sends a request that changes which messages this client processes.
     pub fn change(&self, request: &CursorRequest) -> Result<()> {
         let mut held = self.handle.client.lock(&self.held)?;
-        self.uncommitted.add(self.handle.call(request)?);
+        self.unflushed.add(self.handle.call(request)?);
         match *request {
             CursorRequest::Ack(lease)
             | CursorRequest::DeadLetter(lease, _)
@@ -193,8 +193,8 @@ impl RemoteCursor {
         Ok(())
     }
 
-    pub fn commit(&self) -> Result<()> {
-        self.uncommitted.commit(|term| self.call(CursorRequest::Commit(term)))
+    pub fn flush(&self) -> Result<()> {
+        self.unflushed.flush(|term| self.call(CursorRequest::Flush(term)))
     }
 
     pub fn watch(&self) -> Result<Arc<Handle>> {
@@ -234,7 +234,7 @@ impl Service for Member {
                 changed(self.dead_letter(lease, reason.as_deref()))
             }
             CursorRequest::Seek(seek) => changed(self.seek(seek)),
-            CursorRequest::Commit(term) => encode(&self.commit_since(term)?),
+            CursorRequest::Flush(term) => encode(&self.flush_since(term)?),
             CursorRequest::Report => encode(&self.report()?),
             CursorRequest::SaveOptions => encode(&self.save_options()?),
             CursorRequest::NextDue => encode(&self.next_due_ms()),

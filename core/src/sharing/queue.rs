@@ -30,7 +30,7 @@ const MAX_REQUEST_BYTES: u64 = 4 << 30;
 /// What a client asks of the queue. Most are methods of [`Queue`](crate::Queue).
 #[derive(Serialize, Deserialize)]
 pub enum QueueRequest<'a> {
-    /// The payloads, and how long the client has waited for space. Returns `None` if it has to
+    /// The bodies, and how long the client has waited for space. Returns `None` if it has to
     /// continue to wait.
     Push(Vec<Bytes<'a>>, Duration),
     CreateReader(&'a str),
@@ -117,9 +117,9 @@ impl RemoteQueue {
         self.client.call(&request)
     }
 
-    pub fn push(&self, payloads: &[&[u8]]) -> Result<Position> {
+    pub fn push(&self, bodies: &[&[u8]]) -> Result<Position> {
         repeat_push(|waited| {
-            self.call(QueueRequest::Push(payloads.iter().copied().map(Bytes).collect(), waited))
+            self.call(QueueRequest::Push(bodies.iter().copied().map(Bytes).collect(), waited))
         })
     }
 
@@ -146,9 +146,9 @@ impl RemoteQueue {
 impl Service for LocalQueue {
     fn call(&self, request: &[u8]) -> Result<Vec<u8>> {
         match decode(request)? {
-            QueueRequest::Push(payloads, waited) => {
-                let payloads: Vec<_> = payloads.iter().map(|payload| payload.0).collect();
-                encode(&push_briefly(&self.queue, &payloads, waited)?)
+            QueueRequest::Push(bodies, waited) => {
+                let bodies: Vec<_> = bodies.iter().map(|body| body.0).collect();
+                encode(&push_briefly(&self.queue, &bodies, waited)?)
             }
             QueueRequest::CreateReader(name) => encode(&self.reader(name).map(drop)?),
             QueueRequest::RemoveReader(name) => encode(&self.remove_reader(name)?),
@@ -164,7 +164,7 @@ impl Service for LocalQueue {
 
     fn max_request_bytes(&self) -> u64 {
         let capacity = self.queue.capacity().saturating_mul(self.queue.options.segment_size);
-        // A commit names each record, which can take more bytes than a short record has.
+        // An acknowledgement names each record, which can take more bytes than a short record has.
         capacity.saturating_mul(4).min(MAX_REQUEST_BYTES)
     }
 
@@ -188,14 +188,14 @@ impl Service for LocalQueue {
 /// has already `waited`, has to continue to wait.
 pub fn push_briefly(
     queue: &RecordQueue,
-    payloads: &[&[u8]],
+    bodies: &[&[u8]],
     waited: Duration,
 ) -> Result<Option<Position>> {
     let left = match queue.live.on_full() {
         OnFull::Block(timeout) => timeout.saturating_sub(waited),
         _ => Duration::ZERO,
     };
-    match queue.push(payloads, left.min(WAIT_SLICE)) {
+    match queue.push(bodies, left.min(WAIT_SLICE)) {
         Err(error) if error.kind() == ErrorKind::Full && left > WAIT_SLICE => Ok(None),
         outcome => outcome.map(Some),
     }

@@ -29,7 +29,7 @@ pub enum ReaderRequest {
         max_bytes: u64,
         advance: bool,
     },
-    Commit(Vec<QueueRecord<()>>),
+    Ack(Vec<QueueRecord<()>>),
     Rewind,
     SkipDamaged,
     Stat,
@@ -41,11 +41,11 @@ pub enum ReaderRequest {
 pub struct RemoteReader {
     pub name: String,
     pub handle: Arc<Handle>,
-    /// The ends of the uncommitted records, in the order in which they were popped. A corrupt range
-    /// that was skipped has an end but no record. Locked during the calls that change it.
+    /// The ends of the unacknowledged records, in the order in which they were popped. A corrupt
+    /// range that was skipped has an end but no record. Locked during the calls that change it.
     popped: TimedMutex<VecDeque<(Position, Option<QueueRecord<()>>)>>,
-    /// The highest position that this client has committed.
-    committed: Mutex<Position>,
+    /// The highest position that this client has acknowledged.
+    acknowledged: Mutex<Position>,
 }
 
 impl RemoteReader {
@@ -54,7 +54,7 @@ impl RemoteReader {
             name: name.to_owned(),
             handle,
             popped: TimedMutex::default(),
-            committed: Mutex::default(),
+            acknowledged: Mutex::default(),
         }
     }
 
@@ -76,24 +76,24 @@ impl RemoteReader {
         popped.drain(..dropped);
         for record in records {
             if advance {
-                popped.push_back((record.end, Some(record.with_payload(()))));
+                popped.push_back((record.end, Some(record.with_body(()))));
             }
             batch.add_copy(record);
         }
         Ok(batch.len())
     }
 
-    pub fn commit(&self, end: Position) -> Result<()> {
+    pub fn ack_up_to(&self, end: Position) -> Result<()> {
         let mut popped = self.handle.client.lock(&self.popped)?;
-        let mut committed = self.committed.lock();
+        let mut acknowledged = self.acknowledged.lock();
         let Some(last) = popped.iter().position(|(popped_end, _)| *popped_end == end) else {
             let stat: ReaderStat = self.call(ReaderRequest::Stat)?;
-            let is_done = end <= stat.committed.max(*committed);
+            let is_done = end <= stat.acknowledged.max(*acknowledged);
             return if is_done { Ok(()) } else { Err(not_popped(end, stat.reading)) };
         };
         let records = popped.range(..=last).filter_map(|(_, record)| *record).collect();
-        self.call::<()>(ReaderRequest::Commit(records))?;
-        *committed = popped.drain(..=last).map(|(end, _)| end).fold(*committed, Ord::max);
+        self.call::<()>(ReaderRequest::Ack(records))?;
+        *acknowledged = popped.drain(..=last).map(|(end, _)| end).fold(*acknowledged, Ord::max);
         Ok(())
     }
 
@@ -125,7 +125,7 @@ impl Service for LeasingReader {
             ReaderRequest::Take { max_records, max_bytes, advance } => {
                 encode(&self.take(max_records, max_bytes.min(MAX_RESULT_BYTES), advance)?)
             }
-            ReaderRequest::Commit(records) => encode(&self.commit(&records)?),
+            ReaderRequest::Ack(records) => encode(&self.ack_up_to(&records)?),
             ReaderRequest::Rewind => encode(&self.rewind()?),
             ReaderRequest::SkipDamaged => encode(&self.skip_damaged()?),
             ReaderRequest::Stat => encode(&self.stat()?),

@@ -85,11 +85,11 @@ impl Service for LocalStore {
         let LocalStore { engine, cursors, .. } = self;
         Ok(match decode(request)? {
             OpenRequest::Cursor(topic, name, options, None) => {
-                Arc::new(self.cursor(name, topic, options)?)
+                Arc::new(self.cursor(topic, name, options)?)
             }
             OpenRequest::Cursor(topic, name, mut options, Some(text)) => {
                 options.condition = Some(PropertyFilter::parse(&text)?);
-                Arc::new(self.cursor(name, topic, options)?)
+                Arc::new(self.cursor(topic, name, options)?)
             }
             OpenRequest::WatchCursor(topic, name) => {
                 Arc::new(cursors.get(topic, name)?.watch(engine)?)

@@ -144,7 +144,7 @@ fn concurrent_calls_move_a_dead_letter_once() {
 #[test]
 fn dead_letter_without_a_valid_topic_stays_pending() {
     let (world, _) = filled(1, quick());
-    let cursor = world.store.cursor("two words", "orders", quick()).unwrap();
+    let cursor = world.store.cursor("orders", "two words", quick()).unwrap();
     poll(&cursor, 1);
     assert_eq!(
         cursor.dead_letter(lease(&cursor, 0, 0), None).unwrap_err().kind(),

@@ -82,8 +82,8 @@ fn lease_of_another_cursor_topic_or_store_is_invalid() {
     world.store.append(&Message::new("mails", 0, b"hello")).unwrap();
     let cursor = world.cursor(quick());
     take(&cursor);
-    let audit = world.store.cursor("audit", "orders", quick()).unwrap();
-    let mails = world.store.cursor("billing", "mails", quick()).unwrap();
+    let audit = world.store.cursor("orders", "audit", quick()).unwrap();
+    let mails = world.store.cursor("mails", "billing", quick()).unwrap();
     for foreign in [audit, mails, other.cursor(quick())] {
         assert_all_calls_fail(&cursor, take(&foreign), ErrorKind::Invalid);
     }

@@ -70,7 +70,7 @@ impl World {
     }
 
     fn cursor(&self, options: CursorOptions) -> Cursor {
-        self.store.cursor("billing", "orders", options).unwrap()
+        self.store.cursor("orders", "billing", options).unwrap()
     }
 
     fn clean(&self, times: u32) {
@@ -226,7 +226,7 @@ fn poll_delivers_nothing_while_window_is_full() {
         visibility_ms: Some(visibility_ms),
         ..CursorOptions::default()
     };
-    let cursor = store.cursor("billing", "orders", narrow).unwrap();
+    let cursor = store.cursor("orders", "billing", narrow).unwrap();
     assert_eq!(poll(&cursor, 9).len(), 4);
     assert_eq!(poll(&cursor, 9), []);
     // A waiting thread continues when another one acknowledges a message.
@@ -244,7 +244,7 @@ fn poll_waits_for_any_queue_until_timeout() {
     let clock = Arc::new(Clock::system());
     let store = Store::open_on(disk, clock, "/store", options().background(true)).unwrap();
     let brief = CursorOptions { visibility_ms: Some(1), ..CursorOptions::default() };
-    let cursor = store.cursor("billing", "orders", brief).unwrap();
+    let cursor = store.cursor("orders", "billing", brief).unwrap();
     let poll = |millis| cursor.poll(ReadLimits::default(), Duration::from_millis(millis)).unwrap();
     assert!(poll(5).is_empty());
     thread::scope(|scope| {
@@ -445,20 +445,20 @@ fn cursor_delivers_only_matching_messages() {
 
 /// One flush makes the acknowledgements of all cursors durable.
 #[test]
-fn one_commit_covers_all_cursors() {
+fn one_flush_covers_all_cursors() {
     let world = World::new();
     world.append(0, 2);
     world.store.flush().unwrap();
     let open = |number| {
         let name = format!("cursor {number}");
-        world.store.cursor(&name, "orders", quick()).unwrap()
+        world.store.cursor("orders", &name, quick()).unwrap()
     };
     let cursors: Vec<_> = (0..50).map(open).collect();
     for cursor in &cursors {
         poll(cursor, 1);
         ack(cursor, 0, 0).unwrap();
     }
-    cursors[0].commit().unwrap();
+    cursors[0].flush().unwrap();
     cursors.into_iter().for_each(std::mem::forget);
     let world = world.after_crash(true);
     let reports = world.store.cursors().unwrap();
@@ -467,7 +467,7 @@ fn one_commit_covers_all_cursors() {
 }
 
 #[test]
-fn closing_store_or_cursor_commits() {
+fn closing_store_or_cursor_flushes() {
     let world = World::new();
     world.append(0, 10);
     let cursor = world.cursor(quick());
@@ -482,7 +482,7 @@ fn closing_store_or_cursor_commits() {
     poll(&cursor, 1);
     ack(&cursor, 0, 2).unwrap();
     world.store.close().unwrap();
-    assert_eq!(cursor.commit().unwrap_err().kind(), ErrorKind::Closed);
+    assert_eq!(cursor.flush().unwrap_err().kind(), ErrorKind::Closed);
     cursor.close().unwrap();
     let store = open(&world.disk, &world.clock);
     assert_eq!(acknowledged(&store.cursors().unwrap()[0]), [(0, 3)]);
@@ -516,10 +516,10 @@ fn power_failure_leaves_no_cursor_past_queue_end() {
     assert_eq!(rows, (0..11).map(|offset| (0, offset, 1)).collect::<Vec<_>>());
 }
 
-/// Regression: a change was written but not flushed when its process was killed. The next commit
+/// Regression: a change was written but not flushed when its process was killed. The next flush
 /// found nothing to write, and a power failure lost it.
 #[test]
-fn unflushed_change_is_durable_after_the_next_commit() {
+fn unflushed_change_is_durable_after_the_next_flush() {
     let world = World::new();
     world.append(0, 5);
     world.store.flush().unwrap();
@@ -528,7 +528,7 @@ fn unflushed_change_is_durable_after_the_next_commit() {
     cursor.ack_up_to(0, QueueOffset::new(5)).unwrap();
     std::mem::forget(cursor);
     let world = world.after_crash(false);
-    world.cursor(quick()).commit().unwrap();
+    world.cursor(quick()).flush().unwrap();
     let world = world.after_crash(true);
     assert_eq!(acknowledged(&world.store.cursors().unwrap()[0]), [(0, 5)]);
 }
@@ -624,12 +624,12 @@ fn open_cursor_cannot_be_replaced() {
         world.store.delete_cursor("orders", "billing").unwrap_err(),
     ];
     others.iter().for_each(|error| assert_eq!(error.kind(), ErrorKind::Locked, "{error}"));
-    world.store.cursor("billing", "invoices", quick()).unwrap();
+    world.store.cursor("invoices", "billing", quick()).unwrap();
     drop(cursor);
     world.cursor(quick());
     let odd = [("a/b", "orders"), ("b", ""), ("b", "../x")];
     for (name, topic) in odd {
-        let error = world.store.cursor(name, topic, quick()).unwrap_err();
+        let error = world.store.cursor(topic, name, quick()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid, "{name} {topic}");
     }
     for options in [
@@ -637,7 +637,7 @@ fn open_cursor_cannot_be_replaced() {
         CursorOptions { max_pending: Some(0), ..quick() },
         CursorOptions { max_attempts: Some(0), ..quick() },
     ] {
-        let error = world.store.cursor("other", "orders", options).unwrap_err();
+        let error = world.store.cursor("orders", "other", options).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Invalid, "{error}");
     }
     let reader = Store::open_on(
@@ -647,7 +647,7 @@ fn open_cursor_cannot_be_replaced() {
         options().read_only(true),
     );
     let reader = reader.unwrap();
-    let error = reader.cursor("billing", "orders", quick()).unwrap_err();
+    let error = reader.cursor("orders", "billing", quick()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Invalid);
     assert_eq!(reader.cursors().unwrap(), world.store.cursors().unwrap());
 }
@@ -723,13 +723,13 @@ fn new_queues_are_read_from_their_start() {
     world.append(1, 5);
     let late = world.cursor(CursorOptions { from_end: true, ..quick() });
     let one = CursorOptions { queues: Some(vec![1, 8]), ..quick() };
-    let one = world.store.cursor("one", "orders", one).unwrap();
+    let one = world.store.cursor("orders", "one", one).unwrap();
     world.append(0, 1);
     world.append(8, 2);
     assert_eq!(poll(&late, 9), [(0, 5, 1), (8, 0, 1), (8, 1, 1)]);
     assert_eq!(poll(&one, 99).len(), 7);
     assert_eq!(acknowledged(&one.report().unwrap()), [(1, 0), (8, 0)]);
-    // The starting offsets are durable before the first commit, so no message is skipped after a
+    // The starting offsets are durable before the first flush, so no message is skipped after a
     // crash.
     std::mem::forget((late, one));
     let world = world.after_crash(false);
@@ -808,8 +808,8 @@ fn corrupt_progress_disables_cursors() {
     let world = world.after_crash(false);
     let errors = [
         world.store.cursors().unwrap_err(),
-        world.store.cursor("billing", "orders", quick()).unwrap_err(),
-        world.store.cursor("other", "orders", quick()).unwrap_err(),
+        world.store.cursor("orders", "billing", quick()).unwrap_err(),
+        world.store.cursor("orders", "other", quick()).unwrap_err(),
         world.store.copy_cursor("orders", "billing", "other").unwrap_err(),
     ];
     for error in errors {
@@ -857,7 +857,7 @@ fn poll_reports_corrupt_record_until_skipped() {
     let shared = (Arc::clone(&disk) as Arc<dyn Disk>, Arc::clone(&clock));
     let skipping = options().on_damage(OnDamage::Skip);
     let store = Store::open_on(shared.0, shared.1, "/store", skipping).unwrap();
-    let cursor = store.cursor("audit", "orders", quick()).unwrap();
+    let cursor = store.cursor("orders", "audit", quick()).unwrap();
     let found: Vec<_> = poll(&cursor, 9).into_iter().filter(|row| row.0 == 0).collect();
     assert_eq!(found, [(0, 0, 1), (0, 1, 1), (0, 3, 1), (0, 4, 1)]);
 }
@@ -932,7 +932,7 @@ fn copied_cursor_delivers_what_the_original_is_processing() {
     cursor.extend(lease(&cursor, 0, 1), Duration::MAX).unwrap();
     cursor.nack(lease(&cursor, 0, 2), Duration::from_secs(1), None).unwrap();
     world.store.copy_cursor("orders", "billing", "audit").unwrap();
-    let copy = world.store.cursor("audit", "orders", quick()).unwrap();
+    let copy = world.store.cursor("orders", "audit", quick()).unwrap();
     assert_eq!(poll(&copy, 9), [(0, 0, 2), (0, 1, 2)]);
 }
 
@@ -1068,7 +1068,7 @@ fn largest_messages_are_moved_to_the_dead_letter_topic() {
     .unwrap();
     store.append(&Message::new("orders", 0, b"poison").properties(&[("long", &long)])).unwrap();
     let once = CursorOptions { max_attempts: Some(1), ..quick() };
-    let cursor = store.cursor("billing", "orders", once).unwrap();
+    let cursor = store.cursor("orders", "billing", once).unwrap();
     assert_eq!(poll(&cursor, 1), [(0, 0, 1)]);
     cursor.nack(lease(&cursor, 0, 0), Duration::ZERO, None).unwrap();
     assert_eq!(poll(&cursor, 1), []);

@@ -12,8 +12,8 @@ use crate::cursor::{
 use crate::store::LocalStore;
 
 impl LocalStore {
-    pub(crate) fn cursor(&self, name: &str, topic: &str, options: CursorOptions) -> Result<Member> {
-        Member::open(&self.cursors, name, topic, options)
+    pub(crate) fn cursor(&self, topic: &str, name: &str, options: CursorOptions) -> Result<Member> {
+        Member::open(&self.cursors, topic, name, options)
     }
 
     pub(crate) fn cursors(&self) -> Result<Vec<CursorReport>> {
@@ -69,6 +69,6 @@ impl LocalStore {
             let settings = known.unwrap_or_else(|| without_hold.clone());
             self.cursors.put(topic, name, CursorState { queues, ..settings })?;
         }
-        self.cursors.commit()
+        self.cursors.make_durable()
     }
 }

@@ -43,7 +43,7 @@ impl LocalStore {
             }
         }
         // An earlier call may have failed to flush the removal of a cursor.
-        self.journal.check_term(term, self.cursors.commit())
+        self.journal.check_term(term, self.cursors.make_durable())
     }
 
     /// Deletes the messages of a topic that were appended before the call, durably.

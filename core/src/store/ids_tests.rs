@@ -161,9 +161,9 @@ fn concurrent_callers_store_an_id_once() {
 #[test]
 fn a_batch_stores_only_its_new_messages() {
     for machine in machines() {
-        let first = machine.store.append_batch(&["a", "bb"].map(job)).unwrap();
-        assert_eq!(machine.store.append_batch(&["a", "bb"].map(job)).unwrap(), duplicate(first));
-        let rest = machine.store.append_batch(&["a", "c", "c", "dd"].map(job)).unwrap();
+        let first = machine.store.append_many(&["a", "bb"].map(job)).unwrap();
+        assert_eq!(machine.store.append_many(&["a", "bb"].map(job)).unwrap(), duplicate(first));
+        let rest = machine.store.append_many(&["a", "c", "c", "dd"].map(job)).unwrap();
         assert_eq!((rest.position, rest.is_duplicate), (first.end, false));
         assert_eq!(machine.bodies(), ["a", "bb", "c", "dd"]);
         assert_eq!(machine.put("dd"), machine.restart().put("dd"));
@@ -232,7 +232,7 @@ fn an_id_outlives_its_segment_but_not_its_topic() {
 fn the_time_to_live_begins_when_a_job_is_due_and_ends_its_retries() {
     let [machine, _] = machines();
     let store = &machine.store;
-    let cursor = store.cursor("workers", "jobs", CursorOptions::default()).unwrap();
+    let cursor = store.cursor("jobs", "workers", CursorOptions::default()).unwrap();
     let poll = || -> Vec<_> {
         let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
         let delivery = cursor.poll(one, Duration::ZERO).unwrap();
@@ -258,7 +258,7 @@ fn an_expired_job_becomes_a_dead_letter_without_a_time_to_live() {
     let [machine, _] = machines();
     let store = &machine.store;
     let options = CursorOptions { max_attempts: Some(5), ..CursorOptions::default() };
-    let cursor = store.cursor("workers", "jobs", options).unwrap();
+    let cursor = store.cursor("jobs", "workers", options).unwrap();
     let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len();
     store.append(&job("retried").ttl(MINUTE)).unwrap();
     assert_eq!(poll(), 1);

@@ -36,7 +36,7 @@ impl World {
         let shared = Arc::clone(&disk) as Arc<dyn Disk>;
         let store = Store::open_on(shared, Arc::clone(&clock), "/store", options).unwrap();
         let options = CursorOptions { max_attempts: Some(2), ..CursorOptions::default() };
-        let cursor = store.cursor("workers", "jobs", options).unwrap();
+        let cursor = store.cursor("jobs", "workers", options).unwrap();
         Self { disk, clock, store, cursor }
     }
 
@@ -165,7 +165,7 @@ fn a_new_cursor_does_not_inherit_dead_letters() {
     assert_eq!(world.counts(), [1, 0, 0, 1]);
     world.cursor.close().unwrap();
     world.store.delete_cursor("jobs", "workers").unwrap();
-    let cursor = world.store.cursor("workers", "jobs", options).unwrap();
+    let cursor = world.store.cursor("jobs", "workers", options).unwrap();
     assert_eq!(cursor.counts().unwrap().dead, 0);
 }
 
@@ -250,13 +250,13 @@ fn waiting_jobs_do_not_fill_the_journal_of_a_full_disk() {
         world.cursor.nack(job.lease(), Duration::ZERO, None).unwrap();
     }
     let jobs = world.poll(1200);
-    world.cursor.commit().unwrap();
+    world.cursor.flush().unwrap();
     world.disk.set_capacity(Path::new("/"), 0);
     for (number, job) in jobs.iter().enumerate().skip(1) {
         world.cursor.nack(job.lease(), HOUR, Some(&format!("{number:1000}"))).unwrap();
     }
     world.cursor.ack(jobs.iter().next().unwrap().lease()).unwrap();
-    world.cursor.commit().unwrap();
+    world.cursor.flush().unwrap();
     world.disk.set_capacity(Path::new("/"), 1 << 40);
     assert_eq!(world.after_power_failure().counts(), [0, 0, 0, 1199]);
 }
@@ -270,8 +270,8 @@ fn job_without_room_for_more_properties_is_sent_back() {
         world.store.append(&Message::new("jobs", 3, b"job").properties(&properties)).is_ok()
     };
     (0..1 << 15).rev().find(append).unwrap();
-    let namesake = world.store.cursor("workers", "other", CursorOptions::default()).unwrap();
-    let neighbor = world.store.cursor("audit", "jobs", CursorOptions::default()).unwrap();
+    let namesake = world.store.cursor("other", "workers", CursorOptions::default()).unwrap();
+    let neighbor = world.store.cursor("jobs", "audit", CursorOptions::default()).unwrap();
     world.fail(1);
     assert_eq!((world.counts(), namesake.counts().unwrap().dead), ([0, 0, 0, 1], 0));
     assert_eq!(world.cursor.redrive(None).unwrap(), 1);

@@ -29,7 +29,7 @@ fn append(plan: &Plan, first: u64) -> Result<(), Box<dyn std::error::Error>> {
         let bodies: Vec<_> = (0..batch_len(number)).map(|member| body(number, member)).collect();
         let message = |body| Message::new(TOPIC, queue(number), body);
         let batch: Vec<_> = bodies.iter().map(|body| message(body)).collect();
-        let receipt = store.append_batch(&batch)?;
+        let receipt = store.append_many(&batch)?;
         // A single system call, so that a line is written as a whole or not at all.
         out.write_all(
             format!("{number} {} {}\n", receipt.position, receipt.queue_offset).as_bytes(),

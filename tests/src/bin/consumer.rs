@@ -1,4 +1,4 @@
-//! Appends, polls, acknowledges out of order and commits until it is killed. Prints every message
+//! Appends, polls, acknowledges out of order and flushes until it is killed. Prints every message
 //! before and after it is acknowledged.
 
 use std::error::Error;
@@ -23,12 +23,12 @@ fn main() -> ExitCode {
 fn consume(dir: &Path) -> Result<(), Box<dyn Error>> {
     let options = Options::new().segment_size(64 * 1024).queue_file_size(2000).forced_clean(false);
     let store = Store::open(dir, options)?;
-    let cursor = store.cursor("billing", "orders", CursorOptions::default())?;
+    let cursor = store.cursor("orders", "billing", CursorOptions::default())?;
     let mut out = std::io::stdout();
     let limits = ReadLimits { max_messages: 16, ..ReadLimits::default() };
     for round in 0_u64.. {
         for queue in 0..3 {
-            store.append_batch(&vec![Message::new("orders", queue, b"a"); 5])?;
+            store.append_many(&vec![Message::new("orders", queue, b"a"); 5])?;
         }
         store.wait_indexed()?;
         let delivery = cursor.poll(limits, Duration::ZERO)?;
@@ -45,7 +45,7 @@ fn consume(dir: &Path) -> Result<(), Box<dyn Error>> {
             out.write_all(format!("done {queue} {offset}\n").as_bytes())?;
         }
         if round.is_multiple_of(3) {
-            cursor.commit()?;
+            cursor.flush()?;
         }
     }
     Ok(())

@@ -89,8 +89,7 @@ impl Writer {
             let count = 1 + self.round % 4;
             let bodies: Vec<_> = (*next..*next + count).map(|at| body(queue, at)).collect();
             let message = |body| Message::new(TOPIC, queue, body);
-            self.store
-                .append_batch(&bodies.iter().map(|body| message(body)).collect::<Vec<_>>())?;
+            self.store.append_many(&bodies.iter().map(|body| message(body)).collect::<Vec<_>>())?;
             *next += count;
         }
         self.round += 1;

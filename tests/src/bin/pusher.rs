@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use spanlog::Queue;
-use spanlog_tests::pusher::{options, payload, push_len};
+use spanlog_tests::pusher::{body, options, push_len};
 
 fn main() -> ExitCode {
     match push() {
@@ -26,9 +26,8 @@ fn push() -> Result<(), Box<dyn std::error::Error>> {
     let queue = Queue::open(dir.join("root"), options(&dir, durability))?;
     let mut out = std::io::stdout();
     for number in first.parse::<u64>()?.. {
-        let payloads: Vec<_> =
-            (0..push_len(number)).map(|member| payload(number, member)).collect();
-        queue.push_many(&payloads)?;
+        let bodies: Vec<_> = (0..push_len(number)).map(|member| body(number, member)).collect();
+        queue.push_many(&bodies)?;
         // A single system call, so that a line is written as a whole or not at all.
         out.write_all(format!("{number}\n").as_bytes())?;
         out.flush()?;

@@ -26,7 +26,7 @@ fn main() -> Result<()> {
     }
     let store = Store::open(&args[2], Options::new().segment_size(1 << 20).shared(true))?;
     let options = CursorOptions { visibility_ms: Some(3_600_000), ..CursorOptions::default() };
-    let cursor = store.cursor("workers", "jobs", options)?;
+    let cursor = store.cursor("jobs", "workers", options)?;
     if args[1] == "hold" {
         cursor.poll(ONE, Duration::MAX)?;
         hold();
@@ -49,8 +49,8 @@ fn queue(queue: &Queue) -> Result<()> {
         queue.push(body.as_bytes())?;
         print("put", body.as_bytes());
         if let Some(record) = queue.pop(SHORT)? {
-            print("got", &record.payload);
-            queue.commit(record.end)?;
+            print("got", &record.body);
+            queue.ack_up_to(record.end)?;
         }
     }
     Ok(())

@@ -13,7 +13,7 @@ impl QueueWorld {
             0..35 => self.push(),
             35..43 => self.push_many(),
             43..60 => self.pop(at),
-            60..72 => self.commit(at),
+            60..72 => self.ack_up_to(at),
             72..75 => self.rewind(at),
             75..79 => self.flush(),
             79..86 => self.run(),
@@ -30,7 +30,7 @@ impl QueueWorld {
         self.check()
     }
 
-    fn payload(&mut self) -> Vec<u8> {
+    fn body(&mut self) -> Vec<u8> {
         let segment = self.options.segment_size as usize;
         let max_len = [40, 300, segment, 3 * segment][self.rng.usize(..4)];
         // Records of one length: a leftover record then fits exactly after a new one in a recycled
@@ -39,29 +39,29 @@ impl QueueWorld {
         let first = self.rng.u8(..);
         // Copies a period, because a loop over all bytes is slow without optimization.
         let period: Vec<u8> = (0..len.min(256)).map(|at| first.wrapping_add(at as u8)).collect();
-        let mut payload = period.repeat(len.div_ceil(256));
-        payload.truncate(len);
-        payload
+        let mut body = period.repeat(len.div_ceil(256));
+        body.truncate(len);
+        body
     }
 
     fn push(&mut self) -> Checked {
-        let payload = self.payload();
-        let outcome = self.queue().push(&payload);
-        self.note(format!("push {}: {}", payload.len(), describe(&outcome)));
-        self.record_push(vec![payload], outcome)
+        let body = self.body();
+        let outcome = self.queue().push(&body);
+        self.note(format!("push {}: {}", body.len(), describe(&outcome)));
+        self.record_push(vec![body], outcome)
     }
 
     fn push_many(&mut self) -> Checked {
-        let payloads: Vec<_> = (0..self.rng.usize(1..5)).map(|_| self.payload()).collect();
-        let outcome = self.queue().push_many(&payloads);
-        self.note(format!("push {} records: {}", payloads.len(), describe(&outcome)));
-        self.record_push(payloads, outcome)
+        let bodies: Vec<_> = (0..self.rng.usize(1..5)).map(|_| self.body()).collect();
+        let outcome = self.queue().push_many(&bodies);
+        self.note(format!("push {} records: {}", bodies.len(), describe(&outcome)));
+        self.record_push(bodies, outcome)
     }
 
-    fn record_push(&mut self, payloads: Vec<Vec<u8>>, outcome: Result<Position, Error>) -> Checked {
-        let count = payloads.len();
-        let entries = payloads.into_iter().enumerate().map(|(at, payload)| Entry {
-            payload,
+    fn record_push(&mut self, bodies: Vec<Vec<u8>>, outcome: Result<Position, Error>) -> Checked {
+        let count = bodies.len();
+        let entries = bodies.into_iter().enumerate().map(|(at, body)| Entry {
+            body,
             end: None,
             continues: at + 1 < count,
         });
@@ -85,7 +85,7 @@ impl QueueWorld {
             ErrorKind::TooLarge => {}
             ErrorKind::Full => {
                 let is_empty =
-                    self.readers.iter().all(|progress| progress.committed == self.entries.len());
+                    self.readers.iter().all(|progress| progress.acknowledged == self.entries.len());
                 let is_unexpected = is_empty && self.held.is_empty() && !self.note_faults();
                 ensure!(!is_unexpected, "push into an empty queue: {error}");
             }
@@ -120,7 +120,7 @@ impl QueueWorld {
         self.readers[at].reading += batch.len();
         self.readers[at].is_reopened = false;
         if self.rng.u8(..) < 30 {
-            let copy = batch.iter().map(|record| record.payload.to_vec()).collect();
+            let copy = batch.iter().map(|record| record.body.to_vec()).collect();
             self.held.push((batch, copy));
         }
         Ok(())
@@ -142,7 +142,7 @@ impl QueueWorld {
                 self.entries.push(uncertain);
             }
             let entry = &mut self.entries[number];
-            ensure!(*record.payload == entry.payload, "unexpected bytes in record {number}");
+            ensure!(*record.body == entry.body, "unexpected bytes in record {number}");
             let is_expected = entry.end.is_none_or(|end| end == record.end);
             ensure!(
                 is_expected,
@@ -192,33 +192,33 @@ impl QueueWorld {
         ensure!(is_new, "no record was dropped before {first}: {progress:?}");
         *progress = Progress {
             durable: progress.durable,
-            committed: first,
+            acknowledged: first,
             reading: first,
             is_reopened: false,
         };
         Ok(())
     }
 
-    fn commit(&mut self, at: usize) -> Checked {
+    fn ack_up_to(&mut self, at: usize) -> Checked {
         let progress = self.readers[at];
-        if progress.reading <= progress.committed {
+        if progress.reading <= progress.acknowledged {
             return Ok(());
         }
-        let to = self.rng.usize(progress.committed + 1..=progress.reading);
+        let to = self.rng.usize(progress.acknowledged + 1..=progress.reading);
         let Some(end) = self.entries[to - 1].end else { return Ok(()) };
-        let outcome = self.reader(at).and_then(|reader| reader.commit(end));
-        self.note(format!("commit by {at} up to {to}: {}", describe(&outcome)));
+        let outcome = self.reader(at).and_then(|reader| reader.ack_up_to(end));
+        self.note(format!("acknowledge by {at} up to {to}: {}", describe(&outcome)));
         match outcome {
-            Ok(()) => self.readers[at].committed = to,
+            Ok(()) => self.readers[at].acknowledged = to,
             // Another reader may have caused records to be dropped, or a fault prevented the
-            // commit.
+            // acknowledge.
             Err(error) => {
                 let is_held = error.kind() == ErrorKind::Full && error.path().is_none();
                 let is_allowed = is_held || self.drops_oldest() || self.note_faults();
-                ensure!(is_allowed, "commit: {error}");
+                ensure!(is_allowed, "acknowledge: {error}");
                 if error.kind() != ErrorKind::Invalid && !is_held {
                     self.faulted = true;
-                    self.readers[at].committed = to;
+                    self.readers[at].acknowledged = to;
                 }
             }
         }
@@ -230,7 +230,7 @@ impl QueueWorld {
         self.note(format!("rewind {at}: {}", describe(&outcome)));
         ensure!(outcome.is_ok(), "rewind: {}", describe(&outcome));
         let progress = &mut self.readers[at];
-        progress.reading = progress.committed;
+        progress.reading = progress.acknowledged;
         Ok(())
     }
 
@@ -264,7 +264,7 @@ impl QueueWorld {
     pub(super) fn mark_all_durable(&mut self) {
         self.durable = self.entries.len();
         for progress in &mut self.readers {
-            progress.durable = progress.committed;
+            progress.durable = progress.acknowledged;
         }
     }
 
@@ -280,7 +280,7 @@ impl QueueWorld {
     pub(super) fn release(&mut self) -> Checked {
         self.note(format!("release {} batches", self.held.len()));
         for (batch, copy) in self.held.drain(..) {
-            let is_same = batch.iter().zip(&copy).all(|(now, before)| now.payload == before);
+            let is_same = batch.iter().zip(&copy).all(|(now, before)| now.body == before);
             ensure!(is_same && batch.len() == copy.len(), "the bytes of a batch changed");
         }
         Ok(())
@@ -300,7 +300,7 @@ impl QueueWorld {
             let at = self.rng.usize(..READERS.len());
             match self.rng.u8(..4) {
                 0 => self.push_many()?,
-                1 => self.commit(at)?,
+                1 => self.ack_up_to(at)?,
                 2 => self.run()?,
                 _ => self.push()?,
             }

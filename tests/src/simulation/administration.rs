@@ -80,7 +80,7 @@ fn purge(world: &mut World, before: &Listing, purged: JobState) -> Checked {
         if purged == JobState::Delayed && job.queue_offset.is_none() {
             message.allowed = vec![State::Absent];
         } else if message.place(0).is_some_and(|place| place.position == job.position.get()) {
-            message.ack = Ack::Committed;
+            message.ack = Ack::Flushed;
         }
     }
     let after = Listing::of(world)?;

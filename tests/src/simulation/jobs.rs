@@ -25,7 +25,7 @@ struct Job {
     lease: Lease,
 }
 
-/// Takes jobs in a random process, finishes some of them, and may commit.
+/// Takes jobs in a random process, finishes some of them, and may flush.
 pub fn work(world: &mut World) -> Checked {
     let process = world.any_process();
     if world.rng.u32(..3) == 0 {
@@ -46,9 +46,9 @@ pub fn work(world: &mut World) -> Checked {
         }
     }
     if world.rng.bool() {
-        world.note("  commit");
-        worker(world, process).cursor.commit()?;
-        world.model.commit_acks();
+        world.note("  flush");
+        worker(world, process).cursor.flush()?;
+        world.model.flush_acks();
     }
     Ok(())
 }
@@ -100,7 +100,7 @@ fn worker(world: &mut World, process: usize) -> &mut Worker {
 fn poll(world: &mut World, process: usize) -> Checked<bool> {
     let participant = &mut world.processes[process];
     if participant.worker.is_none() {
-        let cursor = participant.store.cursor(CURSOR, JOBS, world.cursor_options.clone())?;
+        let cursor = participant.store.cursor(JOBS, CURSOR, world.cursor_options.clone())?;
         participant.worker = Some(Worker { cursor, taken: Vec::new() });
     }
     let now_ms = world.clock.now_ms();

@@ -141,7 +141,7 @@ fn check_report(world: &World, lost: &Messages) -> Checked {
 
 /// Acknowledges all jobs with a cursor of its own. Returns the delivered and the missed ones.
 fn audit(world: &World) -> Checked<(Messages, Messages)> {
-    let cursor = world.owner().cursor(AUDITOR, JOBS, CursorOptions::default())?;
+    let cursor = world.owner().cursor(JOBS, AUDITOR, CursorOptions::default())?;
     let index = |queue| world.model.queues.iter().position(|&name| name == (JOBS, queue));
     let index = |queue| index(queue).expect("the model has all queues");
     let mut delivered = Messages::new();

@@ -76,7 +76,7 @@ pub enum Ack {
     /// Survives a kill.
     Saved,
     /// Survives a power failure.
-    Committed,
+    Flushed,
 }
 
 /// A message that was passed to the store. Its index in the model is its number.
@@ -351,9 +351,9 @@ impl Model {
     }
 
     /// Records that all saved acknowledgements are durable.
-    pub fn commit_acks(&mut self) {
+    pub fn flush_acks(&mut self) {
         for message in self.messages.iter_mut().filter(|message| message.ack == Ack::Saved) {
-            message.ack = Ack::Committed;
+            message.ack = Ack::Flushed;
         }
     }
 }

@@ -152,7 +152,7 @@ pub fn append(world: &mut World, is_durable: bool) -> Checked {
     let stalls = world.processes[0].disk.stalls();
     let watermarks = world.owner().watermarks()?;
     let outcome = send(world, count, Kind::Plain, |store, messages| {
-        if is_durable { store.append_batch_durable(messages) } else { store.append_batch(messages) }
+        if is_durable { store.append_many_durable(messages) } else { store.append_many(messages) }
     });
     let flushes = is_durable || world.options.durability == Durability::Group;
     // Making room tests and cleans every disk. Only with threads does it skip one that hangs.
@@ -193,8 +193,8 @@ fn check_stalls(world: &mut World, stalls: u64, flushed: Position) -> Checked {
 }
 
 /// Acknowledgements and updates are durable once a later message is, or the whole store.
-fn commit_changes(world: &mut World) {
-    world.model.commit_acks();
+fn flush_changes(world: &mut World) {
+    world.model.flush_acks();
     if let Ok(state) = read_state(world.owner()) {
         world.model.states = vec![state];
     }
@@ -205,7 +205,7 @@ fn check_receipt(world: &mut World, first: usize, receipt: &Receipt, flushes: bo
     ensure!(Offsets, receipt.queue_offset.get() >= next, "{receipt:?}, expected offset {next}");
     if flushes {
         world.model.durable = world.model.durable.max(receipt.end.get());
-        commit_changes(world);
+        flush_changes(world);
     }
     world.check_guarantees()?;
     let place = world.model.messages[first].place(0).expect("the message was published");
@@ -269,7 +269,7 @@ pub fn flush(world: &mut World) -> Checked {
     let end = world.owner().watermarks()?.appended.get();
     world.any_store().flush()?;
     world.model.durable = world.model.durable.max(end);
-    commit_changes(world);
+    flush_changes(world);
     Ok(())
 }
 
@@ -293,7 +293,7 @@ pub fn delay(world: &mut World) -> Checked {
     // Longer than a frozen disk holds up the call, after which the message would not be parked.
     let delay_ms = [100_000, 200_000, HOUR_MS, 100 * HOUR_MS][world.rng.usize(..4)];
     let kind = Kind::Delayed(world.clock.now_ms() + delay_ms);
-    send(world, 1, kind, Store::append_batch).map(drop)
+    send(world, 1, kind, Store::append_many).map(drop)
 }
 
 fn prepare(world: &mut World) -> Checked {

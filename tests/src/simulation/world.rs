@@ -331,8 +331,8 @@ impl World {
         self.model.rewind(end);
         let mut pairs = before.iter().zip(&self.model.messages);
         let returns =
-            pairs.any(|(old, new)| old.ack == Ack::Committed && new.state() == State::Parked);
-        ensure!(Jobs, !returns, "a job is parked again after it was committed");
+            pairs.any(|(old, new)| old.ack == Ack::Flushed && new.state() == State::Parked);
+        ensure!(Jobs, !returns, "a job is parked again after it was flushed");
         Ok(())
     }
 
@@ -371,7 +371,7 @@ impl World {
             self.model.durable = self.model.durable.max(end);
         }
         if outcome.is_ok() && at == 0 {
-            self.model.commit_acks();
+            self.model.flush_acks();
         }
         Ok(outcome.is_ok())
     }

@@ -80,7 +80,7 @@ fn a_jump_ends_no_hold_and_full_disks_are_still_cleaned() {
         let disk = Arc::new(MemDisk::new());
         let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options()).unwrap();
         let held = CursorOptions { hold_age_ms, ..CursorOptions::default() };
-        let _cursor = store.cursor("workers", TOPIC, held).unwrap();
+        let _cursor = store.cursor(TOPIC, "workers", held).unwrap();
         append(&store, 0..60);
         clock.set(LATER_MS);
         assert!(!deletes(&store));

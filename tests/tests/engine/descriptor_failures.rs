@@ -45,7 +45,7 @@ fn open_queue(disk: Arc<dyn Disk>, durability: QueueDurability) -> Queue {
 
 #[test]
 fn a_queue_survives_any_descriptor_failure() {
-    let interval = QueueDurability::Interval { interval_ms: 1000, records: 1 << 40 };
+    let interval = QueueDurability::Async { interval_ms: 1000, records: 1 << 40 };
     for durability in [QueueDurability::Each, QueueDurability::Group, interval] {
         with_every_failure(|start_failures| {
             let mem = Arc::new(MemDisk::new());
@@ -66,7 +66,7 @@ fn a_queue_survives_any_descriptor_failure() {
             disk.heal();
             let queue = open_queue(Arc::clone(&disk) as _, interval);
             let records = queue.pop_many(1000, 1 << 30, Duration::ZERO).unwrap();
-            let found: Vec<u8> = records.iter().map(|record| record.payload[0]).collect();
+            let found: Vec<u8> = records.iter().map(|record| record.body[0]).collect();
             assert_eq!(found, (0..30).collect::<Vec<u8>>());
             disk
         });

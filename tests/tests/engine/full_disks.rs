@@ -124,7 +124,7 @@ fn a_partial_write_is_erased_before_the_next_append() {
     fail_with_full_disk(&faults, Operation::WriteAt);
     let batch: Vec<_> = (0..8).map(|_| Message::new(TOPIC, 0, b"of a batch")).collect();
     for _ in 0..2 {
-        assert_eq!(store.append_batch(&batch).unwrap_err().kind(), ErrorKind::Full);
+        assert_eq!(store.append_many(&batch).unwrap_err().kind(), ErrorKind::Full);
         assert_eq!(try_append(&store, 1).unwrap_err().kind(), ErrorKind::Full);
     }
     faults.heal();

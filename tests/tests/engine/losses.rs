@@ -127,7 +127,7 @@ fn work(cursor: &Cursor) -> (Vec<u32>, Vec<u32>) {
 }
 
 fn cursor(store: &Store) -> Cursor {
-    store.cursor("workers", TOPIC, CursorOptions::default()).unwrap()
+    store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap()
 }
 
 fn verify(disk: &Arc<MemDisk>) -> Verification {
@@ -410,7 +410,7 @@ fn segments_that_ended_early_are_restored() {
     let disk = Arc::new(MemDisk::new());
     let store = open(&disk, options()).unwrap();
     for _ in 0..7 {
-        store.append_batch(&vec![Message::new("other", 0, &[7; 500]); 4]).unwrap();
+        store.append_many(&vec![Message::new("other", 0, &[7; 500]); 4]).unwrap();
     }
     back_up(&disk, &store, "/backup");
     let log = |store: &Store| store.read_log(Position::new(4096), 4096).unwrap();

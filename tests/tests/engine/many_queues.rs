@@ -165,7 +165,7 @@ fn deleted_queues_are_rebuilt_when_the_store_is_opened() {
 fn a_cursor_serves_many_queues_in_turn() {
     let mem = Arc::new(closed_store());
     let store = small_store::open(&mem, options()).unwrap();
-    let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
     let poll = |max_messages| {
         let limits = ReadLimits { max_messages, ..ReadLimits::default() };
         let delivery = cursor.poll(limits, Duration::ZERO).unwrap();
@@ -187,7 +187,7 @@ fn a_cursor_serves_many_queues_in_turn() {
     assert_eq!(finish(10), [QUEUES]);
     append(&store, [9]);
     let killed = small_store::open(&Arc::new(mem.kill()), options()).unwrap();
-    let cursor = killed.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let cursor = killed.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
     assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);
 }
 
@@ -197,7 +197,7 @@ fn a_retry_among_many_queues_is_delivered_when_it_is_due() {
     let clock = Arc::new(Clock::manual(small_store::NOW_MS));
     let store = Store::open_on(Arc::new(MemDisk::new()), clock.clone(), ROOT, options()).unwrap();
     append(&store, 0..QUEUES);
-    let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
     let poll = || {
         let limits = ReadLimits { max_messages: QUEUES as usize, ..ReadLimits::default() };
         let delivery = cursor.poll(limits, Duration::ZERO).unwrap();

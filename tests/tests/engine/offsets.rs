@@ -55,7 +55,7 @@ fn a_failed_append_leaves_no_gap() {
     for number in 0..60 {
         assert_eq!(store.append(&small).unwrap().queue_offset.get(), number);
         let single = store.append(&large).unwrap_err();
-        let batch = store.append_batch(&[small.clone(), large.clone()]).unwrap_err();
+        let batch = store.append_many(&[small.clone(), large.clone()]).unwrap_err();
         assert_eq!((single.kind(), batch.kind()), (ErrorKind::TooLarge, ErrorKind::TooLarge));
     }
     assert!(store.segments().unwrap().len() > 2);
@@ -155,7 +155,7 @@ fn a_cursor_from_the_end_ignores_preallocated_segments() {
         }
         let store = open(&disk, options()).unwrap();
         let cursor_options = CursorOptions { from_end: true, ..CursorOptions::default() };
-        let cursor = store.cursor(name, TOPIC, cursor_options).unwrap();
+        let cursor = store.cursor(TOPIC, name, cursor_options).unwrap();
         let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len();
         assert_eq!(poll(), 0);
         append(&store, from..from + 3);

@@ -117,7 +117,7 @@ fn identical_messages_are_each_delivered_once() {
     let machine = Machine::new(bare_options());
     let twin = message("a").properties(&[("UNIQ_KEY", "same")]);
     let twins = [1, 2, 2].map(|delay_ms| Message { delay_ms, ..twin.clone() });
-    machine.store.append_batch(&twins).unwrap();
+    machine.store.append_many(&twins).unwrap();
     assert_eq!(machine.after(1), ["a"]);
     assert_eq!(machine.restart(bare_options()).after(1), ["a"; 3]);
 }

@@ -193,11 +193,11 @@ fn cursor_keeps_its_options_and_open_handles_follow_changes() {
     let store = open(&disk, bare_options()).unwrap();
     let limited = |count| CursorOptions { max_pending: Some(count), ..CursorOptions::default() };
     let first = CursorOptions { max_attempts: Some(3), ..limited(1) };
-    drop(store.cursor("workers", TOPIC, first).unwrap());
+    drop(store.cursor(TOPIC, "workers", first).unwrap());
     store.close().unwrap();
 
     let store = open(&disk, bare_options()).unwrap();
-    let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
     let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len();
     assert_eq!(poll(), QUEUES as usize);
     store.configure_cursor(TOPIC, "workers", &limited(3)).unwrap();
@@ -212,7 +212,7 @@ fn takeover_does_not_restore_the_options_of_an_open_cursor() {
     let holding = |bytes| CursorOptions { hold_bytes: Some(bytes), ..CursorOptions::default() };
     let owner = open();
     let client = open();
-    let cursor = client.cursor("workers", "jobs", holding(0)).unwrap();
+    let cursor = client.cursor("jobs", "workers", holding(0)).unwrap();
     owner.configure_cursor("jobs", "workers", &holding(7)).unwrap();
     owner.close().unwrap();
     assert_eq!(cursor.report().unwrap().hold_bytes, Some(7));
@@ -240,7 +240,7 @@ fn queue_keeps_and_changes_its_options() {
     queue.push(&[7; 1000]).unwrap();
     assert_eq!(queue.stat().unwrap().dropped, 4);
 
-    queue.commit(queue.pop_many(100, 1 << 20, Duration::ZERO).unwrap().end().unwrap()).unwrap();
+    queue.ack_up_to(queue.pop_many(100, 1 << 20, Duration::ZERO).unwrap().end().unwrap()).unwrap();
     queue.configure(&capacity(4)).unwrap();
     assert!(queue.stat().unwrap().segments <= 4);
     queue.close().unwrap();
@@ -257,7 +257,7 @@ fn queue_of_an_earlier_release_opens_on_a_full_disk_with_its_capacity() {
     disk.set_capacity(Path::new("/"), disk.space(Path::new("/")).unwrap().used);
     let queue = open_queue(&disk, QueueOptions::new());
     assert_eq!(queue.stat().unwrap().capacity_segments, 4);
-    assert_eq!(&*queue.pop(Duration::ZERO).unwrap().unwrap().payload, b"tea");
+    assert_eq!(&*queue.pop(Duration::ZERO).unwrap().unwrap().body, b"tea");
 }
 
 #[test]

@@ -30,10 +30,10 @@ fn open(disk: &Arc<MemDisk>) -> Result<Queue, Error> {
     Queue::open_on(shared, Arc::new(Clock::manual(0)), "/queue", options())
 }
 
-fn payload(number: u64) -> Vec<u8> {
-    let mut payload = number.to_be_bytes().to_vec();
-    payload.resize(500 + (number * 97 % 300) as usize, number as u8);
-    payload
+fn body(number: u64) -> Vec<u8> {
+    let mut body = number.to_be_bytes().to_vec();
+    body.resize(500 + (number * 97 % 300) as usize, number as u8);
+    body
 }
 
 /// Creates a queue with records in three segments. It was closed, or killed before its last records
@@ -42,9 +42,9 @@ fn small_queue(is_closed: bool) -> Arc<MemDisk> {
     let disk = Arc::new(MemDisk::new());
     let queue = open(&disk).unwrap();
     queue.reader("reader").unwrap();
-    (0..RECORDS - 3).for_each(|number| assert!(queue.push(&payload(number)).is_ok()));
+    (0..RECORDS - 3).for_each(|number| assert!(queue.push(&body(number)).is_ok()));
     queue.flush().unwrap();
-    (RECORDS - 3..RECORDS).for_each(|number| assert!(queue.push(&payload(number)).is_ok()));
+    (RECORDS - 3..RECORDS).for_each(|number| assert!(queue.push(&body(number)).is_ok()));
     if is_closed {
         queue.close().unwrap();
         return disk;
@@ -62,8 +62,8 @@ fn read_all(disk: &Arc<MemDisk>, context: &str) -> Result<BTreeSet<u64>, Error> 
         match reader.pop(NO_WAIT) {
             Ok(None) => return Ok(numbers),
             Ok(Some(record)) => {
-                let number = u64::from_be_bytes(record.payload[..8].try_into().unwrap());
-                assert_eq!(*record.payload, payload(number), "{context}");
+                let number = u64::from_be_bytes(record.body[..8].try_into().unwrap());
+                assert_eq!(*record.body, body(number), "{context}");
                 assert!(numbers.last().is_none_or(|last| *last < number), "{context}: {number}");
                 numbers.insert(number);
             }
@@ -111,9 +111,9 @@ fn a_flipped_byte_loses_at_most_its_record() {
     }
 }
 
-/// Records before a skipped corrupt one can still be committed.
+/// Records before a skipped corrupt one can still be acknowledged.
 #[test]
-fn records_before_a_skipped_one_can_be_committed() {
+fn records_before_a_skipped_one_can_be_acknowledged() {
     let disk = small_queue(true);
     let path = segments(&disk).remove(0);
     disk.flip(&path, 900, 1).unwrap(); // in the second record
@@ -124,11 +124,11 @@ fn records_before_a_skipped_one_can_be_committed() {
     assert_eq!(reader.skip_damaged().unwrap().map(|range| range.start), Some(first.end.get()));
     let third = reader.pop(NO_WAIT).unwrap().unwrap();
     assert_eq!(third.number, 2);
-    let inside = reader.commit(first.end + 8).unwrap_err();
+    let inside = reader.ack_up_to(first.end + 8).unwrap_err();
     assert_eq!(inside.kind(), ErrorKind::Invalid);
-    reader.commit(first.end).unwrap();
+    reader.ack_up_to(first.end).unwrap();
     assert_eq!(queue.stat().unwrap().records, RECORDS - 1);
-    reader.commit(third.end).unwrap();
+    reader.ack_up_to(third.end).unwrap();
     assert_eq!(queue.stat().unwrap().records, RECORDS - 3);
 }
 
@@ -181,14 +181,14 @@ fn a_truncated_segment_is_detected() {
     }
 }
 
-/// Segments whose records are all committed are not needed any more.
+/// Segments whose records are all acknowledged are not needed any more.
 #[test]
 fn free_segments_may_have_any_content() {
     let original = Arc::new(small_queue(true).kill());
     let queue = open(&original).unwrap();
     let reader = queue.reader("reader").unwrap();
     while let Some(record) = reader.pop(NO_WAIT).unwrap() {
-        reader.commit(record.end).unwrap();
+        reader.ack_up_to(record.end).unwrap();
     }
     queue.close().unwrap();
     let all = segments(&original);
@@ -201,8 +201,8 @@ fn free_segments_may_have_any_content() {
     }
 }
 
-/// Applies `damage` to a queue whose records are all committed. Checks that it opens, is empty, and
-/// can be filled twice.
+/// Applies `damage` to a queue whose records are all acknowledged. Checks that it opens, is empty,
+/// and can be filled twice.
 fn check_reuse(original: &MemDisk, damage: &dyn Fn(&MemDisk)) {
     let disk = Arc::new(original.kill());
     damage(&disk);
@@ -210,10 +210,10 @@ fn check_reuse(original: &MemDisk, damage: &dyn Fn(&MemDisk)) {
     let reader = queue.reader("reader").unwrap();
     assert!(reader.pop(NO_WAIT).unwrap().is_none());
     for number in 0..100 {
-        queue.push(&payload(number)).unwrap();
+        queue.push(&body(number)).unwrap();
         let record = reader.pop(NO_WAIT).unwrap().expect("expected a record");
-        assert_eq!(*record.payload, payload(number));
-        reader.commit(record.end).unwrap();
+        assert_eq!(*record.body, body(number));
+        reader.ack_up_to(record.end).unwrap();
     }
     queue.close().unwrap();
     assert!(read_all(&disk, "after refilling").unwrap().is_empty());
@@ -268,7 +268,7 @@ fn pushes_continue_after_a_corrupt_record() {
     disk.flip(&paths[1], 2000, 0xFF).unwrap();
     let queue = open(&disk).unwrap();
     let reader = queue.reader("reader").unwrap();
-    queue.push(&payload(RECORDS)).unwrap();
+    queue.push(&body(RECORDS)).unwrap();
     let mut numbers = Vec::new();
     while numbers.last() != Some(&RECORDS) {
         match reader.pop(NO_WAIT) {
@@ -280,7 +280,7 @@ fn pushes_continue_after_a_corrupt_record() {
         }
     }
     assert_eq!(numbers.len() as u64, RECORDS, "expected a single lost record");
-    reader.commit(queue.stat().unwrap().end).unwrap();
+    reader.ack_up_to(queue.stat().unwrap().end).unwrap();
     let stat =
         queue.stat().unwrap().readers.into_iter().find(|reader| reader.name == "reader").unwrap();
     assert_eq!((stat.records, stat.unread_bytes), (0, 0));
@@ -310,7 +310,7 @@ fn a_record_pushed_during_a_skip_stays_in_the_queue() {
         map.wait();
         assert_eq!(skipping.join().unwrap().unwrap(), Some(0..4096));
     });
-    assert_eq!(&*reader.pop(NO_WAIT).unwrap().unwrap().payload, b"new");
+    assert_eq!(&*reader.pop(NO_WAIT).unwrap().unwrap().body, b"new");
 }
 
 /// Creates a queue with records of the same lengths as in [`small_queue`], but other contents.
@@ -318,11 +318,11 @@ fn other_queue() -> Arc<MemDisk> {
     let disk = Arc::new(MemDisk::new());
     let queue = open(&disk).unwrap();
     for number in 0..RECORDS {
-        queue.push(&vec![0xEE; payload(number).len()]).unwrap();
+        queue.push(&vec![0xEE; body(number).len()]).unwrap();
     }
     let reader = queue.reader("reader").unwrap();
     let batch = reader.pop_many(10, u64::MAX, NO_WAIT).unwrap();
-    reader.commit(batch.end().unwrap()).unwrap();
+    reader.ack_up_to(batch.end().unwrap()).unwrap();
     queue.close().unwrap();
     disk
 }
@@ -371,7 +371,7 @@ fn a_queue_of_the_first_format_version_can_be_used() {
     disk.write(Path::new("/a/00000000000000000000"), &segment);
     disk.set_label(Path::new("/a"), Some("spanlog 1 00000000000000ab 0")).unwrap();
     let queue = open(&disk).unwrap();
-    assert_eq!(*queue.pop(NO_WAIT).unwrap().unwrap().payload, *b"tea");
+    assert_eq!(*queue.pop(NO_WAIT).unwrap().unwrap().body, *b"tea");
     queue.push(b"tea").unwrap();
     queue.close().unwrap();
     let head = disk.read(Path::new("/a/00000000000000000000")).unwrap().unwrap();

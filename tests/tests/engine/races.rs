@@ -94,7 +94,7 @@ fn a_push_waits_for_a_flush_that_holds_the_only_free_segment() {
         let first_segment = disk.pause(Operation::Sync);
         meta_page.wait();
         first_segment.wait();
-        queue.commit(end).unwrap();
+        queue.ack_up_to(end).unwrap();
         let pushing = scope.spawn(push);
         // Time to be refused. A push that starts later must succeed too.
         thread::sleep(Duration::from_millis(200));

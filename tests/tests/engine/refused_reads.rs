@@ -25,7 +25,7 @@ fn errors(store: &Store) -> [Option<ErrorKind>; 8] {
     let limits = ReadLimits::default();
     let start = store.watermarks().unwrap().start;
     let without_hold = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
-    let cursor = store.cursor("plain", TOPIC, without_hold).unwrap();
+    let cursor = store.cursor(TOPIC, "plain", without_hold).unwrap();
     let errors = [
         store.read(TOPIC, 0, QueueOffset::ZERO, limits).err(),
         store.read_filtered(TOPIC, 0, QueueOffset::ZERO, &TagFilter::all(), limits).err(),
@@ -57,7 +57,7 @@ fn reads_are_refused_above_the_threshold_on_request() {
 #[test]
 fn a_cursor_that_holds_segments_can_still_release_them() {
     let store = open(&Arc::new(MemDisk::new()), options().refuse_reads(true)).unwrap();
-    let cursor = store.cursor("held", TOPIC, CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "held", CursorOptions::default()).unwrap();
     append(&store, 0..6);
     store.wait_indexed().unwrap();
     set_usage(&store, 95);

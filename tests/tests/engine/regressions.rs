@@ -222,7 +222,7 @@ fn bytes_of_a_failed_write_are_ignored() {
     append(&store, 0..1);
     let batch: Vec<_> = (0..8).map(|_| Message::new(TOPIC, 0, b"of a batch")).collect();
     fail_writes(&faults, 1);
-    assert_eq!(store.append_batch(&batch).unwrap_err().kind(), ErrorKind::Full);
+    assert_eq!(store.append_many(&batch).unwrap_err().kind(), ErrorKind::Full);
     faults.heal();
     let shorter = store.append(&Message::new(TOPIC, 1, b"of a batch")).unwrap();
     store.close().unwrap();
@@ -332,7 +332,7 @@ fn a_batch_with_an_interrupted_write_is_not_stored_in_part() {
         let operation = Some(Operation::WriteAt);
         disk.fail(Fault { operation, nth, failure: Failure::Io, persistent: true });
         let batch = [(); 8].map(|()| Message::new(TOPIC, 0, &[7; 3000]));
-        store.append_batch(&batch).unwrap_err();
+        store.append_many(&batch).unwrap_err();
         let killed = Arc::new(mem.kill());
         check(&open(&killed, options.clone()).unwrap(), 0..5);
     }
@@ -348,7 +348,7 @@ fn a_descriptor_shortage_does_not_end_a_cursors_hold() {
     append(&store, 0..100);
     store.wait_indexed().unwrap();
     let held = CursorOptions { hold_age_ms: Some(1 << 50), ..CursorOptions::default() };
-    drop(store.cursor("billing", TOPIC, held).unwrap());
+    drop(store.cursor(TOPIC, "billing", held).unwrap());
     store.close().unwrap();
     for operation in [Operation::Open, Operation::Stat, Operation::List, Operation::Read] {
         for nth in 1.. {
@@ -489,9 +489,9 @@ fn open_queue(disk: &Arc<impl Disk + 'static>) -> Queue {
 }
 
 #[test]
-fn a_commit_of_dropped_records_is_saved() {
-    // The commit succeeded but was not saved. After reopening, the reader was notified about lost
-    // records that it had committed.
+fn an_ack_of_dropped_records_is_saved() {
+    // The acknowledgement succeeded but was not saved. After reopening, the reader was notified
+    // about lost records that it had acknowledged.
     let disk = Arc::new(MemDisk::new());
     let queue = open_queue(&disk);
     let reader = queue.reader("slow").unwrap();
@@ -502,7 +502,7 @@ fn a_commit_of_dropped_records_is_saved() {
     for _ in 0..100 {
         queue.push(&[2; 1500]).unwrap();
     }
-    reader.commit(end).unwrap();
+    reader.ack_up_to(end).unwrap();
     queue.close().unwrap();
     let lost = open_queue(&disk).reader("slow").unwrap().pop(Duration::ZERO).unwrap_err();
     assert_eq!(lost.kind(), ErrorKind::Gone);

@@ -34,12 +34,12 @@ impl TestStore {
         };
         let records = (0..MESSAGES).map(record).collect();
         store.wait_indexed().unwrap();
-        let cursor = store.cursor("billing", "orders", CursorOptions::default()).unwrap();
+        let cursor = store.cursor("orders", "billing", CursorOptions::default()).unwrap();
         cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
         for queue in 0..3 {
             cursor.ack_up_to(queue, QueueOffset::new(4)).unwrap();
         }
-        cursor.commit().unwrap();
+        cursor.flush().unwrap();
         drop(cursor);
         store.close().unwrap();
         Self { disk: disk.kill(), records }
@@ -360,7 +360,7 @@ fn a_store_with_a_corrupt_journal_opens_but_its_cursors_need_a_repair() {
     disk.write(&path, &garbage);
     let store = open(&disk, bare_options()).unwrap();
     append(&store, MESSAGES..MESSAGES + 3);
-    let open_cursor = |store: &Store| store.cursor("billing", "orders", CursorOptions::default());
+    let open_cursor = |store: &Store| store.cursor("orders", "billing", CursorOptions::default());
     let error = open_cursor(&store).unwrap_err();
     assert_eq!((error.kind(), error.path()), (ErrorKind::Corrupt, Some(&*path)));
     store.close().unwrap();

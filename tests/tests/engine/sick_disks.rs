@@ -220,7 +220,7 @@ fn a_record_queue_avoids_an_unmounted_directory() {
         for _ in 0..count {
             let end = queue.push(&[7; 1000]).unwrap();
             queue.pop(Duration::ZERO).unwrap().unwrap();
-            queue.commit(end).unwrap();
+            queue.ack_up_to(end).unwrap();
         }
         queue.flush().unwrap();
     };

@@ -52,7 +52,7 @@ fn appends_stay_within_a_second_of_the_disk() {
         let body = vec![1; BODY_BYTES / count];
         let batch = vec![Message::new(TOPIC, 0, &body); count];
         let longest = longest_backlog_ms(|| {
-            store.append_batch(&batch).unwrap();
+            store.append_many(&batch).unwrap();
             backlog(&store)
         });
         assert!((100..1000).contains(&longest), "{longest} ms with batches of {count}");
@@ -90,7 +90,7 @@ fn push_to_slow_queue(durability: QueueDurability, consumes: bool) -> u64 {
         let end = queue.push(&vec![1; BODY_BYTES]).unwrap();
         if consumes {
             queue.pop(std::time::Duration::ZERO).unwrap().unwrap();
-            queue.commit(end).unwrap();
+            queue.ack_up_to(end).unwrap();
         }
         let flushed_ms = (clock.now_ms() - NOW_MS).unsigned_abs();
         end.get() - flushed_ms * BYTES_PER_MS

@@ -137,8 +137,8 @@ fn unfinished_jobs_are_kept_until_the_last_one_is_a_dead_letter() {
         let once = CursorOptions { max_attempts: Some(1), ..CursorOptions::default() };
         // The producer is another process, which never opens the cursor.
         let store = open(&disk, options.clone()).unwrap();
-        drop(store.cursor("workers", "jobs", once.clone()).unwrap());
-        drop(store.cursor("idle", "other", once.clone()).unwrap());
+        drop(store.cursor("jobs", "workers", once.clone()).unwrap());
+        drop(store.cursor("other", "idle", once.clone()).unwrap());
         drop(store);
         let store = open(&disk, options.clone()).unwrap();
         let (count, error) = fill(|| put(&store));
@@ -147,7 +147,7 @@ fn unfinished_jobs_are_kept_until_the_last_one_is_a_dead_letter() {
         assert_eq!(reader.plan_clean(true).unwrap().delete_count, 0);
         drop(reader);
 
-        let cursor = store.cursor("workers", "jobs", once).unwrap();
+        let cursor = store.cursor("jobs", "workers", once).unwrap();
         let leases = take(&cursor);
         assert_eq!(leases.len() as u64, count);
         // Enough to need new segments. The oldest job is the last one to fail.
@@ -164,7 +164,7 @@ fn an_acknowledgement_wakes_a_producer_that_waits_for_space() {
     let hours = Duration::from_secs(10 * 3600);
     let options = options().capacity(SMALL).clean_interval(hours).probe_interval(hours);
     let store = open(&disk(1 << 40), options).unwrap();
-    let cursor = store.cursor("workers", "jobs", CursorOptions::default()).unwrap();
+    let cursor = store.cursor("jobs", "workers", CursorOptions::default()).unwrap();
     let (count, _) = fill(|| put(&store));
     while store.run(Task::Clean).unwrap() == Next::Again {}
     assert!(!store.wait_space(Duration::ZERO).unwrap());
@@ -179,7 +179,7 @@ fn a_store_that_is_full_of_delayed_jobs_delivers_them_in_any_order() {
     for (disk, options) in small_stores() {
         let clock = Arc::new(Clock::manual(NOW_MS));
         let store = Store::open_on(disk, Arc::clone(&clock), ROOT, options).unwrap();
-        let cursor = store.cursor("workers", "jobs", CursorOptions::default()).unwrap();
+        let cursor = store.cursor("jobs", "workers", CursorOptions::default()).unwrap();
         let delay = || {
             let delay_ms = 1 + store.watermarks()?.appended.get() * 7919 % 1000;
             store.append(&Message { delay_ms, ..Message::new("jobs", 0, BODY) }).map(drop)
@@ -253,7 +253,7 @@ fn a_record_queue_gives_back_the_space_of_a_backlog() {
         let peak = used(&disk) - empty;
         for (reader, is_last) in readers.iter().zip([false, true]) {
             while let Some(record) = reader.pop(Duration::ZERO).unwrap() {
-                reader.commit(record.end).unwrap();
+                reader.ack_up_to(record.end).unwrap();
             }
             if closes && is_last {
                 queue.close().unwrap();

@@ -33,17 +33,17 @@ fn closed() -> MemDisk {
     disk.kill()
 }
 
-/// Creates a cursor that acknowledged some messages out of order, in two commits.
+/// Creates a cursor that acknowledged some messages out of order, in two flushes.
 fn consume(store: &Store) {
     store.wait_indexed().unwrap();
-    let cursor = store.cursor("billing", TOPIC, CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "billing", CursorOptions::default()).unwrap();
     for round in 0..2 {
         let limits = ReadLimits { max_messages: 9, ..ReadLimits::default() };
         let delivery = cursor.poll(limits, Duration::ZERO).unwrap();
         for message in delivery.iter().skip(round).step_by(2) {
             cursor.ack(message.lease()).unwrap();
         }
-        cursor.commit().unwrap();
+        cursor.flush().unwrap();
     }
 }
 

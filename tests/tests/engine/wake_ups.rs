@@ -39,7 +39,7 @@ fn a_poll_that_times_out_while_it_skips_messages_wakes_the_watch() {
     store.append(&Message::new(TOPIC, 0, b"fresh")).unwrap();
     store.wait_indexed().unwrap();
     clock.advance(2000);
-    let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
     let watch = cursor.watch().unwrap();
     let one = ReadLimits { max_messages: 1, ..ReadLimits::default() };
     let mut timeouts = 0;

@@ -127,7 +127,7 @@ pub fn write(store: &Store, rounds: std::ops::Range<u32>) {
         append_order(store, round);
         append_others(store, round);
         if round % 4 == 0 {
-            append_batch(store, round);
+            append_many(store, round);
         }
     }
 }
@@ -171,11 +171,11 @@ fn append_others(store: &Store, round: u32) {
     store.append(&scheduled.properties(&properties)).expect("append failed");
 }
 
-fn append_batch(store: &Store, round: u32) {
+fn append_many(store: &Store, round: u32) {
     let bodies: Vec<_> = (0..3).map(|number| format!("batch {round} {number}")).collect();
     let messages: Vec<_> =
         bodies.iter().map(|body| Message::new("Batch", 1, body.as_bytes()).tags("B")).collect();
-    store.append_batch(&messages).expect("append failed");
+    store.append_many(&messages).expect("append failed");
 }
 
 /// Appends a message whose topic needs the second record version, which RocketMQ 4.9 does not

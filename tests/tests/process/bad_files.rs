@@ -49,7 +49,7 @@ fn create_store(root: &Path) -> Result<()> {
     store.append(&Message::new("orders", 0, b"later").delay(Duration::from_secs(86_400)))?;
     store.delete_topic("deleted", false)?;
     let without_hold = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
-    store.cursor("billing", "orders", without_hold)?.close()?;
+    store.cursor("orders", "billing", without_hold)?.close()?;
     store.set_state("color", Some(b"blue"))?;
     let end = store.watermarks()?.appended;
     store.append(&Message::new("truncated", 0, b"tea"))?;

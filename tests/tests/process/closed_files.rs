@@ -44,11 +44,11 @@ fn a_closed_store_has_no_open_files() {
         let bodies = vec![[b'x'; 1000]; MESSAGES as usize];
         let messages: Vec<_> = bodies.iter().map(|body| Message::new("orders", 0, body)).collect();
         for some in messages.chunks(50) {
-            store.append_batch(some).unwrap();
+            store.append_many(some).unwrap();
         }
         store.append(&Message::new("orders", 0, b"last").keys(&["tea"])).unwrap();
         store.wait_indexed().unwrap();
-        let cursor = store.cursor("billing", "orders", CursorOptions::default()).unwrap();
+        let cursor = store.cursor("orders", "billing", CursorOptions::default()).unwrap();
         drop(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap());
         use_and_close(&root, &store);
         use_and_close(&root, &Store::open(&root, options.read_only(true)).unwrap());

@@ -52,13 +52,13 @@ fn use_everything(dir: &Path, close_twice: bool) {
     let watch = store.watch_appended().unwrap();
     watch.event_fd().unwrap();
     check_streams("an event");
-    let cursor = store.cursor("billing", "orders", CursorOptions::default()).unwrap();
+    let cursor = store.cursor("orders", "billing", CursorOptions::default()).unwrap();
     for _ in 0..20 {
         store.append_durable(&Message::new("orders", 0, &[7; 500])).unwrap();
         check_streams("appending");
     }
     store.wait_indexed().unwrap();
-    cursor.commit().unwrap();
+    cursor.flush().unwrap();
     let options = QueueOptions::new().segment_size(4096).background(false);
     let queue = Queue::open(dir.join("queue"), options).unwrap();
     queue.push(b"tea").unwrap();

@@ -26,7 +26,7 @@ fn fill(store: &Store) {
     let dense = vec![1; DENSE_BYTES];
     for _ in 0..RARE {
         store.append(&Message::new("rare", 0, &BODY).keys(&["key"])).unwrap();
-        store.append_batch(&vec![Message::new("dense", 0, &dense); DENSE]).unwrap();
+        store.append_many(&vec![Message::new("dense", 0, &dense); DENSE]).unwrap();
     }
     store.wait_indexed().unwrap();
     store.wait_keys_indexed().unwrap();

@@ -70,7 +70,7 @@ fn read_state(dir: &Path) -> (Messages, Messages) {
         visibility_ms: Some(24 * 60 * 60 * 1000),
         ..CursorOptions::default()
     };
-    let cursor = store.cursor("billing", "orders", options).unwrap();
+    let cursor = store.cursor("orders", "billing", options).unwrap();
     let mut delivered = Messages::new();
     loop {
         let delivery = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();

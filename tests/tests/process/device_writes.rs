@@ -118,13 +118,13 @@ fn commits_and_changes_of_the_state_write_one_block() {
         store.update_state(&StateUpdate::new().set("key", Some(&value)).durable(true)).unwrap();
     };
     assert_commits(device.bytes_of(&store, change), 1);
-    store.append_batch(&vec![Message::new(TOPIC, 0, &BODY); 100]).unwrap();
-    let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    store.append_many(&vec![Message::new(TOPIC, 0, &BODY); 100]).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
     let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
     let mut jobs = jobs.iter();
     let commit = || {
         cursor.ack(jobs.next().unwrap().lease()).unwrap();
-        cursor.commit().unwrap();
+        cursor.flush().unwrap();
     };
     assert_commits(device.bytes_of(&store, commit), 1);
 }
@@ -136,9 +136,9 @@ fn slow_pushes_cost_less_than_a_commit_each() {
     let options = QueueOptions::new().background(false);
     let clock = Arc::clone(&device.clock);
     let queue = Queue::open_on(Arc::new(OsDisk::new()), clock, root, options).unwrap();
-    let bytes_of = |payloads: &[[u8; 128]]| {
+    let bytes_of = |bodies: &[[u8; 128]]| {
         device.bytes_per_second(|| {
-            queue.push_many(payloads).unwrap();
+            queue.push_many(bodies).unwrap();
             while queue.run().unwrap() == Next::Again {}
         })
     };

@@ -78,7 +78,7 @@ fn check_dropping(home: &Path) {
     let error = (0..700).find_map(|_| queue.push(&[100; 5000]).err()).unwrap();
     limit(libc::RLIMIT_FSIZE, None);
     assert!(FileSize.may_cause(&error), "{error}");
-    assert_eq!(queue.peek().unwrap().unwrap().payload[0], 0);
+    assert_eq!(queue.peek().unwrap().unwrap().body[0], 0);
 }
 
 /// Checks that an append that fails because of the limit stores nothing, so that it can be

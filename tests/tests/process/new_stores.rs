@@ -151,7 +151,7 @@ fn first_messages_and_first_record_take_at_most_16_mib() {
         let before = used();
         for round in 0..3 {
             let store = Store::open(disk.dir().join("store"), defaults()).unwrap();
-            let cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+            let cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
             if round == 0 {
                 append_with_keys(&store, 0..1);
                 assert_eq!(cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().len(), 1);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rusty_fork::rusty_fork_test;
 use spanlog::{ErrorKind, OnFull, Queue, QueueBatch, QueueDurability, QueueOptions, QueueReader};
 use spanlog_tests::mounts::{Kind, Mount, mounted};
-use spanlog_tests::pusher::{options, payload, push_len};
+use spanlog_tests::pusher::{body, options, push_len};
 use spanlog_tests::rounds::rounds;
 use spanlog_tests::sleeping::spawn_sleeping;
 
@@ -24,7 +24,8 @@ fn small_options() -> QueueOptions {
     QueueOptions::new().segment_size(4096).capacity(6 * 4096).max_maps(6)
 }
 
-/// Reads and commits until `count` records were read. Checks their order for each producer.
+/// Reads and acknowledgements until `count` records were read. Checks their order for each
+/// producer.
 fn consume(reader: &QueueReader, producers: u64, count: u64) {
     let mut next = vec![0; producers as usize];
     let mut batch = QueueBatch::new();
@@ -40,12 +41,12 @@ fn consume(reader: &QueueReader, producers: u64, count: u64) {
             };
             assert!(popped > 0, "{next:?}");
             for record in batch.iter() {
-                let payload = record.payload;
-                let word = |at: usize| u64::from_be_bytes(payload[at..at + 8].try_into().unwrap());
+                let body = record.body;
+                let word = |at: usize| u64::from_be_bytes(body[at..at + 8].try_into().unwrap());
                 assert_eq!(word(8), next[word(0) as usize], "producer {}", word(0));
                 next[word(0) as usize] += 1;
             }
-            reader.commit(batch.end().unwrap()).unwrap();
+            reader.ack_up_to(batch.end().unwrap()).unwrap();
             batch.clear();
         }
         if next.iter().sum::<u64>() == count {
@@ -112,9 +113,9 @@ fn concurrently_dropped_records_are_not_reported_as_corrupt() {
                     next = record.number + 1;
                 }),
             }
-            // Commits are allowed although the records may have been dropped in the meantime.
+            // Acknowledges are allowed although the records may have been dropped in the meantime.
             if let Some(end) = batch.end() {
-                reader.commit(end).unwrap();
+                reader.ack_up_to(end).unwrap();
             }
         }
     };
@@ -144,7 +145,7 @@ fn producers_that_block_on_a_full_queue_do_not_deadlock() {
 /// were unmapped, and its threads waited for each other's segments forever.
 #[test]
 fn a_long_queue_works_with_few_mappings() {
-    let interval = QueueDurability::Interval { interval_ms: 1, records: 50 };
+    let interval = QueueDurability::Async { interval_ms: 1, records: 50 };
     run_concurrently(small_options().capacity(20_000 * 4096).durability(interval), false);
 }
 
@@ -220,7 +221,7 @@ fn removing_the_slowest_reader_wakes_blocked_pushes() {
     let fill = || queue.push(&[0; 4000]).map(drop);
     (0..6).for_each(|_| fill().unwrap());
     let all = fast.pop_many(6, u64::MAX, NO_WAIT).unwrap();
-    fast.commit(all.end().unwrap()).unwrap();
+    fast.ack_up_to(all.end().unwrap()).unwrap();
     drop(all);
     thread::scope(|scope| {
         let pushes = spawn_sleeping(scope, fill);
@@ -272,14 +273,14 @@ impl Drop for Pusher {
     }
 }
 
-/// Reads all pushes from number `from`, checks that they are complete, and commits them. Returns
-/// the number of the next push.
+/// Reads all pushes from number `from`, checks that they are complete, and acknowledges them.
+/// Returns the number of the next push.
 fn read_pushes(queue: &Queue, from: u64) -> u64 {
     let mut number = from;
     let mut member = 0;
     let mut last = None;
     while let Some(record) = queue.pop(NO_WAIT).unwrap() {
-        assert_eq!(*record.payload, *payload(number, member), "record {member} of push {number}");
+        assert_eq!(*record.body, *body(number, member), "record {member} of push {number}");
         member += 1;
         if member == push_len(number) {
             number += 1;
@@ -288,7 +289,7 @@ fn read_pushes(queue: &Queue, from: u64) -> u64 {
         last = Some(record.end);
     }
     assert_eq!(member, 0, "push {number} is incomplete");
-    last.map_or(Ok(()), |end| queue.commit(end)).unwrap();
+    last.map_or(Ok(()), |end| queue.ack_up_to(end)).unwrap();
     number
 }
 
@@ -297,11 +298,11 @@ fn read_pushes(queue: &Queue, from: u64) -> u64 {
 fn acknowledged_pushes_survive_sigkill() {
     let mut rng = fastrand::Rng::new();
     println!("seed {}", rng.get_seed());
-    for durability in ["interval", "group", "each"] {
+    for durability in ["async", "group", "each"] {
         let dir = tempfile::tempdir().unwrap();
         let mut next = 0;
         for kill in 0..rounds(4) {
-            let count = rng.u64(1..if durability == "interval" { 800 } else { 60 });
+            let count = rng.u64(1..if durability == "async" { 800 } else { 60 });
             let last = Pusher::start(dir.path(), durability, next).kill_after(count);
             let queue = Queue::open(dir.path().join("root"), options(dir.path(), durability));
             let queue = queue.unwrap_or_else(|error| panic!("{durability} {kill}: {error}"));
@@ -316,9 +317,9 @@ fn acknowledged_pushes_survive_sigkill() {
 #[test]
 fn a_second_process_cannot_open_the_queue() {
     let dir = tempfile::tempdir().unwrap();
-    let mut pusher = Pusher::start(dir.path(), "interval", 0);
+    let mut pusher = Pusher::start(dir.path(), "async", 0);
     assert_eq!(pusher.next(), Some(0));
-    let error = Queue::open(dir.path().join("root"), options(dir.path(), "interval"));
+    let error = Queue::open(dir.path().join("root"), options(dir.path(), "async"));
     let error = error.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Locked);
 }
@@ -339,10 +340,10 @@ fn fill_twice(mount: &Mount) -> (u64, u64) {
     let ballast = mount.fill();
     let mut taken = 0_u64;
     while let Some(record) = queue.pop(NO_WAIT).unwrap() {
-        assert_eq!(*record.payload, [taken as u8; 1000]);
+        assert_eq!(*record.body, [taken as u8; 1000]);
         taken += 1;
         if taken.is_multiple_of(100) {
-            queue.commit(record.end).unwrap();
+            queue.ack_up_to(record.end).unwrap();
         }
     }
     assert_eq!(taken, count);
@@ -383,7 +384,7 @@ rusty_fork_test! {
         let ends: Vec<_> = (0..1000).map(|_| queue.push(&[1; 1000]).unwrap()).collect();
         drop(mount.fill());
         while queue.pop(NO_WAIT).unwrap().is_some() {}
-        queue.commit(ends[999]).unwrap();
+        queue.ack_up_to(ends[999]).unwrap();
         for _ in 0..200 {
             queue.push(&[2; 1000]).unwrap();
         }

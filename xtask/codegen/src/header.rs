@@ -39,7 +39,7 @@ const PARTS: [Part; 11] = [
         &["store", "message", "append", "read", "batch", "view"],
         &["Durability"],
     ),
-    part("Record queues: open, push, pop, commit", &["queue", "reader"], &[]),
+    part("Record queues: open, push, pop, acknowledge", &["queue", "reader"], &[]),
     part("Cursors: named consumers", &["cursor", "delivery"], &["Cursors"]),
     part("Delayed messages and transactions", &["parked"], &["Delays and transactions"]),
     part("Waiting for messages and for space", &["wait", "space"], &[]),

@@ -177,8 +177,8 @@ class Catalog:
 
     def open_cursor(self, queue: Queue, *, from_end: bool = False) -> Cursor:
         return self._store.cursor(
-            queue.cursor,
             queue.topic,
+            queue.cursor,
             tags=queue.cursor,
             from_end=from_end,
             by_priority=True,

@@ -26,7 +26,7 @@ impl Broker {
         let replies = handles.map(|handle| apply(&subscription, handle, Cursor::ack)).collect();
         drop(no_poll);
         if self.store.options().min_followers > 0 {
-            self.blocking(move |_| Ok(subscription.cursor.commit()?)).await?;
+            self.blocking(move |_| Ok(subscription.cursor.flush()?)).await?;
         }
         Ok(replies)
     }

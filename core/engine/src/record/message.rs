@@ -68,7 +68,7 @@ pub struct Message<'a> {
     pub topic: &'a str,
     /// The queue id within the topic, at most `i32::MAX`.
     pub queue: u32,
-    /// The payload. It may be empty.
+    /// The content. It may be empty.
     pub body: &'a [u8],
     /// The tags, by which readers filter messages. Stored as property `TAGS`.
     pub tags: Option<&'a str>,

@@ -233,7 +233,7 @@ impl<'a> MessageView<'a> {
         self.i64_at(self.reconsume_offset() + 4) as u64
     }
 
-    /// Returns the payload. A body that the producer compressed is decompressed on each call; any
+    /// Returns the body. A body that the producer compressed is decompressed on each call; any
     /// other body is borrowed from the record without copying.
     ///
     /// # Errors

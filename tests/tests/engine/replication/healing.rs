@@ -33,7 +33,7 @@ pub fn move_on(leader: &Store) {
     leader.set_state("0", None).unwrap();
     leader.set_state("1", Some(b"new")).unwrap();
     let options = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
-    drop(leader.cursor("workers", TOPIC, options).unwrap());
+    drop(leader.cursor(TOPIC, "workers", options).unwrap());
     leader.reset_cursor(TOPIC, "workers", Seek::End).unwrap();
     let end = leader.watermarks().unwrap().appended;
     append(leader, 5..50);
@@ -493,7 +493,7 @@ fn finished_jobs_stay_finished_if_the_acknowledged_position_is_lost() {
     let [leader, follower] = machines.each_ref().map(Machine::open);
     elect(&leader, 1, &[&follower]);
     append(&leader, 0..5);
-    drop(leader.cursor("workers", TOPIC, CursorOptions::default()).unwrap());
+    drop(leader.cursor(TOPIC, "workers", CursorOptions::default()).unwrap());
     leader.reset_cursor(TOPIC, "workers", Seek::End).unwrap();
     leader.wait_indexed().unwrap();
     let before = Moment::of(&leader);

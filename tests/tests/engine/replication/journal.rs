@@ -21,7 +21,7 @@ fn a_follower_has_every_change_that_has_returned() {
         wait_for_copy(&follower, &leader);
         assert_eq!(Moment::of(&follower), Moment::of(&leader));
     }
-    let cursor = follower.cursor("workers", TOPIC, CursorOptions::default());
+    let cursor = follower.cursor(TOPIC, "workers", CursorOptions::default());
     assert_eq!(cursor.unwrap_err().kind(), ErrorKind::NotLeader);
     assert_eq!(follower.set_state("0", None).unwrap_err().kind(), ErrorKind::NotLeader);
     let last = Moment::of(&leader);
@@ -41,7 +41,7 @@ fn every_change_that_has_returned_survives_a_power_failure_of_all_nodes() {
         let mut history = History::new(&stores[0], seed);
         for epoch in 2..8 {
             (0..rng.u8(..30)).for_each(|_| history.step(&stores[0]));
-            // Commits the new cursor too, if there was no step.
+            // Flushes the new cursor too, if there was no step.
             stores[0].set_state("epoch", Some(&[epoch as u8])).unwrap();
             let expected = Moment::of(&stores[0]);
             machines = machines.map(|one| one.with_disk(one.disk.crash(&mut || rng.bool())));
@@ -93,44 +93,44 @@ fn an_idle_follower_hides_a_deleted_topic() {
 }
 
 #[test]
-fn a_committed_job_does_not_return_after_a_failover() {
+fn a_flushed_job_does_not_return_after_a_failover() {
     for is_group in [true, false] {
         let (_, [leader, second, third], _link) = trio(is_group);
         append(&leader, 0..6);
-        let cursor = leader.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+        let cursor = leader.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
         let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
         for job in jobs.iter() {
             let end = if job.queue() == 2 { Cursor::release } else { Cursor::ack };
             end(&cursor, job.lease()).unwrap();
         }
-        cursor.commit().unwrap();
+        cursor.flush().unwrap();
         leader.close().unwrap();
         if is_group {
             elect(&third, 2, &[&second]);
         } else {
             third.promote(true).unwrap();
         }
-        let cursor = third.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+        let cursor = third.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
         let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap();
         assert_eq!(jobs.iter().map(|job| job.queue()).collect::<Vec<_>>(), [2, 2]);
     }
 }
 
 #[test]
-fn a_leader_with_too_few_followers_in_its_set_commits_no_job() {
+fn a_leader_with_too_few_followers_in_its_set_flushes_no_job() {
     let [leader, follower] = group().map(|machine| machine.open());
     elect(&leader, 1, &[&follower]);
     append(&leader, 0..1);
-    let cursor = leader.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
-    cursor.commit().unwrap();
+    let cursor = leader.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
+    cursor.flush().unwrap();
     let before = report(&leader).flushed;
 
     lead(&leader, 1, &[]);
     cursor.seek(Seek::End).unwrap();
-    let commit = thread::spawn(move || cursor.commit());
+    let flush = thread::spawn(move || cursor.flush());
     assert_eq!(wait_for(&leader, |report| report.flushed > before).acknowledged, Some(before));
     leader.close().unwrap();
-    assert!(commit.join().unwrap().is_err());
+    assert!(flush.join().unwrap().is_err());
 }
 
 #[test]
@@ -140,8 +140,8 @@ fn an_open_cursor_continues_where_the_leader_in_between_has_stopped() {
     for body in [b"a", b"b"] {
         first.append(&Message::new(TOPIC, 0, body)).unwrap();
     }
-    let cursor = first.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
-    cursor.commit().unwrap();
+    let cursor = first.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
+    cursor.flush().unwrap();
     let poll = || cursor.poll(ReadLimits::default(), Duration::ZERO);
 
     elect(&second, 2, &[&first]);

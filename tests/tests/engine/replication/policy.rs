@@ -32,7 +32,7 @@ fn put(store: &Store) -> Result<()> {
 }
 
 fn workers(store: &Store) -> Cursor {
-    store.cursor("workers", TOPIC, CursorOptions::default()).unwrap()
+    store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap()
 }
 
 fn take(cursor: &Cursor) -> Lease {
@@ -184,7 +184,7 @@ fn a_group_with_full_disks_drains() {
             let lease = take(&cursor);
             let finished =
                 if number % 20 == 0 { cursor.dead_letter(lease, None) } else { cursor.ack(lease) };
-            finished.and_then(|()| cursor.commit()).unwrap();
+            finished.and_then(|()| cursor.flush()).unwrap();
         }
         wait_for(&leader, |_| put(&leader).is_ok());
         wait_for(&follower, |_| start(&follower) > Position::ZERO);
@@ -215,27 +215,27 @@ fn a_full_minority_deletes_no_unexpired_message() {
 }
 
 #[test]
-fn a_commit_reports_that_the_leader_has_changed_since_the_acknowledgement() {
+fn a_flush_reports_that_the_leader_has_changed_since_the_acknowledgement() {
     let [first, second] = group::<2>().each_ref().map(Machine::open);
     elect(&first, 1, &[&second]);
     append(&first, 0..2);
     let cursor = workers(&first);
     let idle = workers(&first);
     let kept = take(&idle);
-    idle.commit().unwrap();
+    idle.flush().unwrap();
     cursor.ack(take(&cursor)).unwrap();
     thread::scope(|scope| {
         let blocked = scope.spawn(|| idle.poll(ReadLimits::default(), HANG_TIMEOUT));
         suspend(&first);
         assert_eq!(blocked.join().unwrap().unwrap_err().kind(), ErrorKind::NotLeader);
     });
-    assert_eq!(cursor.commit().unwrap_err().kind(), ErrorKind::NotLeader);
+    assert_eq!(cursor.flush().unwrap_err().kind(), ErrorKind::NotLeader);
 
     elect(&second, 2, &[&first]);
     workers(&second).ack(kept).unwrap();
     suspend(&second);
     elect(&first, 3, &[&second]);
-    assert_eq!(cursor.commit().unwrap_err().kind(), ErrorKind::LeaseLost);
-    cursor.commit().unwrap();
-    idle.commit().unwrap();
+    assert_eq!(cursor.flush().unwrap_err().kind(), ErrorKind::LeaseLost);
+    cursor.flush().unwrap();
+    idle.flush().unwrap();
 }

@@ -107,7 +107,7 @@ fn writes_without_enough_followers_are_refused_and_leave_nothing() {
         let message = Message::new(TOPIC, 0, b"");
         let errors = [
             leader.append(&message).unwrap_err(),
-            leader.append_batch_durable(&[message.clone(), message.clone()]).unwrap_err(),
+            leader.append_many_durable(&[message.clone(), message.clone()]).unwrap_err(),
             leader.append(&message.clone().id("a")).unwrap_err(),
             leader.prepare(&message).unwrap_err(),
             leader.append(&message.delay(Duration::from_millis(1))).unwrap_err(),

@@ -29,8 +29,8 @@ struct Ledger {
     messages: BTreeMap<QueueOffset, (u64, Position)>,
     /// The numbers of the acknowledged delayed messages.
     delayed: Vec<u64>,
-    /// The epoch in which the acknowledgement of a job was committed, at the latest.
-    committed: HashMap<QueueOffset, u64>,
+    /// The epoch in which the acknowledgement of a job was flushed, at the latest.
+    flushed: HashMap<QueueOffset, u64>,
 }
 
 impl Ledger {
@@ -73,19 +73,19 @@ fn run_jobs(store: &Store, ledger: &Mutex<Ledger>, cursor: &mut Option<Cursor>) 
     let options = CursorOptions { hold_bytes: Some(0), ..CursorOptions::default() };
     let cursor = match cursor {
         Some(cursor) => cursor,
-        None => cursor.insert(store.cursor("workers", TOPIC, options)?),
+        None => cursor.insert(store.cursor(TOPIC, "workers", options)?),
     };
     let epoch = store.replication()?.epoch;
     let jobs = cursor.poll(ReadLimits::default(), Duration::ZERO)?;
     for job in jobs.iter() {
-        // A leader that was replaced cannot know what its successor has committed.
-        let committed = ledger.lock().unwrap().committed.get(&job.queue_offset()).copied();
-        assert!(committed.is_none_or(|at| at > epoch), "{:?} has returned", job.queue_offset());
+        // A leader that was replaced cannot know what its successor has flushed.
+        let flushed = ledger.lock().unwrap().flushed.get(&job.queue_offset()).copied();
+        assert!(flushed.is_none_or(|at| at > epoch), "{:?} has returned", job.queue_offset());
         cursor.ack(job.lease())?;
     }
-    cursor.commit()?;
+    cursor.flush()?;
     let epoch = store.replication()?.epoch;
-    ledger.lock().unwrap().committed.extend(jobs.iter().map(|job| (job.queue_offset(), epoch)));
+    ledger.lock().unwrap().flushed.extend(jobs.iter().map(|job| (job.queue_offset(), epoch)));
     Ok(())
 }
 

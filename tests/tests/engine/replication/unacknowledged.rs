@@ -63,9 +63,9 @@ fn no_reader_on_any_node_sees_a_message_before_it_is_acknowledged() {
     for is_group in [true, false] {
         let (machines, [leader, second, _third], link) = trio(is_group);
         keyed(&leader, "a").unwrap();
-        let cursor = leader.cursor("workers", "keyed", CursorOptions::default()).unwrap();
+        let cursor = leader.cursor("keyed", "workers", CursorOptions::default()).unwrap();
         cursor.seek(Seek::End).unwrap();
-        cursor.commit().unwrap();
+        cursor.flush().unwrap();
         wait_for_copy(&second, &leader);
         let position = report(&leader).flushed;
         let earlier = [machines[0].open_read_only(), machines[1].open_read_only()];
@@ -166,8 +166,8 @@ fn a_failover_removes_all_traces_of_unacknowledged_writes_from_open_stores() {
     let kept = Message::new("kept", 0, b"").keys(&["key"]);
     old.append(&kept.delay(Duration::from_secs(3600))).unwrap();
     let transaction = old.prepare(&Message::new("decided", 0, b"")).unwrap();
-    let cursor = old.cursor("workers", "keyed", CursorOptions::default()).unwrap();
-    cursor.commit().unwrap();
+    let cursor = old.cursor("keyed", "workers", CursorOptions::default()).unwrap();
+    cursor.flush().unwrap();
     let batch = old.read("keyed", 0, QueueOffset::ZERO, ReadLimits::default()).unwrap();
     let reader = machines[0].open_read_only();
     let watch = old.watch("keyed", None).unwrap();

@@ -19,7 +19,7 @@ const FILE: &str = "/store/.spanlog/deleted";
 fn trim_keeps_held_segments_and_the_last_one() {
     let (_, store) = filled(60);
     let holding = CursorOptions { hold_bytes: Some(1 << 30), ..CursorOptions::default() };
-    let cursor = store.cursor("a", TOPIC, holding).unwrap();
+    let cursor = store.cursor(TOPIC, "a", holding).unwrap();
     let end = store.watermarks().unwrap().appended;
     assert_eq!(store.trim(end).unwrap(), Position::ZERO);
     cursor.seek(Seek::End).unwrap();

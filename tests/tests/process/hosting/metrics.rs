@@ -12,7 +12,7 @@ fn deliveries_dead_letters_and_flushes_are_counted() {
     let (_, store) = filled(1);
     let len = store.watermarks().unwrap().appended.get();
     let twice = CursorOptions { max_attempts: Some(2), ..CursorOptions::default() };
-    let cursor = store.cursor("workers", TOPIC, twice).unwrap();
+    let cursor = store.cursor(TOPIC, "workers", twice).unwrap();
     for _ in 0..3 {
         assert_eq!(store.metrics().unwrap().read_messages, 0, "measuring the lag is not a read");
         for job in cursor.poll(ReadLimits::default(), Duration::ZERO).unwrap().iter() {
@@ -28,7 +28,7 @@ fn deliveries_dead_letters_and_flushes_are_counted() {
 #[test]
 fn the_text_has_cumulative_buckets_and_escaped_labels() {
     let (_, store) = filled(5);
-    let _cursor = store.cursor("workers", TOPIC, CursorOptions::default()).unwrap();
+    let _cursor = store.cursor(TOPIC, "workers", CursorOptions::default()).unwrap();
     let flush_buckets = vec![1, 2, 0, 0, 0, 0, 1];
     let flush_time_us = 11_500_000;
     let mut metrics = Metrics { flush_buckets, flush_time_us, ..store.metrics().unwrap() };

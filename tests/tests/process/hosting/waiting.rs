@@ -99,7 +99,7 @@ fn producers_that_wait_for_space_miss_no_wakeup() {
             scope.spawn(move || produce(len));
         }
         for _ in 0..300 {
-            queue.commit(queue.pop(LONG).unwrap().unwrap().end).unwrap();
+            queue.ack_up_to(queue.pop(LONG).unwrap().unwrap().end).unwrap();
         }
     });
 }

@@ -43,7 +43,7 @@ impl Cursors {
                 cursor().extend(lease(&self.1, step), time).map(null)
             }
             "dead_letter" => cursor().dead_letter(lease(&self.1, step), reason).map(null),
-            "commit" => cursor().commit().map(null),
+            "flush_cursor" => cursor().flush().map(null),
             "seek" => cursor().seek(seek(step)).map(null),
             "lag" => cursor().lag().map(|lag| json!(lag)),
             "report" => cursor().report().map(|report| json!(report)),
@@ -58,7 +58,7 @@ impl Cursors {
     pub fn open(&mut self, store: &Store, step: &Value) -> Result<()> {
         let name = text(step, "name");
         let topic = text(step, "topic");
-        let cursor = store.cursor(name, topic, options(&step["options"]))?;
+        let cursor = store.cursor(topic, name, options(&step["options"]))?;
         self.0.insert(handle(step), cursor);
         Ok(())
     }

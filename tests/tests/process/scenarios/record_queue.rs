@@ -36,8 +36,8 @@ impl Queues {
             "queue_push_many" => push_many(queue(), step).map(end),
             "queue_pop" => reader().and_then(|reader| pop(&reader, step)),
             "queue_peek" => reader().and_then(|reader| Ok(records(reader.peek()?.as_slice()))),
-            "queue_commit" => reader()
-                .and_then(|reader| reader.commit(Position::new(number(step, "end", 0))))
+            "queue_ack_up_to" => reader()
+                .and_then(|reader| reader.ack_up_to(Position::new(number(step, "end", 0))))
                 .map(null),
             "queue_rewind" => reader().and_then(|reader| reader.rewind()).map(null),
             "queue_wait" => reader()
@@ -81,7 +81,7 @@ fn pop(reader: &QueueReader, step: &Value) -> Result<Value> {
 fn records(found: &[QueueRecord]) -> Value {
     let row = |record: &QueueRecord| {
         json!({
-            "body": hex(&record.payload),
+            "body": hex(&record.body),
             "number": record.number,
             "position": record.position.get(),
             "end": record.end.get(),

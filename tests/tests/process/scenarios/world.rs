@@ -176,7 +176,7 @@ impl World {
             "close" => store.close().map(null),
             "run" => run(store, step).map(null),
             "refresh" => store.refresh().map(|has_news| json!({ "changed": has_news })),
-            "append" | "append_durable" | "append_batch" | "append_batch_durable" => {
+            "append" | "append_durable" | "append_many" | "append_many_durable" => {
                 append(store, operation, step).map(results::receipt)
             }
             "read" => read(store, step),
@@ -246,8 +246,8 @@ fn append(store: &Store, operation: &str, step: &Value) -> Result<Receipt> {
     match operation {
         "append" => store.append(&messages[0]),
         "append_durable" => store.append_durable(&messages[0]),
-        "append_batch" => store.append_batch(&messages),
-        _ => store.append_batch_durable(&messages),
+        "append_many" => store.append_many(&messages),
+        _ => store.append_many_durable(&messages),
     }
 }
 
@@ -257,7 +257,7 @@ fn transaction(store: &Store, operation: &str, step: &Value) -> Option<Result<Va
         "prepare" => {
             store.prepare(&Draft::new(&step["message"]).message()).map(|id| json!({ "id": id }))
         }
-        "commit_transaction" => store.commit(text(step, "id")).map(|()| Value::Null),
+        "commit" => store.commit(text(step, "id")).map(|()| Value::Null),
         "rollback" => store.rollback(text(step, "id")).map(|()| Value::Null),
         _ => return None,
     })

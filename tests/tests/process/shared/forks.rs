@@ -43,7 +43,7 @@ fn children_use_an_inherited_queue_as_clients() {
     assert!(succeeds_in_child(|| {
         queue.push(b"child").unwrap();
         let record = reader.pop(NOW).unwrap().unwrap();
-        reader.commit(record.end).is_ok() && *record.payload == *b"parent"
+        reader.ack_up_to(record.end).is_ok() && *record.body == *b"parent"
     }));
     assert_eq!(queue::pop_all(&queue), ["child"]);
 }
@@ -81,7 +81,7 @@ fn a_child_does_not_reopen_a_closed_store() {
     let cursor = workers(&store);
     store.close().unwrap();
     assert!(succeeds_in_child(|| {
-        kind(store.flush()) == ErrorKind::Closed && kind(cursor.commit()) == ErrorKind::Closed
+        kind(store.flush()) == ErrorKind::Closed && kind(cursor.flush()) == ErrorKind::Closed
     }));
 }
 

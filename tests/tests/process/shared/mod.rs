@@ -38,7 +38,7 @@ fn open(root: impl AsRef<Path>) -> Store {
 
 fn workers(store: &Store) -> Cursor {
     let options = CursorOptions { visibility_ms: Some(3_600_000), ..CursorOptions::default() };
-    store.cursor("workers", "jobs", options).unwrap()
+    store.cursor("jobs", "workers", options).unwrap()
 }
 
 fn put(store: &Store, body: &str) -> u64 {

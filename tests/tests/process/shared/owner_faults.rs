@@ -60,7 +60,7 @@ fn calls_fail_while_the_owner_is_suspended_and_work_afterwards() {
     let observer = Store::open(&root, impatient.clone().read_only(true)).unwrap();
     let queue_options = QueueOptions::new().shared(true).owner_timeout(SHORT);
     let queue = answered(|| Queue::open(dir.path().join("queue"), queue_options.clone()));
-    let cursor = answered(|| store.cursor("workers", "jobs", CursorOptions::default()));
+    let cursor = answered(|| store.cursor("jobs", "workers", CursorOptions::default()));
     let suspended = Suspended::new(&owner);
     let kinds = [
         kind(store.append(&Message::new("jobs", 0, b"late"))),
@@ -134,7 +134,7 @@ fn an_owner_that_waits_for_followers_is_not_unresponsive() {
 
 /// The new owner is a new node, which may have followed another leader in between.
 #[test]
-fn a_commit_reports_that_a_replicated_store_has_a_new_owner() {
+fn a_flush_reports_that_a_replicated_store_has_a_new_owner() {
     let dir = tempdir().unwrap();
     let mut leader = options().peer_listen(Some(([127, 0, 0, 1], 0).into()));
     leader.set("peer_allow_plain", "127.0.0.1").unwrap();
@@ -144,8 +144,8 @@ fn a_commit_reports_that_a_replicated_store_has_a_new_owner() {
     put(&client, "job");
     cursor.ack(lease(&cursor, LONG).unwrap().0).unwrap();
     owner.close().unwrap();
-    assert_eq!(kind(cursor.commit()), ErrorKind::LeaseLost);
-    cursor.commit().unwrap();
+    assert_eq!(kind(cursor.flush()), ErrorKind::LeaseLost);
+    cursor.flush().unwrap();
 }
 
 #[test]

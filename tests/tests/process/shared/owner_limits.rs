@@ -12,11 +12,9 @@ const CALL: u8 = 2;
 const VALUE: u8 = 5;
 const ERROR: u8 = 6;
 
-fn send(stream: &mut UnixStream, kind: u8, id: u64, payload: &[u8]) {
-    let len = payload.len() as u64;
-    stream
-        .write_all(&[&[kind][..], &id.to_be_bytes(), &len.to_be_bytes(), payload].concat())
-        .unwrap();
+fn send(stream: &mut UnixStream, kind: u8, id: u64, body: &[u8]) {
+    let len = body.len() as u64;
+    stream.write_all(&[&[kind][..], &id.to_be_bytes(), &len.to_be_bytes(), body].concat()).unwrap();
 }
 
 /// Returns the kind of the response, or `None` if the connection has ended.

@@ -12,19 +12,19 @@ fn open<const N: usize>(root: &Path, on_full: OnFull) -> [Queue; N] {
     [(); N].map(|()| Queue::open(root, options.clone().shared(true)).unwrap())
 }
 
-/// Pops all records without committing them.
+/// Pops all records without acknowledging them.
 pub fn pop_all(queue: &Queue) -> Vec<String> {
-    std::iter::from_fn(|| queue.pop(NOW).unwrap()).map(|record| text(&record.payload)).collect()
+    std::iter::from_fn(|| queue.pop(NOW).unwrap()).map(|record| text(&record.body)).collect()
 }
 
 #[test]
-fn a_commit_does_not_cover_the_records_of_other_clients() {
+fn an_ack_does_not_cover_the_records_of_other_clients() {
     let dir = tempdir().unwrap();
     let [owner, client] = open(dir.path(), OnFull::Refuse);
     client.push_many(&["a", "b", "c", "d"]).unwrap();
     let popped = [&client, &owner, &client, &owner].map(|queue| queue.pop(NOW).unwrap().unwrap());
-    assert_eq!(kind(owner.commit(popped[0].end)), ErrorKind::Invalid);
-    owner.commit(popped[1].end).unwrap();
+    assert_eq!(kind(owner.ack_up_to(popped[0].end)), ErrorKind::Invalid);
+    owner.ack_up_to(popped[1].end).unwrap();
     let reader = owner.reader("default").unwrap();
     assert!(!is_readable(reader.event_fd().unwrap(), NOW));
     client.close().unwrap();
@@ -32,10 +32,10 @@ fn a_commit_does_not_cover_the_records_of_other_clients() {
     assert_eq!(reader.stat().unwrap().unread_records, 2);
     assert_eq!(owner.pop_many(9, 99, NOW).unwrap().len(), 1, "b is not delivered again");
     assert_eq!(pop_all(&owner), ["c"]);
-    // These two were popped after d, so its commit does not cover them.
-    owner.commit(popped[3].end).unwrap();
+    // These two were popped after d, so its acknowledgement does not cover them.
+    owner.ack_up_to(popped[3].end).unwrap();
     assert_eq!(owner.stat().unwrap().records, 4);
-    owner.commit(popped[2].end).unwrap();
+    owner.ack_up_to(popped[2].end).unwrap();
     assert_eq!(owner.stat().unwrap().records, 0);
 }
 
@@ -50,14 +50,14 @@ fn a_read_only_handle_gets_the_statistics_of_the_owner() {
 }
 
 #[test]
-fn a_record_can_be_committed_after_a_takeover() {
+fn a_record_can_be_acknowledged_after_a_takeover() {
     let dir = tempdir().unwrap();
     let [owner, client] = open(dir.path(), OnFull::Refuse);
     owner.push_many(&["a", "b", "c"]).unwrap();
     let first = client.pop(NOW).unwrap().unwrap();
     owner.pop(NOW).unwrap().unwrap();
     owner.close().unwrap();
-    client.commit(first.end).unwrap();
+    client.ack_up_to(first.end).unwrap();
     assert_eq!(pop_all(&client), ["b", "c"]);
 }
 
@@ -68,8 +68,8 @@ fn a_blocked_push_survives_a_takeover() {
     thread::scope(|scope| {
         scope.spawn(|| (0..50).for_each(|number| _ = producer.push(&[number; 2000]).unwrap()));
         for number in 0..50 {
-            let end = consumer.pop(LONG).unwrap().inspect(|one| assert_eq!(one.payload[0], number));
-            consumer.commit(end.unwrap().end).unwrap();
+            let end = consumer.pop(LONG).unwrap().inspect(|one| assert_eq!(one.body[0], number));
+            consumer.ack_up_to(end.unwrap().end).unwrap();
             if number == 10 {
                 owner.close().unwrap();
             }
@@ -83,7 +83,7 @@ fn a_blocked_push_times_out_and_space_is_signaled_later() {
     let [_owner, client] = open(dir.path(), OnFull::Block(Duration::from_millis(250)));
     assert_eq!(kind((0..9).try_for_each(|_| client.push(&[0; 2000]).map(drop))), ErrorKind::Full);
     assert!(!is_readable(client.space_fd().unwrap(), NOW) && !client.wait_space(NOW).unwrap());
-    client.commit(client.pop_many(9, 1 << 20, NOW).unwrap().end().unwrap()).unwrap();
+    client.ack_up_to(client.pop_many(9, 1 << 20, NOW).unwrap().end().unwrap()).unwrap();
     assert!(is_readable(client.space_fd().unwrap(), LONG) && client.wait_space(LONG).unwrap());
 }
 

@@ -103,7 +103,7 @@ fn a_batch_whose_response_was_lost_is_stored_once() {
     let (client, was_lost) = lossy_client(dir.path());
     put(&owner, "lost");
     let batch = [Message::new("jobs", 0, b"lost"), Message::new("jobs", 0, b"too")];
-    let receipt = client.append_batch(&batch).unwrap();
+    let receipt = client.append_many(&batch).unwrap();
     assert!(was_lost.load(Ordering::Relaxed));
     assert_eq!(
         (receipt.queue_offset.get(), receipt.end),
@@ -133,7 +133,7 @@ fn a_batch_with_ids_survives_a_lost_response() {
     let (client, was_lost) = lossy_client(dir.path());
     let known = Message::new("jobs", 0, b"known").id("17");
     owner.append(&known).unwrap();
-    client.append_batch(&[known, Message::new("jobs", 0, b"lost")]).unwrap();
+    client.append_many(&[known, Message::new("jobs", 0, b"lost")]).unwrap();
     assert!(was_lost.load(Ordering::Relaxed));
     assert_eq!(bodies(&client), ["known", "lost"]);
 }
@@ -186,7 +186,7 @@ fn jobs_count_as_in_process_during_the_grace_period() {
     let store = open_frozen(dir.path());
     put(&store, "next");
     let in_order = CursorOptions { max_pending: Some(1), ..CursorOptions::default() };
-    assert_eq!(take(&store.cursor("workers", "jobs", in_order).unwrap(), NOW), None);
+    assert_eq!(take(&store.cursor("jobs", "workers", in_order).unwrap(), NOW), None);
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn order_and_kept_leases_survive_a_takeover() {
     let client = open();
     let options =
         CursorOptions { ordered: Some(true), keep_leases: true, ..CursorOptions::default() };
-    let [first, second] = [0, 1].map(|_| client.cursor("broker", "jobs", options.clone()).unwrap());
+    let [first, second] = [0, 1].map(|_| client.cursor("jobs", "broker", options.clone()).unwrap());
     ["one", "two"].into_iter().for_each(|body| _ = put(&owner, body));
     let (job, _) = lease(&first, LONG).unwrap();
     second.extend(job, LONG * 100).unwrap();

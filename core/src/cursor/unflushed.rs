@@ -1,14 +1,14 @@
-//! [`Uncommitted`]: notices that a failover may have undone the changes of a handle.
+//! [`Unflushed`]: notices that a failover may have undone the changes of a handle.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use spanlog_engine::error::{ErrorKind, Result};
 
-/// The [term](crate::journal::Journal::term) of the first change since the last commit, or 0.
+/// The [term](crate::journal::Journal::term) of the first change since the last flush, or 0.
 #[derive(Debug, Default)]
-pub struct Uncommitted(AtomicU64);
+pub struct Unflushed(AtomicU64);
 
-impl Uncommitted {
+impl Unflushed {
     /// Records a change that was made in `term`.
     #[inline]
     pub fn add(&self, term: u64) {
@@ -17,10 +17,10 @@ impl Uncommitted {
         }
     }
 
-    /// Calls `commit` with the term. It is kept after an error, unless that reports the loss.
-    pub fn commit(&self, commit: impl FnOnce(u64) -> Result<()>) -> Result<()> {
+    /// Calls `flush` with the term. It is kept after an error, unless that reports the loss.
+    pub fn flush(&self, flush: impl FnOnce(u64) -> Result<()>) -> Result<()> {
         let term = self.0.swap(0, Ordering::Relaxed);
-        commit(term).inspect_err(|error| {
+        flush(term).inspect_err(|error| {
             if term != 0 && error.kind() != ErrorKind::LeaseLost {
                 self.0.store(term, Ordering::Relaxed);
             }

@@ -1,5 +1,5 @@
 # The targets that use xtask install missing dependencies on a Debian-like machine.
-.PHONY: help demo demo-replication test test-system stress lint fmt bench bench-brokers
+.PHONY: help demo demo-replication test test-system stress lint fmt docs bench bench-brokers
 .PHONY: release install clean
 
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
@@ -13,6 +13,7 @@ help:
 	@echo "make stress             repeat randomized and concurrent tests while the machine is busy"
 	@echo "make lint               check dependencies, lints and documentation"
 	@echo "make fmt                format the source"
+	@echo "make docs               build the documents into a site, and check their links"
 	@echo "make bench              run the benchmarks, and update the figures in the documents"
 	@echo "make bench-brokers      compare the brokers with RocketMQ, mosquitto and Redis"
 	@echo "make release            build, check and list the packages of all platforms"
@@ -20,7 +21,7 @@ help:
 	@echo "make clean              remove all build output"
 	@echo "cargo xtask help        lists the suites and other commands"
 
-demo test test-system bench release:
+demo test test-system docs bench release:
 	@$(XTASK) $@
 
 demo-replication:

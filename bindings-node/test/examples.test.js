@@ -1,5 +1,5 @@
 'use strict';
-// Runs the examples and the code in the README, and checks their output.
+// Runs the examples, and checks their output.
 
 const assert = require('node:assert/strict');
 const { spawn } = require('node:child_process');
@@ -13,7 +13,6 @@ const { open, openQueue } = require('spanlog');
 const { folder } = require('./folder');
 
 const HOME = path.join(__dirname, '../examples');
-const README = path.join(__dirname, '../README.md');
 
 function start(program, ...args) {
   const child = spawn(process.execPath, [program, ...args], { stdio: ['pipe', 'pipe', 'inherit'] });
@@ -194,20 +193,4 @@ test('send_webhooks', async (t) => {
   isUp = true;
   assert.deepEqual(await once(second, 'close'), [0, null]);
   assert.deepEqual([...received.values()].sort(), ['1', '2', '3']);
-});
-
-test('the example in the README', async () => {
-  const text = fs.readFileSync(README, 'utf8');
-  const [, code] = /^### Node\.js\n[\s\S]*?^```js\n([\s\S]*?)^```$/m.exec(text);
-  assert.ok(code.trimEnd().split('\n').length <= 12);
-  const home = folder();
-  const program = path.join(home, 'readme.mjs');
-  fs.writeFileSync(program, code.replace("'outbox'", JSON.stringify(path.join(home, 'outbox'))));
-  fs.mkdirSync(path.join(home, 'node_modules'));
-  const installed = path.dirname(require.resolve('spanlog'));
-  fs.symlinkSync(installed, path.join(home, 'node_modules/spanlog'));
-  const child = start(program);
-  await printed(child, /^\{"to": "https:\/\/example\.org\/hook"\}\n$/);
-  child.kill();
-  await once(child, 'close');
 });

@@ -20,11 +20,6 @@ run_python = functools.partial(run, sys.executable, "-W", "error")
 
 # The expected output of the Python programs in each document, in order.
 DOCUMENTS = {
-    "README.md": [
-        '{"to": "https://example.org/hook"}\n',
-        "b'resize 17.png'\n",
-        "b'two teapots'\n0 b'two teapots'\n1 b'a saucer'\n",
-    ],
     "bindings-python/README.md": [
         '{"to": "https://example.org/hook"}\n',
         "resize 17.png\n",
@@ -76,7 +71,7 @@ def deliver(body):
 def test_queue_program_gets_unacknowledged_record_again_after_crash(tmp_path: Path) -> None:
     body = '{"to": "https://example.org/hook"}'
     for calls in (1, 2):
-        program = CRASH.format(calls=calls) + programs("README.md")[0]
+        program = CRASH.format(calls=calls) + programs("bindings-python/README.md")[0]
         assert run_python("-c", program, folder=tmp_path) == f"{[body] * calls}\n"
 
 

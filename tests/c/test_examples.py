@@ -37,13 +37,6 @@ def output_of(source, language, directory):
     return run(build(directory, [path]), cwd=directory)
 
 
-@pytest.mark.parametrize("language", ["c", "cpp"])
-def test_example_in_the_readme(language, tmp_path):
-    readme = (REPOSITORY / "README.md").read_text("utf-8")
-    [source] = re.findall(rf"```{language}\n(.*?)```", readme, re.DOTALL)
-    assert output_of(source, language, tmp_path) == '{"to": "https://example.org/hook"}\n'
-
-
 def test_example_in_the_header(tmp_path):
     header = (REPOSITORY / "include/spanlog.h").read_text()
     comment = re.search(r"^ \* {5}#include.*?^ \* {5}}\n", header, re.DOTALL | re.MULTILINE)[0]

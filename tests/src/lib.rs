@@ -38,7 +38,7 @@ pub fn workspace() -> &'static Path {
     tests.parent().expect("the tests are in a directory of the repository")
 }
 
-/// `cargo test --doc` compiles the Rust example in `README.md`.
+/// `cargo test --doc` compiles the Rust example in `core/README.md`.
 #[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
+#[doc = include_str!("../../core/README.md")]
 pub struct Readme;

@@ -12,6 +12,7 @@ mod release;
 mod results;
 mod runners;
 mod session;
+mod site;
 mod suites;
 mod tools;
 
@@ -31,6 +32,7 @@ usage: cargo xtask COMMAND [--profile CARGO_PROFILE] [NAME...] [-- ARGUMENT...]
   release [SUITE...]    builds and checks the packages of all platforms, in target/packages
   stress [SUITE...]     repeats randomized and concurrent tests while the machine is busy
   gen [--check]         updates the generated files: header, types, options and reports
+  docs                  builds the documents into a site in target/site, and checks their links
   demo [replication]    shows spanlog at work
   bench [NAME...]       measures and updates the documents; NAME is a prefix, and those
                         after --except are left out; or rocketmq, mosquitto, mqtt, celery
@@ -99,6 +101,10 @@ fn run(invocation: &Invocation) -> Result<ExitCode> {
             return suites::stress(&invocation.session("release", packages::WITH_TOOLS), &names);
         }
         ("gen", [] | ["--check"]) => generate(&testing(), &names)?,
+        ("docs", []) => testing().step("docs", |step| {
+            println!("{}", site::build(step)?.join("index.html").display());
+            Ok(())
+        })?,
         ("demo", []) => demo::store(&invocation.session("draft", packages::SHIPPED))?,
         ("demo", ["replication"]) => {
             demo::replication(&invocation.session("draft", packages::SHIPPED))?;

@@ -194,7 +194,7 @@ pub fn sdist(step: &Step) -> Result<()> {
     let wheel = packages::files_with_suffix(step, scratch, ".whl")?.pop().context("no wheel")?;
     let mut interpreters = vec![PathBuf::from("python3")];
     for version in PYTHON_VERSIONS {
-        let home = conda(step, &format!("python={version}"))?;
+        let home = tools::conda(step, &format!("python={version}"))?;
         interpreters.push(home.join("bin/python"));
     }
     for (number, python) in interpreters.iter().enumerate() {
@@ -209,15 +209,6 @@ pub fn sdist(step: &Step) -> Result<()> {
         runners::pytest(step, &home.join("bin/python"), &tests)?;
     }
     Ok(())
-}
-
-/// Installs a package of conda-forge, such as `python=3.14`, and returns its prefix.
-fn conda(step: &Step, package: &str) -> Result<PathBuf> {
-    let home = environment::target().join("conda").join(package.replace('=', "-"));
-    if !home.join("bin").exists() {
-        step.run(cmd!(step.sh, "micromamba create -y -p {home} -c conda-forge {package}"))?;
-    }
-    Ok(home)
 }
 
 /// Installs and tests the library of `make install SLIM=1`.
@@ -262,7 +253,7 @@ fn cargo_of_version<'a>(step: &'a Step, version: &str) -> Result<Cmd<'a>> {
     if step.run(cmd!(sh, "rustup toolchain install --profile minimal {version}")).is_ok() {
         return Ok(cmd!(sh, "rustup run {version} cargo"));
     }
-    let programs = conda(step, &format!("rust={version}"))?.join("bin");
+    let programs = tools::conda(step, &format!("rust={version}"))?.join("bin");
     let path = format!("{}:{}", programs.display(), sh.var("PATH")?);
     Ok(cmd!(sh, "{programs}/cargo").env("PATH", path))
 }

@@ -12,7 +12,7 @@ use xshell::{Shell, cmd};
 
 use crate::runners::{check_notice, nextest, node_test, parallel_pytest, pytest};
 use crate::session::{Session, Step, minutes};
-use crate::{demo, environment, packages, release, results, tools};
+use crate::{demo, environment, packages, release, results, site, tools};
 
 /// The command that runs a suite by default.
 #[derive(Clone, Copy, PartialEq)]
@@ -43,7 +43,7 @@ const SUITES: &[Suite] = &{
         row(Test, "node", node, "the npm package"),
         row(Test, "python", python, "the wheel"),
         row(Test, "c", c, "the library for C and C++"),
-        row(Test, "languages", languages, "each language exchanges a store with Rust"),
+        row(Test, "languages", languages, "the tutorials; all languages exchange a store"),
         row(Test, "source", source, "format, generated files and examples in doc comments"),
         row(System, "rocketmq", rocketmq, "brokers/rocketmq with the official clients and mqadmin"),
         row(System, "interop", interop, "RocketMQ's store and spanlog on the same files"),
@@ -55,7 +55,7 @@ const SUITES: &[Suite] = &{
         row(System, "c-system", c_system, "valgrind, sanitizers, clang, CMake and librdkafka"),
         row(System, "counts", counts, "the instructions of an append, a read, a push and a job"),
         row(System, "fallbacks", fallbacks, "the code for macOS, on Linux"),
-        row(System, "lints", lints, "clippy, rustdoc, cargo-deny and ruff"),
+        row(System, "lints", lints, "clippy, rustdoc, cargo-deny, ruff, actionlint and the site"),
         row(System, "monitoring", monitoring, "the live page in Chromium, alert rules, the unit"),
         row(System, "bundlers", bundlers, "npm's choice of a platform, bundlers, test runners"),
         row(System, "demo", demo::test, "the scripts of `make demo`"),
@@ -194,7 +194,7 @@ fn enter_node_project(step: &Step) -> Result<Vec<PathBuf>> {
     let home = packages::node(step)?;
     step.session.step("copy-node-tests", |step| {
         let sh = &step.sh;
-        cmd!(sh, "cp -r bindings-node/test tests/scenarios README.md {home}").quiet().run()?;
+        cmd!(sh, "cp -r bindings-node/test tests/scenarios {home}").quiet().run()?;
         Ok(cmd!(sh, "cp -r examples/node {home}/examples").quiet().run()?)
     })?;
     step.sh.change_dir(&home);
@@ -213,7 +213,8 @@ fn languages(step: &Step) -> Result<()> {
     sh.set_var("BUILD", packages::build(step)?);
     sh.set_var("SPANLOG_PREFIX", packages::c(step)?);
     sh.set_var("SPANLOG_NODE_PROJECT", packages::node(step)?);
-    pytest(step, &packages::python(step)?, &["--quiet", "tests/cross_language"])
+    sh.set_var("SPANLOG", packages::command(step)?);
+    pytest(step, &packages::python(step)?, &["--quiet", "tests/cross_language", "tests/documents"])
 }
 
 // The suites of `make test-system`.
@@ -227,6 +228,7 @@ fn lints(step: &Step) -> Result<()> {
         "tests/celery",
         "tests/cluster",
         "tests/cross_language",
+        "tests/documents",
         "tests/monitoring",
     ];
     let ruff = ["--no-cache", "--config", "bindings-python/pyproject.toml"];
@@ -234,6 +236,11 @@ fn lints(step: &Step) -> Result<()> {
     step.check("lints of Python tests", cmd!(sh, "ruff check {ruff...} {python...}"));
     step.check("dependencies", cmd!(sh, "cargo deny --locked check bans licenses sources"));
     check_notice(step);
+    step.check_with("the site and all links", || site::build(step).map(drop));
+    step.check_with("the workflow", || {
+        let actionlint = tools::conda(step, "actionlint=1.7.12")?;
+        step.run(cmd!(sh, "{actionlint}/bin/actionlint .github/workflows/ci.yml"))
+    });
     tools::system(step, &[tools::PROTOC])?;
     let clippy = cmd!(sh, "cargo clippy --locked --workspace --all-targets");
     step.check("clippy", clippy.args(["--features=spanlog-cli/etcd", "--", "-D", "warnings"]));

@@ -1,4 +1,4 @@
-//! Installs third-party tools and libraries from Debian, PyPI, npm, Maven, Go and rustup.
+//! Installs third-party tools and libraries from Debian, PyPI, npm, Maven, Go, conda and rustup.
 //!
 //! A step fails if it cannot get a tool. It is never skipped, because that would hide its tests.
 
@@ -253,6 +253,16 @@ pub fn go(step: &Step, directory: &str) -> Result<PathBuf> {
         step.run(cmd!(step.sh, "go build -buildvcs=false -o {program} ."))
     })?;
     Ok(program)
+}
+
+/// Installs a package of conda-forge, such as `python=3.14`, and returns its prefix.
+pub fn conda(step: &Step, package: &str) -> Result<PathBuf> {
+    let home = environment::target().join("conda").join(package.replace('=', "-"));
+    if !home.join("bin").exists() {
+        step.run(cmd!(step.sh, "micromamba create -y -p {home} -c conda-forge {package}"))
+            .with_context(|| format!("needs micromamba on the PATH, to install {package}"))?;
+    }
+    Ok(home)
 }
 
 /// Installs Rust's standard library for a target, unless it exists.

@@ -1,4 +1,4 @@
-//! The guarantees of `README.md`, and the checks that run after every step.
+//! The guarantees of `docs/reference/guarantees.md`, and the checks that run after every step.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use super::world::World;
 use super::{Fault, listed};
 
 listed! {
-    /// A guarantee, with its number in `README.md`.
+    /// A guarantee, with its number in that document.
     Guarantee {
         /// Acknowledged messages survive.
         Survival = 1,

@@ -6,5 +6,6 @@ mod guarantees;
 mod imports;
 mod isolation;
 mod languages;
+mod readme;
 mod source;
 mod tidy;

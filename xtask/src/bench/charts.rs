@@ -30,7 +30,7 @@ fn text(class: &str, x: f64, y: f64, content: &str) -> String {
     format!("<text class=\"{class}\" x=\"{x:.0}\" y=\"{y:.0}\">{content}</text>\n")
 }
 
-/// Returns a horizontal bar for each store and case.
+/// Returns a horizontal bar for each store and case, and the run that measured them.
 pub fn peers(figures: &[Figure]) -> String {
     let panels = [
         ("peers_append_128", "Bursts: append 128 B"),
@@ -58,6 +58,12 @@ pub fn peers(figures: &[Figure]) -> String {
             );
             content += &text("", 346.0 + width, y, &number(*value));
         }
+    }
+    y += 14.0;
+    let shown = select(figures, &panels.map(|(name, _)| name));
+    for [commit, date, machine] in distinct(shown.iter().map(|figure| &figure.origin)) {
+        y += 20.0;
+        content += &text("", 16.0, y, &format!("Commit {commit}, {date}, {machine}"));
     }
     image(780, y as usize + 20, &content)
 }

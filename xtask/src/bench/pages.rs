@@ -33,7 +33,7 @@ pub fn benchmarks() -> Result<Vec<String>> {
 }
 
 /// Returns the path and the text of each file that depends on the figures.
-pub fn generate(figures: &[Figure]) -> Result<[(&'static str, String); 5]> {
+pub fn generate(figures: &[Figure]) -> Result<[(&'static str, String); 4]> {
     let published = benchmarks()?;
     for Figure { benchmark, .. } in figures {
         ensure!(published.contains(benchmark), "{PERFORMANCE} has no table for {benchmark}");
@@ -44,7 +44,6 @@ pub fn generate(figures: &[Figure]) -> Result<[(&'static str, String); 5]> {
     Ok([
         (figures::PATH, text),
         (PERFORMANCE, fill(&read(PERFORMANCE)?, figures)?),
-        ("README.md", fill(&read("README.md")?, figures)?),
         ("docs/reference/peers.svg", charts::peers(figures)),
         ("docs/reference/scaling.svg", charts::scaling(figures)),
     ])

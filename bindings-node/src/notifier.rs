@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::io::{self, PipeReader, PipeWriter};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 use napi::Status;
 use napi::bindgen_prelude::Function;
@@ -15,6 +15,7 @@ use napi_derive::napi;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::io::{ioctl_fionbio, read, write};
+use spanlog::disk::start_thread;
 use spanlog::{Error, ErrorKind, QueueReader, Result, Watch};
 
 use crate::errors::guarded;
@@ -130,9 +131,8 @@ impl Notifier {
             wakeup,
         });
         let worker = Arc::clone(&state);
-        let builder = Builder::new().name("spanlog-notify".into());
-        let thread =
-            builder.spawn(move || worker.run(&callback)).map_err(|error| failed(&error))?;
+        let thread = start_thread("notify", move || worker.run(&callback))
+            .map_err(|error| failed(&error))?;
         Ok(Self { state, thread: Some(thread) })
     }
 

@@ -6,11 +6,12 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use napi::Result;
 use napi_derive::napi;
+use spanlog::disk::start_thread;
 use spanlog::{Cursor, Error, ErrorKind, Lease};
 
 use crate::arguments::Arguments;
@@ -72,7 +73,7 @@ impl NativeRenewer {
             });
             let (stop, stopped) = mpsc::channel();
             let shared = Arc::clone(&leases);
-            let thread = Builder::new().name("spanlog-renewer".into()).spawn(move || {
+            let thread = start_thread("renewer", move || {
                 while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
                     shared.renew();
                 }

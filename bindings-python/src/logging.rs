@@ -10,12 +10,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread::{Builder, JoinHandle, sleep};
+use std::thread::{JoinHandle, sleep};
 use std::time::Duration;
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use pyo3::prelude::*;
-use spanlog::disk::process_number;
+use spanlog::disk::{process_number, start_thread};
 
 /// Maximum number of messages that wait for delivery. Further ones are only counted.
 const MAX_PENDING: usize = 1024;
@@ -80,7 +80,7 @@ impl Backlog {
         }
         if self.thread.is_none() && !self.is_stopped && !IS_THREADLESS.load(Ordering::Relaxed) {
             // After a failure, the next message tries again.
-            self.thread = Builder::new().name("spanlog-log".into()).spawn(deliver_all).ok();
+            self.thread = start_thread("log", deliver_all).ok();
         }
     }
 

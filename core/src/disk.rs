@@ -7,7 +7,9 @@ pub use spanlog_engine::disk::{
     Space, Stat, is_out_of_resources, slots,
 };
 #[doc(hidden)]
-pub use spanlog_engine::disk::{Deadline, EventFd, process_number, wait_readable};
+pub use spanlog_engine::disk::{
+    Deadline, EventFd, process_number, start_thread, wait_readable, without_signals,
+};
 
 #[doc(inline)]
 pub use crate::journal;

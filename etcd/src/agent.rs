@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::thread::{self, JoinHandle, sleep};
+use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
+use spanlog::disk::start_thread;
 use spanlog::{Disk, Error, ErrorKind, Options, OsDisk, Replication, Result, Store};
 
 use crate::args::{EtcdArgs, invalid};
@@ -73,7 +74,7 @@ impl Agent {
             start: Instant::now(),
         };
         let (stop, stopped) = mpsc::channel();
-        let thread = thread::Builder::new().name("spanlog-agent".to_owned()).spawn(move || {
+        let thread = start_thread("agent", move || {
             worker.run(&stopped);
             drop(lock);
         });

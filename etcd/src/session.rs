@@ -16,6 +16,7 @@ use etcd_client::{
     GetOptions, Identity, KeyValue, PutOptions, TlsOptions, Txn, TxnOp, WatchOptions,
 };
 use serde::Serialize;
+use spanlog::disk::without_signals;
 use spanlog::{Error, ErrorKind, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Notify;
@@ -76,8 +77,8 @@ impl Session {
         let failed = Notify::new();
         let shared = Shared { prefix, scope, lease: args.lease, members, state, failed };
         let mut builder = Builder::new_multi_thread();
-        let runtime = builder.worker_threads(1).thread_name("spanlog-etcd").enable_all().build();
-        let runtime = runtime.map_err(|error| {
+        builder.worker_threads(1).thread_name("spanlog-etcd").enable_all();
+        let runtime = without_signals(|| builder.build()).map_err(|error| {
             Error::new(ErrorKind::Io, "cannot start the client of etcd").with_source(error)
         })?;
         let session = Self { runtime: Some(runtime), shared: Arc::new(shared) };

@@ -31,16 +31,16 @@ pub use mem::MemDisk;
 pub use os::{
     CloseOnFork, Deadline, EVENT_DESCRIPTORS, EventFd, MAX_WHOLE_FILE_BYTES, OsDisk, PRIVATE_DIR,
     descriptor_limit, give_away_by_name, is_out_of_resources, none_if_missing, open_dir, parent_of,
-    poll, process_number, random_number, wait_readable, without_forks,
+    poll, process_number, random_number, wait_readable, without_forks, without_signals,
 };
-pub use pool::sleep;
+pub use pool::{sleep, start_thread};
 pub use read_only::ReadOnlyDisk;
 pub use throttle::{Pace, Throttle};
 
 pub(crate) use access::{check_access, is_inaccessible, is_not_found};
 pub(crate) use map::prefetch;
 pub(crate) use os::{ReleaseOnFork, UNNAMED_PREFIX, ok_unless_exhausted, release_on_fork, timed};
-pub(crate) use pool::{Job, Pool, ready, start_thread};
+pub(crate) use pool::{Job, Pool, ready};
 
 use std::fmt::{self, Debug};
 use std::ops::Range;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::os::{ForkDelay, check_room_for_thread};
+use super::os::{ForkDelay, check_room_for_thread, without_signals};
 use super::{Deadline, process_number};
 use crate::base::sync::Mutex;
 
@@ -133,19 +133,22 @@ fn start_pooled() -> Option<Sender<Job>> {
     start_thread("disk", work).ok().map(|_| sender)
 }
 
-/// Starts a thread. While it starts and while it ends, the standard library may hold a global lock,
-/// which a child would inherit locked. So forks wait for both.
-pub(crate) fn start_thread(
-    name: &str,
-    run: impl FnOnce() + Send + 'static,
-) -> io::Result<JoinHandle<()>> {
+/// Starts the thread `spanlog-NAME`, which receives none of the host's signals.
+///
+/// While it starts and while it ends, the standard library may hold a global lock, which a child
+/// would inherit locked. So forks wait for both.
+///
+/// # Errors
+/// The error of the operating system if it cannot start a thread.
+pub fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     check_room_for_thread()?;
     let starting = ForkDelay::begin();
-    std::thread::Builder::new().name(format!("spanlog-{name}")).spawn(move || {
+    let work = move || {
         drop(starting);
         run();
         ENDING.set(Some(ForkDelay::begin()));
-    })
+    };
+    without_signals(|| std::thread::Builder::new().name(format!("spanlog-{name}")).spawn(work))
 }
 
 /// Pauses between two checks of something that sends no notification, such as another process.

@@ -16,6 +16,7 @@ mod owner;
 mod pages;
 mod paths;
 mod resources;
+mod signals;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +33,7 @@ pub use opening::{MAX_WHOLE_FILE_BYTES, open_dir, parent_of};
 pub use owner::give_away_by_name;
 pub use paths::{PRIVATE_DIR, none_if_missing};
 pub use resources::is_out_of_resources;
+pub use signals::without_signals;
 pub use system::EVENT_DESCRIPTORS;
 
 pub(crate) use event::timed;

@@ -15,7 +15,7 @@
  *             spanlog_store_append(store, &message, NULL, &error) < 0 ||
  *             spanlog_store_read(store, "orders", 0, 0, NULL, &batch, &error) < 0)
  *             return fprintf(stderr, "%s\n", spanlog_error_message(error)), 1;
- *         printf("%.3s\n", spanlog_batch_messages(batch, NULL)->body.data);
+ *         printf("%.3s\n", spanlog_batch_messages(batch, NULL)[0]->body.data);
  *         spanlog_batch_free(batch);
  *         return spanlog_store_close(store, NULL) < 0;
  *     }
@@ -49,10 +49,20 @@
  * is 0. Memory for results must not overlap other arguments. The library does not use arguments
  * after the call has returned.
  *
- * STRUCTURES. Some structures start with their size, `struct_size`, because later releases can add
- * fields. Initialize them with the macro of the same name, such as SPANLOG_MESSAGE_INIT. The
- * library accepts structures of older and newer releases, but no values in fields that it does not
- * support. Structures without this field do not change.
+ * STRUCTURES. Later releases can add fields at the end of a structure, so it starts with its size,
+ * `struct_size`. Whoever provides the memory sets it:
+ * - Initialize your structures, also those for results, with the macro of the same name, such as
+ *   SPANLOG_RECEIPT_INIT. The library treats the fields that yours lacks as 0. It refuses values in
+ *   fields that it does not know, and sets them to 0 in results.
+ * - Structures in the library's memory have no such macro, and come as arrays of pointers.
+ * Only spanlog_bytes, spanlog_property, spanlog_lease and spanlog_name have no size: they will
+ * never change.
+ *
+ * COMPATIBILITY. A program runs with the release that it was compiled for, and with all later ones
+ * that have the same SPANLOG_ABI_VERSION: the major and minor version before 1.0, and then the
+ * major version. The soname and the version of the symbols contain it. Such releases only add
+ * functions, fields and constants, so expect status codes that you do not know. See
+ * docs/reference/compatibility.md.
  *
  * OPTIONS. Functions that open a store or a queue take an array of strings that ends with NULL,
  * such as {"segment_size=64MiB", "directory=/mnt/a", NULL}. The array can be NULL. The options are
@@ -145,7 +155,8 @@
  * as long as the parent keeps the records.
  *
  * PROCESS. The library installs no signal handlers, and starts threads only for open stores and
- * queues. The only environment variables that it reads are TZ, RUST_BACKTRACE and RUST_MIN_STACK.
+ * queues. They block all signals except those of faults, such as SIGSEGV, so they never receive the
+ * host's. The only environment variables that it reads are TZ, RUST_BACKTRACE and RUST_MIN_STACK.
  * If a bug in the library interrupts a call, the call returns SPANLOG_STATUS_INTERNAL, and a
  * message is written to the standard error stream.
  *
@@ -163,6 +174,8 @@
 #define SPANLOG_VERSION "0.1.0"
 /** The version of this header as a number: major * 1000000 + minor * 1000 + patch. */
 #define SPANLOG_VERSION_NUMBER 1000
+/** The part of the version that compatible releases share: see COMPATIBILITY. */
+#define SPANLOG_ABI_VERSION "0.1"
 
 /** Sets an option to the number 0 if 0 selects another default. */
 #define SPANLOG_ZERO UINT64_MAX
@@ -552,6 +565,8 @@ typedef struct spanlog_message {
  * Where a message was stored. For a batch, position and offset are those of the first message.
  */
 typedef struct spanlog_receipt {
+    /** sizeof(spanlog_receipt). */
+    size_t struct_size;
     /** Position of the record in the log. */
     uint64_t position;
     /** Offset in the queue. The messages of a batch have consecutive offsets. */
@@ -568,6 +583,7 @@ typedef struct spanlog_receipt {
     /** Always 0. */
     int32_t reserved;
 } spanlog_receipt;
+#define SPANLOG_RECEIPT_INIT SPANLOG_SIZED(spanlog_receipt)
 
 /**
  * Appends a message. `receipt` can be NULL.
@@ -683,11 +699,14 @@ SPANLOG_API spanlog_status spanlog_store_read(
 
 /** The range of offsets of a queue. */
 typedef struct spanlog_bounds {
+    /** sizeof(spanlog_bounds). */
+    size_t struct_size;
     /** Offset of the first message that still exists; equal to `max` if there is none. */
     uint64_t min;
     /** One past the offset of the last message that can be read. */
     uint64_t max;
 } spanlog_bounds;
+#define SPANLOG_BOUNDS_INIT SPANLOG_SIZED(spanlog_bounds)
 
 /**
  * Returns the first and the next offset of a queue. Returns SPANLOG_STATUS_END if the queue never
@@ -707,12 +726,13 @@ struct spanlog_batch;
 typedef struct spanlog_message_view spanlog_message_view;
 
 /**
- * Returns the messages of a batch as an array that is valid until the batch is freed, and writes
- * its length to `count`, which can be NULL. Returns NULL and 0 for NULL or a freed batch.
+ * Returns the messages of a batch as an array of pointers, and writes its length to `count`, which
+ * can be NULL. They are valid until the batch is freed. Returns NULL and 0 for NULL or a freed
+ * batch.
  *
  * The messages are in queue order, or newest first after a lookup by key or id.
  */
-SPANLOG_API const spanlog_message_view *spanlog_batch_messages(
+SPANLOG_API const spanlog_message_view *const *spanlog_batch_messages(
     const spanlog_batch *batch, size_t *count);
 
 /** Frees a batch and its messages. Does nothing if it is NULL or already freed. */
@@ -769,11 +789,10 @@ typedef struct spanlog_batch_info {
 SPANLOG_API spanlog_status spanlog_batch_get_info(
     const spanlog_batch *batch, spanlog_batch_info *info, spanlog_error **error);
 
-/**
- * A message that was read. Its bytes belong to the batch or delivery, or are in the caller's
- * buffer.
- */
+/** A message that was read. It belongs to a batch or a delivery, as do its bytes. */
 struct spanlog_message_view {
+    /** The size of this structure in the library. */
+    size_t struct_size;
     /** The topic. */
     spanlog_bytes topic;
     /**
@@ -989,6 +1008,8 @@ typedef struct spanlog_records spanlog_records;
 
 /** A record of a record queue. */
 typedef struct spanlog_record {
+    /** The size of this structure in the library. */
+    size_t struct_size;
     /** The body. */
     spanlog_bytes body;
     /** Position of the start of the record, in bytes. */
@@ -1017,7 +1038,7 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_queue_reader(
     spanlog_queue *queue, const char *name, spanlog_reader **reader, spanlog_error **error);
 
 /**
- * Pops up to `max_records` records (0 for 256) with up to `max_bytes` bytes of body (0 for 1
+ * Pops up to `max_records` records (0 for 256) whose bodies have up to `max_bytes` bytes (0 for 1
  * MiB), but at least one. If there is none, waits for one until `timeout_ms` elapses, and then
  * returns SPANLOG_STATUS_TIMEOUT and NULL for the records. 0 checks without waiting, a negative
  * number waits forever.
@@ -1035,15 +1056,16 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_queue_reader(
  *   even during the call.
  * - SPANLOG_STATUS_IO: a disk operation failed.
  */
-SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_reader_pop(
+SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_reader_pop_many(
     spanlog_reader *reader, size_t max_records, uint64_t max_bytes, int64_t timeout_ms,
     spanlog_records **records, spanlog_error **error);
 
 /**
- * Returns the popped records, in order, as an array that is valid until they are freed, and writes
- * its length to `count`, which can be NULL. Returns NULL and 0 for NULL or freed records.
+ * Returns the popped records, in order, as an array of pointers, and writes its length to `count`,
+ * which can be NULL. They are valid until the records are freed. Returns NULL and 0 for NULL or
+ * freed records.
  */
-SPANLOG_API const spanlog_record *spanlog_records_all(
+SPANLOG_API const spanlog_record *const *spanlog_records_all(
     const spanlog_records *records, size_t *count);
 
 /** Frees records. Does nothing if they are NULL or already freed. */
@@ -1053,7 +1075,7 @@ SPANLOG_API void spanlog_records_free(spanlog_records *records);
  * Returns the next record without popping it. Returns SPANLOG_STATUS_END and NULL for the records
  * if there is none.
  *
- * Errors: as spanlog_reader_pop().
+ * Errors: as spanlog_reader_pop_many().
  */
 SPANLOG_API spanlog_status spanlog_reader_peek(
     spanlog_reader *reader, spanlog_records **records, spanlog_error **error);
@@ -1079,12 +1101,26 @@ SPANLOG_API SPANLOG_MUST_USE spanlog_status spanlog_reader_ack_up_to(
  */
 SPANLOG_API spanlog_status spanlog_reader_rewind(spanlog_reader *reader, spanlog_error **error);
 
-/**
- * Returns the number of records that can still be popped, and their total size in bytes including
- * headers. `records` and `bytes` can be NULL.
- */
-SPANLOG_API spanlog_status spanlog_reader_backlog(
-    const spanlog_reader *reader, uint64_t *records, uint64_t *bytes, spanlog_error **error);
+/** The progress of a reader. */
+typedef struct spanlog_reader_info {
+    /** sizeof(spanlog_reader_info). */
+    size_t struct_size;
+    /** Position before which all records are acknowledged. */
+    uint64_t acknowledged;
+    /** Position of the next record to be popped. */
+    uint64_t reading;
+    /** Number of records that the reader has not acknowledged. */
+    uint64_t records;
+    /** Number of records that the reader has not popped. */
+    uint64_t unread_records;
+    /** Number of bytes that the reader has not popped, including record headers. */
+    uint64_t unread_bytes;
+} spanlog_reader_info;
+#define SPANLOG_READER_INFO_INIT SPANLOG_SIZED(spanlog_reader_info)
+
+/** Returns the progress of a reader. */
+SPANLOG_API spanlog_status spanlog_reader_stat(
+    const spanlog_reader *reader, spanlog_reader_info *info, spanlog_error **error);
 
 /**
  * Skips corrupt bytes up to the next valid record and returns the skipped range of positions.
@@ -1420,7 +1456,7 @@ typedef struct spanlog_watch spanlog_watch;
 /**
  * Creates a watch for new messages of the topic, and for those that other calls or the end of a
  * handle make due: see spanlog_store_watch(). It does not report that time has passed: see
- * spanlog_cursor_next_due().
+ * spanlog_cursor_next_due_ms().
  */
 SPANLOG_API spanlog_status spanlog_cursor_watch(
     const spanlog_cursor *cursor, spanlog_watch **watch, spanlog_error **error);
@@ -1430,7 +1466,7 @@ SPANLOG_API spanlog_status spanlog_cursor_watch(
  * SPANLOG_STATUS_END if there is none. For callers that wait with a descriptor and their own
  * timer.
  */
-SPANLOG_API spanlog_status spanlog_cursor_next_due(
+SPANLOG_API spanlog_status spanlog_cursor_next_due_ms(
     const spanlog_cursor *cursor, int64_t *due_ms, spanlog_error **error);
 
 /**
@@ -1460,8 +1496,10 @@ struct spanlog_lease {
 
 /** A delivered message. */
 typedef struct spanlog_delivered {
+    /** The size of this structure in the library. */
+    size_t struct_size;
     /** The message. */
-    spanlog_message_view message;
+    const spanlog_message_view *message;
     /** Pass it to spanlog_cursor_ack() or spanlog_cursor_nack(). */
     spanlog_lease lease;
     /** How many times the message has been delivered, starting at 1. Restarts do not reset it. */
@@ -1475,6 +1513,8 @@ typedef struct spanlog_delivered {
  * them.
  */
 typedef struct spanlog_missed_range {
+    /** The size of this structure in the library. */
+    size_t struct_size;
     /** The first deleted offset. Some of them may have been acknowledged out of order. */
     uint64_t from;
     /** One past the last deleted offset: the first one that the queue has kept. */
@@ -1491,6 +1531,8 @@ typedef struct spanlog_missed_range {
  * spanlog_cursor_seek().
  */
 typedef struct spanlog_failure {
+    /** The size of this structure in the library. */
+    size_t struct_size;
     /** A description of the error. */
     const char *text;
     /** Path of the affected file, or NULL. */
@@ -1504,22 +1546,22 @@ typedef struct spanlog_failure {
 } spanlog_failure;
 
 /**
- * Returns the messages, grouped by queue and in queue order, as an array that is valid until the
- * delivery is freed, and writes its length to `count`, which can be NULL. Returns NULL and 0 for
- * NULL or a freed delivery.
+ * Returns the messages, grouped by queue and in queue order, as an array of pointers, and writes
+ * its length to `count`, which can be NULL. They are valid until the delivery is freed. Returns
+ * NULL and 0 for NULL or a freed delivery.
  */
-SPANLOG_API const spanlog_delivered *spanlog_delivery_messages(
+SPANLOG_API const spanlog_delivered *const *spanlog_delivery_messages(
     const spanlog_delivery *delivery, size_t *count);
 
 /**
  * Returns the ranges that were deleted or lost before they were acknowledged, like
  * spanlog_delivery_messages(). Each is reported once.
  */
-SPANLOG_API const spanlog_missed_range *spanlog_delivery_missed(
+SPANLOG_API const spanlog_missed_range *const *spanlog_delivery_missed(
     const spanlog_delivery *delivery, size_t *count);
 
 /** Returns the queues and messages that could not be read, like spanlog_delivery_messages(). */
-SPANLOG_API const spanlog_failure *spanlog_delivery_failures(
+SPANLOG_API const spanlog_failure *const *spanlog_delivery_failures(
     const spanlog_delivery *delivery, size_t *count);
 
 /** Frees a delivery and its messages. Does nothing if it is NULL or already freed. */
@@ -1865,6 +1907,8 @@ SPANLOG_API spanlog_status spanlog_store_offset_at(
 
 /** The positions that describe the progress of a store. */
 typedef struct spanlog_watermarks {
+    /** sizeof(spanlog_watermarks). */
+    size_t struct_size;
     /** First position that retention has kept. */
     uint64_t start;
     /** Everything before this position is durable. */
@@ -1874,6 +1918,7 @@ typedef struct spanlog_watermarks {
     /** End of the log. */
     uint64_t appended;
 } spanlog_watermarks;
+#define SPANLOG_WATERMARKS_INIT SPANLOG_SIZED(spanlog_watermarks)
 
 /** Returns the current watermarks. */
 SPANLOG_API spanlog_status spanlog_store_watermarks(
@@ -1886,14 +1931,15 @@ SPANLOG_API spanlog_status spanlog_store_watermarks(
 struct spanlog_report;
 
 /**
- * Returns a report on a store. `name` selects it:
- * - "inspection": the state of the store with its directories, segments and consume queues. This
+ * Returns a report on a store. `name` selects it, and is that of the method in other languages:
+ * - "inspect": the state of the store with its directories, segments and consume queues. This
  *   measures the disks.
+ * - "disks", "segments", "queues": one of these parts.
  * - "metrics": counters, flush times, lag and disk usage. It has the errors of "cursors".
  * - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
  * - "options": the values of the options in force, by name.
  * - "recovery": what opening the store found and repaired.
- * - "clean_plan": what a round of cleaning would do with each segment now, and why.
+ * - "plan_clean": what a round of cleaning would do with each segment now, and why.
  * - "deleted_segments": the last 1000 segments that cleaning deleted.
  * - "losses": the messages that were lost with their disks, or are offline.
  * - "replication": the role of the store in its group, and the progress of its followers.
@@ -1911,10 +1957,10 @@ SPANLOG_API spanlog_status spanlog_store_report(
  * - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
  * - "options": the values of the options in force, by name.
  * - "recovery": what opening the queue found and recovered.
- * - "verification": reads and checks all records kept. This changes nothing, but can take long.
+ * - "verify": reads and checks all records kept. This changes nothing, but can take long.
  *   Corrupt records are not an error.
  *
- * Errors: with "verification", SPANLOG_STATUS_FULL if records in use hold all mappings, and
+ * Errors: with "verify", SPANLOG_STATUS_FULL if records in use hold all mappings, and
  * SPANLOG_STATUS_IO if a disk operation failed.
  */
 SPANLOG_API spanlog_status spanlog_queue_report(
@@ -2245,6 +2291,8 @@ SPANLOG_API spanlog_status spanlog_store_moves(
 
 /** A key of the state with its value. */
 typedef struct spanlog_state_entry {
+    /** sizeof(spanlog_state_entry). */
+    size_t struct_size;
     /** The key: 1 to 1024 bytes. */
     const char *key;
     /** The value: at most 8 MiB. */
@@ -2254,6 +2302,7 @@ typedef struct spanlog_state_entry {
     /** Must be 0. */
     int32_t reserved;
 } spanlog_state_entry;
+#define SPANLOG_STATE_ENTRY_INIT SPANLOG_SIZED(spanlog_state_entry)
 
 /**
  * Makes all `changes` of the state atomically if all `expected` entries match, and writes to
@@ -2301,7 +2350,7 @@ SPANLOG_API spanlog_status spanlog_store_state(
  * Writes up to `max_entries` to `entries`, and their number to `count`. They point into `buffer`,
  * which has `capacity` bytes: entries that do not fit are left for the next call. Pass NULL as
  * `after` at first, and then the last key, until the call returns SPANLOG_STATUS_END. That key can
- * still be in `buffer`.
+ * still be in `buffer`. Only the first element of `entries` has to be initialized.
  *
  * Errors:
  * - SPANLOG_STATUS_TOO_LARGE: the buffer is too short for the first entry.
@@ -2474,11 +2523,14 @@ SPANLOG_API spanlog_status spanlog_store_verify(
 
 /** The progress of a verification. */
 typedef struct spanlog_progress {
+    /** sizeof(spanlog_progress). */
+    size_t struct_size;
     /** The amount of work done: bytes of the log, queues and other files. */
     uint64_t done;
     /** The total amount, as far as it is known. */
     uint64_t total;
 } spanlog_progress;
+#define SPANLOG_PROGRESS_INIT SPANLOG_SIZED(spanlog_progress)
 
 /**
  * Does the next part of the work and writes the progress to `progress`, which can be NULL. Returns

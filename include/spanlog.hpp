@@ -21,6 +21,7 @@
 
 #include <chrono>
 #include <cstdint>
+#include <cstring>
 #include <iterator>
 #include <map>
 #include <memory>
@@ -28,6 +29,7 @@
 #include <stdexcept>
 #include <string>
 #include <string_view>
+#include <type_traits>
 #include <utility>
 #include <variant>
 #include <vector>
@@ -59,7 +61,8 @@ public:
     /// Returns the operating system's error number (`errno`), or 0 if no system call failed.
     int system_error() const noexcept { return errno_; }
     /// Returns the path of the affected file or directory, or an empty string.
-    const std::string &path() const noexcept { return path_; }
+    const std::string &path() const & noexcept { return path_; }
+    std::string path() const && { return path_; }
     /// Returns the byte offset in the file or in the invalid argument, or the position in the log.
     std::optional<std::uint64_t> offset() const noexcept { return offset_; }
     /// Returns the limit that was exceeded. With SPANLOG_STATUS_GONE it is the position or offset
@@ -149,7 +152,7 @@ std::string report(Call call) {
     return spanlog_report_json(report);
 }
 
-/// Iterates over an array of C structures and returns a view of each.
+/// Iterates over an array of pointers to C structures and returns a view of each.
 template <typename Row, typename View>
 class Iterator {
 public:
@@ -158,15 +161,15 @@ public:
     using difference_type = std::ptrdiff_t;
     using pointer = const View *;
     using reference = View;
-    explicit Iterator(const Row *at) noexcept : at_(at) {}
-    View operator*() const noexcept { return View(*at_); }
+    explicit Iterator(const Row *const *at) noexcept : at_(at) {}
+    View operator*() const noexcept { return View(**at_); }
     Iterator &operator++() noexcept { return ++at_, *this; }
     Iterator operator++(int) noexcept { return Iterator(at_++); }
     bool operator==(const Iterator &other) const noexcept { return at_ == other.at_; }
     bool operator!=(const Iterator &other) const noexcept { return at_ != other.at_; }
 
 private:
-    const Row *at_;
+    const Row *const *at_;
 };
 
 /// Returns a C string. Throws if that would be only the first part of `text`.
@@ -181,6 +184,18 @@ inline std::uint64_t milliseconds(std::chrono::milliseconds time) noexcept {
 }
 
 inline std::string_view view(spanlog_bytes bytes) noexcept { return {bytes.data, bytes.len}; }
+
+/// Copies structures of the library, which can be shorter or longer than those of this header.
+template <typename Row>
+std::vector<Row> copies(const Row *const *rows, std::size_t count) {
+    std::vector<Row> all(count);
+    for (std::size_t at = 0; at < count; ++at) {
+        const std::size_t size = rows[at]->struct_size;
+        std::memcpy(&all[at], rows[at], size < sizeof(Row) ? size : sizeof(Row));
+        all[at].struct_size = sizeof(Row);
+    }
+    return all;
+}
 
 }  // namespace detail
 /// @endcond
@@ -197,6 +212,8 @@ void set_logger(Logger &logger, spanlog_log_level level = SPANLOG_LOG_LEVEL_INFO
     };
     spanlog_set_logger(level, forward, (void *)std::addressof(logger));
 }
+template <typename Logger>
+void set_logger(const Logger &&temporary, spanlog_log_level = SPANLOG_LOG_LEVEL_INFO) = delete;
 /// Turns logging off.
 inline void set_logger(std::nullptr_t) noexcept { spanlog_set_logger(0, nullptr, nullptr); }
 
@@ -215,26 +232,54 @@ inline std::string unescape_topic(const std::string &topic) {
     return name.text;
 }
 
+/// A string that a Message refers to. It cannot be a temporary std::string, which would be freed
+/// before the message is appended.
+struct BorrowedText {
+    BorrowedText(const char *given) noexcept : text(given) {}
+    BorrowedText(const std::string &given) noexcept : text(given.c_str()) {}
+    BorrowedText(const std::string &&temporary) = delete;
+
+    const char *text;
+};
+
+/// A body that a Message refers to: anything that converts to std::string_view, except a temporary
+/// object that may own the bytes.
+struct BorrowedBytes {
+    template <typename Given>
+    using IfBytes = std::enable_if_t<std::is_convertible_v<const Given &, std::string_view> &&
+                                     !std::is_pointer_v<Given> && !std::is_array_v<Given>>;
+
+    BorrowedBytes(std::string_view given = {}) noexcept : bytes(given) {}
+    BorrowedBytes(const char *given) noexcept : bytes(given) {}
+    BorrowedBytes(const char *data, std::size_t size) noexcept : bytes(data, size) {}
+    template <typename Given, typename = IfBytes<Given>>
+    BorrowedBytes(const Given &given) : bytes(given) {}
+    template <typename Given, typename = IfBytes<Given>,
+              typename = std::enable_if_t<!std::is_same_v<Given, std::string_view>>>
+    BorrowedBytes(const Given &&temporary) = delete;
+
+    std::string_view bytes;
+};
+
 /// A message to append. It refers to the caller's strings and body, which must exist until the
-/// message was appended.
+/// message was appended. So it cannot be made of temporary strings: give them a name, or use
+/// `store.append(topic, body)`.
 class Message {
 public:
-    Message(const char *topic, std::uint32_t queue, std::string_view body) {
-        raw_.topic = topic;
+    Message(BorrowedText topic, std::uint32_t queue, BorrowedBytes body) {
+        raw_.topic = topic.text;
         raw_.queue = queue;
-        raw_.body = body.data();
-        raw_.body_len = body.size();
+        raw_.body = body.bytes.data();
+        raw_.body_len = body.bytes.size();
     }
-    Message(const std::string &topic, std::uint32_t queue, std::string_view body)
-        : Message(topic.c_str(), queue, body) {}
 
     /// Sets the tags, by which consumers filter messages.
-    Message &tags(const char *tags) { return raw_.tags = tags, *this; }
+    Message &tags(BorrowedText tags) { return raw_.tags = tags.text, *this; }
     /// Adds a key, by which the message can be looked up.
-    Message &key(const char *key) { return keys_.push_back(key), *this; }
+    Message &key(BorrowedText key) { return keys_.push_back(key.text), *this; }
     /// Adds a property.
-    Message &property(const char *name, const char *value) {
-        return properties_.push_back({name, value}), *this;
+    Message &property(BorrowedText name, BorrowedText value) {
+        return properties_.push_back({name.text, value.text}), *this;
     }
     /// Sets the flag, whose meaning the application defines.
     Message &flag(std::int32_t flag) { return raw_.flag = flag, *this; }
@@ -248,7 +293,7 @@ public:
     /// Sets when the message appears in its topic, in milliseconds since 1970.
     Message &deliver_at_ms(std::int64_t time_ms) { return raw_.deliver_at_ms = time_ms, *this; }
     /// Sets the id, with which the append can be repeated without storing the message twice.
-    Message &id(const char *id) { return raw_.id = id, *this; }
+    Message &id(BorrowedText id) { return raw_.id = id.text, *this; }
     /// Sets the time to live, at least 1 ms. After it, cursors do not deliver the message.
     Message &ttl(std::chrono::milliseconds ttl) {
         raw_.ttl_ms = ttl.count() > 0 ? static_cast<std::uint64_t>(ttl.count()) : 1;
@@ -256,7 +301,7 @@ public:
     }
 
     /// Returns the C structure. It is valid until this message changes.
-    spanlog_message raw() const noexcept {
+    spanlog_message raw() const & noexcept {
         spanlog_message raw = raw_;
         raw.keys = keys_.data();
         raw.key_count = keys_.size();
@@ -264,6 +309,7 @@ public:
         raw.property_count = properties_.size();
         return raw;
     }
+    spanlog_message raw() const && = delete;
 
 private:
     spanlog_message raw_ = SPANLOG_MESSAGE_INIT;
@@ -275,6 +321,7 @@ private:
 class MessageView {
 public:
     explicit MessageView(const spanlog_message_view &raw) noexcept : raw_(&raw) {}
+    explicit MessageView(const spanlog_message_view &&temporary) = delete;
 
     std::string_view topic() const noexcept { return detail::view(raw_->topic); }
     std::uint32_t queue() const noexcept { return raw_->queue; }
@@ -336,7 +383,7 @@ public:
     Iterator end() const noexcept { return Iterator(messages_ + count_); }
     std::size_t size() const noexcept { return count_; }
     bool empty() const noexcept { return count_ == 0; }
-    MessageView operator[](std::size_t at) const & noexcept { return MessageView(messages_[at]); }
+    MessageView operator[](std::size_t at) const & noexcept { return MessageView(*messages_[at]); }
     MessageView operator[](std::size_t at) const && = delete;
     /// Returns a spanlog_read_status.
     int status() const noexcept { return info_.status; }
@@ -349,7 +396,7 @@ public:
 
 private:
     detail::Owned<spanlog_batch, spanlog_batch_free> batch_;
-    const spanlog_message_view *messages_ = nullptr;
+    const spanlog_message_view *const *messages_ = nullptr;
     std::size_t count_ = 0;
     spanlog_batch_info info_ = SPANLOG_BATCH_INFO_INIT;
 };
@@ -403,13 +450,13 @@ private:
 class Delivered : public MessageView {
 public:
     explicit Delivered(const spanlog_delivered &raw) noexcept
-        : MessageView(raw.message), lease_(raw.lease), attempt_(raw.attempt) {}
+        : MessageView(*raw.message), lease_(raw.lease), attempt_(raw.attempt) {}
     /// Returns how many times the message has been delivered, starting at 1.
     std::uint32_t attempt() const noexcept { return attempt_; }
     /// Returns the lease: plain data that identifies this delivery, and may outlive it.
-    const spanlog_lease &lease() const noexcept { return lease_; }
+    spanlog_lease lease() const noexcept { return lease_; }
     /// Converts to the lease, so that the message can be passed to Cursor::ack().
-    operator const spanlog_lease &() const noexcept { return lease_; }
+    operator spanlog_lease() const noexcept { return lease_; }
 
 private:
     spanlog_lease lease_;
@@ -431,24 +478,26 @@ public:
     Iterator end() const noexcept { return Iterator(messages_ + count_); }
     std::size_t size() const noexcept { return count_; }
     bool empty() const noexcept { return count_ == 0; }
+    Delivered operator[](std::size_t at) const & noexcept { return Delivered(*messages_[at]); }
+    Delivered operator[](std::size_t at) const && = delete;
     /// Returns the ranges that retention deleted before the cursor acknowledged them. Each is
     /// reported once.
     std::vector<spanlog_missed_range> missed() const {
         std::size_t count = 0;
-        const spanlog_missed_range *rows = spanlog_delivery_missed(delivery_.get(), &count);
-        return std::vector<spanlog_missed_range>(rows, rows + count);
+        const auto *rows = spanlog_delivery_missed(delivery_.get(), &count);
+        return detail::copies(rows, count);
     }
     /// Returns the queues and messages that could not be read.
     std::vector<spanlog_failure> failures() const & {
         std::size_t count = 0;
-        const spanlog_failure *rows = spanlog_delivery_failures(delivery_.get(), &count);
-        return std::vector<spanlog_failure>(rows, rows + count);
+        const auto *rows = spanlog_delivery_failures(delivery_.get(), &count);
+        return detail::copies(rows, count);
     }
     std::vector<spanlog_failure> failures() const && = delete;
 
 private:
     detail::Owned<spanlog_delivery, spanlog_delivery_free> delivery_;
-    const spanlog_delivered *messages_ = nullptr;
+    const spanlog_delivered *const *messages_ = nullptr;
     std::size_t count_ = 0;
 };
 
@@ -490,7 +539,7 @@ struct CursorOptions {
     std::optional<std::uint64_t> hold_bytes;
 
     /// Returns the C structure. It is valid until these options change.
-    spanlog_cursor_options raw() const noexcept {
+    spanlog_cursor_options raw() const & noexcept {
         const auto number = [](std::uint64_t given) { return given == 0 ? SPANLOG_ZERO : given; };
         spanlog_cursor_options raw = SPANLOG_CURSOR_OPTIONS_INIT;
         raw.queues = queues.data();
@@ -508,6 +557,7 @@ struct CursorOptions {
         if (hold_bytes) raw.hold_bytes = number(*hold_bytes);
         return raw;
     }
+    spanlog_cursor_options raw() const && = delete;
 };
 
 /// An open cursor: a named consumer of a topic. It can be opened several times, and each message is
@@ -606,7 +656,7 @@ public:
     std::optional<std::int64_t> next_due_ms() const {
         std::int64_t due_ms = 0;
         const auto status = detail::called([&](auto error) {
-            return spanlog_cursor_next_due(cursor_.get(), &due_ms, error);
+            return spanlog_cursor_next_due_ms(cursor_.get(), &due_ms, error);
         }).value();
         if (status != SPANLOG_STATUS_OK) return {};
         return due_ms;
@@ -684,6 +734,16 @@ public:
     Result<spanlog_receipt> try_append(const Message &message) {
         return appended(spanlog_store_append, message);
     }
+    /// Appends a message that has only a body. The arguments can be temporary.
+    spanlog_receipt append(const std::string &topic, std::string_view body,
+                           std::uint32_t queue = 0) {
+        return try_append(topic, body, queue).value();
+    }
+    /// Like append(), but returns errors.
+    Result<spanlog_receipt> try_append(const std::string &topic, std::string_view body,
+                                       std::uint32_t queue = 0) {
+        return try_append(Message(topic, queue, body));
+    }
     /// Like append(), but always waits until the message is durable.
     spanlog_receipt append_durable(const Message &message) {
         return try_append_durable(message).value();
@@ -693,19 +753,19 @@ public:
         return appended(spanlog_store_append_durable, message);
     }
     /// Appends messages of one topic and queue, all or none. Returns the receipt of the first one.
-    spanlog_receipt append(const std::vector<Message> &messages) {
-        return try_append(messages).value();
+    spanlog_receipt append_many(const std::vector<Message> &messages) {
+        return try_append_many(messages).value();
     }
-    /// Like append(), but returns errors.
-    Result<spanlog_receipt> try_append(const std::vector<Message> &messages) {
+    /// Like append_many(), but returns errors.
+    Result<spanlog_receipt> try_append_many(const std::vector<Message> &messages) {
         return appended(spanlog_store_append_many, messages);
     }
-    /// Like append(), but always waits until the messages are durable.
-    spanlog_receipt append_durable(const std::vector<Message> &messages) {
-        return try_append_durable(messages).value();
+    /// Like append_many(), but always waits until the messages are durable.
+    spanlog_receipt append_many_durable(const std::vector<Message> &messages) {
+        return try_append_many_durable(messages).value();
     }
-    /// Like append_durable(), but returns errors.
-    Result<spanlog_receipt> try_append_durable(const std::vector<Message> &messages) {
+    /// Like append_many_durable(), but returns errors.
+    Result<spanlog_receipt> try_append_many_durable(const std::vector<Message> &messages) {
         return appended(spanlog_store_append_many_durable, messages);
     }
 
@@ -768,7 +828,7 @@ public:
     }
     /// Returns the first and the next offset of a queue, unless it never had a message.
     std::optional<spanlog_bounds> bounds(const std::string &topic, std::uint32_t queue) {
-        spanlog_bounds bounds = {0, 0};
+        spanlog_bounds bounds = SPANLOG_BOUNDS_INIT;
         const auto status = call([&](auto error) {
             return spanlog_store_bounds(store_.get(), topic.c_str(), queue, &bounds, error);
         });
@@ -867,7 +927,7 @@ public:
     }
     /// Returns the current watermarks.
     spanlog_watermarks watermarks() {
-        spanlog_watermarks watermarks;
+        spanlog_watermarks watermarks = SPANLOG_WATERMARKS_INIT;
         call([&](auto error) {
             return spanlog_store_watermarks(store_.get(), &watermarks, error);
         });
@@ -901,8 +961,11 @@ public:
         std::vector<spanlog_state_entry> all;
         for (const auto *entries : {&changes, &expected}) {
             for (const auto &[key, value] : *entries) {
-                const spanlog_bytes bytes{value ? value->data() : "", value ? value->size() : 0};
-                all.push_back({detail::without_nul(key), bytes, !value, 0});
+                spanlog_state_entry entry = SPANLOG_STATE_ENTRY_INIT;
+                entry.key = detail::without_nul(key);
+                if (value) entry.value = {value->data(), value->size()};
+                entry.is_absent = !value;
+                all.push_back(entry);
             }
         }
         // In C, 0 means that the values never expire.
@@ -931,7 +994,7 @@ public:
                                                   const std::string &after = "",
                                                   std::size_t max_entries = SIZE_MAX) {
         std::map<std::string, std::string> found;
-        std::vector<spanlog_state_entry> page(1024);
+        std::vector<spanlog_state_entry> page(1024, SPANLOG_STATE_ENTRY_INIT);
         for (std::vector<char> buffer(1 << 16); found.size() < max_entries;) {
             const auto &last = found.empty() ? after : found.rbegin()->first;
             const std::size_t missing = max_entries - found.size();
@@ -971,8 +1034,7 @@ public:
     }
     /// Returns the role of the store and the progress of replication as JSON text.
     std::string replication() { return report("replication"); }
-    /// Returns a report as JSON text: "inspection", "recovery", "clean_plan", "deleted_segments" or
-    /// "cursors". See spanlog_store_report().
+    /// Returns a report as JSON text, such as "inspect" or "cursors". See spanlog_store_report().
     std::string report(const std::string &name) {
         return detail::report([&](auto report, auto error) {
             return spanlog_store_report(store_.get(), name.c_str(), report, error);
@@ -1174,7 +1236,7 @@ private:
     template <typename Add>
     Result<spanlog_receipt> appended(Add add, const Message &message) {
         const spanlog_message raw = message.raw();
-        spanlog_receipt receipt;
+        spanlog_receipt receipt = SPANLOG_RECEIPT_INIT;
         auto outcome =
             detail::called([&](auto error) { return add(store_.get(), &raw, &receipt, error); });
         if (!outcome) return outcome.error();
@@ -1185,7 +1247,7 @@ private:
     Result<spanlog_receipt> appended(Add add, const std::vector<Message> &messages) {
         std::vector<spanlog_message> raw;
         for (const Message &message : messages) raw.push_back(message.raw());
-        spanlog_receipt receipt;
+        spanlog_receipt receipt = SPANLOG_RECEIPT_INIT;
         auto outcome = detail::called([&](auto error) {
             return add(store_.get(), raw.data(), raw.size(), &receipt, error);
         });
@@ -1232,7 +1294,7 @@ private:
         spanlog_verification *opened = nullptr;
         detail::called([&](auto error) { return open(&opened, error); }).value();
         verification_.reset(opened);
-        spanlog_progress now;
+        spanlog_progress now = SPANLOG_PROGRESS_INIT;
         while (detail::called([&](auto error) {
                    return spanlog_verification_step(opened, &now, error);
                }).value() != SPANLOG_STATUS_END) {
@@ -1247,6 +1309,7 @@ private:
 class Record {
 public:
     explicit Record(const spanlog_record &raw) noexcept : raw_(&raw) {}
+    explicit Record(const spanlog_record &&temporary) = delete;
     std::string_view body() const noexcept { return detail::view(raw_->body); }
     std::uint64_t position() const noexcept { return raw_->position; }
     /// Returns the position of its end. Pass it to ack_up_to() to acknowledge all records up to
@@ -1274,15 +1337,15 @@ public:
     Iterator end() const noexcept { return Iterator(rows_ + count_); }
     std::size_t size() const noexcept { return count_; }
     bool empty() const noexcept { return count_ == 0; }
-    Record operator[](std::size_t at) const & noexcept { return Record(rows_[at]); }
+    Record operator[](std::size_t at) const & noexcept { return Record(*rows_[at]); }
     Record operator[](std::size_t at) const && = delete;
     /// Returns the position of the end of the last record, to acknowledge all of them. Requires:
     /// there is a record.
-    std::uint64_t last_end() const noexcept { return rows_[count_ - 1].end; }
+    std::uint64_t last_end() const noexcept { return rows_[count_ - 1]->end; }
 
 private:
     detail::Owned<spanlog_records, spanlog_records_free> records_;
-    const spanlog_record *rows_ = nullptr;
+    const spanlog_record *const *rows_ = nullptr;
     std::size_t count_ = 0;
 };
 
@@ -1294,15 +1357,16 @@ public:
 
     /// Pops up to `max_records` records. If there is none, waits for one and returns no records if
     /// `timeout` elapsed. A negative timeout waits forever.
-    Records pop(std::chrono::milliseconds timeout, std::size_t max_records = 256) {
-        return try_pop(timeout, max_records).value();
+    Records pop_many(std::chrono::milliseconds timeout, std::size_t max_records = 256) {
+        return try_pop_many(timeout, max_records).value();
     }
-    /// Like pop(), but returns errors.
-    Result<Records> try_pop(std::chrono::milliseconds timeout, std::size_t max_records = 256) {
+    /// Like pop_many(), but returns errors.
+    Result<Records> try_pop_many(std::chrono::milliseconds timeout,
+                                 std::size_t max_records = 256) {
         spanlog_records *records = nullptr;
         auto outcome = detail::called([&](auto error) {
-            return spanlog_reader_pop(reader_.get(), max_records, 0, timeout.count(), &records,
-                                      error);
+            return spanlog_reader_pop_many(reader_.get(), max_records, 0, timeout.count(), &records,
+                                           error);
         });
         if (!outcome) return outcome.error();
         return Records(records);
@@ -1327,13 +1391,13 @@ public:
             return spanlog_reader_rewind(reader_.get(), error);
         }).value();
     }
-    /// Returns the number of records that can still be popped.
-    std::uint64_t backlog() const {
-        std::uint64_t records = 0;
+    /// Returns the progress of the reader.
+    spanlog_reader_info stat() const {
+        spanlog_reader_info info = SPANLOG_READER_INFO_INIT;
         detail::called([&](auto error) {
-            return spanlog_reader_backlog(reader_.get(), &records, nullptr, error);
+            return spanlog_reader_stat(reader_.get(), &info, error);
         }).value();
-        return records;
+        return info;
     }
     /// Skips corrupt bytes up to the next valid record. Returns the skipped range, if there is one.
     std::optional<std::pair<std::uint64_t, std::uint64_t>> skip_damaged() {
@@ -1393,7 +1457,7 @@ public:
         return end;
     }
     /// Pushes several records atomically. Returns the position of the end of the last one.
-    std::uint64_t push(const std::vector<std::string_view> &bodies) {
+    std::uint64_t push_many(const std::vector<std::string_view> &bodies) {
         std::vector<spanlog_bytes> raw;
         for (std::string_view body : bodies) raw.push_back({body.data(), body.size()});
         std::uint64_t end = 0;
@@ -1447,7 +1511,7 @@ public:
                                            error);
         });
     }
-    /// Returns a report as JSON text: "stat", "options", "recovery" or "verification". See
+    /// Returns a report as JSON text: "stat", "options", "recovery" or "verify". See
     /// spanlog_queue_report().
     std::string report(const std::string &name) const {
         return detail::report([&](auto report, auto error) {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the Debian packages libspanlog0 (the shared library), libspanlog-dev (headers and the static
-# library) and spanlog (the command).
+# Builds the Debian packages libspanlogABI_VERSION (the shared library), libspanlog-dev (headers and the
+# static library) and spanlog (the command).
 #
 #   packaging/deb.sh FOLDER
 #
@@ -60,14 +60,16 @@ END
     echo "$out/$1_${version}_$arch.deb"
 }
 
-install -d "$work/libspanlog0/usr/lib/$triplet" "$work/libspanlog0/DEBIAN"
-mv "$work/all/usr/lib/$triplet/"libspanlog.so.* "$work/libspanlog0/usr/lib/$triplet/"
-echo "activate-noawait ldconfig" >"$work/libspanlog0/DEBIAN/triggers"
-echo "libspanlog 0 libspanlog0 (>= $version)" >"$work/libspanlog0/DEBIAN/shlibs"
-package libspanlog0 libs "$(dependencies "$BUILD/libspanlog.so")" "embedded message log (shared library)"
+shared=libspanlog$abi_version
+install -d "$work/$shared/usr/lib/$triplet" "$work/$shared/DEBIAN"
+mv "$work/all/usr/lib/$triplet/"libspanlog.so.* "$work/$shared/usr/lib/$triplet/"
+echo "activate-noawait ldconfig" >"$work/$shared/DEBIAN/triggers"
+echo "libspanlog $abi_version $shared (>= $version)" >"$work/$shared/DEBIAN/shlibs"
+package "$shared" libs "$(dependencies "$work/$shared/usr/lib/$triplet/libspanlog.so.$version")" \
+    "embedded message log (shared library)"
 mkdir -p "$work/libspanlog-dev"
 mv "$work/all/usr" "$work/libspanlog-dev/"
-package libspanlog-dev libdevel "libspanlog0 (= $version), libc6-dev" \
+package libspanlog-dev libdevel "$shared (= $version), libc6-dev" \
     "embedded message log (headers and static library)"
 
 usr=$work/spanlog/usr

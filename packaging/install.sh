@@ -10,6 +10,7 @@
 # LIBDIR     directory for libraries under PREFIX, default: lib
 # SLIM       if 1, builds the library for size and without SQL filter conditions and TLS
 # BUILD      directory that contains the libraries that cargo built; by default they are built
+# CC         C compiler that links the shared library for this machine, default: cc
 # RUST_PLATFORM   Rust target of the libraries in BUILD, default: this machine
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -24,19 +25,17 @@ if [ -z "${BUILD:-}" ]; then
     BUILD=${CARGO_TARGET_DIR:-target}/${CARGO_BUILD_TARGET:-}/$profile
 fi
 source packaging/platforms.sh
-IFS=. read -r major minor _ <<<"$version"
-soversion=$major
 lib=${DESTDIR:-}$prefix/$libdir
 include=${DESTDIR:-}$prefix/include
 case ${RUST_PLATFORM:-$OSTYPE} in
 *darwin*)
-    suffix=dylib file=libspanlog.$version.dylib soname=libspanlog.$soversion.dylib
+    suffix=dylib file=libspanlog.$version.dylib soname=libspanlog.$abi_version.dylib
     install_name=@rpath/$soname system_libraries="iconv" search_path=DYLD_LIBRARY_PATH
     # shellcheck disable=SC2016
     rpath=' -Wl,-rpath,${libdir}'
     ;;
 *)
-    suffix=so file=libspanlog.so.$version soname=libspanlog.so.$soversion
+    suffix=so file=libspanlog.so.$version soname=libspanlog.so.$abi_version
     install_name=$soname system_libraries="util rt pthread m dl c" search_path=LD_LIBRARY_PATH
     rpath=
     ;;
@@ -48,8 +47,8 @@ trap 'rm -rf "$work"' EXIT
 fill() {
     # pkg-config splits flags at spaces that are not escaped.
     local escaped=${prefix// /\\\\ }
-    sed "s|@prefix@|$escaped|; s|@libdir@|$libdir|; s|@version@|$version|; s|@major@|$major|
-         s|@minor@|$minor|; s|@rpath@|$rpath|; s|@file@|$file|; s|@install_name@|$install_name|
+    sed "s|@prefix@|$escaped|; s|@libdir@|$libdir|; s|@version@|$version|; s|@rpath@|$rpath|
+         s|@abi_version@|$abi_version|; s|@file@|$file|; s|@install_name@|$install_name|
          s|@link_flags@|-l${system_libraries// / -l}|; s|@link_list@|${system_libraries// /;}|
          s|@up@|$(sed -E 's|[^/]+|..|g' <<<"$libdir")|" "$1" >"$2"
     chmod 644 "$2"
@@ -79,6 +78,20 @@ localize() {
     binutils ar rcsD "$work/libspanlog.a" "$work/spanlog.o"
 }
 
+# Links the shared library from the same object, with versioned symbols. That of cargo cannot have
+# them: rustc passes a version script without a name, which linkers do not combine with another.
+link_shared() {
+    local compiler flags=(-Wl,-soname,"$soname" -Wl,--version-script,"$work/versions")
+    read -ra compiler <<<"${CC:-cc}"
+    [ -z "${RUST_PLATFORM:-}" ] || compiler=("$(cross_compiler "$RUST_PLATFORM")")
+    # Cargo strips what it links with these profiles.
+    [[ $BUILD != */@(dist|slim) ]] || flags+=(-s)
+    echo "SPANLOG_$abi_version { global: spanlog_*; local: *; };" >"$work/versions"
+    # shellcheck disable=SC2086
+    "${compiler[@]}" -shared "${flags[@]}" -Wl,--gc-sections,--as-needed,-z,defs,-z,relro,-z,now,-z,noexecstack \
+        "$work/spanlog.o" -lgcc_s -l${system_libraries// / -l} -o "$work/libspanlog.so"
+}
+
 # Returns 0 if the dynamic linker searches a directory by default.
 is_searched() {
     local folder
@@ -101,7 +114,7 @@ register() {
 
 if [ $suffix = so ]; then
     localize
-    binutils strip --strip-debug -o "$work/libspanlog.so" "$BUILD/libspanlog.so"
+    link_shared
 else
     cp "$BUILD"/libspanlog.{a,dylib} "$work"
 fi

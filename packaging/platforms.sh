@@ -1,5 +1,7 @@
 # The platforms of a release, and functions for the scripts that build and test their packages.
 version=$(sed -nE '/^\[workspace.package\]/,/^\[/s/^version = "(.*)"/\1/p' Cargo.toml)
+# Releases are compatible if they have the same one: see docs/reference/compatibility.md.
+abi_version=$(sed -nE 's/^#define SPANLOG_ABI_VERSION "(.*)"/\1/p' include/spanlog.h)
 platforms=({x86_64,aarch64}-{unknown-linux-{gnu,musl},apple-darwin})
 oldest_glibc=2.28
 oldest_macos=11.0

@@ -83,10 +83,11 @@ test_archive() {
     if is_macos; then
         is_mach_o "$work/bin/spanlog"
         "$cc" examples/c/quickstart.c $("${config[@]}") -o "$work/quickstart"
-        grep -q @rpath/libspanlog.0.dylib "$work/quickstart"
+        grep -q "@rpath/libspanlog.$abi_version.dylib" "$work/quickstart"
         return
     fi
     test_command "$work/bin/spanlog"
+    readelf --dyn-syms --wide "$work/lib/libspanlog.so" | grep "spanlog_store_open@@SPANLOG_$abi_version"
     run_scenarios "$cc" $("${config[@]}") -Wl,-rpath,"$work/lib"
     rm "$work"/lib/libspanlog.so*
     # Unlike gcc and clang, zig does not link an unwinder by itself.
@@ -99,9 +100,10 @@ install_with_dpkg() {
     local as_root=()
     [ "$(id -u)" = 0 ] || as_root=(sudo -n)
     mkdir "$work/layers"
-    "${as_root[@]}" unshare --mount bash -euxs "$work/layers" "$out"/*_"$(debian_arch "$platform")".deb <<'END'
-layers=$1
-shift
+    "${as_root[@]}" unshare --mount bash -euxs "$work/layers" "$abi_version" \
+        "$out"/*_"$(debian_arch "$platform")".deb <<'END'
+layers=$1 abi_version=$2
+shift 2
 mount -t tmpfs layers "$layers"
 for directory in etc usr var/cache var/lib var/log; do
     mkdir -p "$layers/$directory"/{upper,work}
@@ -113,7 +115,7 @@ gcc examples/c/quickstart.c $(pkg-config --cflags --libs spanlog) -o "$layers/qu
 "$layers/quickstart" "$layers/store"
 /usr/bin/spanlog verify --root "$layers/store"
 ls /usr/lib/systemd/system/spanlog-http@.service /usr/share/spanlog/alerts.yml
-dpkg --remove spanlog libspanlog-dev libspanlog0
+dpkg --remove spanlog libspanlog-dev "libspanlog$abi_version"
 [ ! -e /usr/include/spanlog.h ]
 [[ $(ldconfig -p) != *libspanlog* ]]
 END
@@ -121,7 +123,7 @@ END
 
 test_deb() {
     local package file needed
-    for package in libspanlog0 libspanlog-dev spanlog; do
+    for package in "libspanlog$abi_version" libspanlog-dev spanlog; do
         file=$out/${package}_${version}_$(debian_arch "$platform").deb
         dpkg-deb --extract "$file" "$work"
         [ $package != libspanlog-dev ] || continue

@@ -6,7 +6,6 @@
 use std::env;
 use std::fs;
 use std::hint::black_box;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -53,7 +52,6 @@ pub fn measure(dir: &Path) -> Outcome<()> {
             ];
             callgrind(dir, |command, data| {
                 command.arg(&program).arg(data).arg(appends.to_string()).args(options);
-                command.env("LD_LIBRARY_PATH", dir);
             })
         };
         publish(row, "count", each(total(WARM_UP + count())? - total(WARM_UP)?));
@@ -74,7 +72,6 @@ fn compile(dir: &Path) -> Outcome<PathBuf> {
     let library = env::current_exe()?.with_file_name("libspanlog.so");
     let program = dir.join("append");
     let source = Path::new(env!("CARGO_MANIFEST_DIR"));
-    symlink(&library, dir.join("libspanlog.so.0"))?;
     run(Command::new("cc")
         .args(["-std=gnu11", "-O2", "-o"])
         .args([&program, &source.join("c/append.c"), &library])

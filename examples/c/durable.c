@@ -23,8 +23,8 @@ static spanlog_message entry(const char *body) {
 int main(int argc, char **argv) {
     const char *root = argc > 1 ? argv[1] : "durable-store";
     spanlog_store *store = NULL;
-    spanlog_receipt receipt;
-    spanlog_watermarks watermarks;
+    spanlog_receipt receipt = SPANLOG_RECEIPT_INIT;
+    spanlog_watermarks watermarks = SPANLOG_WATERMARKS_INIT;
 
     /* Single messages: the first one is flushed in the background, the second append waits. */
     check(spanlog_store_open(root, NULL, &store, &error));

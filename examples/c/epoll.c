@@ -26,10 +26,10 @@ static int produce(spanlog_queue *queue, int next) {
 static int consume(spanlog_reader *reader) {
     spanlog_records *records = NULL;
     size_t count = 0;
-    check(spanlog_reader_pop(reader, 0, 0, 0, &records, &error));
-    const spanlog_record *all = spanlog_records_all(records, &count);
-    for (size_t at = 0; at < count; at++) printf("%.20s\n", all[at].body.data);
-    if (count > 0) check(spanlog_reader_ack_up_to(reader, all[count - 1].end, &error));
+    check(spanlog_reader_pop_many(reader, 0, 0, 0, &records, &error));
+    const spanlog_record *const *all = spanlog_records_all(records, &count);
+    for (size_t at = 0; at < count; at++) printf("%.20s\n", all[at]->body.data);
+    if (count > 0) check(spanlog_reader_ack_up_to(reader, all[count - 1]->end, &error));
     spanlog_records_free(records);
     check(spanlog_reader_clear_event(reader, &error));
     return (int)count;

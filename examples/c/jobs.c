@@ -42,9 +42,10 @@ int main(int argc, char **argv) {
     one.max_messages = 1;
     while (check(spanlog_cursor_poll(cursor, &one, 2000, &delivery, &error)) == SPANLOG_STATUS_OK) {
         size_t count = 0;
-        const spanlog_delivered *job = spanlog_delivery_messages(delivery, &count);
-        for (; count > 0; count--, job++) {
-            check(succeeds(job->message.body)
+        const spanlog_delivered *const *jobs = spanlog_delivery_messages(delivery, &count);
+        for (size_t at = 0; at < count; at++) {
+            const spanlog_delivered *job = jobs[at];
+            check(succeeds(job->message->body)
                       ? spanlog_cursor_ack(cursor, &job->lease, &error)
                       : spanlog_cursor_nack(cursor, &job->lease, 1000, "it failed", &error));
         }

@@ -36,7 +36,7 @@ int main(int argc, char **argv) {
     }
     /* Directories, segments and queues as JSON. */
     spanlog_report *report = NULL;
-    check(spanlog_store_report(store, "inspection", &report, &error));
+    check(spanlog_store_report(store, "inspect", &report, &error));
     printf("%s\n", spanlog_report_json(report));
     spanlog_report_free(report);
     check(spanlog_store_close(store, &error));

@@ -18,7 +18,7 @@ int main(int argc, char **argv) {
 
     for (size_t at = 0; at < 3; at++) {
         spanlog_message message = SPANLOG_MESSAGE_INIT;
-        spanlog_receipt receipt;
+        spanlog_receipt receipt = SPANLOG_RECEIPT_INIT;
         message.topic = "orders";
         message.body = bodies[at];
         message.body_len = strlen(bodies[at]);
@@ -31,8 +31,9 @@ int main(int argc, char **argv) {
     spanlog_batch *batch = NULL;
     if (spanlog_store_read(store, "orders", 0, 0, NULL, &batch, &error) < 0) return fail(error);
     size_t count = 0;
-    const spanlog_message_view *message = spanlog_batch_messages(batch, &count);
-    for (; count > 0; count--, message++) {
+    const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
+    for (size_t at = 0; at < count; at++) {
+        const spanlog_message_view *message = messages[at];
         printf("%llu: %.*s [%.*s]\n", (unsigned long long)message->queue_offset,
                (int)message->body.len, message->body.data, (int)message->tags.len,
                message->tags.data);

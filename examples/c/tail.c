@@ -20,9 +20,9 @@ static unsigned long long print(spanlog_store *store, const char *topic, uint64_
     spanlog_batch_info info = SPANLOG_BATCH_INFO_INIT;
     while (check(spanlog_store_read(store, topic, 0, from, NULL, &batch, &error)) == 0) {
         size_t count = 0;
-        const spanlog_message_view *message = spanlog_batch_messages(batch, &count);
-        for (size_t at = 0; at < count; at++, message++) {
-            printf("%.*s\n", (int)message->body.len, message->body.data);
+        const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
+        for (size_t at = 0; at < count; at++) {
+            printf("%.*s\n", (int)messages[at]->body.len, messages[at]->body.data);
         }
         check(spanlog_batch_get_info(batch, &info, &error));
         from = info.next;

@@ -28,17 +28,16 @@ static void *collect(void *queue) {
 static int upload(spanlog_reader *reader, const char *command) {
     spanlog_records *records = NULL;
     size_t count = 0;
-    spanlog_status status = spanlog_reader_pop(reader, 1000, 0, 100, &records, &error);
+    spanlog_status status = spanlog_reader_pop_many(reader, 1000, 0, 100, &records, &error);
     if (status == SPANLOG_STATUS_GONE) /* the next pop returns the oldest remaining samples */
         return fputs("dropped old samples\n", stderr), spanlog_error_free(error), 1;
     check(status);
-    const spanlog_record *all = spanlog_records_all(records, &count);
+    const spanlog_record *const *all = spanlog_records_all(records, &count);
     FILE *out = count > 0 ? popen(command, "w") : NULL;
     for (size_t i = 0; out && i < count; i++)
-        fwrite(all[i].body.data, 1, all[i].body.len, out);
-    if (out && pclose(out) == 0) {
-        check(spanlog_reader_ack_up_to(reader, all[count - 1].end, &error));
-    }
+        fwrite(all[i]->body.data, 1, all[i]->body.len, out);
+    if (out && pclose(out) == 0)
+        check(spanlog_reader_ack_up_to(reader, all[count - 1]->end, &error));
     else if (count > 0) check(spanlog_reader_rewind(reader, &error)), sleep(1); /* retry later */
     spanlog_records_free(records);
     return count > 0;

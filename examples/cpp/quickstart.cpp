@@ -7,7 +7,7 @@ int main(int argc, char **argv) try {
     spanlog::Store store(argc > 1 ? argv[1] : "quickstart-store");
 
     store.append(spanlog::Message("orders", 0, "tea").tags("drink").key("order-1"));
-    store.append({{"orders", 0, "coffee"}, {"orders", 0, "cocoa"}});
+    store.append_many({{"orders", 0, "coffee"}, {"orders", 0, "cocoa"}});
     const auto receipt = store.append_durable({"orders", 0, "survives a power failure"});
     std::cout << "message " << receipt.queue_offset << " is durable\n";
 

@@ -13,7 +13,7 @@ int main(int argc, char **argv) try {
     std::thread worker([&queue] {
         auto reader = queue.reader();
         for (;;) {
-            const auto records = reader.pop(std::chrono::milliseconds(-1), 100);
+            const auto records = reader.pop_many(std::chrono::milliseconds(-1), 100);
             for (const auto record : records) {
                 if (record.body().empty()) {     // the end marker that is pushed below
                     reader.ack_up_to(record.end());

@@ -4,9 +4,9 @@ use spanlog_core::{Message, Receipt, Result, Store};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
-use crate::input::In;
+use crate::input::{In, versioned};
 use crate::message::{Lists, spanlog_message};
-use crate::output::Out;
+use crate::output::{Out, OutSized};
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
 
@@ -14,6 +14,8 @@ use crate::store::{spanlog_store, store};
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_receipt {
+    /// sizeof(spanlog_receipt).
+    pub struct_size: usize,
     /// Position of the record in the log.
     pub position: u64,
     /// Offset in the queue. The messages of a batch have consecutive offsets.
@@ -29,9 +31,12 @@ pub struct spanlog_receipt {
     pub reserved: i32,
 }
 
+versioned!(spanlog_receipt);
+
 impl From<Receipt> for spanlog_receipt {
     fn from(receipt: Receipt) -> Self {
         Self {
+            struct_size: size_of::<Self>(),
             position: receipt.position.get(),
             queue_offset: receipt.queue_offset.get(),
             end: receipt.end.get(),
@@ -47,9 +52,10 @@ impl From<Receipt> for spanlog_receipt {
 fn append_one(
     store: *mut spanlog_store,
     message: In<'_, spanlog_message<'_>>,
-    receipt: Out<'_, spanlog_receipt>,
+    receipt: OutSized<'_, spanlog_receipt>,
     append: impl FnOnce(&Store, &Message<'_>) -> Result<Receipt>,
 ) -> Result<()> {
+    let receipt = receipt.optional()?;
     let open = self::store(store)?;
     let given = &*message.read()?;
     let mut lists = Lists::default();
@@ -64,9 +70,10 @@ fn append_many(
     store: *mut spanlog_store,
     messages: In<'_, spanlog_message<'_>>,
     count: usize,
-    receipt: Out<'_, spanlog_receipt>,
+    receipt: OutSized<'_, spanlog_receipt>,
     append: impl FnOnce(&Store, &[Message<'_>]) -> Result<Receipt>,
 ) -> Result<()> {
+    let receipt = receipt.optional()?;
     let open = self::store(store)?;
     // SAFETY: `count` is the length of `messages`.
     let given = unsafe { messages.elements(count) }?;
@@ -109,7 +116,7 @@ fn append_many(
 pub extern "C" fn spanlog_store_append(
     store: *mut spanlog_store,
     message: In<'_, spanlog_message<'_>>,
-    receipt: Out<'_, spanlog_receipt>,
+    receipt: OutSized<'_, spanlog_receipt>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || append_one(store, message, receipt, Store::append))
@@ -123,7 +130,7 @@ pub extern "C" fn spanlog_store_append(
 pub extern "C" fn spanlog_store_append_durable(
     store: *mut spanlog_store,
     message: In<'_, spanlog_message<'_>>,
-    receipt: Out<'_, spanlog_receipt>,
+    receipt: OutSized<'_, spanlog_receipt>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || append_one(store, message, receipt, Store::append_durable))
@@ -144,7 +151,7 @@ pub extern "C" fn spanlog_store_append_many(
     store: *mut spanlog_store,
     messages: In<'_, spanlog_message<'_>>,
     count: usize,
-    receipt: Out<'_, spanlog_receipt>,
+    receipt: OutSized<'_, spanlog_receipt>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || append_many(store, messages, count, receipt, Store::append_many))
@@ -159,7 +166,7 @@ pub extern "C" fn spanlog_store_append_many_durable(
     store: *mut spanlog_store,
     messages: In<'_, spanlog_message<'_>>,
     count: usize,
-    receipt: Out<'_, spanlog_receipt>,
+    receipt: OutSized<'_, spanlog_receipt>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || append_many(store, messages, count, receipt, Store::append_many_durable))

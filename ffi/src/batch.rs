@@ -6,7 +6,7 @@ use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::handle::Table;
 use crate::input::versioned;
-use crate::output::{Out, OutSized};
+use crate::output::{Out, OutSized, Rows};
 use crate::panics::call_or;
 use crate::status::spanlog_status;
 use crate::view::{Bodies, spanlog_message_view};
@@ -20,7 +20,7 @@ pub struct spanlog_batch {
 
 /// The object of a batch handle. The views point into `_source` and `_bodies`.
 struct Content {
-    views: Vec<spanlog_message_view>,
+    views: Rows<spanlog_message_view>,
     info: spanlog_batch_info,
     _bodies: Bodies,
     _source: Source,
@@ -34,19 +34,18 @@ enum Source {
 
 static BATCHES: Table<Box<Content>> = Table::new(3, "batch");
 
-/// Returns the messages of a batch as an array that is valid until the batch is freed, and writes
-/// its length to `count`, which can be NULL. Returns NULL and 0 for NULL or a freed batch.
+/// Returns the messages of a batch as an array of pointers, and writes its length to `count`, which
+/// can be NULL. They are valid until the batch is freed. Returns NULL and 0 for NULL or a freed
+/// batch.
 ///
 /// The messages are in queue order, or newest first after a lookup by key or id.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_batch_messages(
     batch: *const spanlog_batch,
     count: Out<'_, usize>,
-) -> *const spanlog_message_view {
-    let (views, len) = call_or((std::ptr::null(), 0), || {
-        let content = BATCHES.get(batch).ok()?;
-        Some((content.views.as_ptr(), content.views.len()))
-    });
+) -> *const *const spanlog_message_view {
+    let (views, len) =
+        call_or((std::ptr::null(), 0), || Some(BATCHES.get(batch).ok()?.views.array()));
     count.write(len);
     views
 }
@@ -141,7 +140,8 @@ pub extern "C" fn spanlog_batch_get_info(
 ) -> spanlog_status {
     call(error, || {
         let out = info.required()?;
-        out.write(BATCHES.get(batch)?.info)
+        out.write(BATCHES.get(batch)?.info);
+        Ok(())
     })
 }
 
@@ -180,6 +180,7 @@ pub fn write(
     }
     info.count = views.len() as u64;
     let status = if views.is_empty() { spanlog_status::End } else { spanlog_status::Ok };
+    let views = Rows::new(views);
     let content = Content { views, info, _bodies: bodies, _source: Source::Batch(batch) };
     out.write(BATCHES.put(Box::new(content))?);
     Ok(status)
@@ -202,7 +203,7 @@ pub fn write_record(
     view.verify().map_err(corrupt)?;
     let offset = view.queue_offset();
     let mut bodies = Bodies::default();
-    let views = vec![bodies.view(&view, offset)];
+    let views = Rows::new(vec![bodies.view(&view, offset)]);
     let info = spanlog_batch_info {
         struct_size: size_of::<spanlog_batch_info>(),
         count: 1,

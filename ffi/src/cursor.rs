@@ -423,13 +423,14 @@ pub extern "C" fn spanlog_cursor_lag(
             age_ms: found.age_ms.unwrap_or(0),
             has_age: flag(found.age_ms.is_some()),
             reserved: 0,
-        })
+        });
+        Ok(())
     })
 }
 
 /// Creates a watch for new messages of the topic, and for those that other calls or the end of a
 /// handle make due: see spanlog_store_watch(). It does not report that time has passed: see
-/// spanlog_cursor_next_due().
+/// spanlog_cursor_next_due_ms().
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_cursor_watch(
     cursor: *const spanlog_cursor,
@@ -447,7 +448,7 @@ pub extern "C" fn spanlog_cursor_watch(
 /// SPANLOG_STATUS_END if there is none. For callers that wait with a descriptor and their own
 /// timer.
 #[unsafe(no_mangle)]
-pub extern "C" fn spanlog_cursor_next_due(
+pub extern "C" fn spanlog_cursor_next_due_ms(
     cursor: *const spanlog_cursor,
     due_ms: Out<'_, i64>,
     error: Out<'_, *mut spanlog_error>,

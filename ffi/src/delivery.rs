@@ -8,7 +8,7 @@ use spanlog_core::{Delivered, Delivery, Error, Lease, MissedRange, QueueOffset, 
 use crate::error::c_text;
 use crate::handle::Table;
 use crate::input::{In, check_reserved};
-use crate::output::Out;
+use crate::output::{Out, Rows};
 use crate::panics::call_or;
 use crate::status::spanlog_status;
 use crate::view::{Bodies, spanlog_message_view};
@@ -51,8 +51,10 @@ pub fn lease(given: In<'_, spanlog_lease>) -> Result<Lease> {
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_delivered {
+    /// The size of this structure in the library.
+    pub struct_size: usize,
     /// The message.
-    pub message: spanlog_message_view,
+    pub message: *const spanlog_message_view,
     /// Pass it to spanlog_cursor_ack() or spanlog_cursor_nack().
     pub lease: spanlog_lease,
     /// How many times the message has been delivered, starting at 1. Restarts do not reset it.
@@ -66,6 +68,8 @@ pub struct spanlog_delivered {
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_missed_range {
+    /// The size of this structure in the library.
+    pub struct_size: usize,
     /// The first deleted offset. Some of them may have been acknowledged out of order.
     pub from: u64,
     /// One past the last deleted offset: the first one that the queue has kept.
@@ -82,6 +86,8 @@ pub struct spanlog_missed_range {
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_failure {
+    /// The size of this structure in the library.
+    pub struct_size: usize,
     /// A description of the error.
     pub text: *const c_char,
     /// Path of the affected file, or NULL.
@@ -96,9 +102,10 @@ pub struct spanlog_failure {
 
 /// The object of a delivery handle. The rows point into the other fields.
 struct Content {
-    messages: Vec<spanlog_delivered>,
-    missed: Vec<spanlog_missed_range>,
-    failures: Vec<spanlog_failure>,
+    messages: Rows<spanlog_delivered>,
+    missed: Rows<spanlog_missed_range>,
+    failures: Rows<spanlog_failure>,
+    _views: Vec<spanlog_message_view>,
     _texts: Vec<CString>,
     _bodies: Bodies,
     _source: Box<Delivery>,
@@ -116,34 +123,55 @@ impl Content {
     fn new(delivery: Delivery, verify: bool) -> Self {
         let source = Box::new(delivery);
         let mut messages = Vec::with_capacity(source.len());
+        let mut views = Vec::with_capacity(source.len());
         let mut corrupt = Vec::new();
         let mut bodies = Bodies::default();
         for stored in source.iter() {
-            match view(&stored, verify, &mut bodies) {
-                Ok(view) => messages.push(view),
+            let decoded = if verify { stored.decode_verified() } else { stored.decode() };
+            match decoded {
+                Ok(view) => {
+                    views.push(bodies.view(&view, stored.queue_offset().get()));
+                    messages.push(delivered(&stored));
+                }
                 Err(error) => corrupt.push((stored.queue(), error)),
             }
+        }
+        for (row, view) in messages.iter_mut().zip(&views) {
+            row.message = view;
         }
         let mut texts = Vec::new();
         let failures = source.failures().iter().chain(&corrupt);
         let failures = failures.map(|(queue, error)| failure(*queue, error, &mut texts)).collect();
         let row = |row: &MissedRange| spanlog_missed_range {
+            struct_size: size_of::<spanlog_missed_range>(),
             from: row.offsets.start.get(),
             to: row.offsets.end.get(),
             queue: row.queue,
             reserved: 0,
         };
-        let missed = source.missed().iter().map(row).collect();
-        Self { messages, missed, failures, _texts: texts, _bodies: bodies, _source: source }
+        Self {
+            messages: Rows::new(messages),
+            missed: Rows::new(source.missed().iter().map(row).collect()),
+            failures: Rows::new(failures),
+            _views: views,
+            _texts: texts,
+            _bodies: bodies,
+            _source: source,
+        }
     }
 }
 
-fn view(stored: &Delivered<'_>, verify: bool, bodies: &mut Bodies) -> Result<spanlog_delivered> {
-    let view = if verify { stored.decode_verified() } else { stored.decode() }?;
-    let message = bodies.view(&view, stored.queue_offset().get());
+/// Converts everything except the message.
+fn delivered(stored: &Delivered<'_>) -> spanlog_delivered {
     let Lease { cursor, delivery, queue, offset } = stored.lease();
     let lease = spanlog_lease { cursor, delivery, offset: offset.get(), queue, reserved: 0 };
-    Ok(spanlog_delivered { message, lease, attempt: stored.attempt(), reserved: 0 })
+    spanlog_delivered {
+        struct_size: size_of::<spanlog_delivered>(),
+        message: std::ptr::null(),
+        lease,
+        attempt: stored.attempt(),
+        reserved: 0,
+    }
 }
 
 /// Converts an error. Its strings are added to `texts`.
@@ -154,6 +182,7 @@ fn failure(queue: u32, error: &Error, texts: &mut Vec<CString>) -> spanlog_failu
         texts.last().map_or(std::ptr::null(), |text| text.as_ptr())
     };
     spanlog_failure {
+        struct_size: size_of::<spanlog_failure>(),
         text: add(error.to_string().as_bytes()),
         path: error.path().map_or(std::ptr::null(), |path| add(path.as_os_str().as_bytes())),
         offset: error.offset().unwrap_or(0),
@@ -167,29 +196,28 @@ pub fn handle(delivery: Delivery, verify: bool) -> Result<*mut spanlog_delivery>
     DELIVERIES.put(Box::new(Content::new(delivery, verify)))
 }
 
-/// Returns the address of the rows that `select` returns, and writes their number to `count`.
+/// Returns the array of the rows that `select` returns, and writes their number to `count`.
 fn rows<T>(
     delivery: *const spanlog_delivery,
     count: Out<'_, usize>,
-    select: impl FnOnce(&Content) -> &Vec<T>,
-) -> *const T {
+    select: impl FnOnce(&Content) -> &Rows<T>,
+) -> *const *const T {
     let (data, len) = call_or((std::ptr::null(), 0), || {
         let content = DELIVERIES.get(delivery).ok()?;
-        let rows = select(&content);
-        Some((rows.as_ptr(), rows.len()))
+        Some(select(&content).array())
     });
     count.write(len);
     data
 }
 
-/// Returns the messages, grouped by queue and in queue order, as an array that is valid until the
-/// delivery is freed, and writes its length to `count`, which can be NULL. Returns NULL and 0 for
-/// NULL or a freed delivery.
+/// Returns the messages, grouped by queue and in queue order, as an array of pointers, and writes
+/// its length to `count`, which can be NULL. They are valid until the delivery is freed. Returns
+/// NULL and 0 for NULL or a freed delivery.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_delivery_messages(
     delivery: *const spanlog_delivery,
     count: Out<'_, usize>,
-) -> *const spanlog_delivered {
+) -> *const *const spanlog_delivered {
     rows(delivery, count, |content| &content.messages)
 }
 
@@ -199,7 +227,7 @@ pub extern "C" fn spanlog_delivery_messages(
 pub extern "C" fn spanlog_delivery_missed(
     delivery: *const spanlog_delivery,
     count: Out<'_, usize>,
-) -> *const spanlog_missed_range {
+) -> *const *const spanlog_missed_range {
     rows(delivery, count, |content| &content.missed)
 }
 
@@ -208,7 +236,7 @@ pub extern "C" fn spanlog_delivery_missed(
 pub extern "C" fn spanlog_delivery_failures(
     delivery: *const spanlog_delivery,
     count: Out<'_, usize>,
-) -> *const spanlog_failure {
+) -> *const *const spanlog_failure {
     rows(delivery, count, |content| &content.failures)
 }
 

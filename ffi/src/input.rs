@@ -46,8 +46,6 @@ impl<T> Copy for In<'_, T> {}
 pub unsafe trait Versioned: Copy {
     /// Name in C.
     const NAME: &'static str;
-    /// Size in the first release. No caller has a shorter structure.
-    const MIN_BYTES: usize = size_of::<Self>();
 }
 
 /// Implements [`Versioned`] for structures of the C interface.
@@ -204,8 +202,10 @@ pub(crate) unsafe fn size_of_given<T: Versioned>(given: *const T) -> Result<usiz
     }
     // SAFETY: the pointer is not NULL, and the structure starts with its size.
     let size = unsafe { given.cast::<usize>().read() };
-    // A much larger size means that the structure was not initialized.
-    if size < T::MIN_BYTES || size > mem::size_of::<T>() + 4096 {
+    // Any release has the size and another field, and is made of whole words. A much larger size
+    // means that the structure was not initialized.
+    let is_possible = size.is_multiple_of(8) && (16..=mem::size_of::<T>() + 4096).contains(&size);
+    if size != mem::size_of::<T>() && !is_possible {
         let text = format!("{name}.struct_size is {size}, expected sizeof({name})");
         return Err(invalid(text).with_limit(mem::size_of::<T>() as u64));
     }
@@ -320,7 +320,6 @@ mod tests {
     // SAFETY: the fields are three numbers of 8 bytes.
     unsafe impl Versioned for Extended {
         const NAME: &'static str = "extended";
-        const MIN_BYTES: usize = 16;
     }
 
     fn text(text: &CStr) -> In<'_, c_char> {
@@ -337,7 +336,7 @@ mod tests {
         assert_eq!(read(&[24, 1, 2]).unwrap(), same);
         assert_eq!(read(&[16, 1, 77]).unwrap(), Extended { struct_size: 16, new: 0, ..same });
         assert_eq!(read(&[32, 1, 2, 0]).unwrap(), Extended { struct_size: 32, ..same });
-        for wrong in [&[32, 1, 2, 3][..], &[0, 1, 2], &[15, 1, 2], &[u64::MAX, 1, 2]] {
+        for wrong in [&[32, 1, 2, 3][..], &[0, 1, 2], &[8, 1, 2], &[20, 1, 2], &[u64::MAX, 1, 2]] {
             assert_eq!(read(wrong).unwrap_err().kind(), ErrorKind::Invalid, "{wrong:?}");
         }
     }

@@ -13,9 +13,10 @@ use crate::lookup::spanlog_query_options;
 use crate::message::{spanlog_message, spanlog_property};
 use crate::output::spanlog_bytes;
 use crate::read::{spanlog_bounds, spanlog_read_options};
-use crate::reader::spanlog_record;
+use crate::reader::{spanlog_reader_info, spanlog_record};
 use crate::report::spanlog_watermarks;
 use crate::state::spanlog_state_entry;
+use crate::topics::spanlog_name;
 use crate::verify::spanlog_progress;
 use crate::view::spanlog_message_view;
 
@@ -48,26 +49,28 @@ fn layouts() -> Vec<Layout> {
     layouts! {
         spanlog_bytes { data, len }
         spanlog_property { name, value }
-        spanlog_state_entry { key, value, is_absent, reserved }
+        spanlog_state_entry { struct_size, key, value, is_absent, reserved }
         spanlog_message {
             struct_size, topic, body, body_len, tags, keys, key_count, properties, property_count,
             born_host, born_ms, prepared_position, queue, flag, sys_flag, reconsume_times,
             reserved, reserved2, delay_ms, deliver_at_ms, id, ttl_ms,
         }
         spanlog_message_view {
-            topic, body, stored_body, tags, keys, unique_id, record, queue_offset, position,
-            prepared_position, born_ms, store_ms, queue, flag, sys_flag, reconsume_times,
+            struct_size, topic, body, stored_body, tags, keys, unique_id, record, queue_offset,
+            position, prepared_position, born_ms, store_ms, queue, flag, sys_flag, reconsume_times,
             body_status, reserved,
         }
-        spanlog_receipt { position, queue_offset, end, store_ms, is_duplicate, reserved }
+        spanlog_receipt {
+            struct_size, position, queue_offset, end, store_ms, is_duplicate, reserved,
+        }
         spanlog_read_options {
             struct_size, max_messages, max_bytes, verify, reserved, tags, r#where,
         }
         spanlog_batch_info { struct_size, count, next, min, max, status, reserved }
         spanlog_query_options { struct_size, from_ms, to_ms, max_messages, kind, reserved }
-        spanlog_bounds { min, max }
-        spanlog_watermarks { start, flushed, indexed, appended }
-        spanlog_progress { done, total }
+        spanlog_bounds { struct_size, min, max }
+        spanlog_watermarks { struct_size, start, flushed, indexed, appended }
+        spanlog_progress { struct_size, done, total }
         spanlog_cursor_options {
             struct_size, queues, queue_count, visibility_ms, max_pending, hold_age_ms, hold_bytes,
             from_end, max_attempts, by_priority, reserved, tags, r#where, ordered, keep_leases,
@@ -75,10 +78,14 @@ fn layouts() -> Vec<Layout> {
         spanlog_seek { struct_size, offset, time_ms, queue, kind }
         spanlog_lag { struct_size, messages, bytes, age_ms, has_age, reserved }
         spanlog_lease { cursor, delivery, offset, queue, reserved }
-        spanlog_delivered { message, lease, attempt, reserved }
-        spanlog_missed_range { from, to, queue, reserved }
-        spanlog_failure { text, path, offset, queue, status }
-        spanlog_record { body, position, end, number }
+        spanlog_delivered { struct_size, message, lease, attempt, reserved }
+        spanlog_missed_range { struct_size, from, to, queue, reserved }
+        spanlog_failure { struct_size, text, path, offset, queue, status }
+        spanlog_record { struct_size, body, position, end, number }
+        spanlog_reader_info {
+            struct_size, acknowledged, reading, records, unread_records, unread_bytes,
+        }
+        spanlog_name { text }
     }
 }
 
@@ -92,6 +99,13 @@ fn structures_have_no_padding() {
         }
         assert_eq!(size, end, "{name} has padding, or a field is missing in this test");
     }
+}
+
+#[test]
+fn all_structures_are_checked() {
+    let lines = include_str!("../../include/spanlog.h").lines();
+    let definitions = lines.filter(|line| line.contains("struct spanlog_") && line.ends_with('{'));
+    assert_eq!(layouts().len(), definitions.count());
 }
 
 /// Returns true if the C compiler confirms the layouts. Otherwise it prints the differences.

@@ -7,7 +7,6 @@
 use std::ffi::{c_char, c_void};
 use std::marker::PhantomData;
 use std::mem;
-use std::slice;
 
 use spanlog_core::Result;
 
@@ -125,27 +124,86 @@ impl<T> Clone for OutSized<'_, T> {
 
 impl<T> Copy for OutSized<'_, T> {}
 
-impl<T: Versioned> OutSized<'_, T> {
+impl<'a, T: Versioned> OutSized<'a, T> {
     /// Returns an error if the pointer is NULL or the caller has not set the size.
-    pub fn required(self) -> Result<Self> {
-        // SAFETY: C code passes NULL or a structure.
-        unsafe { size_of_given(self.0.cast_const()) }.map(|_| self)
-    }
-
-    /// Writes the fields that the caller's structure has. Sets fields to 0 that this release does
-    /// not have.
-    pub fn write(self, value: T) -> Result<()> {
+    #[inline]
+    pub fn required(self) -> Result<Place<'a, T>> {
         // SAFETY: C code passes NULL or a structure.
         let size = unsafe { size_of_given(self.0.cast_const()) }?;
+        Ok(Place { out: self, size })
+    }
+
+    /// Like [`OutSized::required`], but accepts NULL.
+    #[inline]
+    pub fn optional(self) -> Result<Place<'a, T>> {
+        if self.0.is_null() { Ok(Place { out: self, size: 0 }) } else { self.required() }
+    }
+}
+
+/// An [`OutSized`] that was checked, so that a call cannot fail after it has had its effect.
+#[derive(Clone, Copy)]
+pub struct Place<'a, T> {
+    out: OutSized<'a, T>,
+    /// The size of the caller's structure, or 0 for NULL.
+    size: usize,
+}
+
+impl<T: Versioned> Place<'_, T> {
+    /// Returns a later element of an array.
+    ///
+    /// # Safety
+    /// The array has more than `count` elements.
+    pub unsafe fn add(self, count: usize) -> Self {
+        // SAFETY: the caller guarantees the length, and all elements have the same size.
+        let element = unsafe { self.out.0.byte_add(count * self.size) };
+        Self { out: OutSized(element, PhantomData), ..self }
+    }
+
+    /// Writes the fields that the caller's structure has, and its size. Sets fields to 0 that this
+    /// release does not have.
+    #[inline]
+    pub fn write(self, value: T) {
+        if self.size == mem::size_of::<T>() {
+            // SAFETY: the pointer is aligned, not NULL, and the structure has all fields.
+            unsafe { self.out.0.write(value) };
+        } else if self.size > 0 {
+            self.write_converted(value);
+        }
+    }
+
+    #[cold]
+    fn write_converted(self, value: T) {
+        let to = self.out.0.cast::<u8>();
+        let known = self.size.min(mem::size_of::<T>());
         // SAFETY: the structure has the size that it states.
-        let to = unsafe { slice::from_raw_parts_mut(self.0.cast::<u8>(), size) };
-        // SAFETY: the structure has no padding, so all its bytes are initialized.
-        let from = unsafe { slice::from_raw_parts((&raw const value).cast(), mem::size_of::<T>()) };
-        let size_field = mem::size_of::<usize>();
-        let known = size.min(from.len());
-        to[size_field..known].copy_from_slice(&from[size_field..known]);
-        to[known..].fill(0);
-        Ok(())
+        unsafe { to.write_bytes(0, self.size) };
+        // SAFETY: both have at least `known` bytes and do not overlap.
+        unsafe { to.copy_from_nonoverlapping((&raw const value).cast(), known) };
+        // SAFETY: the structure is aligned and starts with its size.
+        unsafe { self.out.0.cast::<usize>().write(self.size) };
+    }
+}
+
+/// Structures that C code reads in the library's memory. It gets an array of their addresses,
+/// because the distance between the structures changes when they grow.
+pub struct Rows<T> {
+    addresses: Vec<*const T>,
+    _rows: Vec<T>,
+}
+
+// SAFETY: the addresses are those of the rows, which do not change.
+unsafe impl<T: Send> Send for Rows<T> {}
+// SAFETY: as for `Send`.
+unsafe impl<T: Sync> Sync for Rows<T> {}
+
+impl<T> Rows<T> {
+    pub fn new(rows: Vec<T>) -> Self {
+        Self { addresses: rows.iter().map(std::ptr::from_ref).collect(), _rows: rows }
+    }
+
+    /// Returns the array and its length.
+    pub fn array(&self) -> (*const *const T, usize) {
+        (self.addresses.as_ptr(), self.addresses.len())
     }
 }
 
@@ -177,7 +235,6 @@ mod tests {
     // SAFETY: the fields are three numbers of 8 bytes.
     unsafe impl Versioned for Report {
         const NAME: &'static str = "report";
-        const MIN_BYTES: usize = 16;
     }
 
     #[test]
@@ -185,7 +242,7 @@ mod tests {
         let ours = Report { struct_size: 24, old: 1, new: 2 };
         let written = |mut place: [u64; 5]| {
             let out = OutSized(place.as_mut_ptr().cast::<Report>(), PhantomData);
-            out.write(ours).map(|()| place)
+            out.required().map(|out| out.write(ours)).map(|()| place)
         };
         assert_eq!(written([16, 9, 9, 9, 9]).unwrap(), [16, 1, 9, 9, 9]);
         assert_eq!(written([24, 9, 9, 9, 9]).unwrap(), [24, 1, 2, 9, 9]);

@@ -9,7 +9,7 @@ use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::input::{In, Versioned, check_reserved, choice, versioned};
 use crate::options::{SWITCHES, count, number};
-use crate::output::Out;
+use crate::output::{Out, OutSized};
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
 
@@ -120,11 +120,15 @@ pub extern "C" fn spanlog_store_read(
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_bounds {
+    /// sizeof(spanlog_bounds).
+    pub struct_size: usize,
     /// Offset of the first message that still exists; equal to `max` if there is none.
     pub min: u64,
     /// One past the offset of the last message that can be read.
     pub max: u64,
 }
+
+versioned!(spanlog_bounds);
 
 /// Returns the first and the next offset of a queue. Returns SPANLOG_STATUS_END if the queue never
 /// had a message.
@@ -133,16 +137,20 @@ pub extern "C" fn spanlog_store_bounds(
     store: *mut spanlog_store,
     topic: In<'_, c_char>,
     queue: u32,
-    bounds: Out<'_, spanlog_bounds>,
+    bounds: OutSized<'_, spanlog_bounds>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        let out = bounds.required("bounds")?;
+        let out = bounds.required()?;
         let open = self::store(store)?;
         let Some(Bounds { min, max }) = open.store().bounds(topic.text("topic")?, queue)? else {
             return Ok(spanlog_status::End);
         };
-        out.write(spanlog_bounds { min: min.get(), max: max.get() });
+        out.write(spanlog_bounds {
+            struct_size: size_of::<spanlog_bounds>(),
+            min: min.get(),
+            max: max.get(),
+        });
         Ok(spanlog_status::Ok)
     })
 }

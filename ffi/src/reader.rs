@@ -8,8 +8,8 @@ use spanlog_core::{Position, QueueBatch, QueueReader, QueueRecord, Result};
 use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::handle::{Held, Table};
-use crate::input::In;
-use crate::output::{Out, spanlog_bytes};
+use crate::input::{In, versioned};
+use crate::output::{Out, OutSized, Rows, spanlog_bytes};
 use crate::panics::call_or;
 use crate::queue::{queue, spanlog_queue};
 use crate::status::spanlog_status;
@@ -43,6 +43,8 @@ fn reader(handle: *const spanlog_reader) -> Result<Held<'static, Box<QueueReader
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_record {
+    /// The size of this structure in the library.
+    pub struct_size: usize,
     /// The body.
     pub body: spanlog_bytes,
     /// Position of the start of the record, in bytes.
@@ -57,6 +59,7 @@ pub struct spanlog_record {
 impl From<QueueRecord<&[u8]>> for spanlog_record {
     fn from(record: QueueRecord<&[u8]>) -> Self {
         Self {
+            struct_size: size_of::<Self>(),
             body: spanlog_bytes::new(record.body),
             position: record.position.get(),
             end: record.end.get(),
@@ -67,7 +70,7 @@ impl From<QueueRecord<&[u8]>> for spanlog_record {
 
 /// The object of a records handle. The rows point into `_batch` or `_peeked`.
 struct Popped {
-    rows: Vec<spanlog_record>,
+    rows: Rows<spanlog_record>,
     _batch: QueueBatch,
     _peeked: Option<QueueRecord>,
 }
@@ -79,7 +82,7 @@ unsafe impl Sync for Popped {}
 
 impl From<QueueBatch> for Popped {
     fn from(batch: QueueBatch) -> Self {
-        let rows = batch.iter().map(spanlog_record::from).collect();
+        let rows = Rows::new(batch.iter().map(spanlog_record::from).collect());
         Self { rows, _batch: batch, _peeked: None }
     }
 }
@@ -88,7 +91,7 @@ impl From<QueueRecord> for Popped {
     fn from(record: QueueRecord) -> Self {
         let QueueRecord { position, end, number, ref body } = record;
         let row = QueueRecord { position, end, number, body: &body[..] }.into();
-        Self { rows: vec![row], _batch: QueueBatch::default(), _peeked: Some(record) }
+        Self { rows: Rows::new(vec![row]), _batch: QueueBatch::default(), _peeked: Some(record) }
     }
 }
 
@@ -130,7 +133,7 @@ pub extern "C" fn spanlog_queue_reader(
     })
 }
 
-/// Pops up to `max_records` records (0 for 256) with up to `max_bytes` bytes of body (0 for 1
+/// Pops up to `max_records` records (0 for 256) whose bodies have up to `max_bytes` bytes (0 for 1
 /// MiB), but at least one. If there is none, waits for one until `timeout_ms` elapses, and then
 /// returns SPANLOG_STATUS_TIMEOUT and NULL for the records. 0 checks without waiting, a negative
 /// number waits forever.
@@ -149,7 +152,7 @@ pub extern "C" fn spanlog_queue_reader(
 /// - SPANLOG_STATUS_IO: a disk operation failed.
 #[must_use]
 #[unsafe(no_mangle)]
-pub extern "C" fn spanlog_reader_pop(
+pub extern "C" fn spanlog_reader_pop_many(
     reader: *mut spanlog_reader,
     max_records: usize,
     max_bytes: u64,
@@ -172,17 +175,16 @@ pub extern "C" fn spanlog_reader_pop(
     })
 }
 
-/// Returns the popped records, in order, as an array that is valid until they are freed, and writes
-/// its length to `count`, which can be NULL. Returns NULL and 0 for NULL or freed records.
+/// Returns the popped records, in order, as an array of pointers, and writes its length to `count`,
+/// which can be NULL. They are valid until the records are freed. Returns NULL and 0 for NULL or
+/// freed records.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_records_all(
     records: *const spanlog_records,
     count: Out<'_, usize>,
-) -> *const spanlog_record {
-    let (data, len) = call_or((std::ptr::null(), 0), || {
-        let popped = RECORDS.get(records).ok()?;
-        Some((popped.rows.as_ptr(), popped.rows.len()))
-    });
+) -> *const *const spanlog_record {
+    let (data, len) =
+        call_or((std::ptr::null(), 0), || Some(RECORDS.get(records).ok()?.rows.array()));
     count.write(len);
     data
 }
@@ -196,7 +198,7 @@ pub extern "C" fn spanlog_records_free(records: *mut spanlog_records) {
 /// Returns the next record without popping it. Returns SPANLOG_STATUS_END and NULL for the records
 /// if there is none.
 ///
-/// Errors: as spanlog_reader_pop().
+/// Errors: as spanlog_reader_pop_many().
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_reader_peek(
     reader: *mut spanlog_reader,
@@ -240,19 +242,44 @@ pub extern "C" fn spanlog_reader_rewind(
     call(error, || self::reader(reader)?.rewind())
 }
 
-/// Returns the number of records that can still be popped, and their total size in bytes including
-/// headers. `records` and `bytes` can be NULL.
+/// The progress of a reader.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub struct spanlog_reader_info {
+    /// sizeof(spanlog_reader_info).
+    pub struct_size: usize,
+    /// Position before which all records are acknowledged.
+    pub acknowledged: u64,
+    /// Position of the next record to be popped.
+    pub reading: u64,
+    /// Number of records that the reader has not acknowledged.
+    pub records: u64,
+    /// Number of records that the reader has not popped.
+    pub unread_records: u64,
+    /// Number of bytes that the reader has not popped, including record headers.
+    pub unread_bytes: u64,
+}
+
+versioned!(spanlog_reader_info);
+
+/// Returns the progress of a reader.
 #[unsafe(no_mangle)]
-pub extern "C" fn spanlog_reader_backlog(
+pub extern "C" fn spanlog_reader_stat(
     reader: *const spanlog_reader,
-    records: Out<'_, u64>,
-    bytes: Out<'_, u64>,
+    info: OutSized<'_, spanlog_reader_info>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
+        let out = info.required()?;
         let found = self::reader(reader)?.stat()?;
-        records.write(found.unread_records);
-        bytes.write(found.unread_bytes);
+        out.write(spanlog_reader_info {
+            struct_size: size_of::<spanlog_reader_info>(),
+            acknowledged: found.acknowledged.get(),
+            reading: found.reading.get(),
+            records: found.records,
+            unread_records: found.unread_records,
+            unread_bytes: found.unread_bytes,
+        });
         Ok(())
     })
 }

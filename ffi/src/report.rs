@@ -9,8 +9,8 @@ use crate::cursor::{cursor, spanlog_cursor};
 use crate::error::{c_text, spanlog_error};
 use crate::guard::call;
 use crate::handle::Table;
-use crate::input::{In, invalid};
-use crate::output::Out;
+use crate::input::{In, invalid, versioned};
+use crate::output::{Out, OutSized};
 use crate::panics::call_or;
 use crate::queue::{queue, spanlog_queue};
 use crate::status::spanlog_status;
@@ -21,6 +21,8 @@ use crate::verify::{spanlog_verification, verification};
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_watermarks {
+    /// sizeof(spanlog_watermarks).
+    pub struct_size: usize,
     /// First position that retention has kept.
     pub start: u64,
     /// Everything before this position is durable.
@@ -31,20 +33,23 @@ pub struct spanlog_watermarks {
     pub appended: u64,
 }
 
+versioned!(spanlog_watermarks);
+
 /// Returns the current watermarks.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_store_watermarks(
     store: *mut spanlog_store,
-    watermarks: Out<'_, spanlog_watermarks>,
+    watermarks: OutSized<'_, spanlog_watermarks>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
-        let out = watermarks.required("watermarks")?;
+        let out = watermarks.required()?;
         let Watermarks { start, flushed, indexed, appended } =
             self::store(store)?.store().watermarks()?;
         let [start, flushed, indexed, appended] =
             [start, flushed, indexed, appended].map(|position| position.get());
-        out.write(spanlog_watermarks { start, flushed, indexed, appended });
+        let struct_size = size_of::<spanlog_watermarks>();
+        out.write(spanlog_watermarks { struct_size, start, flushed, indexed, appended });
         Ok(())
     })
 }
@@ -68,14 +73,15 @@ fn write_text(out: Out<'_, *mut spanlog_report>, text: impl AsRef<[u8]>) -> Resu
     Ok(())
 }
 
-/// Returns a report on a store. `name` selects it:
-/// - "inspection": the state of the store with its directories, segments and consume queues. This
+/// Returns a report on a store. `name` selects it, and is that of the method in other languages:
+/// - "inspect": the state of the store with its directories, segments and consume queues. This
 ///   measures the disks.
+/// - "disks", "segments", "queues": one of these parts.
 /// - "metrics": counters, flush times, lag and disk usage. It has the errors of "cursors".
 /// - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
 /// - "options": the values of the options in force, by name.
 /// - "recovery": what opening the store found and repaired.
-/// - "clean_plan": what a round of cleaning would do with each segment now, and why.
+/// - "plan_clean": what a round of cleaning would do with each segment now, and why.
 /// - "deleted_segments": the last 1000 segments that cleaning deleted.
 /// - "losses": the messages that were lost with their disks, or are offline.
 /// - "replication": the role of the store in its group, and the progress of its followers.
@@ -95,12 +101,15 @@ pub extern "C" fn spanlog_store_report(
         let open = self::store(store)?;
         let store = open.store();
         match name.text("name")? {
-            "inspection" => write(out, &store.inspect()?),
+            "inspect" => write(out, &store.inspect()?),
+            "disks" => write(out, &store.disks()?),
+            "segments" => write(out, &store.segments()?),
+            "queues" => write(out, &store.queues()?),
             "metrics" => write(out, &store.metrics()?),
             "metrics_text" => write_text(out, store.metrics()?.metrics_text()),
             "options" => write(out, &store.options().values()),
             "recovery" => write(out, store.recovery()),
-            "clean_plan" => write(out, &store.plan_clean(false)?),
+            "plan_clean" => write(out, &store.plan_clean(false)?),
             "deleted_segments" => write(out, &store.deleted_segments()?),
             "losses" => write(out, &store.losses()?),
             "replication" => write(out, &store.replication()?),
@@ -115,10 +124,10 @@ pub extern "C" fn spanlog_store_report(
 /// - "metrics_text": the same as OpenMetrics text for Prometheus, instead of JSON.
 /// - "options": the values of the options in force, by name.
 /// - "recovery": what opening the queue found and recovered.
-/// - "verification": reads and checks all records kept. This changes nothing, but can take long.
+/// - "verify": reads and checks all records kept. This changes nothing, but can take long.
 ///   Corrupt records are not an error.
 ///
-/// Errors: with "verification", SPANLOG_STATUS_FULL if records in use hold all mappings, and
+/// Errors: with "verify", SPANLOG_STATUS_FULL if records in use hold all mappings, and
 /// SPANLOG_STATUS_IO if a disk operation failed.
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_queue_report(
@@ -135,7 +144,7 @@ pub extern "C" fn spanlog_queue_report(
             "metrics_text" => write_text(out, queue.stat()?.metrics_text()),
             "options" => write(out, &queue.options().values()),
             "recovery" => write(out, queue.recovery()),
-            "verification" => write(out, &queue.verify()?),
+            "verify" => write(out, &queue.verify()?),
             name => Err(unknown(name)),
         }
     })

@@ -7,8 +7,8 @@ use spanlog_core::{Error, ErrorKind, Result, StateUpdate};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
-use crate::input::{In, check_reserved};
-use crate::output::{Out, spanlog_bytes};
+use crate::input::{In, Versioned, check_reserved, versioned};
+use crate::output::{Out, OutSized, spanlog_bytes};
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
 
@@ -16,6 +16,8 @@ use crate::store::{spanlog_store, store};
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_state_entry<'a> {
+    /// sizeof(spanlog_state_entry).
+    pub struct_size: usize,
     /// The key: 1 to 1024 bytes.
     pub key: In<'a, c_char>,
     /// The value: at most 8 MiB.
@@ -26,9 +28,11 @@ pub struct spanlog_state_entry<'a> {
     pub reserved: i32,
 }
 
+versioned!(spanlog_state_entry<'_>);
+
 impl<'a> spanlog_state_entry<'a> {
     fn get(self) -> Result<(&'a str, Option<&'a [u8]>)> {
-        check_reserved("spanlog_state_entry", self.reserved)?;
+        check_reserved(Self::NAME, self.reserved)?;
         // SAFETY: C code passes valid bytes.
         let value = (self.is_absent == 0).then(|| unsafe { self.value.get("value") });
         Ok((self.key.text("key")?, value.transpose()?))
@@ -66,13 +70,13 @@ pub extern "C" fn spanlog_store_update_state(
         let ttl = (ttl_ms > 0).then(|| Duration::from_millis(ttl_ms));
         let mut update = StateUpdate::new().ttl(ttl).durable(durable != 0);
         // SAFETY: `change_count` is the length of the array.
-        for change in unsafe { changes.array(change_count, "changes") }? {
-            let (key, value) = change.get()?;
+        for change in unsafe { changes.elements(change_count) }? {
+            let (key, value) = change?.get()?;
             update = update.set(key, value);
         }
         // SAFETY: `expected_count` is the length of the array.
-        for entry in unsafe { expected.array(expected_count, "expected") }? {
-            let (key, value) = entry.get()?;
+        for entry in unsafe { expected.elements(expected_count) }? {
+            let (key, value) = entry?.get()?;
             update = update.expect(key, value);
         }
         open.change(|store| store.update_state(&update)).map(|result| applied.write(result))
@@ -135,7 +139,7 @@ pub extern "C" fn spanlog_store_state(
 /// Writes up to `max_entries` to `entries`, and their number to `count`. They point into `buffer`,
 /// which has `capacity` bytes: entries that do not fit are left for the next call. Pass NULL as
 /// `after` at first, and then the last key, until the call returns SPANLOG_STATUS_END. That key can
-/// still be in `buffer`.
+/// still be in `buffer`. Only the first element of `entries` has to be initialized.
 ///
 /// Errors:
 /// - SPANLOG_STATUS_TOO_LARGE: the buffer is too short for the first entry.
@@ -145,7 +149,7 @@ pub extern "C" fn spanlog_store_scan_state(
     store: *mut spanlog_store,
     prefix: In<'_, c_char>,
     after: In<'_, c_char>,
-    entries: Out<'_, spanlog_state_entry<'_>>,
+    entries: OutSized<'_, spanlog_state_entry<'_>>,
     max_entries: usize,
     buffer: Out<'_, c_void>,
     capacity: usize,
@@ -175,8 +179,15 @@ pub extern "C" fn spanlog_store_scan_state(
             // SAFETY: the key was written there, with its NUL.
             let key = unsafe { In::new(key) };
             // SAFETY: `entries` has `max_entries` elements.
-            let element = unsafe { entries.required("entries")?.add(index) };
-            element.write(spanlog_state_entry { key, value, is_absent: 0, reserved: 0 });
+            let element = unsafe { entries.required()?.add(index) };
+            let struct_size = size_of::<spanlog_state_entry<'_>>();
+            element.write(spanlog_state_entry {
+                struct_size,
+                key,
+                value,
+                is_absent: 0,
+                reserved: 0,
+            });
             used += bytes.len();
             count.write(index + 1);
         }

@@ -8,8 +8,8 @@ use spanlog_core::{Options, PerProcess, Result, Verification};
 use crate::error::spanlog_error;
 use crate::guard::call;
 use crate::handle::Table;
-use crate::input::In;
-use crate::output::Out;
+use crate::input::{In, versioned};
+use crate::output::{Out, OutSized};
 use crate::panics::call_or;
 use crate::status::spanlog_status;
 use crate::store::{spanlog_store, store};
@@ -88,11 +88,15 @@ pub extern "C" fn spanlog_store_verify(
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_progress {
+    /// sizeof(spanlog_progress).
+    pub struct_size: usize,
     /// The amount of work done: bytes of the log, queues and other files.
     pub done: u64,
     /// The total amount, as far as it is known.
     pub total: u64,
 }
+
+versioned!(spanlog_progress);
 
 /// Does the next part of the work and writes the progress to `progress`, which can be NULL. Returns
 /// SPANLOG_STATUS_END once everything is done. Damage is not an error: see
@@ -104,13 +108,15 @@ pub struct spanlog_progress {
 #[unsafe(no_mangle)]
 pub extern "C" fn spanlog_verification_step(
     verification: *const spanlog_verification,
-    progress: Out<'_, spanlog_progress>,
+    progress: OutSized<'_, spanlog_progress>,
     error: Out<'_, *mut spanlog_error>,
 ) -> spanlog_status {
     call(error, || {
+        let out = progress.optional()?;
         let held = VERIFICATIONS.get(verification)?;
         let Some(now) = lock(held.get()?).step()? else { return Ok(spanlog_status::End) };
-        progress.write(spanlog_progress { done: now.done, total: now.total });
+        let struct_size = size_of::<spanlog_progress>();
+        out.write(spanlog_progress { struct_size, done: now.done, total: now.total });
         Ok(spanlog_status::Ok)
     })
 }

@@ -8,15 +8,16 @@ use spanlog_core::{MessageView, Result};
 
 use crate::error::spanlog_error;
 use crate::guard::call;
-use crate::input::{In, invalid};
+use crate::input::{In, invalid, versioned};
 use crate::output::{Out, spanlog_bytes};
 use crate::status::spanlog_status;
 
-/// A message that was read. Its bytes belong to the batch or delivery, or are in the caller's
-/// buffer.
+/// A message that was read. It belongs to a batch or a delivery, as do its bytes.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct spanlog_message_view {
+    /// The size of this structure in the library.
+    pub struct_size: usize,
     /// The topic.
     pub topic: spanlog_bytes,
     /// The body, decompressed if the producer compressed it. If that fails, `data` is NULL and
@@ -61,6 +62,8 @@ pub struct spanlog_message_view {
     pub reserved: i32,
 }
 
+versioned!(spanlog_message_view);
+
 // SAFETY: a view contains numbers and the addresses of bytes that do not change. Its owner keeps
 // the bytes in memory.
 unsafe impl Send for spanlog_message_view {}
@@ -79,6 +82,7 @@ impl spanlog_message_view {
             value.map_or(spanlog_bytes::NONE, |value| spanlog_bytes::new(value.as_bytes()))
         });
         Self {
+            struct_size: size_of::<Self>(),
             topic: spanlog_bytes::new(view.topic().as_bytes()),
             body: body.map_or(spanlog_bytes::NONE, spanlog_bytes::new),
             stored_body: spanlog_bytes::new(view.stored_body()),
@@ -131,12 +135,8 @@ impl Bodies {
 
 /// Parses the record of a message that C code passes back.
 fn parse(message: In<'_, spanlog_message_view>) -> Result<MessageView<'_>> {
-    if message.is_null() {
-        return Err(invalid("message is NULL"));
-    }
-    // SAFETY: C code passes one message.
-    let message = unsafe { message.array(1, "message") }?[0];
-    // SAFETY: C code keeps the batch or buffer that contains the record.
+    let message = message.read()?;
+    // SAFETY: C code keeps the batch or delivery that contains the record.
     let record = unsafe { message.record.get("record") }?;
     MessageView::parse(record).map_err(|damage| invalid(format!("invalid record: {damage}")))
 }

@@ -19,9 +19,9 @@ int main(int argc, char **argv) {
     for (size_t count = 1; count > 0;) {
         spanlog_batch *batch = NULL;
         if (spanlog_store_read(store, argv[2], 0, next, NULL, &batch, &error) < 0) return fail(error);
-        const spanlog_message_view *message = spanlog_batch_messages(batch, &count);
-        for (size_t at = 0; at < count; at++, message++) {
-            fwrite(message->body.data, 1, message->body.len, stdout);
+        const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
+        for (size_t at = 0; at < count; at++) {
+            fwrite(messages[at]->body.data, 1, messages[at]->body.len, stdout);
             putchar('\n');
         }
         spanlog_batch_info info = SPANLOG_BATCH_INFO_INIT;

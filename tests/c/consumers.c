@@ -113,22 +113,22 @@ static spanlog_status poll_cursor(spanlog_cursor *cursor, const cJSON *step, cJS
         cursor, &options, (int64_t)number(step, "timeout_ms", 0), &delivery, error);
     size_t count = 0;
     cJSON *list = cJSON_AddArrayToObject(result, "messages");
-    const spanlog_delivered *messages = spanlog_delivery_messages(delivery, &count);
+    const spanlog_delivered *const *messages = spanlog_delivery_messages(delivery, &count);
     for (size_t at = 0; at < count; at++) {
         cJSON *row = cJSON_CreateObject();
-        put_message(row, &messages[at].message);
-        put_number(row, "attempt", messages[at].attempt);
+        put_message(row, messages[at]->message);
+        put_number(row, "attempt", messages[at]->attempt);
         CHECK(delivered_count < MAX_DELIVERED);
-        delivered[delivered_count++] = messages[at];
+        delivered[delivered_count++] = *messages[at];
         cJSON_AddItemToArray(list, row);
     }
     list = cJSON_AddArrayToObject(result, "missed");
-    const spanlog_missed_range *gone = spanlog_delivery_missed(delivery, &count);
+    const spanlog_missed_range *const *gone = spanlog_delivery_missed(delivery, &count);
     for (size_t at = 0; at < count; at++) {
         cJSON *row = cJSON_CreateObject();
-        put_number(row, "queue", gone[at].queue);
-        put_number(row, "from", gone[at].from);
-        put_number(row, "to", gone[at].to);
+        put_number(row, "queue", gone[at]->queue);
+        put_number(row, "from", gone[at]->from);
+        put_number(row, "to", gone[at]->to);
         cJSON_AddItemToArray(list, row);
     }
     (void)spanlog_delivery_failures(delivery, &count);
@@ -215,13 +215,13 @@ static spanlog_status push(spanlog_queue *queue, const cJSON *step, cJSON *resul
 static void put_records(cJSON *result, spanlog_records *records) {
     size_t count = 0;
     cJSON *list = cJSON_AddArrayToObject(result, "records");
-    const spanlog_record *rows = spanlog_records_all(records, &count);
+    const spanlog_record *const *rows = spanlog_records_all(records, &count);
     for (size_t at = 0; at < count; at++) {
         cJSON *row = cJSON_CreateObject();
-        cJSON_AddItemToObject(row, "body", hex_of(rows[at].body));
-        put_number(row, "number", rows[at].number);
-        put_number(row, "position", rows[at].position);
-        put_number(row, "end", rows[at].end);
+        cJSON_AddItemToObject(row, "body", hex_of(rows[at]->body));
+        put_number(row, "number", rows[at]->number);
+        put_number(row, "position", rows[at]->position);
+        put_number(row, "end", rows[at]->end);
         cJSON_AddItemToArray(list, row);
     }
     spanlog_records_free(records);
@@ -242,8 +242,8 @@ static spanlog_status on_reader(const char *op, spanlog_queue *queue, const cJSO
     spanlog_status status = spanlog_queue_reader(queue, text(step, "reader"), &reader, error);
     if (status < 0) return status;
     if (IS("queue_pop")) {
-        status = spanlog_reader_pop(reader, number(step, "max_messages", 0),
-                                    number(step, "max_bytes", 0), timeout_ms, &records, error);
+        status = spanlog_reader_pop_many(reader, number(step, "max_messages", 0),
+                                         number(step, "max_bytes", 0), timeout_ms, &records, error);
         put_records(result, records);
     } else if (IS("queue_peek")) {
         status = spanlog_reader_peek(reader, &records, error);
@@ -254,10 +254,11 @@ static spanlog_status on_reader(const char *op, spanlog_queue *queue, const cJSO
         status = spanlog_reader_rewind(reader, error);
     } else if (IS("queue_wait")) {
         /* There is no function that only waits: pops a record and rewinds. */
-        uint64_t ready = 0;
-        status = spanlog_reader_backlog(reader, &ready, NULL, error);
+        spanlog_reader_info info = SPANLOG_READER_INFO_INIT;
+        status = spanlog_reader_stat(reader, &info, error);
+        uint64_t ready = info.unread_records;
         if (status >= 0 && ready == 0) {
-            status = spanlog_reader_pop(reader, 1, 0, timeout_ms, &records, error);
+            status = spanlog_reader_pop_many(reader, 1, 0, timeout_ms, &records, error);
             ready = records != NULL;
             spanlog_records_free(records);
             if (ready) status = spanlog_reader_rewind(reader, error);

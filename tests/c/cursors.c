@@ -41,14 +41,14 @@ static const char *polled(spanlog_cursor *cursor, int64_t timeout_ms) {
     spanlog_delivery *delivery = NULL;
     size_t count = 0, len = 0;
     CHECK_OK(spanlog_cursor_poll(cursor, NULL, timeout_ms, &delivery, &error), error);
-    const spanlog_delivered *messages = spanlog_delivery_messages(delivery, &count);
+    const spanlog_delivered *const *messages = spanlog_delivery_messages(delivery, &count);
     text[0] = '\0';
     for (size_t at = 0; at < count; at++) {
-        spanlog_lease lease = messages[at].lease;
+        spanlog_lease lease = messages[at]->lease;
         if (lease.queue < 4 && lease.offset < 10) leases[lease.queue][lease.offset] = lease;
-        spanlog_bytes body = messages[at].message.body;
+        spanlog_bytes body = messages[at]->message->body;
         len += (size_t)snprintf(text + len, sizeof(text) - len, "%.*s%u ", (int)body.len, body.data,
-                                messages[at].attempt);
+                                messages[at]->attempt);
     }
     CHECK(spanlog_delivery_failures(delivery, &count) == NULL || count == 0);
     spanlog_delivery_free(delivery);
@@ -78,7 +78,7 @@ static void unacknowledged_messages_are_redelivered(void) {
     CHECK_OK(spanlog_cursor_ack(cursor, &leases[0][1], &error), error);
     CHECK(lag(cursor) == 2);
     int64_t due_ms = 0;
-    CHECK(spanlog_cursor_next_due(cursor, &due_ms, NULL) == SPANLOG_STATUS_OK && due_ms > 1);
+    CHECK(spanlog_cursor_next_due_ms(cursor, &due_ms, NULL) == SPANLOG_STATUS_OK && due_ms > 1);
     char again[32];
     snprintf(again, sizeof(again), "%s", polled(cursor, -1));
     CHECK(strcmp(again, "tea2 ") == 0 || strcmp(again, "tea2 sugar2 ") == 0 ||
@@ -86,7 +86,7 @@ static void unacknowledged_messages_are_redelivered(void) {
     CHECK_OK(spanlog_cursor_ack_up_to(cursor, 0, 2, &error), error);
     CHECK_OK(spanlog_cursor_ack(cursor, &leases[3][0], &error), error);
     CHECK(lag(cursor) == 0);
-    CHECK(spanlog_cursor_next_due(cursor, &due_ms, NULL) == SPANLOG_STATUS_END);
+    CHECK(spanlog_cursor_next_due_ms(cursor, &due_ms, NULL) == SPANLOG_STATUS_END);
     CHECK(spanlog_cursor_ack(cursor, &leases[0][9], &error) == SPANLOG_STATUS_INVALID);
     spanlog_error_free(error);
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
@@ -138,8 +138,8 @@ static void filters_are_set_when_a_cursor_is_opened(void) {
     CHECK(spanlog_cursor_poll(cursor, &filter, 0, &delivery, NULL) == SPANLOG_STATUS_INVALID);
     CHECK_OK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, &error), error);
     size_t count = 0;
-    const spanlog_delivered *messages = spanlog_delivery_messages(delivery, &count);
-    CHECK(count == 1 && messages[0].message.queue_offset == 2);
+    const spanlog_delivered *const *messages = spanlog_delivery_messages(delivery, &count);
+    CHECK(count == 1 && messages[0]->message->queue_offset == 2);
     spanlog_delivery_free(delivery);
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
     CHECK_OK(spanlog_store_close(store, &error), error);
@@ -237,8 +237,8 @@ static void delivery_outlives_its_store(void) {
     CHECK_OK(spanlog_store_close(store, &error), error);
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
     size_t count = 0;
-    const spanlog_delivered *messages = spanlog_delivery_messages(delivery, &count);
-    CHECK(count == 1 && memcmp(messages[0].message.body.data, "tea", 3) == 0);
+    const spanlog_delivered *const *messages = spanlog_delivery_messages(delivery, &count);
+    CHECK(count == 1 && memcmp(messages[0]->message->body.data, "tea", 3) == 0);
     CHECK(spanlog_delivery_missed(delivery, &count) != NULL && count == 0);
     spanlog_delivery_free(delivery);
     CHECK(spanlog_delivery_messages(delivery, &count) == NULL && count == 0);
@@ -262,16 +262,16 @@ static void deleted_messages_are_reported_once(void) {
     for (int at = 0; at < 12; at++) {
         CHECK_OK(spanlog_store_run(store, SPANLOG_TASK_CLEAN, NULL, &error), error);
     }
-    spanlog_bounds bounds;
+    spanlog_bounds bounds = SPANLOG_BOUNDS_INIT;
     CHECK_OK(spanlog_store_bounds(store, "orders", 0, &bounds, &error), error);
     CHECK(bounds.min > 0);
     spanlog_delivery *delivery = NULL;
     CHECK_OK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, &error), error);
     size_t count = 0;
-    const spanlog_missed_range *missed = spanlog_delivery_missed(delivery, &count);
+    const spanlog_missed_range *missed = spanlog_delivery_missed(delivery, &count)[0];
     CHECK(count == 1 && missed->queue == 0 && missed->from == 0 && missed->to == bounds.min);
-    const spanlog_delivered *messages = spanlog_delivery_messages(delivery, &count);
-    CHECK(count == bounds.max - bounds.min && messages[0].message.queue_offset == bounds.min);
+    const spanlog_delivered *const *messages = spanlog_delivery_messages(delivery, &count);
+    CHECK(count == bounds.max - bounds.min && messages[0]->message->queue_offset == bounds.min);
     spanlog_delivery_free(delivery);
     CHECK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, NULL) == SPANLOG_STATUS_TIMEOUT);
     CHECK(delivery == NULL);

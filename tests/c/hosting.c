@@ -15,7 +15,9 @@ static spanlog_status set_state(spanlog_store *store, const cJSON *step, spanlog
 
 /* Converts the `key` of an object, and its body with the given name. The caller frees the body. */
 static spanlog_state_entry entry_of(const cJSON *given, const char *name) {
-    spanlog_state_entry entry = {text(given, "key"), {NULL, 0}, field(given, name) == NULL, 0};
+    spanlog_state_entry entry = SPANLOG_STATE_ENTRY_INIT;
+    entry.key = text(given, "key");
+    entry.is_absent = field(given, name) == NULL;
     if (!entry.is_absent) entry.value.data = bytes_of_body(field(given, name), &entry.value.len);
     return entry;
 }
@@ -46,7 +48,7 @@ static spanlog_status update_state(spanlog_store *store, const cJSON *step, cJSO
 
 static spanlog_status scan_state(spanlog_store *store, const cJSON *step, cJSON *result,
                                  spanlog_error **error) {
-    spanlog_state_entry entries[8];
+    spanlog_state_entry entries[8] = {SPANLOG_STATE_ENTRY_INIT};
     char buffer[256];
     size_t found = 0;
     spanlog_status status = spanlog_store_scan_state(

@@ -42,14 +42,14 @@ static const char *popped(spanlog_reader *reader, size_t most, uint64_t *end) {
     static char text[1024];
     spanlog_records *records = NULL;
     size_t count = 0, len = 0;
-    CHECK_OK(spanlog_reader_pop(reader, most, 0, 0, &records, &error), error);
-    const spanlog_record *rows = spanlog_records_all(records, &count);
+    CHECK_OK(spanlog_reader_pop_many(reader, most, 0, 0, &records, &error), error);
+    const spanlog_record *const *rows = spanlog_records_all(records, &count);
     text[0] = '\0';
     for (size_t at = 0; at < count; at++) {
-        len += (size_t)snprintf(text + len, sizeof(text) - len, "%.*s ", (int)rows[at].body.len,
-                                rows[at].body.data);
+        len += (size_t)snprintf(text + len, sizeof(text) - len, "%.*s ", (int)rows[at]->body.len,
+                                rows[at]->body.data);
     }
-    if (count > 0 && end != NULL) *end = rows[count - 1].end;
+    if (count > 0 && end != NULL) *end = rows[count - 1]->end;
     spanlog_records_free(records);
     return text;
 }
@@ -77,13 +77,14 @@ static void acknowledged_records_are_not_redelivered(void) {
     spanlog_records *records = NULL;
     CHECK(spanlog_reader_peek(reader, &records, NULL) == SPANLOG_STATUS_OK);
     size_t count = 0;
-    const spanlog_record *next = spanlog_records_all(records, &count);
+    const spanlog_record *next = spanlog_records_all(records, &count)[0];
     CHECK(count == 1 && next->number == 1 && next->position >= end && next->body.len == 4);
     spanlog_records_free(records);
     CHECK(spanlog_records_all(records, &count) == NULL && count == 0);
-    uint64_t waiting = 0, bytes = 0;
-    CHECK_OK(spanlog_reader_backlog(reader, &waiting, &bytes, &error), error);
-    CHECK(waiting == 3 && bytes > 9);
+    spanlog_reader_info info = SPANLOG_READER_INFO_INIT;
+    CHECK_OK(spanlog_reader_stat(reader, &info, &error), error);
+    CHECK(info.unread_records == 3 && info.unread_bytes > 9 && info.records == 3);
+    CHECK(info.acknowledged == end && info.reading == end);
     CHECK_OK(spanlog_queue_flush(queue, &error), error);
     CHECK_OK(spanlog_queue_close(queue, &error), error);
     CHECK(spanlog_reader_rewind(reader, NULL) == SPANLOG_STATUS_CLOSED);
@@ -153,13 +154,13 @@ static void on_full_selects_the_behavior_of_a_full_queue(void) {
     uint64_t dropped = number(queue, "dropped"), kept = number(queue, "records");
     CHECK(dropped > 0 && dropped + kept == number(queue, "pushed"));
     spanlog_records *records = NULL;
-    CHECK(spanlog_reader_pop(reader, 0, 0, 0, &records, &error) == SPANLOG_STATUS_GONE);
+    CHECK(spanlog_reader_pop_many(reader, 0, 0, 0, &records, &error) == SPANLOG_STATUS_GONE);
     uint64_t from = 1, to = 0;
     CHECK(spanlog_error_range(error, &from, &to) && from == 0 && to == number(queue, "start"));
     spanlog_error_free(error);
-    CHECK_OK(spanlog_reader_pop(reader, 1000, 0, 0, &records, &error), error);
+    CHECK_OK(spanlog_reader_pop_many(reader, 1000, 0, 0, &records, &error), error);
     size_t count = 0;
-    CHECK(spanlog_records_all(records, &count)->number == dropped);
+    CHECK(spanlog_records_all(records, &count)[0]->number == dropped);
     CHECK(count == kept);
     spanlog_records_free(records);
     spanlog_reader_free(reader);
@@ -173,7 +174,7 @@ static void corrupt_records_are_reported_and_skipped(void) {
     push(queue, "tea");
     push(queue, "milk");
     spanlog_report *report = NULL;
-    CHECK_OK(spanlog_queue_report(queue, "verification", &report, &error), error);
+    CHECK_OK(spanlog_queue_report(queue, "verify", &report, &error), error);
     CHECK(contains(report, "{\"is_sound\":true,\"was_closed\":false,\"records\":2,"));
     spanlog_reader *reader = reader_of(queue, NULL);
     uint64_t from = 0, to = 0;
@@ -186,9 +187,9 @@ static void corrupt_records_are_reported_and_skipped(void) {
              "printf T | dd of=\"$file\" bs=1 seek=$at conv=notrunc 2>/dev/null",
              in_folder("damage"));
     CHECK(system(command) == 0);
-    CHECK_OK(spanlog_queue_report(queue, "verification", &report, &error), error);
+    CHECK_OK(spanlog_queue_report(queue, "verify", &report, &error), error);
     spanlog_records *records = NULL;
-    CHECK(spanlog_reader_pop(reader, 0, 0, 0, &records, NULL) == SPANLOG_STATUS_CORRUPT);
+    CHECK(spanlog_reader_pop_many(reader, 0, 0, 0, &records, NULL) == SPANLOG_STATUS_CORRUPT);
     CHECK(spanlog_reader_skip_damaged(reader, &from, &to, NULL) == SPANLOG_STATUS_OK);
     char range[64];
     snprintf(range, sizeof(range), "\"range\":{\"start\":%d,\"end\":%d},\"text\"", (int)from,
@@ -201,7 +202,7 @@ static void corrupt_records_are_reported_and_skipped(void) {
 
 static void *pop_forever(void *reader) {
     spanlog_records *records = NULL;
-    spanlog_status status = spanlog_reader_pop(reader, 0, 0, -1, &records, NULL);
+    spanlog_status status = spanlog_reader_pop_many(reader, 0, 0, -1, &records, NULL);
     spanlog_records_free(records);
     return (void *)(intptr_t)status;
 }
@@ -213,7 +214,7 @@ static void waiting_pop_wakes(void) {
     CHECK_OK(spanlog_reader_event_fd(reader, &ready.fd, &error), error);
     CHECK(poll(&ready, 1, 0) == 0);
     spanlog_records *none = NULL;
-    CHECK(spanlog_reader_pop(reader, 0, 0, 0, &none, NULL) == SPANLOG_STATUS_TIMEOUT);
+    CHECK(spanlog_reader_pop_many(reader, 0, 0, 0, &none, NULL) == SPANLOG_STATUS_TIMEOUT);
     pthread_t thread;
     void *status = NULL;
     CHECK(pthread_create(&thread, NULL, pop_forever, reader) == 0);
@@ -237,11 +238,11 @@ static void records_outlive_their_queue(void) {
     spanlog_reader *reader = reader_of(queue, NULL);
     push(queue, "tea");
     spanlog_records *records = NULL;
-    CHECK_OK(spanlog_reader_pop(reader, 0, 0, 0, &records, &error), error);
+    CHECK_OK(spanlog_reader_pop_many(reader, 0, 0, 0, &records, &error), error);
     spanlog_reader_free(reader);
     CHECK_OK(spanlog_queue_close(queue, &error), error);
     size_t count = 0;
-    const spanlog_record *rows = spanlog_records_all(records, &count);
+    const spanlog_record *rows = spanlog_records_all(records, &count)[0];
     CHECK(count == 1 && memcmp(rows->body.data, "tea", 3) == 0);
     spanlog_records_free(records);
 }

@@ -81,7 +81,7 @@ void put_batch(cJSON *object, const spanlog_batch *batch, const spanlog_batch_in
                                            "too_small", "at_end", "too_large", "removed",
                                            "no_match"};
     size_t count = 0;
-    const spanlog_message_view *messages = spanlog_batch_messages(batch, &count);
+    const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
     CHECK(count == info->count);
     cJSON_AddStringToObject(object, "status", statuses[info->status]);
     put_number(object, "next", info->next);
@@ -90,7 +90,7 @@ void put_batch(cJSON *object, const spanlog_batch *batch, const spanlog_batch_in
     cJSON *list = cJSON_AddArrayToObject(object, "messages");
     for (size_t at = 0; at < count; at++) {
         cJSON *message = cJSON_CreateObject();
-        put_message(message, &messages[at]);
+        put_message(message, messages[at]);
         cJSON_AddItemToArray(list, message);
     }
 }
@@ -173,7 +173,7 @@ void put_named_report(cJSON *result, const char *name, spanlog_report *report) {
 }
 
 static spanlog_status watermarks(spanlog_store *store, cJSON *result, spanlog_error **error) {
-    spanlog_watermarks found;
+    spanlog_watermarks found = SPANLOG_WATERMARKS_INIT;
     spanlog_status status = spanlog_store_watermarks(store, &found, error);
     if (status < 0) return status;
     put_number(result, "start", found.start);
@@ -184,18 +184,11 @@ static spanlog_status watermarks(spanlog_store *store, cJSON *result, spanlog_er
 }
 
 spanlog_status report(spanlog_store *store, const char *op, cJSON *result, spanlog_error **error) {
-    static const char *const names[][2] = {
-        {"metrics", "metrics"},     {"replication", "replication"},
-        {"queues", "inspection"},   {"segments", "inspection"},   {"disks", "inspection"},
-        {"recovery", "recovery"},   {"plan_clean", "clean_plan"}, {"cursors", "cursors"},
-        {"losses", "losses"}};
     if (strcmp(op, "watermarks") == 0) return watermarks(store, result, error);
-    for (size_t at = 0; at < sizeof(names) / sizeof(*names); at++) {
-        if (strcmp(op, names[at][0]) != 0) continue;
-        spanlog_report *found = NULL;
-        spanlog_status status = spanlog_store_report(store, names[at][1], &found, error);
-        if (status >= 0) put_named_report(result, op, found);
-        return status;
-    }
-    FAIL("unknown operation: %s", op);
+    spanlog_report *found = NULL;
+    spanlog_status status = spanlog_store_report(store, op, &found, error);
+    if (status == SPANLOG_STATUS_INVALID) FAIL("unknown operation: %s", op);
+    const char *name = strcmp(op, "disks") == 0 ? "directories" : op;
+    if (status >= 0) put_named_report(result, name, found);
+    return status;
 }

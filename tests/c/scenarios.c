@@ -74,7 +74,7 @@ static spanlog_status append(spanlog_store *store, const char *op, const cJSON *
         const cJSON *given = many ? cJSON_GetArrayItem(many, (int)at) : field(step, "message");
         messages[at] = draft_message(given, &drafts[at]);
     }
-    spanlog_receipt receipt;
+    spanlog_receipt receipt = SPANLOG_RECEIPT_INIT;
     spanlog_status status;
     if (strcmp(op, "append") == 0) {
         status = spanlog_store_append(store, messages, &receipt, error);
@@ -159,7 +159,7 @@ static spanlog_status get(spanlog_store *store, const cJSON *step, cJSON *result
     spanlog_batch *batch = NULL;
     spanlog_status status = spanlog_store_get(store, number(step, "position", 0), &batch, error);
     if (status < 0) return status;
-    put_message(result, spanlog_batch_messages(batch, NULL));
+    put_message(result, spanlog_batch_messages(batch, NULL)[0]);
     spanlog_batch_free(batch);
     return status;
 }
@@ -177,7 +177,7 @@ static spanlog_status run(spanlog_store *store, const cJSON *step, spanlog_error
 
 static spanlog_status bounds(spanlog_store *store, const cJSON *step, cJSON *result,
                              spanlog_error **error) {
-    spanlog_bounds found;
+    spanlog_bounds found = SPANLOG_BOUNDS_INIT;
     spanlog_status status = spanlog_store_bounds(store, text(step, "topic"),
                                                  (uint32_t)number(step, "queue", 0), &found, error);
     if (status == SPANLOG_STATUS_END) cJSON_AddTrueToObject(result, "none");

@@ -7,7 +7,7 @@
 /* Returns the queue offset of a new message. */
 static uint64_t append(spanlog_store *store) {
     spanlog_message message = SPANLOG_MESSAGE_INIT;
-    spanlog_receipt receipt;
+    spanlog_receipt receipt = SPANLOG_RECEIPT_INIT;
     spanlog_error *error = NULL;
     message.topic = "orders";
     CHECK_OK(spanlog_store_append(store, &message, &receipt, &error), error);

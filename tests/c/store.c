@@ -53,14 +53,14 @@ static void all_message_fields_are_read_back(void) {
     message.born_ms = 1700000000123;
     message.born_host = "[2001:db8::1]:77";
     message.reconsume_times = 2;
-    spanlog_receipt receipt;
+    spanlog_receipt receipt = SPANLOG_RECEIPT_INIT;
     spanlog_error *error = NULL;
     CHECK_OK(spanlog_store_append_durable(store, &message, &receipt, &error), error);
     CHECK(receipt.queue_offset == 0 && receipt.end > receipt.position);
     spanlog_batch *batch = NULL;
     CHECK(spanlog_store_read(store, "orders", 3, 0, NULL, &batch, NULL) == SPANLOG_STATUS_OK);
     size_t count = 0;
-    const spanlog_message_view *found = spanlog_batch_messages(batch, &count);
+    const spanlog_message_view *found = spanlog_batch_messages(batch, &count)[0];
     CHECK(count == 1 && found->queue == 3 && found->flag == -5 && found->reconsume_times == 2);
     CHECK(found->body.len == 11 && memcmp(found->body.data, "two\0teapots", 11) == 0);
     CHECK(is(found->topic, "orders") && is(found->tags, "kitchen") && is(found->keys, "k1 k2"));
@@ -85,7 +85,7 @@ static void batch_outlives_its_store(void) {
     CHECK_OK(spanlog_store_read(store, "orders", 0, 0, NULL, &batch, &error), error);
     CHECK_OK(spanlog_store_close(store, &error), error);
     size_t count = 0;
-    CHECK(is(spanlog_batch_messages(batch, &count)->body, "still here") && count == 1);
+    CHECK(is(spanlog_batch_messages(batch, &count)[0]->body, "still here") && count == 1);
     spanlog_batch_free(batch);
     spanlog_batch_free(batch);
     CHECK(spanlog_batch_messages(batch, &count) == NULL && count == 0);
@@ -135,17 +135,17 @@ static void decompressed_bodies_of_a_batch_are_limited(void) {
     CHECK_OK(spanlog_store_cursor(store, "orders", "billing", NULL, &cursor, &error), error);
     CHECK_OK(spanlog_cursor_poll(cursor, NULL, 0, &delivery, &error), error);
     size_t count = 0;
-    const spanlog_delivered *delivered = spanlog_delivery_messages(delivery, &count);
-    CHECK(count == 2 && is_x(&delivered[0].message, (size_t)MOST_BLOCKS * BLOCK));
-    CHECK(delivered[1].message.body_status == SPANLOG_STATUS_TOO_LARGE);
-    CHECK(delivered[1].message.body.data == NULL && delivered[1].message.stored_body.len == 10);
-    uint64_t position = delivered[1].message.position;
+    const spanlog_delivered *const *delivered = spanlog_delivery_messages(delivery, &count);
+    CHECK(count == 2 && is_x(delivered[0]->message, (size_t)MOST_BLOCKS * BLOCK));
+    CHECK(delivered[1]->message->body_status == SPANLOG_STATUS_TOO_LARGE);
+    CHECK(delivered[1]->message->body.data == NULL && delivered[1]->message->stored_body.len == 10);
+    uint64_t position = delivered[1]->message->position;
     CHECK_OK(spanlog_store_get(store, position, &second, &error), error);
     spanlog_delivery_free(delivery);
     CHECK_OK(spanlog_cursor_close(cursor, &error), error);
     CHECK_OK(spanlog_store_close(store, &error), error);
-    CHECK(is_x(spanlog_batch_messages(batch, NULL), (size_t)MOST_BLOCKS * BLOCK));
-    CHECK(is_x(spanlog_batch_messages(second, NULL), BLOCK));
+    CHECK(is_x(spanlog_batch_messages(batch, NULL)[0], (size_t)MOST_BLOCKS * BLOCK));
+    CHECK(is_x(spanlog_batch_messages(second, NULL)[0], BLOCK));
     spanlog_batch_free(batch);
     spanlog_batch_free(second);
 }
@@ -223,7 +223,7 @@ static void invalid_options_are_refused(void) {
 }
 
 static void reports_are_json(void) {
-    static const char *const names[] = {"inspection", "recovery", "clean_plan", "deleted_segments",
+    static const char *const names[] = {"inspect", "recovery", "plan_clean", "deleted_segments",
                                         "cursors"};
     spanlog_store *store = open_in("reports");
     append(store, "a");
@@ -236,8 +236,8 @@ static void reports_are_json(void) {
         spanlog_report_free(report);
     }
     CHECK(spanlog_report_json(report) == NULL && spanlog_report_json(NULL) == NULL);
-    CHECK_STATUS(spanlog_store_report(store, "disks", &report, NULL), SPANLOG_STATUS_INVALID);
-    CHECK_OK(spanlog_store_report(store, "inspection", &report, &error), error);
+    CHECK_STATUS(spanlog_store_report(store, "unknown", &report, NULL), SPANLOG_STATUS_INVALID);
+    CHECK_OK(spanlog_store_report(store, "inspect", &report, &error), error);
     CHECK(contains(report, "{\"topic\":\"orders\",\"queue\":0,\"bounds\":{\"min\":0,\"max\":1}"));
     CHECK_OK(spanlog_store_close(store, &error), error);
 }
@@ -298,7 +298,7 @@ static void concurrent_close_succeeds_once(void) {
     for (int at = 0; at < THREADS; at++) {
         CHECK(pthread_create(&appenders[at], NULL, append_until_closed, store) == 0);
     }
-    spanlog_watermarks marks = {0, 0, 0, 0};
+    spanlog_watermarks marks = SPANLOG_WATERMARKS_INIT;
     while (marks.appended < 10000) CHECK(spanlog_store_watermarks(store, &marks, NULL) == 0);
     for (int at = 0; at < 2; at++) {
         CHECK(pthread_create(&closers[at], NULL, close_store, store) == 0);
@@ -315,7 +315,7 @@ static void concurrent_close_succeeds_once(void) {
     }
     CHECK(closed == 1);
     store = open_in("threads");
-    spanlog_bounds bounds;
+    spanlog_bounds bounds = SPANLOG_BOUNDS_INIT;
     CHECK(spanlog_store_bounds(store, "orders", 0, &bounds, NULL) == SPANLOG_STATUS_OK);
     CHECK(bounds.max == appended);
     CHECK(spanlog_store_close(store, NULL) == SPANLOG_STATUS_OK);

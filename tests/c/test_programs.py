@@ -20,7 +20,7 @@ def build_test(name, data, *flags, compiler="gcc"):
     return [build(data.parent, [HERE / name], *POSIX, *flags, compiler=compiler), data]
 
 
-@pytest.mark.parametrize("name", [*WITH_FORKS, "shared_fork.c"])
+@pytest.mark.parametrize("name", [*WITH_FORKS, "shared_fork.c", "signals.c"])
 def test_program(name, data):
     run(*build_test(name, data))
 

@@ -50,8 +50,8 @@ static void read_queue(spanlog_store *store, uint32_t queue) {
     spanlog_batch *batch = NULL;
     size_t count = 0;
     CHECK_OK(spanlog_store_read(store, "orders", queue, 0, NULL, &batch, &error), error);
-    const spanlog_message_view *messages = spanlog_batch_messages(batch, &count);
-    for (size_t at = 0; at < count; at++) print_one(&messages[at]);
+    const spanlog_message_view *const *messages = spanlog_batch_messages(batch, &count);
+    for (size_t at = 0; at < count; at++) print_one(messages[at]);
     spanlog_batch_free(batch);
 }
 

@@ -51,6 +51,13 @@ fn ask_platforms_sh(step: &Step, command: &str) -> Result<String> {
     Ok(cmd!(step.sh, "bash -c {script}").read()?)
 }
 
+/// Checks that a compatible version only adds to the C ABI and the Rust API of the last release.
+pub fn interface(step: &Step) -> Result<()> {
+    tools::system(step, &[tools::CLANG, tools::PYTHON])?;
+    step.check("only additions", cmd!(step.sh, "packaging/interface.py check"));
+    Ok(())
+}
+
 /// Builds the binary packages, and installs each in a container with its platform's C library.
 pub fn platforms(step: &Step) -> Result<()> {
     let sh = &step.sh;

@@ -59,6 +59,7 @@ const SUITES: &[Suite] = &{
         row(System, "monitoring", monitoring, "the live page in Chromium, alert rules, the unit"),
         row(System, "bundlers", bundlers, "npm's choice of a platform, bundlers, test runners"),
         row(System, "demo", demo::test, "the scripts of `make demo`"),
+        row(Release, "interface", release::interface, "the C ABI and Rust API of the last release"),
         row(Release, "platforms", release::platforms, "all binary packages; takes Rust targets"),
         row(Release, "crates", release::crates, "cargo publish --dry-run and cargo install"),
         row(Release, "sdist", release::sdist, "Python's source distribution and versions"),
@@ -224,6 +225,7 @@ fn lints(step: &Step) -> Result<()> {
     tools::pip(step, "test")?;
     let python = [
         "brokers/mosquitto",
+        "packaging/interface.py",
         "tests/c",
         "tests/celery",
         "tests/cluster",

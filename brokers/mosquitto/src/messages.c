@@ -53,7 +53,7 @@ static uint64_t append(struct messages *messages, spanlog_bytes body) {
     record.topic = MESSAGE_TOPIC;
     record.body = body.data;
     record.body_len = body.len;
-    spanlog_receipt receipt;
+    spanlog_receipt receipt = SPANLOG_RECEIPT_INIT;
     spanlog_error *error = NULL;
     bool was_refused = messages->is_refused;
     messages->is_refused =
@@ -140,12 +140,12 @@ spanlog_status messages_read(spanlog_store *store, uint64_t *offset, record_visi
     spanlog_batch_info info = SPANLOG_BATCH_INFO_INIT;
     spanlog_batch_get_info(batch, &info, NULL);
     size_t count = 0;
-    const spanlog_message_view *records = spanlog_batch_messages(batch, &count);
+    const spanlog_message_view *const *records = spanlog_batch_messages(batch, &count);
     // An empty batch also tells where to continue after offsets without records.
     status = info.next > *offset ? SPANLOG_STATUS_OK : SPANLOG_STATUS_END;
     *offset = info.next;
     for (size_t index = 0; index < count && status == SPANLOG_STATUS_OK; index++) {
-        const spanlog_message_view *record = &records[index];
+        const spanlog_message_view *record = records[index];
         struct reader body = {record->body.data, record->body.len, false};
         if (!visit(context, reader_number(&body), record)) {
             *offset = record->queue_offset;

@@ -237,7 +237,7 @@ bool storage_open(struct storage *storage, const char *root, const char *const *
     pthread_cond_init(&storage->has_work, &attributes);
     pthread_condattr_destroy(&attributes);
 
-    spanlog_watermarks watermarks;
+    spanlog_watermarks watermarks = SPANLOG_WATERMARKS_INIT;
     spanlog_error *error = NULL;
     if (spanlog_store_open(root, options, &storage->store, &error) < 0 ||
         spanlog_store_watermarks(storage->store, &watermarks, &error) < 0) {
@@ -250,7 +250,7 @@ bool storage_open(struct storage *storage, const char *root, const char *const *
     storage->copy_limit = watermarks.appended;
     storage->messages.end = watermarks.appended;
 
-    spanlog_report *inspection = get_report(storage->store, "inspection");
+    spanlog_report *inspection = get_report(storage->store, "inspect");
     if (!inspection) return false;
     const char *segment_size = NEXT_FIELD(spanlog_report_json(inspection), "segment_size");
     storage->segment_size = strtoull(segment_size, NULL, 10);

@@ -13,6 +13,14 @@ enum { PAGE_ENTRIES = 256, PAGE_BYTES = 64 << 10, MAX_KEY_BYTES = 1024 };
 /** An update has at most 32 MiB. It may exceed this by one change. */
 enum { UPDATE_BYTES = 16 << 20 };
 
+static spanlog_state_entry assignment(const char *key, const char *value, size_t len) {
+    return (spanlog_state_entry){sizeof(spanlog_state_entry), key, .value = {value, len}};
+}
+
+static spanlog_state_entry removal(const char *key) {
+    return (spanlog_state_entry){sizeof(spanlog_state_entry), key, .is_absent = 1};
+}
+
 static spanlog_state_entry *waiting(const struct table *table) {
     return (spanlog_state_entry *)table->waiting.data;
 }
@@ -39,7 +47,7 @@ static bool save(struct table *table, spanlog_state_entry change) {
     spanlog_error *error = NULL;
     if (update(table, &change, 1, &error)) return true;
     notice_error("save a change", error);
-    spanlog_state_entry both[] = {{.key = RESERVE_KEY, .is_absent = 1}, change};
+    spanlog_state_entry both[] = {removal(RESERVE_KEY), change};
     if (!table->has_reserve || !update(table, both, 2, NULL)) return false;
     table->has_reserve = false;
     return true;
@@ -73,11 +81,11 @@ void table_set(struct table *table, const char *key, const struct buffer *value)
         notice(MOSQ_LOG_ERR, "a restart loses a value of %zu bytes, which is too long", value->len);
         return;
     }
-    change(table, (spanlog_state_entry){.key = key, .value = {value->data, value->len}});
+    change(table, assignment(key, value->data, value->len));
 }
 
 void table_remove(struct table *table, const char *key) {
-    change(table, (spanlog_state_entry){.key = key, .is_absent = 1});
+    change(table, removal(key));
 }
 
 static void remove_entry(void *table, const char *key, struct reader value) {
@@ -136,7 +144,7 @@ void table_retry(struct table *table) {
     }
     if (table->has_reserve) return;
     static char zeros[RESERVE_BYTES];
-    spanlog_state_entry reserve = {.key = RESERVE_KEY, .value = {zeros, sizeof zeros}};
+    spanlog_state_entry reserve = assignment(RESERVE_KEY, zeros, sizeof zeros);
     table->has_reserve = table_get(table, RESERVE_KEY, NULL) || update(table, &reserve, 1, NULL);
 }
 
@@ -150,7 +158,7 @@ bool table_scan(struct table *table, const char *prefix, table_visitor *visit, v
     char *page = malloc(capacity);
     spanlog_status status = SPANLOG_STATUS_OK;
     while (page && status == SPANLOG_STATUS_OK) {
-        spanlog_state_entry entries[PAGE_ENTRIES];
+        spanlog_state_entry entries[PAGE_ENTRIES] = {SPANLOG_STATE_ENTRY_INIT};
         size_t count = 0;
         spanlog_error *error = NULL;
         status = spanlog_store_scan_state(table->store, prefix, *after ? after : NULL, entries,

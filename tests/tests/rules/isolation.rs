@@ -153,3 +153,24 @@ fn restricted_features_stay_in_their_files() {
     let faults = restricted_uses(&source::core());
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
+
+/// A thread that is started in another way would receive the signals of the host.
+#[test]
+fn libraries_start_threads_only_through_the_engine() {
+    let folders = [
+        "bindings-node/src",
+        "bindings-python/src",
+        "core/engine/src",
+        "core/src",
+        "etcd/src",
+        "ffi/src",
+    ];
+    let mut files = Vec::new();
+    for source in source::parse(&folders).iter().filter(|source| !source.is_test()) {
+        let starts = |path: &str| has_pair(path, "thread", &["spawn", "scope", "Builder"]);
+        if source.production_paths().iter().any(|(_, path)| starts(path)) {
+            files.push(source.path.clone());
+        }
+    }
+    assert_eq!(files, ["core/engine/src/disk/pool.rs"]);
+}

@@ -88,6 +88,12 @@ fn version_number() -> u32 {
         + parse(env!("CARGO_PKG_VERSION_PATCH"))
 }
 
+/// Returns the part of a version that compatible releases share, by the rule of Cargo. The soname,
+/// the version of the symbols, CMake's version file and the Debian package get it from the header.
+fn abi_version(major: &str, minor: &str) -> String {
+    if major == "0" { format!("0.{minor}") } else { major.to_owned() }
+}
+
 /// Returns a line for each option, with its default and range.
 fn options(list: &[spanlog::OptionInfo]) -> String {
     let line = |option: &spanlog::OptionInfo| {
@@ -108,13 +114,20 @@ fn header(table: &Table) -> String {
         generated: generated_functions(part, table),
     });
     let parts = PARTS.iter().zip(1..).map(|(part, at)| format!(" * {at}. {}\n", part.title));
+    let abi = abi_version(env!("CARGO_PKG_VERSION_MAJOR"), env!("CARGO_PKG_VERSION_MINOR"));
     include_str!("../../../ffi/spanlog.h.in")
         .replace("@parts@", &parts.collect::<String>())
         .replace("@store_options@", &options(spanlog::Options::LIST))
         .replace("@queue_options@", &options(spanlog::QueueOptions::LIST))
         .replace("@version@", env!("CARGO_PKG_VERSION"))
+        .replace("@abi_version@", &abi)
         .replace("@number@", &version_number().to_string())
         .replace("@declarations@", &declarations(&contents))
+}
+
+#[test]
+fn minor_versions_are_incompatible_only_before_the_first_major_one() {
+    assert_eq!([abi_version("0", "2"), abi_version("1", "2")], ["0.2", "1"]);
 }
 
 /// Regression test: comments named constants that had been replaced by options.

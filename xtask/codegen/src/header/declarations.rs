@@ -115,7 +115,8 @@ impl Item {
         if self.code.starts_with("SPANLOG_API") {
             text = text.replace(&self.code, &with_short_lines(&self.code));
         }
-        if self.code.contains(" struct_size;") {
+        // The comment on `struct_size` says this if the caller sets it.
+        if self.text.contains(&format!("* sizeof({name}).")) {
             text += &format!("#define {}_INIT SPANLOG_SIZED({name})\n", name.to_uppercase());
         }
         with_short_comments(&text)

@@ -32,7 +32,7 @@ static std::unique_ptr<RdKafka::Producer> create_producer(const char *brokers) {
 
 static void send_all(spanlog::QueueReader reader, const char *brokers, const char *topic) try {
     const auto kafka = create_producer(brokers);
-    while (!input_ended || reader.backlog() > 0) {
+    while (!input_ended || reader.stat().unread_records > 0) {
         const auto records = reader.pop_many(std::chrono::milliseconds(100), 1000);
         for (const auto record : records) {
             std::string line(record.body());

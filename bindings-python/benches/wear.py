@@ -48,12 +48,12 @@ Workload = Callable[[Path, ExitStack], Step]
 
 
 def appends(folder: Path, stack: ExitStack, durable: bool = False, **options: Any) -> Step:
-    store = stack.enter_context(spanlog.open(folder / "store", **options))
+    store = stack.enter_context(spanlog.Store(folder / "store", **options))
     return lambda _: store.append("orders", BODY, durable=durable)
 
 
 def keyed(folder: Path, stack: ExitStack, queues: int = 1) -> Step:
-    store = stack.enter_context(spanlog.open(folder / "store"))
+    store = stack.enter_context(spanlog.Store(folder / "store"))
 
     def step(number: int) -> None:
         store.append("orders", BODY, queue=number % queues, keys=[str(number**3)])
@@ -64,30 +64,30 @@ def keyed(folder: Path, stack: ExitStack, queues: int = 1) -> Step:
 
 
 def delayed(folder: Path, stack: ExitStack) -> Step:
-    store = stack.enter_context(spanlog.open(folder / "store"))
+    store = stack.enter_context(spanlog.Store(folder / "store"))
     return lambda _: store.append("orders", BODY, delay=0.5)
 
 
 def after_burst(folder: Path, stack: ExitStack, reopen: bool = False) -> Step:
-    store = stack.enter_context(spanlog.open(folder / "store"))
+    store = stack.enter_context(spanlog.Store(folder / "store"))
     for _ in range(BURST_BYTES >> 20):
         store.append_many("orders", [bytes(1024)] * 1024)
     # The burst has its own writes, which continue while its keys are indexed.
     time.sleep(SECONDS / 3)
     if reopen:
         store.close()
-        store = stack.enter_context(spanlog.open(folder / "store"))
+        store = stack.enter_context(spanlog.Store(folder / "store"))
         store.read("orders", 0, 0, max_messages=BURST_BYTES >> 10, max_bytes=2 * BURST_BYTES)
     return lambda _: store.append("orders", BODY)
 
 
 def state(folder: Path, stack: ExitStack) -> Step:
-    store = stack.enter_context(spanlog.open(folder / "store"))
+    store = stack.enter_context(spanlog.Store(folder / "store"))
     return lambda _: store.set_state("key", os.urandom(len(BODY)), durable=True)
 
 
 def jobs(folder: Path, stack: ExitStack) -> Step:
-    cursor = stack.enter_context(spanlog.open(folder / "store")).cursor("orders", "workers")
+    cursor = stack.enter_context(spanlog.Store(folder / "store")).cursor("orders", "workers")
 
     def step(_: int) -> None:
         cursor.put(BODY, durable=True)
@@ -100,10 +100,10 @@ def jobs(folder: Path, stack: ExitStack) -> Step:
 def follower(folder: Path, stack: ExitStack) -> Step:
     """Only the follower is on the measured device."""
     home = stack.enter_context(TemporaryDirectory(dir="/dev/shm"))
-    leader = spanlog.open(home, peer_listen=0, peer_allow_plain="127.0.0.1", segment_size="64MiB")
+    leader = spanlog.Store(home, peer_listen=0, peer_allow_plain="127.0.0.1", segment_size="64MiB")
     stack.enter_context(leader)
     address = str(leader.replication().address)
-    stack.enter_context(spanlog.open(folder / "store", leader=address, segment_size="64MiB"))
+    stack.enter_context(spanlog.Store(folder / "store", leader=address, segment_size="64MiB"))
     return lambda _: leader.append("orders", BODY, durable=True)
 
 

@@ -41,7 +41,7 @@ class Append(Peer):
     """Appends single messages, and reads Message objects without copying their bodies."""
 
     def __init__(self, folder: str, queues: int) -> None:
-        self.store = spanlog.open(folder, **BURST)
+        self.store = spanlog.Store(folder, **BURST)
         self.queues = [number % queues for number in range(STEP)]
 
     def write(self, body: bytes) -> int:
@@ -111,7 +111,7 @@ class LmdbMany(Lmdb):
 
 class Jobs(Peer):
     def __init__(self, folder: str) -> None:
-        self.store = spanlog.open(folder, shared=True, **BURST)
+        self.store = spanlog.Store(folder, shared=True, **BURST)
         self.cursor = self.store.cursor(TOPIC, "workers")
 
     def write(self, body: bytes) -> int:

@@ -9,6 +9,7 @@ use crate::calls::call;
 use crate::new_message::{MessageArgument, PropertyLists, delay_ms, ttl_ms};
 use crate::receipt::Receipt;
 use crate::store::Store;
+use crate::time::Time;
 
 /// Longer bodies are appended without the interpreter lock: copying them takes longer than
 /// releasing the lock.
@@ -53,7 +54,7 @@ impl Store {
     ///     properties: Additional properties, a dict of str to str. Default: None.
     ///     delay: Time until the message appears in its topic, in seconds: at most 3,650 days. The
     ///         receipt then refers to the system topic in which it waits. Default: None.
-    ///     deliver_at_ms: When the message appears in its topic, in milliseconds since 1970.
+    ///     deliver_at: When the message appears in its topic, in seconds since 1970.
     ///         Default: None.
     ///     id: An id that makes the call safe to repeat: if the topic has had this id within the
     ///         option id_window, nothing is stored. Default: None.
@@ -76,7 +77,7 @@ impl Store {
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
         topic, body, *, queue=0, tags=None, keys=None, properties=None, delay=None,
-        deliver_at_ms=None, id=None, ttl=None, durable=false
+        deliver_at=None, id=None, ttl=None, durable=false
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     pub fn append(
@@ -89,7 +90,7 @@ impl Store {
         #[pyo3(from_py_with = arguments::keys)] keys: Option<Vec<PyBackedStr>>,
         #[pyo3(from_py_with = arguments::properties)] properties: Option<Properties>,
         #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
-        #[pyo3(from_py_with = arguments::deliver_at_ms)] deliver_at_ms: Option<i64>,
+        #[pyo3(from_py_with = arguments::deliver_at)] deliver_at: Option<Time>,
         #[pyo3(from_py_with = arguments::id)] id: Option<&str>,
         #[pyo3(from_py_with = arguments::ttl)] ttl: Option<f64>,
         #[pyo3(from_py_with = arguments::durable)] durable: bool,
@@ -97,7 +98,7 @@ impl Store {
         let has_more = tags.is_some()
             || keys.is_some()
             || delay.is_some()
-            || deliver_at_ms.is_some()
+            || deliver_at.is_some()
             || id.is_some()
             || ttl.is_some()
             || properties.as_ref().is_some_and(|properties| !properties.is_empty());
@@ -112,7 +113,7 @@ impl Store {
             Some(new_message) => PropertyLists::of(new_message),
             None => {
                 message.delay_ms = delay_ms(delay)?;
-                message.deliver_at_ms = deliver_at_ms.unwrap_or(0);
+                message.deliver_at_ms = deliver_at.map_or(0, |time| time.0);
                 message.id = id;
                 message.ttl_ms = ttl_ms(ttl)?;
                 let keys = keys.as_deref().unwrap_or_default();

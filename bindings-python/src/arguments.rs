@@ -5,64 +5,96 @@
 use std::fmt::{Arguments, Display};
 use std::path::PathBuf;
 
-use pyo3::exceptions::{PyAttributeError, PyOverflowError, PyTypeError};
+use pyo3::exceptions::{PyAttributeError, PyOverflowError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
-use pyo3::types::{PyDict, PyList, PyString};
+use pyo3::types::{PyDateTime, PyDelta, PyDict, PyList, PyString};
 use spanlog::{Error, ErrorKind, Lease, Position};
 
 use crate::errors::into_exception;
 use crate::message::{Message, QueueRecord};
+use crate::time::{Time, floor_ms};
 
 /// Maximum number of characters of a value that an error message shows.
 const SHOWN_CHARS: usize = 60;
 
-/// A type of arguments, with its description for error messages.
-pub trait Expected {
-    /// The description, which completes the sentence "it must be ...".
-    const EXPECTED: &'static str;
-}
-
-/// Defines the descriptions of types.
+/// Implements [`Argument`] for types that pyo3 converts, given their descriptions for errors.
 macro_rules! expected {
-    ($($type:ty: $text:literal,)*) => {
-        $(impl Expected for $type {
-            const EXPECTED: &'static str = $text;
+    ($lifetime:lifetime; $($type:ty: $text:literal,)*) => {
+        $(impl<$lifetime, 'py> Argument<$lifetime, 'py> for $type {
+            fn convert(name: &str, value: &$lifetime Bound<'py, PyAny>) -> PyResult<Self> {
+                extract(name, $text, value)
+            }
         })*
     };
 }
 
 expected! {
+    'a;
     bool: "True or False",
     u32: "a whole number from 0 to 2^32 - 1",
     u64: "a whole number from 0 to 2^64 - 1",
     usize: "a whole number from 0 to 2^64 - 1",
     i32: "a whole number from -2^31 to 2^31 - 1",
-    i64: "a whole number from -2^63 to 2^63 - 1",
     isize: "a whole number",
-    f64: "a number",
-    &str: "a str",
+    &'a str: "a str",
     String: "a str",
     PyBackedStr: "a str",
-    &[u8]: "bytes",
+    i64: "a whole number from -2^63 to 2^63 - 1",
     PathBuf: "a path",
     Vec<u32>: "a list of whole numbers from 0 to 2^32 - 1",
     Vec<PyBackedStr>: "a list of str",
 }
 
-impl<T: Expected> Expected for Option<T> {
-    const EXPECTED: &'static str = T::EXPECTED;
+/// A type to which arguments are converted.
+pub trait Argument<'a, 'py>: Sized {
+    /// Converts the value of the argument `name`.
+    fn convert(name: &str, value: &'a Bound<'py, PyAny>) -> PyResult<Self>;
 }
 
-/// Converts the value of the argument `name`.
-pub fn extract<'a, 'py, T>(name: &str, value: &'a Bound<'py, PyAny>) -> PyResult<T>
+impl<'a, 'py, T: Argument<'a, 'py>> Argument<'a, 'py> for Option<T> {
+    fn convert(name: &str, value: &'a Bound<'py, PyAny>) -> PyResult<Self> {
+        if value.is_none() { Ok(None) } else { T::convert(name, value).map(Some) }
+    }
+}
+
+impl Argument<'_, '_> for Time {
+    fn convert(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
+        const EXPECTED: &str = "a number of seconds since 1970, or a datetime with a time zone";
+        let seconds: f64 = if !value.is_instance_of::<PyDateTime>() {
+            value.extract().map_err(|error| argument_error(name, EXPECTED, value, error))?
+        } else if value.call_method0("utcoffset")?.is_none() {
+            f64::NAN
+        } else {
+            value.call_method0("timestamp")?.extract()?
+        };
+        if seconds.is_nan() {
+            return Err(PyValueError::new_err(format!("{name} is {value}: it must be {EXPECTED}")));
+        }
+        // Down, like the store's clock: a message is not older than a time taken before its append.
+        Ok(Self(floor_ms(seconds)))
+    }
+}
+
+/// Every argument that is a float is a duration in seconds.
+impl Argument<'_, '_> for f64 {
+    fn convert(name: &str, value: &Bound<'_, PyAny>) -> PyResult<Self> {
+        if value.is_instance_of::<PyDelta>() {
+            return value.call_method0("total_seconds")?.extract();
+        }
+        let expected = "a number of seconds or a timedelta";
+        value.extract().map_err(|error| argument_error(name, expected, value, error))
+    }
+}
+
+/// Converts the value of the argument `name`. `expected` completes the sentence "it must be ...".
+fn extract<'a, 'py, T>(name: &str, expected: &str, value: &'a Bound<'py, PyAny>) -> PyResult<T>
 where
-    T: FromPyObject<'a, 'py> + Expected,
+    T: FromPyObject<'a, 'py>,
 {
     value.extract::<T>().map_err(|error| {
         // The core checks the number of a queue, which has a smaller range than its type.
-        let expected =
-            if name == "queue" { "a whole number from 0 to 2^31 - 1" } else { T::EXPECTED };
+        let expected = if name == "queue" { "a whole number from 0 to 2^31 - 1" } else { expected };
         argument_error(name, expected, value, error.into())
     })
 }
@@ -97,25 +129,25 @@ macro_rules! arguments {
     ($($name:ident)*) => {
         $(pub fn $name<'a, 'py, T>(value: &'a pyo3::Bound<'py, pyo3::PyAny>) -> pyo3::PyResult<T>
         where
-            T: pyo3::FromPyObject<'a, 'py> + $crate::arguments::Expected,
+            T: $crate::arguments::Argument<'a, 'py>,
         {
-            $crate::arguments::extract(stringify!($name), value)
+            T::convert(stringify!($name), value)
         })*
     };
 }
 pub(crate) use arguments;
 
 arguments! {
-    allow_offline available_bytes born_host born_ms boundary by_priority copy delay deliver_at_ms
-    durable end flag from_end from_ms hold_age_ms hold_bytes id index keep_leases key keys kind
+    allow_offline available_bytes born_host born_time boundary by_priority copy delay deliver_at
+    durable end flag from_end from_time hold_age hold_bytes id index keep_leases key keys kind
     max_attempts max_bytes max_messages max_pending max_records name offset ordered path position
-    prepared_position queue queues reason reconsume_times root state sys_flag tags task time time_ms
-    timeout to to_ms topic ttl used_bytes verify
+    prepared_position queue queues reason reconsume_times root state sys_flag tags task time timeout
+    to to_time topic ttl used_bytes verify visibility
 }
 
 /// Converts the argument `where`, which is a keyword in Rust.
 pub fn condition<'a>(value: &'a Bound<'_, PyAny>) -> PyResult<Option<&'a str>> {
-    extract("where", value)
+    Argument::convert("where", value)
 }
 
 /// Converts a message that a cursor has delivered, or its lease.
@@ -129,14 +161,6 @@ pub fn lease(value: &Bound<'_, PyAny>) -> PyResult<Lease> {
     message.get().lease.ok_or_else(|| {
         into_exception(Error::new(ErrorKind::Invalid, "the message was not delivered by a cursor"))
     })
-}
-
-/// Converts a visibility time in milliseconds, which may be `math.inf`.
-pub fn visibility_ms(value: &Bound<'_, PyAny>) -> PyResult<Option<u64>> {
-    if value.extract::<f64>().is_ok_and(|ms| ms == f64::INFINITY) {
-        return Ok(Some(u64::MAX));
-    }
-    extract("visibility_ms", value)
 }
 
 /// Converts a record that was popped, or its end, to that position.

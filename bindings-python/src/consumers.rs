@@ -8,6 +8,7 @@ use crate::calls::call;
 use crate::cursors::Cursor;
 use crate::reading::Filter;
 use crate::store::Store;
+use crate::time::milliseconds;
 
 #[pymethods]
 impl Store {
@@ -15,7 +16,7 @@ impl Store {
     ///
     /// It can be opened several times. Each message is delivered to one of its handles.
     ///
-    /// The holds, visibility_ms, max_pending, max_attempts, by_priority and ordered are saved with
+    /// The holds, visibility, max_pending, max_attempts, by_priority and ordered are saved with
     /// the cursor. Their defaults apply to a new cursor; an existing one keeps the saved value.
     ///
     /// Args:
@@ -25,14 +26,15 @@ impl Store {
     ///         including those created later).
     ///     from_end: Whether a new cursor starts at the end of its queues instead of at their
     ///         start. Default: False.
-    ///     visibility_ms: Time after which a message that was not acknowledged is delivered again,
-    ///         in milliseconds. With math.inf, a lease lasts as long as this handle and its
-    ///         process. Default: 30,000; at least 1.
+    ///     visibility: Time after which a message that was not acknowledged is delivered again,
+    ///         in seconds. With math.inf, a lease lasts as long as this handle and its
+    ///         process. Default: 30; more than 0.
     ///     max_pending: Maximum number of messages per queue that may be in process: delivered, and
     ///         neither acknowledged nor rejected. Default: 1024; at least 1.
-    ///     hold_age_ms: A cursor holds the messages that it has not acknowledged: a full store
+    ///     hold_age: A cursor holds the messages that it has not acknowledged: a full store
     ///         refuses appends rather than delete them. This ends the hold at an age in
-    ///         milliseconds. Default: None (the saved value, or no limit).
+    ///         seconds; math.inf removes a saved limit. Default: None (the saved value, or no
+    ///         limit).
     ///     hold_bytes: Ends the hold at this distance from the end of the log, in bytes. With 0,
     ///         the cursor holds nothing. Default: None (the saved value, or no limit).
     ///     max_attempts: Maximum number of times that a message is delivered, at least 1. After
@@ -61,8 +63,8 @@ impl Store {
     ///     StorageError, FullError: The cursor cannot be saved.
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
-        topic, name, *, queues=None, from_end=false, visibility_ms=None, max_pending=None,
-        hold_age_ms=None, hold_bytes=None, max_attempts=None, by_priority=None, ordered=None,
+        topic, name, *, queues=None, from_end=false, visibility=None, max_pending=None,
+        hold_age=None, hold_bytes=None, max_attempts=None, by_priority=None, ordered=None,
         keep_leases=false, tags=None, r#where=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
@@ -73,9 +75,9 @@ impl Store {
         #[pyo3(from_py_with = arguments::name)] name: &str,
         #[pyo3(from_py_with = arguments::queues)] queues: Option<Vec<u32>>,
         #[pyo3(from_py_with = arguments::from_end)] from_end: bool,
-        #[pyo3(from_py_with = arguments::visibility_ms)] visibility_ms: Option<u64>,
+        #[pyo3(from_py_with = arguments::visibility)] visibility: Option<f64>,
         #[pyo3(from_py_with = arguments::max_pending)] max_pending: Option<usize>,
-        #[pyo3(from_py_with = arguments::hold_age_ms)] hold_age_ms: Option<u64>,
+        #[pyo3(from_py_with = arguments::hold_age)] hold_age: Option<f64>,
         #[pyo3(from_py_with = arguments::hold_bytes)] hold_bytes: Option<u64>,
         #[pyo3(from_py_with = arguments::max_attempts)] max_attempts: Option<u32>,
         #[pyo3(from_py_with = arguments::by_priority)] by_priority: Option<bool>,
@@ -88,9 +90,9 @@ impl Store {
         let options = CursorOptions {
             queues,
             from_end,
-            visibility_ms,
+            visibility_ms: visibility.map(|time| milliseconds("visibility", time)).transpose()?,
             max_pending,
-            hold_age_ms,
+            hold_age_ms: hold_age.map(|age| milliseconds("hold_age", age)).transpose()?,
             hold_bytes,
             max_attempts,
             by_priority,

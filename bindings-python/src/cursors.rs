@@ -13,10 +13,11 @@ use spanlog::{Error, ErrorKind, Lease, QueueOffset, ReadLimits, Seek};
 
 use crate::arguments;
 use crate::calls::{Detached, call};
-use crate::errors::{exception, into_exception};
+use crate::errors::{end_if_closed, exception, into_exception};
 use crate::message::{Message, Record};
 use crate::reports;
 use crate::store::Store;
+use crate::time::{Time, to_seconds};
 use crate::watch::{Watch, sleep_on, wait_or_sleep};
 
 /// A persistent job queue: put a job, get the next one, then ack it, or nack it for a retry.
@@ -39,7 +40,7 @@ use crate::watch::{Watch, sleep_on, wait_or_sleep};
 /// Acknowledgements survive a crash of the process, and after a flush also a power failure.
 ///
 /// A Queue, in contrast, is a stream of records with positions. Its readers process the records in
-/// order and flush all of them up to a position. A cursor tracks each message, so workers can
+/// order and acknowledge all of them up to a position. A cursor tracks each message, so workers can
 /// finish in any order.
 ///
 /// The jobs are messages of a topic. They remain readable after they were acknowledged, until
@@ -218,8 +219,8 @@ impl Cursor {
     /// Args:
     ///     max_messages: Maximum number of messages, at least 1. Default: 256.
     ///     max_bytes: Maximum total length of the records, in bytes. Default: 1 MiB.
-    ///     timeout: Maximum time to wait for a message, in seconds, or None for no limit. Default:
-    ///         0 (check without waiting).
+    ///     timeout: Maximum time to wait for a message, in seconds; 0 checks without waiting.
+    ///         Default: None (no limit).
     ///
     /// Returns:
     ///     A Delivery, as soon as there is a message or a range that the cursor has missed. It is
@@ -231,7 +232,7 @@ impl Cursor {
     ///     SpanlogError: Any error of Store.read, if a queue cannot be read and there is nothing
     ///         else to return.
     ///     ClosedError: The cursor or its store was closed.
-    #[pyo3(signature = (*, max_messages=256, max_bytes=1048576, timeout=0.0))]
+    #[pyo3(signature = (*, max_messages=256, max_bytes=1048576, timeout=None))]
     fn poll<'py>(
         &self,
         py: Python<'py>,
@@ -315,28 +316,28 @@ impl Cursor {
     ///     queue: Number of one queue, together with `offset`. The other queues do not change.
     ///         Default: None.
     ///     offset: Queue offset at which to continue, together with `queue`. Default: None.
-    ///     time_ms: Store time at which to continue in all queues, in milliseconds since 1970.
+    ///     time: Store time at which to continue in all queues, in seconds since 1970.
     ///         Default: None.
     ///
     /// Raises:
     ///     TypeError: The arguments are not exactly one of `to`, `queue` with `offset`, or
-    ///         `time_ms`.
+    ///         `time`.
     ///     GoneError: Retention deleted the offset. `start` is the first one kept.
     ///     InvalidError: The offset is past the end of the queue, which is `limit`, or the cursor
     ///         has no such queue.
-    ///     SpanlogError: Any error of Store.offset_at, with time_ms.
+    ///     SpanlogError: Any error of Store.offset_at, with time.
     ///     ClosedError: The cursor or its store was closed.
-    #[pyo3(signature = (to=None, *, queue=None, offset=None, time_ms=None))]
+    #[pyo3(signature = (to=None, *, queue=None, offset=None, time=None))]
     fn seek(
         &self,
         py: Python<'_>,
         #[pyo3(from_py_with = arguments::to)] to: Option<&str>,
         #[pyo3(from_py_with = arguments::queue)] queue: Option<u32>,
         #[pyo3(from_py_with = arguments::offset)] offset: Option<u64>,
-        #[pyo3(from_py_with = arguments::time_ms)] time_ms: Option<i64>,
+        #[pyo3(from_py_with = arguments::time)] time: Option<Time>,
     ) -> PyResult<()> {
         let cursor = self.inner()?;
-        let seek = seek(to, queue, offset, time_ms)?;
+        let seek = seek(to, queue, offset, time)?;
         self.errors().clear();
         call(py, || cursor.seek(seek))
     }
@@ -369,7 +370,7 @@ impl Cursor {
 
     /// Creates a watch for new messages of the topic, and for those that come back.
     ///
-    /// It does not report that the time of a lease or of a delay has passed: see next_due_ms.
+    /// It does not report that the time of a lease or of a delay has passed: see next_due_time.
     ///
     /// Returns:
     ///     A Watch.
@@ -380,10 +381,10 @@ impl Cursor {
         Ok(Watch::new(self.call_briefly(|cursor| cursor.watch())?))
     }
 
-    /// When the next unacknowledged message is due again, in milliseconds since 1970, or None.
+    /// When the next unacknowledged message is due again, in seconds since 1970, or None.
     #[getter]
-    fn next_due_ms(&self) -> PyResult<Option<i64>> {
-        self.call_briefly(|cursor| cursor.next_due_ms())
+    fn next_due_time(&self) -> PyResult<Option<f64>> {
+        Ok(self.call_briefly(|cursor| cursor.next_due_ms())?.map(to_seconds))
     }
 
     /// Name of the cursor.
@@ -439,15 +440,7 @@ impl Cursor {
     }
 
     fn __next__(&self, py: Python<'_>) -> PyResult<Option<Message>> {
-        let is_closed = |error: &PyErr| {
-            let kind = error.value(py).getattr("kind");
-            kind.is_ok_and(|kind| kind.eq("closed").unwrap_or(false))
-        };
-        match self.take(py, None) {
-            // After a fork, the workers of the child must not end as if there was nothing to do.
-            Err(error) if is_closed(&error) && !self.store().handle.belongs_to_parent() => Ok(None),
-            outcome => outcome,
-        }
+        end_if_closed(py, self.take(py, None))
     }
 
     fn __repr__(&self) -> String {
@@ -463,17 +456,17 @@ fn seek(
     to: Option<&str>,
     queue: Option<u32>,
     offset: Option<u64>,
-    time_ms: Option<i64>,
+    time: Option<Time>,
 ) -> PyResult<Seek> {
-    match (to, queue, offset, time_ms) {
+    match (to, queue, offset, time) {
         (Some("start"), None, None, None) => Ok(Seek::Start),
         (Some("end"), None, None, None) => Ok(Seek::End),
         (None, Some(queue), Some(offset), None) => {
             Ok(Seek::Offset { queue, offset: QueueOffset::new(offset) })
         }
-        (None, None, None, Some(time_ms)) => Ok(Seek::Time { time_ms }),
+        (None, None, None, Some(Time(time_ms))) => Ok(Seek::Time { time_ms }),
         _ => {
-            let text = "expected one of: \"start\" or \"end\", queue and offset, time_ms";
+            let text = "expected one of: \"start\" or \"end\", queue and offset, time";
             Err(PyTypeError::new_err(text))
         }
     }

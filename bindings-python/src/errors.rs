@@ -33,6 +33,14 @@ pub fn forked(py: Python<'_>, name: &str) -> PyErr {
     }
 }
 
+/// Turns `ClosedError` into the end of an iteration. Its subclass `ForkedError` remains an error,
+/// because the workers of a child must not end as if there was nothing to do.
+pub fn end_if_closed<T>(py: Python<'_>, next: PyResult<Option<T>>) -> PyResult<Option<T>> {
+    let Err(error) = next else { return next };
+    let closed = py.import("spanlog.errors")?.getattr("ClosedError")?;
+    if error.get_type(py).is(&closed) { Ok(None) } else { Err(error) }
+}
+
 fn create<'py>(py: Python<'py>, error: &spanlog::Error) -> PyResult<Bound<'py, PyAny>> {
     let function = EXCEPTION.get_or_try_init(py, || {
         PyResult::Ok(py.import("spanlog.errors")?.getattr("exception")?.unbind())

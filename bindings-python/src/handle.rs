@@ -72,7 +72,7 @@ impl<T: Send + Sync> Handle<T> {
     }
 
     /// Returns true if it is not shared, and was opened before this process was forked.
-    pub fn belongs_to_parent(&self) -> bool {
+    fn belongs_to_parent(&self) -> bool {
         !self.is_shared && self.process != process_number()
     }
 }

@@ -9,7 +9,7 @@ use crate::calls::call;
 use crate::cursors::Cursor;
 use crate::message::Message;
 use crate::receipt::Receipt;
-use crate::watch::seconds;
+use crate::time::{Time, duration};
 
 #[pymethods]
 impl Cursor {
@@ -22,7 +22,7 @@ impl Cursor {
     ///     keys: A list of keys, by which the message can be looked up. Default: None.
     ///     properties: Additional properties, a dict of str to str. Default: None.
     ///     delay: Time until the job can be taken, in seconds. Default: None.
-    ///     deliver_at_ms: When the job can be taken, in milliseconds since 1970. Default: None.
+    ///     deliver_at: When the job can be taken, in seconds since 1970. Default: None.
     ///     id: An id that makes the call safe to repeat: if the topic has had this id within the
     ///         option id_window, nothing is stored. Default: None.
     ///     ttl: Time after which cursors no longer deliver the message, in seconds from the append
@@ -36,7 +36,7 @@ impl Cursor {
     ///     SpanlogError: Any error of Store.append.
     ///     ClosedError: The cursor or its store was closed.
     #[pyo3(signature = (
-        body, *, queue=0, tags=None, keys=None, properties=None, delay=None, deliver_at_ms=None,
+        body, *, queue=0, tags=None, keys=None, properties=None, delay=None, deliver_at=None,
         id=None, ttl=None, durable=false
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
@@ -49,7 +49,7 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::keys)] keys: Option<Vec<PyBackedStr>>,
         #[pyo3(from_py_with = arguments::properties)] properties: Option<Properties>,
         #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
-        #[pyo3(from_py_with = arguments::deliver_at_ms)] deliver_at_ms: Option<i64>,
+        #[pyo3(from_py_with = arguments::deliver_at)] deliver_at: Option<Time>,
         #[pyo3(from_py_with = arguments::id)] id: Option<&str>,
         #[pyo3(from_py_with = arguments::ttl)] ttl: Option<f64>,
         #[pyo3(from_py_with = arguments::durable)] durable: bool,
@@ -58,18 +58,7 @@ impl Cursor {
         let store = self.store();
         let topic = cursor.topic();
         store.append(
-            py,
-            topic,
-            body,
-            queue,
-            tags,
-            keys,
-            properties,
-            delay,
-            deliver_at_ms,
-            id,
-            ttl,
-            durable,
+            py, topic, body, queue, tags, keys, properties, delay, deliver_at, id, ttl, durable,
         )
     }
 
@@ -110,14 +99,14 @@ impl Cursor {
     /// Raises:
     ///     ValueError: The delay is negative.
     ///     SpanlogError: Any error of ack.
-    #[pyo3(signature = (message, delay=0.0, reason=None))]
+    #[pyo3(signature = (message, *, delay=0.0, reason=None))]
     fn nack(
         &self,
         #[pyo3(from_py_with = arguments::lease)] message: Lease,
         #[pyo3(from_py_with = arguments::delay)] delay: f64,
         #[pyo3(from_py_with = arguments::reason)] reason: Option<String>,
     ) -> PyResult<()> {
-        let delay = seconds("delay", delay)?;
+        let delay = duration("delay", delay)?;
         self.call_briefly(|cursor| cursor.nack(message, delay, reason.as_deref()))
     }
 
@@ -147,7 +136,7 @@ impl Cursor {
         #[pyo3(from_py_with = arguments::lease)] message: Lease,
         #[pyo3(from_py_with = arguments::time)] time: f64,
     ) -> PyResult<()> {
-        let time = seconds("time", time)?;
+        let time = duration("time", time)?;
         self.call_briefly(|cursor| cursor.extend(message, time))
     }
 
@@ -164,7 +153,7 @@ impl Cursor {
     ///     InvalidError: %DLQ%NAME is not a valid topic.
     ///     CorruptError: The message is corrupt.
     ///     SpanlogError: Any error of ack or Store.append.
-    #[pyo3(signature = (message, reason=None))]
+    #[pyo3(signature = (message, *, reason=None))]
     fn dead_letter(
         &self,
         py: Python<'_>,

@@ -23,7 +23,6 @@ mod jobs;
 mod logging;
 mod message;
 mod new_message;
-mod opening;
 mod operations;
 mod options;
 mod parked;
@@ -35,6 +34,7 @@ mod receipt;
 mod reports;
 mod state;
 mod store;
+mod time;
 mod verification;
 mod watch;
 
@@ -58,15 +58,13 @@ mod _spanlog {
     #[pymodule_export]
     use super::new_message::NewMessage;
     #[pymodule_export]
-    use super::opening::{destroy, open};
-    #[pymodule_export]
     use super::queue::Queue;
     #[pymodule_export]
     use super::queue_reader::QueueReader;
     #[pymodule_export]
     use super::receipt::Receipt;
     #[pymodule_export]
-    use super::store::Store;
+    use super::store::{Store, destroy};
     #[pymodule_export]
     use super::verification::verify;
     #[pymodule_export]

@@ -16,6 +16,7 @@ use spanlog::{Lease, MessageView, Slice};
 
 use crate::calls::call;
 use crate::errors::into_exception;
+use crate::time::to_seconds;
 
 /// A message that was read.
 ///
@@ -171,10 +172,10 @@ impl Message {
         self.view().unique_id()
     }
 
-    /// When the producer created the message, in milliseconds since 1970.
+    /// When the producer created the message, in seconds since 1970.
     #[getter]
-    fn born_ms(&self) -> i64 {
-        self.view().born_ms()
+    fn born_time(&self) -> f64 {
+        to_seconds(self.view().born_ms())
     }
 
     /// Address of the producer, "address:port".
@@ -183,10 +184,10 @@ impl Message {
         self.view().born_host().to_string()
     }
 
-    /// When the store appended the message, in milliseconds since 1970.
+    /// When the store appended the message, in seconds since 1970.
     #[getter]
-    fn store_ms(&self) -> i64 {
-        self.view().store_ms()
+    fn store_time(&self) -> f64 {
+        to_seconds(self.view().store_ms())
     }
 
     /// Address of the store that appended the message, "address:port".

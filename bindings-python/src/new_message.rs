@@ -12,6 +12,7 @@ use pyo3::types::{IntoPyDict, PyBytes, PyDict, PyList, PyString};
 use spanlog::Message;
 
 use crate::arguments::{self, Properties, argument_error};
+use crate::time::{Time, milliseconds};
 
 /// A body that cannot change while other Python code runs: `bytes` and `str` are borrowed, other
 /// buffers are copied.
@@ -76,7 +77,7 @@ fn to_json(object: &Bound<'_, PyAny>) -> PyResult<PyBackedStr> {
 ///     flag: A 32-bit number whose meaning the application defines. Default: 0.
 ///     sys_flag: RocketMQ's system flags. With bit 1 set, the body must already be compressed.
 ///         Default: 0.
-///     born_ms: When the message was created, in milliseconds since 1970. Default: None (the store
+///     born_time: When the message was created, in seconds since 1970. Default: None (the store
 ///         time).
 ///     born_host: Address of the producer, "address:port". Default: None ("127.0.0.1:0").
 ///     reconsume_times: How many times the message was sent back for redelivery. Default: 0.
@@ -84,7 +85,7 @@ fn to_json(object: &Bound<'_, PyAny>) -> PyResult<PyBackedStr> {
 ///         Default: 0.
 ///     delay: Time until the message appears in its topic, in seconds: at most 3,650 days. The
 ///         receipt then refers to the system topic in which it waits. Default: None.
-///     deliver_at_ms: When the message appears in its topic, in milliseconds since 1970.
+///     deliver_at: When the message appears in its topic, in seconds since 1970.
 ///         Default: None.
 ///     id: An id that makes the call safe to repeat: if the topic has had this id within the
 ///         option id_window, nothing is stored. Default: None.
@@ -92,7 +93,8 @@ fn to_json(object: &Bound<'_, PyAny>) -> PyResult<PyBackedStr> {
 ///         or from the end of the delay. Default: None (no limit).
 ///
 /// Raises:
-///     ValueError: born_host is not an address with a port, or ttl is not positive.
+///     ValueError: born_host is not an address with a port, delay is negative, or ttl is not
+///         positive.
 #[pyclass(frozen, module = "spanlog")]
 pub struct NewMessage {
     body: Body,
@@ -115,8 +117,8 @@ pub struct NewMessage {
 impl NewMessage {
     #[new]
     #[pyo3(signature = (
-        body, *, tags=None, keys=None, properties=None, flag=0, sys_flag=0, born_ms=None,
-        born_host=None, reconsume_times=0, prepared_position=0, delay=None, deliver_at_ms=None,
+        body, *, tags=None, keys=None, properties=None, flag=0, sys_flag=0, born_time=None,
+        born_host=None, reconsume_times=0, prepared_position=0, delay=None, deliver_at=None,
         id=None, ttl=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
@@ -127,12 +129,12 @@ impl NewMessage {
         #[pyo3(from_py_with = arguments::properties)] properties: Option<Properties>,
         #[pyo3(from_py_with = arguments::flag)] flag: i32,
         #[pyo3(from_py_with = arguments::sys_flag)] sys_flag: i32,
-        #[pyo3(from_py_with = arguments::born_ms)] born_ms: Option<i64>,
+        #[pyo3(from_py_with = arguments::born_time)] born_time: Option<Time>,
         #[pyo3(from_py_with = arguments::born_host)] born_host: Option<&str>,
         #[pyo3(from_py_with = arguments::reconsume_times)] reconsume_times: i32,
         #[pyo3(from_py_with = arguments::prepared_position)] prepared_position: u64,
         #[pyo3(from_py_with = arguments::delay)] delay: Option<f64>,
-        #[pyo3(from_py_with = arguments::deliver_at_ms)] deliver_at_ms: Option<i64>,
+        #[pyo3(from_py_with = arguments::deliver_at)] deliver_at: Option<Time>,
         #[pyo3(from_py_with = arguments::id)] id: Option<PyBackedStr>,
         #[pyo3(from_py_with = arguments::ttl)] ttl: Option<f64>,
     ) -> PyResult<Self> {
@@ -144,12 +146,12 @@ impl NewMessage {
             properties: properties.unwrap_or_default(),
             flag,
             sys_flag,
-            born_ms,
+            born_ms: born_time.map(|time| time.0),
             born_host,
             reconsume_times,
             prepared_position,
             delay_ms: delay_ms(delay)?,
-            deliver_at_ms: deliver_at_ms.unwrap_or(0),
+            deliver_at_ms: deliver_at.map_or(0, |time| time.0),
             id,
             ttl_ms: ttl_ms(ttl)?,
         })
@@ -160,20 +162,16 @@ impl NewMessage {
     }
 }
 
-/// Converts the argument `delay`. A negative delay stands for a time in the past.
+/// Converts the argument `delay`.
 pub fn delay_ms(delay: Option<f64>) -> PyResult<u64> {
-    match delay {
-        None => Ok(0),
-        Some(delay) if delay.is_nan() => Err(PyValueError::new_err("delay must not be NaN")),
-        Some(delay) => Ok((delay * 1000.0).round() as u64),
-    }
+    delay.map_or(Ok(0), |delay| milliseconds("delay", delay))
 }
 
-/// Converts the argument `ttl`.
+/// Converts the argument `ttl`. For the core, 0 means no limit.
 pub fn ttl_ms(ttl: Option<f64>) -> PyResult<u64> {
     match ttl {
-        None => Ok(0),
-        Some(ttl) if ttl > 0.0 => Ok((ttl * 1000.0).ceil() as u64),
+        None | Some(f64::INFINITY) => Ok(0),
+        Some(ttl) if ttl > 0.0 => milliseconds("ttl", ttl),
         Some(ttl) => Err(PyValueError::new_err(format!("ttl is {ttl}: it must be positive"))),
     }
 }

@@ -11,7 +11,7 @@ use spanlog::{Position, QueueOffset};
 use crate::options::parse_choice;
 use crate::reports;
 use crate::store::Store;
-use crate::watch::seconds;
+use crate::time::duration;
 
 mod arguments {
     crate::arguments::arguments! {
@@ -110,7 +110,7 @@ impl Store {
         #[pyo3(from_py_with = arguments::min_age)] min_age: f64,
         #[pyo3(from_py_with = arguments::max_messages)] max_messages: usize,
     ) -> PyResult<Bound<'py, PyAny>> {
-        let min_age = seconds("min_age", min_age)?;
+        let min_age = duration("min_age", min_age)?;
         reports::report(py, &self.detached(py, |store| store.transactions(min_age, max_messages))?)
     }
 
@@ -134,7 +134,7 @@ impl Store {
         py: Python<'_>,
         #[pyo3(from_py_with = arguments::time)] time: f64,
     ) -> PyResult<()> {
-        let time = seconds("time", time)?;
+        let time = duration("time", time)?;
         self.detached(py, |store| store.advance_clock(time))
     }
 

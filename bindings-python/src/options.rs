@@ -9,10 +9,12 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyBool, PyDict, PyInt, PyString};
-use spanlog::{DirectoryOptions, OptionInfo, OptionValue, Role, Thresholds};
+use spanlog::quantity::parse_duration_ms;
+use spanlog::{DirectoryOptions, OptionInfo, OptionKind, OptionValue, Role, Thresholds};
 
-use crate::arguments::{argument_error, items};
+use crate::arguments::{Argument, argument_error, items};
 use crate::errors::into_exception;
+use crate::time::{milliseconds, to_seconds};
 
 /// Disk usage thresholds: any object with the attributes of `spanlog.Thresholds`.
 #[derive(FromPyObject)]
@@ -79,12 +81,12 @@ pub fn set_options(
 ) -> PyResult<()> {
     for (name, value) in keywords.into_iter().flatten() {
         let name: PyBackedStr = name.extract()?;
-        if !list.iter().any(|option| option.name == &*name) {
+        let Some(option) = list.iter().find(|option| option.name == &*name) else {
             let text = format!("{function}() got an unexpected keyword argument {:?}", &*name);
             return Err(PyTypeError::new_err(text));
-        }
+        };
         if !value.is_none() {
-            set(&name, &value_text(&name, &value)?).map_err(into_exception)?;
+            set(&name, &value_text(option, &value)?).map_err(into_exception)?;
         }
     }
     Ok(())
@@ -93,13 +95,19 @@ pub fn set_options(
 /// Converts the values of options to the keywords that would set them.
 pub fn to_dict<'py>(
     py: Python<'py>,
-    values: BTreeMap<&str, OptionValue>,
+    list: &[OptionInfo],
+    mut values: BTreeMap<&str, OptionValue>,
 ) -> PyResult<Bound<'py, PyDict>> {
     let keywords = PyDict::new(py);
-    for (name, value) in values {
-        match value {
+    for &OptionInfo { name, kind, .. } in list {
+        match values.remove(name).expect("every option has a value") {
             OptionValue::Flag(flag) => keywords.set_item(name, flag)?,
             OptionValue::Number(number) => keywords.set_item(name, number)?,
+            OptionValue::Text(text) if matches!(kind, OptionKind::Duration) => {
+                // The only other text is "unlimited".
+                let ms = parse_duration_ms(&text).map(u64::cast_signed);
+                keywords.set_item(name, ms.map_or(f64::INFINITY, to_seconds))?;
+            }
             OptionValue::Text(text) => keywords.set_item(name, text)?,
         }
     }
@@ -107,9 +115,17 @@ pub fn to_dict<'py>(
 }
 
 /// Returns the value of an option as text.
-fn value_text(name: &str, value: &Bound<'_, PyAny>) -> PyResult<String> {
+fn value_text(option: &OptionInfo, value: &Bound<'_, PyAny>) -> PyResult<String> {
+    let name = option.name;
     if let Ok(flag) = value.cast::<PyBool>() {
         return Ok(flag.is_true().to_string());
+    }
+    // Text such as "72h" comes from URLs and environment variables.
+    if matches!(option.kind, OptionKind::Duration) && !value.is_instance_of::<PyString>() {
+        return Ok(match milliseconds(name, f64::convert(name, value)?)? {
+            u64::MAX => "unlimited".to_owned(),
+            ms => format!("{ms}ms"),
+        });
     }
     if value.is_instance_of::<PyInt>() || value.is_instance_of::<PyString>() {
         return Ok(value.str()?.to_str()?.to_owned());

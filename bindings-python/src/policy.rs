@@ -13,12 +13,12 @@ impl Store {
     /// Returns the options in force: the saved ones as they are now, and those of this opening.
     ///
     /// Returns:
-    ///     A dict with the value of each keyword of spanlog.open, except for `directories`.
+    ///     A dict with the value of each keyword of Store, except for `directories`.
     ///
     /// Raises:
     ///     ClosedError: The store was closed.
     fn options<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
-        to_dict(py, self.detached(py, |store| Ok(store.options().values()))?)
+        to_dict(py, Options::LIST, self.detached(py, |store| Ok(store.options().values()))?)
     }
 
     /// Changes saved options, durably and for all processes. The others stay as they are.
@@ -29,7 +29,7 @@ impl Store {
     /// Args:
     ///     directories: Directories that get a role or thresholds, or are added, a list of paths or
     ///         Directory objects. Default: None.
-    ///     **options: Keywords of spanlog.open, such as retention="30d".
+    ///     **options: Keywords of Store, such as retention=timedelta(days=30).
     ///
     /// Returns:
     ///     A list of OptionChange.

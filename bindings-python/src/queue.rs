@@ -58,7 +58,7 @@ use crate::reports;
 ///     shared: Whether several processes may have the queue open for writing. One of them serves
 ///         the others, and another one takes over when it ends. Default: as saved, or False.
 ///     owner_timeout: Time after which a call fails with the error `unresponsive` if the owner of a
-///         shared queue has not answered. Default: "20s"; range: "100ms" to "1d".
+///         shared queue has not answered. In seconds. Default: 20; range: 0.1 to 86400.
 ///     read_only: Whether to only look at the records that the queue has when it is opened. This
 ///         takes no lock and changes no file: new readers are not saved, and pushes and
 ///         acknowledgements fail. Default: False.
@@ -228,7 +228,7 @@ impl Queue {
     ///     ClosedError: The queue was closed.
     fn options<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let queue = self.0.get()?;
-        to_dict(py, call(py, || Ok(queue.options().values()))?)
+        to_dict(py, QueueOptions::LIST, call(py, || Ok(queue.options().values()))?)
     }
 
     /// Changes saved options, durably and for all processes. The others stay as they are.

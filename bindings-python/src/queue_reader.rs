@@ -4,12 +4,12 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyo3::exceptions::PyStopIteration;
 use pyo3::prelude::*;
 use spanlog::Position;
 
 use crate::arguments;
 use crate::calls::{Detached, call};
+use crate::errors::end_if_closed;
 use crate::handle::Handle;
 use crate::message::QueueRecord;
 use crate::reports;
@@ -18,7 +18,8 @@ use crate::watch::{sleep_on, wait_or_sleep};
 /// A named reader of a queue. It pops records in the order in which they were pushed.
 ///
 /// Records that were popped but not acknowledged are delivered again after rewind and after the
-/// queue is reopened. Iterating waits for new records until the queue is closed.
+/// queue is reopened. Iterating waits for new records until the queue is closed or the reader
+/// is removed.
 #[pyclass(frozen, module = "spanlog")]
 pub struct QueueReader {
     queue: Arc<Handle<spanlog::Queue>>,
@@ -52,11 +53,11 @@ impl QueueReader {
     /// Pops the next record.
     ///
     /// Args:
-    ///     timeout: Maximum time to wait for a record, in seconds, or None for no limit. Default: 0
-    ///         (check without waiting).
+    ///     timeout: Maximum time to wait for a record, in seconds; 0 checks without waiting.
+    ///         Default: None (no limit).
     ///
     /// Returns:
-    ///     A QueueRecord, or None if there is none.
+    ///     A QueueRecord, or None if the timeout elapsed.
     ///
     /// Raises:
     ///     ValueError: The timeout is negative.
@@ -67,7 +68,7 @@ impl QueueReader {
     ///     FullError: Records in use hold all mappings (see the option max_maps).
     ///     StorageError: A disk operation failed.
     ///     ClosedError: The queue was closed or the reader was removed.
-    #[pyo3(signature = (*, timeout=0.0))]
+    #[pyo3(signature = (*, timeout=None))]
     fn pop(
         &self,
         py: Python<'_>,
@@ -88,15 +89,15 @@ impl QueueReader {
     ///     max_records: Maximum number of records, at least 1. Default: 256.
     ///     max_bytes: Maximum total length of the bodies, in bytes. The first record is returned
     ///         whatever its length. Default: 1 MiB.
-    ///     timeout: Maximum time to wait for a record, in seconds, or None for no limit. Default: 0
-    ///         (check without waiting).
+    ///     timeout: Maximum time to wait for a record, in seconds; 0 checks without waiting.
+    ///         Default: None (no limit).
     ///
     /// Returns:
-    ///     A list of QueueRecord, empty if there are none.
+    ///     A list of QueueRecord, empty if the timeout elapsed.
     ///
     /// Raises:
     ///     SpanlogError: Any error of pop.
-    #[pyo3(signature = (*, max_records=256, max_bytes=1048576, timeout=0.0))]
+    #[pyo3(signature = (*, max_records=256, max_bytes=1048576, timeout=None))]
     fn pop_many(
         &self,
         py: Python<'_>,
@@ -216,11 +217,7 @@ impl QueueReader {
         slf
     }
 
-    fn __next__(&self, py: Python<'_>) -> PyResult<QueueRecord> {
-        let closed = |error: PyErr| {
-            if self.queue.is_closed() { PyStopIteration::new_err(()) } else { error }
-        };
-        let record = self.pop(py, None).map_err(closed)?;
-        Ok(record.expect("a wait without timeout returns a record"))
+    fn __next__(&self, py: Python<'_>) -> PyResult<Option<QueueRecord>> {
+        end_if_closed(py, self.pop(py, None))
     }
 }

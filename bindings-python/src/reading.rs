@@ -16,6 +16,7 @@ use crate::errors::into_exception;
 use crate::message::{Message, Record};
 use crate::reports;
 use crate::store::Store;
+use crate::time::Time;
 
 /// Topic, queue, offset and limits of a read.
 type ReadArguments<'a> = (&'a str, u32, u64, ReadLimits);
@@ -150,8 +151,8 @@ impl Store {
     ///     key: The key, a str.
     ///     kind: What the key is: "key" (one of the message's keys), "unique_id" or "tag" (the
     ///         message's tags as a whole). Default: "key".
-    ///     from_ms: Earliest store time, in milliseconds since 1970. Default: None (no limit).
-    ///     to_ms: Latest store time, inclusive, in milliseconds since 1970. Default: None (no
+    ///     from_time: Earliest store time, in seconds since 1970. Default: None (no limit).
+    ///     to_time: Latest store time, inclusive, in seconds since 1970. Default: None (no
     ///         limit).
     ///     max_messages: Maximum number of messages, at least 1. Default: 32.
     ///     verify: Whether to verify the checksums of the messages. Default: True.
@@ -168,7 +169,7 @@ impl Store {
     ///     StorageError: A file cannot be read.
     ///     ClosedError: The store was closed.
     #[pyo3(signature = (
-        topic, key, *, kind="key", from_ms=None, to_ms=None, max_messages=32, verify=true
+        topic, key, *, kind="key", from_time=None, to_time=None, max_messages=32, verify=true
     ))]
     #[expect(clippy::too_many_arguments, reason = "keywords of a Python call")]
     fn query(
@@ -177,8 +178,8 @@ impl Store {
         #[pyo3(from_py_with = arguments::topic)] topic: &str,
         #[pyo3(from_py_with = arguments::key)] key: &str,
         #[pyo3(from_py_with = arguments::kind)] kind: &str,
-        #[pyo3(from_py_with = arguments::from_ms)] from_ms: Option<i64>,
-        #[pyo3(from_py_with = arguments::to_ms)] to_ms: Option<i64>,
+        #[pyo3(from_py_with = arguments::from_time)] from_time: Option<Time>,
+        #[pyo3(from_py_with = arguments::to_time)] to_time: Option<Time>,
         #[pyo3(from_py_with = arguments::max_messages)] max_messages: usize,
         #[pyo3(from_py_with = arguments::verify)] verify: bool,
     ) -> PyResult<Batch> {
@@ -193,8 +194,8 @@ impl Store {
                 )));
             }
         };
-        let from_ms = from_ms.unwrap_or(i64::MIN);
-        let to_ms = to_ms.unwrap_or(i64::MAX);
+        let from_ms = from_time.map_or(i64::MIN, |time| time.0);
+        let to_ms = to_time.map_or(i64::MAX, |time| time.0);
         let query = KeyQuery { kind, from_ms, to_ms, max_messages };
         let found =
             call(py, || Ok(CheckedBatch::new(store.query(topic, key, &query)?, verify, false)))?;
@@ -209,20 +210,24 @@ impl Store {
     /// Args:
     ///     topic: The topic.
     ///     id: The unique id or message id, a str.
+    ///     verify: Whether to verify the checksums of the messages. Default: True.
     ///
     /// Returns:
     ///     A Batch.
     ///
     /// Raises:
     ///     SpanlogError: Any error of query.
+    #[pyo3(signature = (topic, id, *, verify=true))]
     fn find_by_id(
         &self,
         py: Python<'_>,
         #[pyo3(from_py_with = arguments::topic)] topic: &str,
         #[pyo3(from_py_with = arguments::id)] id: &str,
+        #[pyo3(from_py_with = arguments::verify)] verify: bool,
     ) -> PyResult<Batch> {
         let store = self.inner()?;
-        let found = call(py, || Ok(CheckedBatch::new(store.find_by_id(topic, id)?, true, false)))?;
+        let found =
+            call(py, || Ok(CheckedBatch::new(store.find_by_id(topic, id)?, verify, false)))?;
         Ok(Batch(Arc::new(found)))
     }
 
@@ -231,7 +236,7 @@ impl Store {
     /// Args:
     ///     topic: The topic.
     ///     queue: Number of the queue within the topic. Default: 0.
-    ///     time_ms: The time, in milliseconds since 1970.
+    ///     time: The time, in seconds since 1970.
     ///     boundary: "lower" (the first message at or after the time) or "upper" (the last message
     ///         at or before it). Default: "lower".
     ///
@@ -243,13 +248,13 @@ impl Store {
     ///     CorruptError, OfflineError, StorageError: A message cannot be read during the search.
     ///     FullError: Messages in use hold all mappings (see the option max_maps).
     ///     ClosedError: The store was closed.
-    #[pyo3(signature = (topic, queue=0, *, time_ms, boundary="lower"))]
+    #[pyo3(signature = (topic, queue=0, *, time, boundary="lower"))]
     fn offset_at(
         &self,
         py: Python<'_>,
         #[pyo3(from_py_with = arguments::topic)] topic: &str,
         #[pyo3(from_py_with = arguments::queue)] queue: u32,
-        #[pyo3(from_py_with = arguments::time_ms)] time_ms: i64,
+        #[pyo3(from_py_with = arguments::time)] time: Time,
         #[pyo3(from_py_with = arguments::boundary)] boundary: &str,
     ) -> PyResult<u64> {
         let store = self.inner()?;
@@ -262,7 +267,7 @@ impl Store {
                 )));
             }
         };
-        let offset = call(py, || store.offset_at(topic, queue, time_ms, boundary))?;
+        let offset = call(py, || store.offset_at(topic, queue, time.0, boundary))?;
         Ok(offset.get())
     }
 

@@ -4,6 +4,8 @@ use std::hash::{Hash, Hasher};
 
 use pyo3::prelude::*;
 
+use crate::time::to_seconds;
+
 /// Where a message was stored. For append_many, position and queue_offset are those of the first
 /// message. The receipt of a duplicate equals that of the first message with its id.
 #[pyclass(frozen, get_all, eq, hash, module = "spanlog")]
@@ -14,15 +16,15 @@ pub struct Receipt {
     queue_offset: u64,
     /// Position after the last record, in bytes.
     end: u64,
-    /// Store time, in milliseconds since 1970.
-    store_ms: i64,
+    /// Store time, in seconds since 1970.
+    store_time: f64,
     /// True if nothing was stored, because the id of the message was known.
     is_duplicate: bool,
 }
 
 impl Receipt {
-    fn place(&self) -> (u64, u64, u64, i64) {
-        (self.position, self.queue_offset, self.end, self.store_ms)
+    fn place(&self) -> (u64, u64, u64, u64) {
+        (self.position, self.queue_offset, self.end, self.store_time.to_bits())
     }
 }
 
@@ -41,11 +43,11 @@ impl Hash for Receipt {
 #[pymethods]
 impl Receipt {
     fn __repr__(&self) -> String {
-        let Self { position, queue_offset, end, store_ms, is_duplicate } = self;
+        let Self { position, queue_offset, end, store_time, is_duplicate } = self;
         let duplicate = if *is_duplicate { ", is_duplicate=True" } else { "" };
         format!(
             "Receipt(position={position}, queue_offset={queue_offset}, end={end}, \
-             store_ms={store_ms}{duplicate})"
+             store_time={store_time:?}{duplicate})"
         )
     }
 }
@@ -56,7 +58,7 @@ impl From<spanlog::Receipt> for Receipt {
             position: receipt.position.get(),
             queue_offset: receipt.queue_offset.get(),
             end: receipt.end.get(),
-            store_ms: receipt.store_ms,
+            store_time: to_seconds(receipt.store_ms),
             is_duplicate: receipt.is_duplicate,
         }
     }

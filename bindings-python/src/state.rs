@@ -5,10 +5,10 @@ use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyDict, PyMapping};
 use spanlog::StateUpdate;
 
-use crate::arguments::{self, argument_error, extract};
+use crate::arguments::{self, Argument, argument_error};
 use crate::new_message::Body;
 use crate::store::Store;
-use crate::watch::seconds;
+use crate::time::duration;
 
 #[pymethods]
 impl Store {
@@ -46,7 +46,7 @@ impl Store {
     ///
     /// Raises:
     ///     SpanlogError: Any error of state.
-    #[pyo3(signature = (prefix="", after=None, max_entries=None))]
+    #[pyo3(signature = (prefix="", *, after=None, max_entries=None))]
     fn scan_state<'py>(
         &self,
         py: Python<'py>,
@@ -73,7 +73,7 @@ impl Store {
     ///
     /// Raises:
     ///     SpanlogError: Any error of update_state.
-    #[pyo3(signature = (key, value, ttl=None, durable=false))]
+    #[pyo3(signature = (key, value, *, ttl=None, durable=false))]
     fn set_state(
         &self,
         py: Python<'_>,
@@ -100,7 +100,7 @@ impl Store {
     ///
     /// Raises:
     ///     SpanlogError: Any error of update_state.
-    #[pyo3(signature = (key, expected, value, ttl=None, durable=false))]
+    #[pyo3(signature = (key, expected, value, *, ttl=None, durable=false))]
     fn compare_and_set_state(
         &self,
         py: Python<'_>,
@@ -133,7 +133,7 @@ impl Store {
     ///     InvalidError: A key is invalid, ttl is 0, or the store was opened read-only.
     ///     TooLargeError: A value exceeds 8 MiB, the update 32 MiB, or the state 256 MiB.
     ///     SpanlogError: Any error of append or state.
-    #[pyo3(signature = (changes, expected=None, ttl=None, durable=false))]
+    #[pyo3(signature = (changes, *, expected=None, ttl=None, durable=false))]
     fn update_state(
         &self,
         py: Python<'_>,
@@ -160,7 +160,8 @@ mod names {
 }
 
 fn new_update<'a>(ttl: Option<f64>, durable: bool) -> PyResult<StateUpdate<'a>> {
-    let ttl = ttl.map(|ttl| seconds("ttl", ttl)).transpose()?;
+    let ttl =
+        ttl.filter(|&ttl| ttl != f64::INFINITY).map(|ttl| duration("ttl", ttl)).transpose()?;
     Ok(StateUpdate::new().ttl(ttl).durable(durable))
 }
 
@@ -181,7 +182,7 @@ fn entries(name: &str, object: &Bound<'_, PyAny>) -> PyResult<Vec<(PyBackedStr, 
     let wrong_type = |error| argument_error(name, "a dict of str to bytes or None", object, error);
     let mapping = object.cast::<PyMapping>().map_err(|error| wrong_type(error.into()))?;
     let entry = |item: Bound<'_, PyAny>| {
-        Ok((extract("key", &item.get_item(0)?)?, value(&item.get_item(1)?)?))
+        Ok((PyBackedStr::convert("key", &item.get_item(0)?)?, value(&item.get_item(1)?)?))
     };
     mapping.items()?.iter().map(entry).collect()
 }

@@ -3,12 +3,12 @@
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use spanlog::disk::{Deadline, wait_readable};
 
 use crate::arguments;
 use crate::calls::{Detached, call};
+use crate::time::duration;
 
 /// How long a call waits in short slices before it sleeps on descriptors.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub fn wait_or_sleep(
     mut wait: impl FnMut(Duration) -> spanlog::Result<bool> + Send,
     mut sleep: impl FnMut(Deadline) -> spanlog::Result<()> + Send,
 ) -> PyResult<bool> {
-    let timeout = timeout.map_or(Ok(Duration::MAX), |timeout| seconds("timeout", timeout))?;
+    let timeout = timeout.map_or(Ok(Duration::MAX), |timeout| duration("timeout", timeout))?;
     let mut waited = Duration::ZERO;
     let end = (timeout > IDLE_AFTER).then(|| Deadline::after(timeout));
     let wait_once = |mut slice: Duration| {
@@ -58,16 +58,6 @@ pub fn sleep_on<const N: usize>(descriptors: [BorrowedFd<'_>; N], end: Deadline)
         && !wait_readable(descriptors, end.remaining().min(SIGNAL_CHECK))
         && !spanlog::is_interrupted()
     {}
-}
-
-/// Converts the argument `name`, a number of seconds. One that is too large for a `Duration` means
-/// no limit.
-pub fn seconds(name: &str, value: f64) -> PyResult<Duration> {
-    if value >= 0.0 {
-        Ok(Duration::try_from_secs_f64(value).unwrap_or(Duration::MAX))
-    } else {
-        Err(PyValueError::new_err(format!("{name} must be a number of seconds from 0")))
-    }
 }
 
 /// Waits for new messages.

@@ -118,7 +118,7 @@ def root(tmp_path: Path) -> Path:
 @pytest.fixture
 def store(root: Path) -> Iterator[spanlog.Store]:
     """An empty store with small segments."""
-    with spanlog.open(root, **SMALL) as opened:
+    with spanlog.Store(root, **SMALL) as opened:
         yield opened
 
 

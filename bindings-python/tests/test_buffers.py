@@ -20,7 +20,7 @@ def append_and_read(store: spanlog.Store, body: bytes, copy: bool = False) -> sp
 
 def test_view_outlives_message_store_and_files(root: Path) -> None:
     """Views used to read unmapped memory after the store was closed."""
-    store = spanlog.open(root, **SMALL)
+    store = spanlog.Store(root, **SMALL)
     view = memoryview(append_and_read(store, b"stays" * 100))
     store.close()
     del store
@@ -43,7 +43,7 @@ def test_view_is_read_only_and_contains_the_body(store: spanlog.Store, copy: boo
 
 def test_copied_message_releases_its_segment(root: Path) -> None:
     # Without background threads, because they also use segments.
-    with spanlog.open(root, **SMALL, background=False) as store:
+    with spanlog.Store(root, **SMALL, background=False) as store:
         for _ in range(20):
             store.append("orders", b"x" * 10_000)
         copied = store.read("orders", copy=True)[0]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 from collections.abc import Callable
@@ -53,7 +54,7 @@ CALLS: dict[str, Callable[[Any], Any]] = {
     "wait_space": lambda store: store.wait_space(),
     "space_fd": lambda store: store.space_fd(),
     "messages": lambda store: list(store.messages("orders")),
-    "offset_at": lambda store: store.offset_at("orders", time_ms=0),
+    "offset_at": lambda store: store.offset_at("orders", time=0),
     "query": lambda store: store.query("orders", "key"),
     "read": lambda store: store.read("orders"),
     "recovery": lambda store: store.recovery(),
@@ -77,7 +78,7 @@ def test_every_method_is_in_the_list() -> None:
 
 @pytest.mark.parametrize("name", CALLS)
 def test_every_method_of_a_closed_store_raises_closed_error(root: Path, name: str) -> None:
-    store = spanlog.open(root, **SMALL)
+    store = spanlog.Store(root, **SMALL)
     messages = store.messages("orders")
     store.close()
     store.close()
@@ -90,17 +91,17 @@ def test_every_method_of_a_closed_store_raises_closed_error(root: Path, name: st
 
 
 def test_with_statement_closes_after_an_exception(root: Path) -> None:
-    with pytest.raises(KeyError), spanlog.open(root, **SMALL) as store:
+    with pytest.raises(KeyError), spanlog.Store(root, **SMALL) as store:
         store.append("orders", b"kept")
         raise KeyError
     assert store.closed
-    with spanlog.open(root) as again:
+    with spanlog.Store(root) as again:
         assert again.recovery().was_clean and again.read("orders").bodies() == [b"kept"]
 
 
 def test_unclosed_store_closes_when_it_is_deleted(root: Path) -> None:
-    spanlog.open(root, **SMALL).append("orders", b"kept")
-    with spanlog.open(root) as again:
+    spanlog.Store(root, **SMALL).append("orders", b"kept")
+    with spanlog.Store(root) as again:
         assert again.recovery().was_clean
 
 
@@ -122,7 +123,7 @@ def in_a_child(work: Callable[[], None]) -> int:
 @pytest.mark.parametrize("name", CALLS)
 def test_forked_child_cannot_use_the_parents_store(root: Path, name: str) -> None:
     """A child must not write to the files of its parent, or wait for threads of its parent."""
-    with spanlog.open(root, **SMALL) as store:
+    with spanlog.Store(root, **SMALL) as store:
         store.append("orders", b"parent's")
 
         def child() -> None:
@@ -133,7 +134,7 @@ def test_forked_child_cannot_use_the_parents_store(root: Path, name: str) -> Non
         assert in_a_child(child) == 0
         store.append("orders", b"still")
         assert store.read("orders").bodies() == [b"parent's", b"still"]
-    with spanlog.open(root) as again:
+    with spanlog.Store(root) as again:
         assert again.recovery().was_clean and len(again.read("orders")) == 2
 
 
@@ -146,6 +147,8 @@ def test_workers_of_a_forked_child_raise_an_error(store: spanlog.Store) -> None:
     def child() -> None:
         with pytest.raises(spanlog.ForkedError):
             next(cursor)
+        with pytest.raises(spanlog.ForkedError):
+            asyncio.run(anext(spanlog.aio.jobs(cursor)))
 
     assert in_a_child(child) == 0
     assert next(cursor).body == b"a"
@@ -157,11 +160,11 @@ def test_forked_child_exits_without_touching_the_parents_store(
     program = """
 import os, sys, warnings, spanlog
 warnings.simplefilter("ignore", DeprecationWarning)
-store = spanlog.open(sys.argv[1], segment_size=1 << 16)
+store = spanlog.Store(sys.argv[1], segment_size=1 << 16)
 store.append("orders", b"parent's")
 pid = os.fork()
 if pid == 0:
-    with spanlog.open(sys.argv[1] + "-child", segment_size=1 << 16) as second:
+    with spanlog.Store(sys.argv[1] + "-child", segment_size=1 << 16) as second:
         second.append("orders", b"child's")
     del store
     sys.exit(0)
@@ -173,7 +176,7 @@ store.close()
     child = python(program, root)
     _, err = child.communicate(timeout=HANG_TIMEOUT_S)
     assert (child.returncode, err) == (0, "")
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         assert store.recovery().was_clean and len(store.read("orders")) == 2
-    with spanlog.open(f"{root}-child") as second:
+    with spanlog.Store(f"{root}-child") as second:
         assert second.recovery().was_clean and len(second.read("orders")) == 1

@@ -12,7 +12,7 @@ BODIES = [b"tea", "caf\u00e9 \u8336".encode(), b"x" * 3000]
 
 
 def test_command_reads_messages_appended_in_python(root: Path, command: Callable[..., str]) -> None:
-    with spanlog.open(root, segment_size=1 << 20) as store:
+    with spanlog.Store(root, segment_size=1 << 20) as store:
         for number, body in enumerate(BODIES):
             store.append("orders", body, queue=2, tags=f"t{number}", keys=[f"k{number}"])
     lines = command(
@@ -33,7 +33,7 @@ def test_python_reads_messages_appended_by_the_command(
             "append", "--root", root, "--segment-size", "1MiB", "--topic", "orders",
             "--tags", "drink", "--keys", "order-7", body.decode(),
         )  # fmt: skip
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         assert store.recovery().was_clean
         messages = list(store.messages("orders"))
         assert [message.body for message in messages] == BODIES

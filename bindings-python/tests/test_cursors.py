@@ -34,12 +34,12 @@ def test_cursor_is_a_job_queue(store: spanlog.Store) -> None:
     jobs.ack(second)
     assert jobs.qsize() == 0
     for timeout in (-1, float("nan")):
-        with pytest.raises(ValueError, match="timeout must be a number of seconds"):
+        with pytest.raises(ValueError, match=r"timeout is .*: it must be 0 or more"):
             jobs.get(timeout=timeout)
 
 
 def test_jobs_are_counted_listed_purged_and_sent_back(store: spanlog.Store) -> None:
-    jobs = store.cursor("jobs", "workers", visibility_ms=1000 * HANG_TIMEOUT_S)
+    jobs = store.cursor("jobs", "workers", visibility=HANG_TIMEOUT_S)
     for body in (b"dies", b"runs", b"waits"):
         jobs.put(body)
     jobs.dead_letter(next(jobs))
@@ -54,7 +54,7 @@ def test_jobs_are_counted_listed_purged_and_sent_back(store: spanlog.Store) -> N
 
 
 def test_returned_jobs_are_delivered_again(store: spanlog.Store) -> None:
-    jobs = store.cursor("jobs", "workers", visibility_ms=1000 * HANG_TIMEOUT_S)
+    jobs = store.cursor("jobs", "workers", visibility=HANG_TIMEOUT_S)
     jobs.put(b"a")
     for attempt in range(1, 4):
         job = jobs.get(timeout=HANG_TIMEOUT_S)
@@ -64,22 +64,22 @@ def test_returned_jobs_are_delivered_again(store: spanlog.Store) -> None:
     jobs.extend(job, 0.05)
     job = next(jobs)
     assert job.attempt == 5
-    for call in (jobs.nack, jobs.extend):
-        with pytest.raises(ValueError, match=r"(delay|time) must be a number of seconds"):
-            call(job, -1)
-    jobs.nack(job, 3600)
+    for call, name in ((jobs.nack, "delay"), (jobs.extend, "time")):
+        with pytest.raises(ValueError, match=f"{name} is -1: it must be 0 or more"):
+            call(job, **{name: -1})
+    jobs.nack(job, delay=3600)
     assert jobs.get(timeout=0) is None and jobs.qsize() == 1
     with pytest.raises(spanlog.LeaseLostError):
         jobs.extend(job, 0)
 
 
 def test_lease_stands_for_its_job_and_can_be_endless(store: spanlog.Store) -> None:
-    jobs = store.cursor("jobs", "workers", visibility_ms=float("inf"))
+    jobs = store.cursor("jobs", "workers", visibility=float("inf"))
     jobs.put(b"")
     job = jobs.get(timeout=HANG_TIMEOUT_S)
     assert job and job.lease, "a job without a body is true too"
     jobs.extend(job.lease, float("inf"))
-    assert jobs.next_due_ms is None and store.read("jobs")[0].lease is None
+    assert jobs.next_due_time is None and store.read("jobs")[0].lease is None
     with pytest.raises(spanlog.InvalidError):
         jobs.ack("not a lease")
     store.cursor("jobs", "workers").ack(job.lease)
@@ -90,7 +90,9 @@ def test_cursor_skips_messages_that_its_filter_excludes(store: spanlog.Store) ->
     jobs = store.cursor("jobs", "workers", tags="a || b", where="price > 10")
     for number in range(30):
         jobs.put(b"%d" % number, tags="abc"[number % 3], properties={"price": str(number)})
-    assert [int(job.body) for job in jobs.poll()] == [n for n in range(11, 30) if n % 3 != 2]
+    assert [int(job.body) for job in jobs.poll(timeout=0)] == [
+        n for n in range(11, 30) if n % 3 != 2
+    ]
     assert jobs.get(timeout=0) is None
     with pytest.raises(spanlog.InvalidError) as caught:
         store.cursor("jobs", "other", where="price >")
@@ -125,7 +127,7 @@ def test_only_unacknowledged_jobs_are_delivered_again_after_a_kill(
     """All jobs since the last flush used to be delivered again."""
     program = """
 import os, signal, sys, spanlog
-jobs = spanlog.open(sys.argv[1], segment_size=1 << 16).cursor("jobs", "workers")
+jobs = spanlog.Store(sys.argv[1], segment_size=1 << 16).cursor("jobs", "workers")
 for number in range(100):
     jobs.put(b"%d" % number)
 for job in jobs:
@@ -136,17 +138,17 @@ for job in jobs:
     child = python(program, root)
     assert child.communicate(timeout=HANG_TIMEOUT_S) == ("", "")
     assert child.returncode == -signal.SIGKILL
-    with spanlog.open(root) as store:
-        (again,) = store.cursor("jobs", "workers").poll()
+    with spanlog.Store(root) as store:
+        (again,) = store.cursor("jobs", "workers").poll(timeout=0)
         assert (again.body, again.attempt) == (b"99", 2)
 
 
 def test_acknowledged_messages_are_not_delivered_again(root: Path) -> None:
-    with spanlog.open(root, **SMALL) as store:
+    with spanlog.Store(root, **SMALL) as store:
         fill(store, 9)
         with store.cursor("orders", "billing") as cursor:
             assert (cursor.name, cursor.topic) == ("billing", "orders")
-            delivery = cursor.poll()
+            delivery = cursor.poll(timeout=0)
             assert len(delivery) == 9 and {message.attempt for message in delivery} == {1}
             assert (delivery.missed, delivery.failures) == ([], [])
             for message in delivery:
@@ -155,21 +157,21 @@ def test_acknowledged_messages_are_not_delivered_again(root: Path) -> None:
             cursor.ack_up_to(1, 2)
             cursor.ack(delivery.messages[7].lease or "")
             assert cursor.lag().messages == 3
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         (report,) = store.cursors()
         assert (report.topic, report.name, report.is_open) == ("orders", "billing", False)
         assert [queue.acknowledged for queue in report.queues] == [3, 2, 0]
         with store.cursor("orders", "billing") as cursor:
-            left = {(message.queue, message.queue_offset) for message in cursor.poll()}
+            left = {(message.queue, message.queue_offset) for message in cursor.poll(timeout=0)}
             assert left == {(1, 2), (2, 0), (2, 2)}
             assert "billing" in repr(cursor)
 
 
 def test_unacknowledged_messages_are_delivered_again(store: spanlog.Store) -> None:
     fill(store, 1)
-    with store.cursor("orders", "billing", visibility_ms=50) as cursor:
-        (first,) = cursor.poll()
-        assert cursor.next_due_ms is not None and cursor.next_due_ms >= first.store_ms + 50
+    with store.cursor("orders", "billing", visibility=0.05) as cursor:
+        (first,) = cursor.poll(timeout=0)
+        assert cursor.next_due_time is not None and cursor.next_due_time >= first.store_time + 0.049
         (again,) = cursor.poll(timeout=HANG_TIMEOUT_S)
         assert (first.attempt, again.attempt, again.body) == (1, 2, first.body)
         cursor.ack(again)
@@ -179,14 +181,14 @@ def test_unacknowledged_messages_are_delivered_again(store: spanlog.Store) -> No
 def test_cursors_can_be_moved_and_deleted(store: spanlog.Store) -> None:
     fill(store, 9)
     cursor = store.cursor("orders", "a", from_end=True)
-    assert not cursor.poll()
+    assert not cursor.poll(timeout=0)
     cursor.seek("start")
-    assert len(cursor.poll()) == 9
+    assert len(cursor.poll(timeout=0)) == 9
     cursor.seek(queue=1, offset=2)
     cursor.seek("end")
-    cursor.seek(time_ms=0)
-    assert len(cursor.poll(max_messages=2)) == 2
-    for wrong in ({}, {"queue": 1}, {"to": "middle"}, {"to": "start", "time_ms": 1}):
+    cursor.seek(time=0)
+    assert len(cursor.poll(max_messages=2, timeout=0)) == 2
+    for wrong in ({}, {"queue": 1}, {"to": "middle"}, {"to": "start", "time": 1}):
         with pytest.raises(TypeError):
             cursor.seek(**wrong)
     with pytest.raises(spanlog.InvalidError):
@@ -212,8 +214,8 @@ CALLS: dict[str, Callable[[spanlog.Cursor], object]] = {
     "redrive": lambda cursor: cursor.redrive(),
     "lag": lambda cursor: cursor.lag(),
     "name": lambda cursor: cursor.name,
-    "next_due_ms": lambda cursor: cursor.next_due_ms,
-    "poll": lambda cursor: cursor.poll(),
+    "next_due_time": lambda cursor: cursor.next_due_time,
+    "poll": lambda cursor: cursor.poll(timeout=0),
     "put": lambda cursor: cursor.put(b""),
     "qsize": lambda cursor: cursor.qsize(),
     "report": lambda cursor: cursor.report(),
@@ -228,7 +230,7 @@ def test_every_method_of_a_closed_cursor_raises_closed_error(store: spanlog.Stor
     assert public - {"close", "ack", "nack", "extend", "dead_letter"} == set(CALLS)
     cursor = store.cursor("orders", "billing")
     fill(store, 1)
-    (message,) = cursor.poll()
+    (message,) = cursor.poll(timeout=0)
     cursor.close()
     other = store.cursor("orders", "other")
     store.close()
@@ -249,7 +251,7 @@ def test_every_method_of_a_closed_cursor_raises_closed_error(store: spanlog.Stor
 @pytest.mark.parametrize("ending", ["store", "cursor"])
 def test_iteration_waits_until_cursor_or_store_is_closed(store: spanlog.Store, ending: str) -> None:
     """Closing the cursor used to leave its workers waiting forever."""
-    cursor = store.cursor("orders", "billing", visibility_ms=1000 * HANG_TIMEOUT_S)
+    cursor = store.cursor("orders", "billing", visibility=HANG_TIMEOUT_S)
     seen: list[bytes] = []
 
     def work() -> None:
@@ -280,14 +282,14 @@ def test_iteration_ends_when_its_own_loop_closes_the_cursor(store: spanlog.Store
 def test_iteration_takes_one_message_at_a_time(store: spanlog.Store) -> None:
     """The first of several threads used to take 256 messages, while the others waited."""
     fill(store, 9)
-    cursor = store.cursor("orders", "billing", visibility_ms=1000 * HANG_TIMEOUT_S)
+    cursor = store.cursor("orders", "billing", visibility=HANG_TIMEOUT_S)
     next(cursor)
-    assert len(cursor.poll()) == 8
+    assert len(cursor.poll(timeout=0)) == 8
 
 
 def test_iteration_raises_gone_error_once_and_continues(root: Path) -> None:
-    options = {**SMALL, "background": False, "retention": "0ms", "delete_hours": "never"}
-    with spanlog.open(root, **options) as store:
+    options = {**SMALL, "background": False, "retention": 0, "delete_hours": "never"}
+    with spanlog.Store(root, **options) as store:
         cursor = store.cursor("orders", "slow", hold_bytes=0)
         for number in range(40):
             store.append("orders", b"%d" % number * 4000)
@@ -308,7 +310,7 @@ def test_ctrl_c_interrupts_an_iteration(
 ) -> None:
     program = f"""{INTERRUPTIBLE}
 import sys, spanlog
-with spanlog.open(sys.argv[1], segment_size=1 << 16) as store:
+with spanlog.Store(sys.argv[1], segment_size=1 << 16) as store:
     cursor = store.cursor("orders", "billing")
     try:
         print("waiting", flush=True)
@@ -325,22 +327,21 @@ def test_async_tasks_share_jobs(store: spanlog.Store) -> None:
     async def work(jobs: spanlog.Cursor, done: list[bytes]) -> None:
         async for job in spanlog.aio.jobs(jobs):
             if job.body == b"retry" and job.attempt < 3:
-                jobs.nack(job, 0.01)
+                jobs.nack(job, delay=0.01)
             else:
                 done.append(job.body)
                 jobs.ack(job)
 
     async def main() -> None:
         done: list[bytes] = []
-        with store.cursor("jobs", "workers", visibility_ms=1000 * HANG_TIMEOUT_S) as jobs:
-            workers = asyncio.gather(*(work(jobs, done) for _ in range(3)), return_exceptions=True)
+        with store.cursor("jobs", "workers", visibility=HANG_TIMEOUT_S) as jobs:
+            workers = asyncio.gather(*(work(jobs, done) for _ in range(3)))
             for body in (b"a", b"retry", b"b"):
                 await asyncio.sleep(0)
                 jobs.put(body)
             while jobs.qsize():
                 await asyncio.sleep(0.001)
-        ends = await asyncio.wait_for(workers, HANG_TIMEOUT_S)
-        assert [type(error) for error in ends] == [spanlog.ClosedError] * 3
+        await asyncio.wait_for(workers, HANG_TIMEOUT_S)
         assert sorted(done) == [b"a", b"b", b"retry"]
 
     asyncio.run(main())
@@ -349,7 +350,7 @@ def test_async_tasks_share_jobs(store: spanlog.Store) -> None:
 def test_async_deliveries_include_redelivered_messages(store: spanlog.Store) -> None:
     async def consume() -> list[tuple[bytes, int]]:
         seen = []
-        with store.cursor("orders", "billing", visibility_ms=30) as cursor:
+        with store.cursor("orders", "billing", visibility=0.03) as cursor:
             async for delivery in spanlog.aio.deliveries(cursor):
                 for message in delivery:
                     seen.append((message.body, message.attempt))

@@ -52,7 +52,7 @@ def test_errors_have_path_offset_and_limit(store: spanlog.Store, root: Path) -> 
         "invalid"
     )
     with pytest.raises(spanlog.LockedError) as locked:
-        spanlog.open(root)
+        spanlog.Store(root)
     assert locked.value.path == str(root / "lock")
     assert store.inspect().watermarks.appended == 0
 
@@ -60,7 +60,7 @@ def test_errors_have_path_offset_and_limit(store: spanlog.Store, root: Path) -> 
 def test_failed_system_call_raises_os_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
     with pytest.raises(spanlog.StorageError) as caught:
-        spanlog.open(tmp_path / "file" / "store")
+        spanlog.Store(tmp_path / "file" / "store")
     error = caught.value
     assert isinstance(error, OSError) and error.kind == "io"
     assert (
@@ -71,12 +71,12 @@ def test_failed_system_call_raises_os_error(tmp_path: Path) -> None:
 
 
 def test_only_the_corrupt_message_raises_an_error(root: Path) -> None:
-    with spanlog.open(root, **SMALL) as store:
+    with spanlog.Store(root, **SMALL) as store:
         store.append_many("orders", [b"first", b"second", b"third"])
     segment = root / "commitlog" / "00000000000000000000"
     content = segment.read_bytes()
     segment.write_bytes(content.replace(b"second", b"sec0nd"))
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         batch = store.read("orders")
         assert (len(batch), batch[0].body, batch[2].body) == (3, b"first", b"third")
         for take in (lambda: batch[1], lambda: list(batch), batch.bodies):
@@ -147,7 +147,6 @@ VALID = {
     "data": b"tea",
     "id": "A1",
     "time": 0,
-    "time_ms": 0,
     "position": 0,
     "path": "disk",
     "role": "draining",
@@ -157,7 +156,6 @@ VALID = {
     "queue": 0,
     "offset": 0,
     "end": 0,
-    "body": b"tea",
     "bodies": [b"tea"],
     "root": "none",
 }
@@ -182,7 +180,7 @@ def test_every_method_names_an_argument_of_the_wrong_type(store: spanlog.Store, 
     with spanlog.Queue(root.with_name("queue")) as queue:
         things = (store, cursor, queue, queue.reader(), store.watch())
         calls = [call for thing in things for call in methods(thing)]
-        calls += [spanlog.open, spanlog.destroy, spanlog.verify]
+        calls += [spanlog.Store, spanlog.destroy, spanlog.verify]
         for call in (*calls, spanlog.Queue, spanlog.NewMessage):
             parameters = inspect.signature(call).parameters
             needed = {
@@ -211,7 +209,7 @@ def test_type_error_names_the_list_item(store: spanlog.Store, root: Path) -> Non
         queue.push_many([b"tea", b"milk", None])  # type: ignore[list-item]
     assert str(caught.value).startswith("bodies[2] is None: it must be bytes, a str, or ")
     with pytest.raises(TypeError) as caught:
-        spanlog.open(root, directories=["disk", 5])  # type: ignore[list-item]
+        spanlog.Store(root, directories=["disk", 5])  # type: ignore[list-item]
     assert str(caught.value) == "directories[1] is 5: it must be a path or a spanlog.Directory"
     assert store.watermarks().appended == 0
 
@@ -226,7 +224,7 @@ def test_type_error_names_the_list_item(store: spanlog.Store, root: Path) -> Non
 )
 def test_type_error_names_the_option(root: Path, options: dict[str, Any], text: str) -> None:
     with pytest.raises(TypeError) as caught:
-        spanlog.open(root, **options)
+        spanlog.Store(root, **options)
     assert str(caught.value) == text
 
 
@@ -234,7 +232,7 @@ def test_type_error_names_the_option(root: Path, options: dict[str, Any], text: 
     ("options", "text"),
     [
         ({"clean_on": 75}, 'option clean_on is "75": it must be any or all'),
-        ({"retention": 72}, 'option retention is "72": it must be a duration with a unit'),
+        ({"retention": "72"}, 'option retention is "72": it must be a duration with a unit'),
         ({"segment_size": "100B"}, "option segment_size is 100: it must be a size such as 64MiB"),
     ],
 )
@@ -242,12 +240,12 @@ def test_invalid_value_error_names_the_option(
     root: Path, options: dict[str, Any], text: str
 ) -> None:
     with pytest.raises(spanlog.InvalidError, match=text):
-        spanlog.open(root, **options)
+        spanlog.Store(root, **options)
 
 
 def test_help_describes_every_option_with_its_default() -> None:
-    arguments = re.split(r"^    (?=\w)", spanlog.open.__doc__ or "", flags=re.MULTILINE)
-    options = [name for name in inspect.signature(spanlog.open).parameters if name != "root"]
+    arguments = re.split(r"^    (?=\w)", spanlog.Store.__doc__ or "", flags=re.MULTILINE)
+    options = [name for name in inspect.signature(spanlog.Store).parameters if name != "root"]
     assert len(options) >= 30
     for name in options:
         (text,) = (text for text in arguments if text.startswith(f"{name}: "))
@@ -276,7 +274,7 @@ def test_keywords_cannot_be_combined_with_a_new_message(store: spanlog.Store) ->
         {"segment_size": "1"},
         {"placement": "random"},
         {"durability": "none"},
-        {"retention": 72},
+        {"retention": "72"},
         {"create": 1.5},
         {"thresholds": spanlog.Thresholds(clean=2.0)},
         {"thresholds": 0.9},
@@ -293,7 +291,7 @@ def test_invalid_options_create_nothing(root: Path, options: dict[str, Any]) -> 
     with pytest.raises(
         (spanlog.InvalidError, ValueError, TypeError, OverflowError, AttributeError)
     ):
-        spanlog.open(root, **options)
+        spanlog.Store(root, **options)
     assert not root.exists()
 
 
@@ -301,7 +299,7 @@ def test_paths_may_contain_any_bytes(tmp_path: Path) -> None:
     """Paths may contain bytes that are not UTF-8, and leading and trailing white space."""
     for name in (b"caf\xe9", b" store\t"):
         root = Path(str(tmp_path)) / os.fsdecode(name)
-        with spanlog.open(root, **SMALL) as store:
+        with spanlog.Store(root, **SMALL) as store:
             assert store.root == str(root) and root.is_dir()
 
 

@@ -24,7 +24,7 @@ def warn(store):
     for used in (99, 1):
         store.set_usage(store.root + "/commitlog", used_bytes=used, available_bytes=100 - used)
 def open_store(name=""):
-    return spanlog.open(sys.argv[1] + name, segment_size=4096, background=False)
+    return spanlog.Store(sys.argv[1] + name, segment_size=4096, background=False)
 store = open_store()
 """
 
@@ -49,7 +49,7 @@ def test_messages_of_background_threads_reach_logging(
     root: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", "spanlog")
-    with spanlog.open(root, segment_size=4096, retention="0ms") as store:
+    with spanlog.Store(root, segment_size=4096, retention=0) as store:
         for _ in range(2):
             store.append("orders", bytes(3000))
         store.clean_now()
@@ -107,7 +107,7 @@ def samples(text: str) -> dict[str, float]:
 
 
 def test_parser_of_prometheus_accepts_the_metrics(tmp_path: Path) -> None:
-    with spanlog.open(tmp_path / 'a"b\\c', segment_size=4096) as store:
+    with spanlog.Store(tmp_path / 'a"b\\c', segment_size=4096) as store:
         assert samples(store.metrics_text())["spanlog_appended_messages_total"] == 0
         store.cursor("jobs", "workers").put(b"tea", durable=True)
         found = samples(store.metrics_text())
@@ -125,8 +125,10 @@ def test_several_tasks_wait_for_space(store: spanlog.Store) -> None:
         store.append("orders", b"tea")
 
     async def main() -> None:
-        waits = asyncio.gather(*(spanlog.aio.wait_space(store, HANG_TIMEOUT_S) for _ in range(3)))
-        assert not await spanlog.aio.wait_space(store, 0.01)
+        waits = asyncio.gather(
+            *(spanlog.aio.wait_space(store, timeout=HANG_TIMEOUT_S) for _ in range(3))
+        )
+        assert not await spanlog.aio.wait_space(store, timeout=0.01)
         store.set_usage(path)
         assert await waits == [True] * 3
 
@@ -139,7 +141,7 @@ def test_acknowledged_changes_survive_a_kill(
 ) -> None:
     program = """
 import sys, spanlog
-store = spanlog.open(sys.argv[1], segment_size=4096)
+store = spanlog.Store(sys.argv[1], segment_size=4096)
 while True:
     receipt = store.append("orders", bytes(3000))
     store.set_state("last", b"%d" % receipt.queue_offset)
@@ -152,7 +154,7 @@ while True:
         offset, start = map(int, [child.stdout.readline() for _ in range(lines)][-1].split())
         child.kill()
         child.wait()
-        with spanlog.open(root) as store:
+        with spanlog.Store(root) as store:
             assert int(store.state("last")) >= offset and store.watermarks().start >= start
             assert store.bounds("orders").min > offset
         assert spanlog.verify(root).is_sound
@@ -164,7 +166,7 @@ def test_compare_and_set_counts_once_while_owners_are_killed(
     # With group durability, the owner spends most of a call between the change and the answer.
     program = """
 import sys, time, spanlog
-store = spanlog.open(sys.argv[1], segment_size=65536, shared=True, durability="group")
+store = spanlog.Store(sys.argv[1], segment_size=65536, shared=True, durability="group")
 print("ready", flush=True)
 time.sleep(600)
 """
@@ -179,7 +181,7 @@ time.sleep(600)
         owner = python(program, root)
         assert owner.stdout is not None and owner.stdout.readline() == "ready\n"
         stop = threading.Event()
-        with spanlog.open(root, shared=True) as store, ThreadPoolExecutor() as pool:
+        with spanlog.Store(root, shared=True) as store, ThreadPoolExecutor() as pool:
             goal = len(answers) + 3
             counting = pool.submit(count, store)
             try:

@@ -42,29 +42,29 @@ def test_read_filters_by_properties(store: spanlog.Store) -> None:
 def test_messages_are_found_by_key_id_and_time(store: spanlog.Store) -> None:
     for number in range(10):
         store.append("orders", b"%d" % number, keys=[f"k{number % 2}", "all"], tags="t", queue=1)
-    before = store.read("orders", 1)[0].store_ms
+    before = store.read("orders", 1)[0].store_time
     odd = [b"9", b"7", b"5", b"3", b"1"]
     assert [message.body for message in store.query("orders", "k1")] == odd
     assert len(store.query("orders", "all", max_messages=3)) == 3
-    assert len(store.query("orders", "all", from_ms=before)) == 10
-    assert store.query("orders", "all", to_ms=before - 1).status == "no_match"
+    assert len(store.query("orders", "all", from_time=before)) == 10
+    assert store.query("orders", "all", to_time=before - 1).status == "no_match"
     assert len(store.query("orders", "t", kind="tag")) == 10
     last = store.read("orders", 1, 9)[0]
     assert last.unique_id is not None
     (found,) = store.find_by_id("orders", last.unique_id)
     assert (found.body, found.queue_offset) == (b"9", 9)
-    assert store.offset_at("orders", 1, time_ms=before) == 0
-    assert store.offset_at("orders", 1, time_ms=last.store_ms, boundary="upper") == 9
+    assert store.offset_at("orders", 1, time=before) == 0
+    assert store.offset_at("orders", 1, time=last.store_time, boundary="upper") == 9
     for wrong in ({"kind": "body"}, {"max_messages": 0}):
         with pytest.raises(ValueError, match=r"kind|max_messages"):
             store.query("orders", "k", **wrong)
     with pytest.raises(ValueError, match="boundary"):
-        store.offset_at("orders", time_ms=0, boundary="middle")  # type: ignore[arg-type]
+        store.offset_at("orders", time=0, boundary="middle")  # type: ignore[arg-type]
 
 
 def test_verify_reports_progress_and_a_sound_store(root: Path) -> None:
     steps: list[tuple[int, int]] = []
-    with spanlog.open(root, **SMALL) as store:
+    with spanlog.Store(root, **SMALL) as store:
         for _ in range(50):
             store.append("orders", b"x" * 5000)
         report = store.verify(progress=lambda *step: steps.append(step))
@@ -77,7 +77,7 @@ def test_verify_reports_progress_and_a_sound_store(root: Path) -> None:
 
 
 def test_verify_locates_a_corrupt_record(root: Path) -> None:
-    with spanlog.open(root, **SMALL) as store:
+    with spanlog.Store(root, **SMALL) as store:
         store.append_many("orders", [b"first", b"second", b"third"])
     segment = root / "commitlog" / "00000000000000000000"
     segment.write_bytes(segment.read_bytes().replace(b"second", b"sec0nd"))

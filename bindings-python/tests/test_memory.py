@@ -75,7 +75,7 @@ def test_unused_errors_are_freed(store: spanlog.Store) -> None:
 
 def test_closed_stores_are_freed(root: Path) -> None:
     def work() -> None:
-        with spanlog.open(root, **SMALL) as store:
+        with spanlog.Store(root, **SMALL) as store:
             store.append("orders", b"x")
             store.inspect()
 

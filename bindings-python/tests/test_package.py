@@ -47,9 +47,9 @@ def test_all_public_names_are_documented() -> None:
     assert missing == []
 
 
-UNITS = {"_ms": "milliseconds", "_bytes": "bytes", "timeout": "seconds"}
-# The values of these options contain their unit, as in "10s".
-QUANTITIES = {"checkpoint_bytes", "owner_timeout", "peer_timeout", "replication_timeout"}
+UNITS = {"_time": "seconds", "_bytes": "bytes", "timeout": "seconds"}
+# The values of these options contain their unit, as in "1MiB".
+QUANTITIES = {"checkpoint_bytes"}
 
 
 def section(thing: object, title: str) -> dict[str, str]:
@@ -67,7 +67,7 @@ def undocumented_arguments(name: str, function: Callable[..., object], title: st
         unit = next((UNITS[end] for end in UNITS if argument.endswith(end)), "")
         unit = "" if argument in QUANTITIES else unit
         text = described.get(argument) or described.get(f"**{argument}")
-        if argument != "self" and (text is None or unit not in text):
+        if argument != "self" and (text is None or unit not in " ".join(text.split())):
             missing.append(f"{name}: {argument} {unit}".rstrip())
     return missing
 
@@ -98,6 +98,7 @@ def test_help_describes_arguments_results_and_exceptions() -> None:
     calls: dict[str, Callable[..., object]] = {
         "NewMessage": spanlog.NewMessage,
         "Queue": spanlog.Queue,
+        "Store": spanlog.Store,
         **{name: getattr(spanlog.aio, name) for name in spanlog.aio.__all__},
     }
     for name in spanlog.__all__:
@@ -109,7 +110,7 @@ def test_help_describes_arguments_results_and_exceptions() -> None:
                 if inspect.ismethoddescriptor(value) and not member.startswith("_"):
                     calls[f"{name}.{member}"] = value
     assert len(calls) > 70
-    constructors = {"NewMessage", "Queue", "Worker"}
+    constructors = {"NewMessage", "Queue", "Store", "Worker"}
     without_result = functions_without_result() | constructors | {"wait_readable"}
     missing = []
     for name, call in calls.items():
@@ -152,7 +153,7 @@ def test_help_shows_signatures_and_summaries() -> None:
     text = pydoc.render_doc(spanlog, renderer=pydoc.plaintext)
     assert "append(self, /, topic, body, *, queue=0" in text
     assert "Appends a message." in text
-    assert "open(root, *, directories=None, placement=None" in text
+    assert "Store(root, *, directories=None, placement=None" in text
 
 
 @pytest.mark.parametrize(

@@ -8,10 +8,10 @@ import spanlog
 
 
 def test_job_is_delivered_after_its_delay(tmp_path: Path) -> None:
-    with spanlog.open(tmp_path, segment_size="1MiB") as store:
+    with spanlog.Store(tmp_path, segment_size="1MiB") as store:
         jobs = store.cursor("jobs", "workers")
         jobs.put(b"tomorrow", delay=86400)
-        jobs.put(b"overdue", delay=-1)
+        jobs.put(b"overdue", deliver_at=1)
         jobs.put(b"soon", delay=0.02)
         for body in (b"overdue", b"soon"):
             job = jobs.get(timeout=60)
@@ -19,14 +19,15 @@ def test_job_is_delivered_after_its_delay(tmp_path: Path) -> None:
             assert job.body == body
             jobs.ack(job)
         assert [store.get(parked.position).body for parked in store.delayed()] == [b"tomorrow"]
-        with pytest.raises(ValueError, match="NaN"):
-            jobs.put(b"", delay=float("nan"))
+        for delay in (-1, float("nan")):
+            with pytest.raises(ValueError, match="0 or more"):
+                jobs.put(b"", delay=delay)
         with pytest.raises(spanlog.InvalidError):
-            jobs.put(b"", deliver_at_ms=2**62)
+            jobs.put(b"", deliver_at=2**62)
 
 
 def test_put_and_prepare_accept_an_id_and_a_time_to_live(tmp_path: Path) -> None:
-    with spanlog.open(tmp_path, segment_size="1MiB") as store:
+    with spanlog.Store(tmp_path, segment_size="1MiB") as store:
         jobs = store.cursor("jobs", "workers")
         first = jobs.put(b"one", id="a", ttl=86400)
         second = jobs.put(b"other", id="a")

@@ -1,5 +1,6 @@
 """Options are saved with a store or queue, and can be changed while it is open."""
 
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -8,10 +9,12 @@ import spanlog
 
 
 def test_only_given_options_change(tmp_path: Path) -> None:
-    spanlog.open(tmp_path, segment_size="64KiB", retention="30d", forced_clean=False).close()
-    with spanlog.open(tmp_path, retention=None, thresholds="clean:60%") as store:
-        assert (store.options()["retention"], store.options()["forced_clean"]) == ("30d", False)
-        changes = store.configure(retention="72h", thresholds="force:80%")
+    spanlog.Store(
+        tmp_path, segment_size="64KiB", retention=timedelta(days=30), forced_clean=False
+    ).close()
+    with spanlog.Store(tmp_path, retention=None, thresholds="clean:60%") as store:
+        assert (store.options()["retention"], store.options()["forced_clean"]) == (2_592_000, False)
+        changes = store.configure(retention=72 * 3600, thresholds="force:80%")
         assert changes[-1] == spanlog.OptionChange("retention", "30d", "3d", needs_reopen=False)
         thresholds = store.disks()[0].thresholds
         assert (thresholds.clean, thresholds.force) == (0.6, 0.8)
@@ -28,7 +31,7 @@ def test_queue_keeps_and_changes_its_options(tmp_path: Path) -> None:
 
 
 def test_cursor_keeps_its_options(tmp_path: Path) -> None:
-    with spanlog.open(tmp_path, segment_size="64KiB") as store:
+    with spanlog.Store(tmp_path, segment_size="64KiB") as store:
         store.cursor("jobs", "workers", max_attempts=3, ordered=True).close()
         store.cursor("jobs", "workers").close()
         assert (store.cursors()[0].max_attempts, store.cursors()[0].ordered) == (3, True)

@@ -20,11 +20,11 @@ def test_unacknowledged_records_are_popped_again(root: Path) -> None:
     with spanlog.Queue(root) as queue:
         ends = [queue.push(b"tea"), queue.push_many([b"milk", bytearray(b"sugar")])]
         reader = queue.reader()
-        first = reader.pop()
+        first = reader.pop(timeout=0)
         assert first is not None and (first.body, first.number, first.end) == (b"tea", 0, ends[0])
         reader.ack_up_to(first)
-        assert [bytes(record) for record in reader.pop_many()] == [b"milk", b"sugar"]
-        assert reader.pop() is None and not reader.pop(timeout=0.05)
+        assert [bytes(record) for record in reader.pop_many(timeout=0)] == [b"milk", b"sugar"]
+        assert reader.pop(timeout=0) is None and not reader.pop(timeout=0.05)
         stat = queue.stat()
         assert (stat.pushed, stat.records, stat.readers[0].name) == (3, 2, "default")
         assert queue.recovery() == spanlog.QueueRecovery(False, False, 0, [], [])
@@ -35,7 +35,7 @@ def test_unacknowledged_records_are_popped_again(root: Path) -> None:
         assert peeked is not None and peeked.body == b"milk" and reader.stat().unread_records == 2
         assert len(reader.pop_many(max_records=1)) == 1
         reader.rewind()
-        assert len(reader.pop_many()) == 2
+        assert len(reader.pop_many(timeout=0)) == 2
         reader.ack_up_to(ends[1])
         assert queue.stat().records == 0
         with pytest.raises(spanlog.InvalidError):
@@ -46,10 +46,14 @@ def test_readers_have_separate_positions(root: Path) -> None:
     with spanlog.Queue(root) as queue:
         one, two = queue.reader("one"), queue.reader("two")
         queue.push(b"x")
-        assert (one.name, one.pop() is not None, two.pop() is not None) == ("one", True, True)
+        assert (one.name, one.pop(timeout=0) is not None, two.pop(timeout=0) is not None) == (
+            "one",
+            True,
+            True,
+        )
         queue.remove_reader("two")
         with pytest.raises(spanlog.ClosedError):
-            two.pop()
+            two.pop(timeout=0)
         for name in ("", "a b", "x" * 25):
             with pytest.raises(spanlog.InvalidError):
                 queue.reader(name)
@@ -69,8 +73,8 @@ def test_full_queue_follows_on_full(root: Path) -> None:
             queue.push(bytes(1000))
         assert queue.stat().dropped > 0
         with pytest.raises(spanlog.GoneError):
-            reader.pop()
-        assert reader.pop() is not None
+            reader.pop(timeout=0)
+        assert reader.pop(timeout=0) is not None
     with spanlog.Queue(root / "block", **TINY, on_full="block=10ms") as queue:
         queue.reader()
         with pytest.raises(spanlog.FullError):
@@ -83,7 +87,7 @@ def test_full_queue_follows_on_full(root: Path) -> None:
     [
         {"on_full": "wait"},
         {"on_full": "block=1"},
-        {"durability": "async"},
+        {"durability": "interval"},
         {"capacity": 1},
     ],
 )
@@ -107,17 +111,17 @@ def test_corrupt_record_is_reported_and_skipped(root: Path) -> None:
         assert (found.is_sound, found.records, damaged.path) == (False, 2, str(file))
         reader = queue.reader()
         assert reader.skip_damaged() is None
-        assert [record.body for record in reader.pop_many()] == [b"the first"]
+        assert [record.body for record in reader.pop_many(timeout=0)] == [b"the first"]
         with pytest.raises(spanlog.CorruptError):
-            reader.pop()
+            reader.pop(timeout=0)
         assert reader.skip_damaged() == damaged.range
-        assert [record.body for record in reader.pop_many()] == [b"the third"]
+        assert [record.body for record in reader.pop_many(timeout=0)] == [b"the third"]
 
 
 def test_view_outlives_record_and_queue(root: Path) -> None:
     queue = spanlog.Queue(root)
     queue.push(b"stays" * 100)
-    record = queue.reader().pop()
+    record = queue.reader().pop(timeout=0)
     assert record is not None
     view = memoryview(record)
     queue.close()
@@ -148,8 +152,8 @@ READER_CALLS: dict[str, Callable[[spanlog.QueueReader], object]] = {
     "ack_up_to": lambda reader: reader.ack_up_to(0),
     "fileno": lambda reader: reader.fileno(),
     "peek": lambda reader: reader.peek(),
-    "pop": lambda reader: reader.pop(),
-    "pop_many": lambda reader: reader.pop_many(),
+    "pop": lambda reader: reader.pop(timeout=0),
+    "pop_many": lambda reader: reader.pop_many(timeout=0),
     "rewind": lambda reader: reader.rewind(),
     "skip_damaged": lambda reader: reader.skip_damaged(),
 }
@@ -220,7 +224,7 @@ def test_async_for_pops_records(root: Path) -> None:
             assert seen == [b"%d" % number for number in range(100)]
             waiting = asyncio.ensure_future(anext(spanlog.aio.records(queue.reader())))
             await asyncio.sleep(0)
-        with pytest.raises(spanlog.ClosedError):
+        with pytest.raises(StopAsyncIteration):
             await asyncio.wait_for(waiting, HANG_TIMEOUT_S)
 
     asyncio.run(main())

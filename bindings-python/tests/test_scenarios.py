@@ -40,12 +40,37 @@ def optional_body(step: Step, name: str = "body") -> bytes | None:
     return body(step[name]) if name in step else None
 
 
+# The names in Python of the fields that scenarios have in milliseconds.
+TIMES = {
+    "born_ms": "born_time",
+    "delay_ms": "delay",
+    "deliver_at_ms": "deliver_at",
+    "store_ms": "store_time",
+    "time_ms": "time",
+    "timeout_ms": "timeout",
+    "ttl_ms": "ttl",
+    "visibility_ms": "visibility",
+}
+
+
+def keywords(step: Step, *names: str) -> Step:
+    """Returns those of the named fields that a step has, with times in seconds."""
+    return {
+        TIMES.get(name, name): integer(step[name]) / 1000 if name in TIMES else step[name]
+        for name in names
+        if name in step
+    }
+
+
+def attributes(thing: object, *names: str) -> Step:
+    """Returns the named fields of a result, with times in milliseconds."""
+    found = {name: getattr(thing, TIMES.get(name, name)) for name in names}
+    return found | {name: round(found[name] * 1000) for name in found.keys() & TIMES}
+
+
 def new_message(given: Step) -> spanlog.NewMessage:
-    names = ("tags", "keys", "properties", "flag", "sys_flag", "born_ms", "deliver_at_ms", "id")
-    others = {name: given[name] for name in names if name in given}
-    if "ttl_ms" in given:
-        others["ttl"] = given["ttl_ms"] / 1000
-    return spanlog.NewMessage(body(given["body"]), delay=given.get("delay_ms", 0) / 1000, **others)
+    names = ("tags", "keys", "properties", "flag", "sys_flag", "id", *TIMES)
+    return spanlog.NewMessage(body(given["body"]), **keywords(given, *names))
 
 
 def mismatch(expected: Any, found: Any, at: str) -> str | None:
@@ -102,6 +127,7 @@ class World:
         if not is_dataclass(report):
             return report
         values = {field.name: self.report(getattr(report, field.name)) for field in fields(report)}
+        values |= attributes(report, *(name for name in TIMES if TIMES[name] in values))
         return values | ({"path": self.relative(values["path"])} if "path" in values else {})
 
     def store(self, step: Step) -> spanlog.Store:
@@ -155,7 +181,9 @@ class World:
 
     def op_open(self, step: Step) -> None:
         options = self.options(step.get("options", {}))
-        self.stores[step.get("store", "main")] = spanlog.open(self.folder / step["root"], **options)
+        self.stores[step.get("store", "main")] = spanlog.Store(
+            self.folder / step["root"], **options
+        )
 
     def op_destroy(self, step: Step) -> None:
         directories = self.options(step.get("options", {})).get("directories")
@@ -185,8 +213,7 @@ class World:
             receipt = store.append(topic, messages[0], queue=integer(queue), durable=durable)
         else:
             receipt = store.append_many(topic, messages, queue=integer(queue), durable=durable)
-        names = ("position", "queue_offset", "end", "store_ms", "is_duplicate")
-        return {name: getattr(receipt, name) for name in names}
+        return attributes(receipt, "position", "queue_offset", "end", "store_ms", "is_duplicate")
 
     def op_append(self, step: Step) -> Step:
         return self.append(step, durable=False)
@@ -229,7 +256,7 @@ class World:
             "store_ms",
             "reconsume_times",
         )
-        found = {name: getattr(message, name) for name in names}
+        found = attributes(message, *names)
         try:
             return {"body": message.body, **found}
         except spanlog.CorruptError:
@@ -242,9 +269,8 @@ class World:
 
     def op_read(self, step: Step) -> Step:
         names = ("max_messages", "max_bytes", "tags", "where")
-        keywords = {name: step[name] for name in names if name in step}
         place = (step["topic"], step["queue"], integer(step["from"]))
-        return self.batch(self.store(step).read(*place, **keywords))
+        return self.batch(self.store(step).read(*place, **keywords(step, *names)))
 
     op_read_filtered = op_read
     op_read_where = op_read
@@ -257,7 +283,7 @@ class World:
         return self.batch(self.store(step).find_by_id(step["topic"], step["id"]))
 
     def op_offset_at(self, step: Step) -> Step:
-        place = {"time_ms": integer(step["time_ms"]), "boundary": step.get("boundary", "lower")}
+        place = keywords(step, "time_ms", "boundary")
         return {"offset": self.store(step).offset_at(step["topic"], step["queue"], **place)}
 
     def op_wait(self, step: Step) -> Step:
@@ -288,7 +314,7 @@ class World:
 
     def op_open_cursor(self, step: Step) -> None:
         options = step.get("options", {})
-        opened = self.store(step).cursor(step["topic"], step["name"], **options)
+        opened = self.store(step).cursor(step["topic"], step["name"], **keywords(options, *options))
         self.cursors[step.get("cursor", "main")] = opened
 
     def op_poll(self, step: Step) -> Step:
@@ -319,11 +345,10 @@ class World:
         self.cursor(step).ack_up_to(step["queue"], step["end"])
 
     def op_dead_letter(self, step: Step) -> None:
-        self.cursor(step).dead_letter(self.delivery(step), step.get("reason"))
+        self.cursor(step).dead_letter(self.delivery(step), reason=step.get("reason"))
 
     def op_nack(self, step: Step) -> None:
-        delay = step.get("delay_ms", 0) / 1000
-        self.cursor(step).nack(self.delivery(step), delay, step.get("reason"))
+        self.cursor(step).nack(self.delivery(step), **keywords(step, "delay_ms", "reason"))
 
     def op_release(self, step: Step) -> None:
         self.cursor(step).release(self.delivery(step))
@@ -334,11 +359,8 @@ class World:
     def op_flush_cursor(self, step: Step) -> None:
         self.cursor(step).flush()
 
-    def seek(self, step: Step) -> Step:
-        return {name: step[name] for name in ("to", "queue", "offset", "time_ms") if name in step}
-
     def op_seek(self, step: Step) -> None:
-        self.cursor(step).seek(**self.seek(step))
+        self.cursor(step).seek(**keywords(step, "to", "queue", "offset", "time_ms"))
 
     def op_lag(self, step: Step) -> Any:
         return self.report(self.cursor(step).lag())
@@ -437,9 +459,8 @@ class World:
             {entry["key"]: optional_body(entry) for entry in step.get(name, [])}
             for name in ("changes", "expected")
         )
-        ttl = step["ttl_ms"] / 1000 if "ttl_ms" in step else None
-        durable = step.get("durable", False)
-        return {"applied": self.store(step).update_state(changes, expected, ttl, durable)}
+        options = keywords(step, "ttl_ms", "durable")
+        return {"applied": self.store(step).update_state(changes, expected=expected, **options)}
 
     def op_scan_state(self, step: Step) -> Step:
         arguments = {name: step[name] for name in ("after", "max_entries") if name in step}

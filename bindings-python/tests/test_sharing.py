@@ -23,7 +23,7 @@ from conftest import HANG_TIMEOUT_S, INTERRUPTIBLE, SMALL, interrupt, wait_until
 
 APPLICATION = """
 import os, spanlog
-store = spanlog.open("store", shared=os.environ["SHARED"] == "True", segment_size="1MiB")
+store = spanlog.Store("store", shared=os.environ["SHARED"] == "True", segment_size="1MiB")
 jobs = store.cursor("jobs", "workers")
 
 def application(environ, start_response):
@@ -92,7 +92,7 @@ def test_a_preloading_server_stores_what_it_confirms(
                 codes |= set(pool.map(send, range(200, 400)))
         finally:
             os.killpg(master.pid, signal.SIGKILL)
-    with spanlog.open(tmp_path / "store", read_only=True) as store:
+    with spanlog.Store(tmp_path / "store", read_only=True) as store:
         stored = sorted(message.body for message in store.messages("jobs"))
     assert codes == {b"200" if shared else b"503"}
     assert stored == sorted(b"/%d" % number for number in range(400) if shared)
@@ -103,7 +103,7 @@ def owner(root: Path, python: Callable[..., Any]) -> Iterator[subprocess.Popen[s
     """A process that is the owner of the store at `root`."""
     program = """
 import signal, sys, spanlog
-store = spanlog.open(sys.argv[1], shared=True, segment_size="1MiB")
+store = spanlog.Store(sys.argv[1], shared=True, segment_size="1MiB")
 print(flush=True)
 signal.pause()
 """
@@ -126,7 +126,7 @@ def test_ctrl_c_ends_a_call_of_a_suspended_owner(
 ) -> None:
     program = f"""
 import os, pathlib, sys, spanlog
-connect = lambda: spanlog.open(sys.argv[1], shared=True, owner_timeout="1d")
+connect = lambda: spanlog.Store(sys.argv[1], shared=True, owner_timeout=86400)
 store = connect()
 jobs = store.cursor("jobs", "workers")
 os.kill({owner.pid}, signal.SIGSTOP)
@@ -148,7 +148,7 @@ except KeyboardInterrupt:
 def test_other_threads_run_while_a_call_waits_for_the_owner(
     root: Path, owner: subprocess.Popen[str]
 ) -> None:
-    with spanlog.open(root, shared=True, owner_timeout=f"{HANG_TIMEOUT_S}s") as store:
+    with spanlog.Store(root, shared=True, owner_timeout=HANG_TIMEOUT_S) as store:
         jobs = store.cursor("jobs", "workers")
         jobs.put(b"a")
         job = jobs.get()
@@ -196,7 +196,7 @@ def test_a_backlog_does_not_starve_other_tasks(root: Path, kind: str) -> None:
             time.sleep(0.001)  # work that does not yield
         return taken
 
-    with spanlog.open(root, **SMALL) as store, spanlog.Queue(f"{root}-queue") as queue:
+    with spanlog.Store(root, **SMALL) as store, spanlog.Queue(f"{root}-queue") as queue:
         for _ in range(count):
             store.append("jobs", b"a")
             queue.push(b"a")

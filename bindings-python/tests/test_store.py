@@ -33,7 +33,7 @@ def test_message_keeps_all_its_fields(store: spanlog.Store) -> None:
         == (0, 0)
         == (receipt.queue_offset, receipt.position)
     )
-    assert (message.store_ms, message.size) == (receipt.store_ms, receipt.end)
+    assert (message.store_time, message.size) == (receipt.store_time, receipt.end)
     assert message.unique_id == message.properties["UNIQ_KEY"]
     assert store.get(receipt.position).record == message.record
 
@@ -46,7 +46,7 @@ def test_new_message_sets_all_fields(store: spanlog.Store) -> None:
         properties={"x": "y"},
         flag=-7,
         sys_flag=2,
-        born_ms=1_700_000_000_123,
+        born_time=1_700_000_000.123,
         born_host="[::1]:80",
         reconsume_times=2,
         prepared_position=5,
@@ -56,7 +56,7 @@ def test_new_message_sets_all_fields(store: spanlog.Store) -> None:
     first, plain, last = store.read("orders")
     for message in (first, last):
         assert (message.body, message.flag, message.tags, message.keys) == (b"old", -7, "t", ["a"])
-        assert (message.born_ms, message.born_host) == (1_700_000_000_123, "[::1]:80")
+        assert (message.born_time, message.born_host) == (1_700_000_000.123, "[::1]:80")
         assert (message.reconsume_times, message.prepared_position) == (2, 5)
         assert message.sys_flag & 2 and message.properties["x"] == "y"
     assert (plain.body, plain.tags, plain.flag) == (b"plain", "all", 0)
@@ -64,7 +64,7 @@ def test_new_message_sets_all_fields(store: spanlog.Store) -> None:
 
 @pytest.mark.parametrize("body", [b"", b"x", bytearray(b"ab"), memoryview(b"abc"), b"y" * 200_000])
 def test_body_can_be_any_buffer(root: Path, body: bytes) -> None:
-    with spanlog.open(root, segment_size=1 << 20) as store:
+    with spanlog.Store(root, segment_size=1 << 20) as store:
         store.append("orders", body)
         store.append_many("orders", iter([body, body]))
         assert bodies(store, "orders") == [bytes(body)] * 3
@@ -83,12 +83,12 @@ def test_append_many_appends_all_or_none(store: spanlog.Store) -> None:
 
 
 def test_durable_appends_return_after_the_flush(root: Path) -> None:
-    with spanlog.open(root, **SMALL, durability="async=1d,1GiB") as store:
+    with spanlog.Store(root, **SMALL, durability="async=1d,1GiB") as store:
         one = store.append("orders", b"a", durable=True)
         assert store.watermarks().flushed >= one.end
         many = store.append_many("orders", [b"b", b"c"], durable=True)
         assert store.watermarks().flushed >= many.end
-    with spanlog.open(root, durability="group") as store:
+    with spanlog.Store(root, durability="group") as store:
         grouped = store.append("orders", b"d")
         assert store.watermarks().flushed >= grouped.end
 
@@ -127,8 +127,8 @@ def test_iterator_continues_with_new_messages(store: spanlog.Store) -> None:
 
 
 def test_iterator_skips_messages_that_retention_deleted(root: Path) -> None:
-    options = {**SMALL, "background": False, "retention": "0ms", "delete_hours": "never"}
-    with spanlog.open(root, **options) as store:
+    options = {**SMALL, "background": False, "retention": 0, "delete_hours": "never"}
+    with spanlog.Store(root, **options) as store:
         for number in range(40):
             store.append("orders", b"%d" % number * 4000)
         while store.watermarks().start == 0:
@@ -149,7 +149,7 @@ def test_reports_describe_directories_segments_and_queues(tmp_path: Path, root: 
     directories = [tmp_path / "a", spanlog.Directory(tmp_path / "b", thresholds=custom)]
     for path in ("a", "b", "c"):
         (tmp_path / path).mkdir()
-    with spanlog.open(root, directories=directories, **SMALL, placement="hash") as store:
+    with spanlog.Store(root, directories=directories, **SMALL, placement="hash") as store:
         store.append("orders", b"x", queue=2)
         store.wait_indexed()  # reports do not include messages that are not indexed yet
         report = store.inspect()
@@ -174,7 +174,7 @@ def test_reports_describe_directories_segments_and_queues(tmp_path: Path, root: 
         store.set_role(tmp_path / "c", "read-write")
         store.remove_directory(tmp_path / "c")
         assert len(store.disks()) == 2
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         assert store.recovery().was_clean and store.recovery().torn_tail is None
     spanlog.destroy(root)
     assert not (tmp_path / "a").exists() and not root.exists()

@@ -59,7 +59,7 @@ def no_switches() -> Iterator[None]:
 @pytest.mark.parametrize("call", ["append_many", "read", "append"])
 def test_long_calls_release_the_interpreter_lock(root: Path, call: str) -> None:
     """Long calls must release the interpreter lock, or they block the whole program."""
-    with spanlog.open(root, segment_size=1 << 28, max_body=1 << 27) as store:
+    with spanlog.Store(root, segment_size=1 << 28, max_body=1 << 27) as store:
         bodies = [b"x" * 16] * 50_000
         store.append_many("orders", bodies)
         calls: dict[str, Callable[[], object]] = {
@@ -90,7 +90,7 @@ def test_messages_of_a_killed_process_are_kept(
 ) -> None:
     program = """
 import sys, spanlog
-store = spanlog.open(sys.argv[1], segment_size=1 << 16, queue_file_size=2000)
+store = spanlog.Store(sys.argv[1], segment_size=1 << 16, queue_file_size=2000)
 for number in range(1_000_000):
     store.append("orders", b"%d" % number)
     if number % 100 == 0:
@@ -102,7 +102,7 @@ for number in range(1_000_000):
     os.kill(child.pid, signal.SIGKILL)
     child.communicate(timeout=HANG_TIMEOUT_S)
     assert child.returncode == -signal.SIGKILL
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         assert not store.recovery().was_clean
         numbers = [int(message.body) for message in store.messages("orders")]
     assert numbers == list(range(len(numbers))) and len(numbers) > acknowledged

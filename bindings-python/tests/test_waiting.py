@@ -27,13 +27,13 @@ def test_wait_returns_on_a_message_or_timeout(store: spanlog.Store) -> None:
     assert store.wait_appended(appended, timeout=HANG_TIMEOUT_S)
     appender.join()
     for timeout in (-1, float("nan")):
-        with pytest.raises(ValueError, match="seconds"):
+        with pytest.raises(ValueError, match="0 or more"):
             store.wait("orders", timeout=timeout)
 
 
 @pytest.mark.parametrize("timeout", [None, 1e300, float("inf")])
 def test_close_ends_every_wait(root: Path, timeout: float | None) -> None:
-    store = spanlog.open(root, **SMALL)
+    store = spanlog.Store(root, **SMALL)
     watch = store.watch()
     closer = once_idle(store.close)
     with pytest.raises(spanlog.ClosedError):
@@ -81,6 +81,9 @@ WAITS = {
     "wait": 'store.wait("orders")',
     "wait_appended": "store.wait_appended(0)",
     "watch": 'store.watch("orders").wait()',
+    "poll": 'store.cursor("orders", "billing").poll()',
+    "pop": 'spanlog.Queue(sys.argv[1] + "-queue").reader().pop()',
+    "pop_many": 'spanlog.Queue(sys.argv[1] + "-queue").reader().pop_many()',
     "long timeout": 'store.wait("orders", timeout=3600)',
 }
 
@@ -91,7 +94,7 @@ def test_ctrl_c_interrupts_a_wait(
 ) -> None:
     program = f"""{INTERRUPTIBLE}
 import sys, spanlog
-with spanlog.open(sys.argv[1], segment_size=1 << 16) as store:
+with spanlog.Store(sys.argv[1], segment_size=1 << 16) as store:
     try:
         print("waiting", flush=True)
         {WAITS[name]}
@@ -102,7 +105,7 @@ with spanlog.open(sys.argv[1], segment_size=1 << 16) as store:
     assert child.stdout is not None and child.stdout.readline() == "waiting\n"
     out, err = interrupt(child)
     assert (out, err, child.returncode) == ("interrupted 0\n", "", 0)
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         assert store.recovery().was_clean
 
 
@@ -131,12 +134,32 @@ def test_async_for_follows_a_queue(store: spanlog.Store) -> None:
 
 def test_async_waits_can_be_cancelled_and_end_with_the_store(root: Path) -> None:
     async def main() -> None:
-        with spanlog.open(root, **SMALL) as store:
+        with spanlog.Store(root, **SMALL) as store:
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(anext(spanlog.aio.messages(store, "orders")), 0.05)
             waiting = asyncio.ensure_future(anext(spanlog.aio.messages(store, "orders")))
             await asyncio.sleep(0)
-        with pytest.raises(spanlog.ClosedError):
+        with pytest.raises(StopAsyncIteration):
             await asyncio.wait_for(waiting, HANG_TIMEOUT_S)
 
     asyncio.run(main())
+
+
+def test_async_deliveries_end_with_their_cursor(store: spanlog.Store) -> None:
+    async def main() -> None:
+        with store.cursor("orders", "billing") as cursor:
+            waiting = asyncio.ensure_future(anext(spanlog.aio.deliveries(cursor), None))
+            await asyncio.sleep(0)
+        assert await asyncio.wait_for(waiting, HANG_TIMEOUT_S) is None
+
+    asyncio.run(main())
+
+
+def test_async_messages_are_filtered(store: spanlog.Store) -> None:
+    for tags, price in (("cup", "9"), ("tea", "1"), ("tea", "9")):
+        store.append("orders", b"", tags=tags, properties={"price": price})
+
+    async def first() -> spanlog.Message:
+        return await anext(spanlog.aio.messages(store, "orders", tags="tea", where="price > 5"))
+
+    assert asyncio.run(first()).queue_offset == 2

@@ -31,13 +31,13 @@ Start = Callable[..., subprocess.Popen[str]]
 
 @pytest.fixture
 def store(root: Path) -> Iterator[spanlog.Store]:
-    with spanlog.open(root, **SMALL, test_clock=True) as opened:
+    with spanlog.Store(root, **SMALL, test_clock=True) as opened:
         yield opened
 
 
 @pytest.fixture
 def jobs(store: spanlog.Store) -> spanlog.Cursor:
-    return store.cursor("jobs", "workers", visibility_ms=1000 * DAY)
+    return store.cursor("jobs", "workers", visibility=DAY)
 
 
 def run_in_threads(jobs: spanlog.Cursor, handler: Any, **options: Any) -> None:
@@ -173,9 +173,16 @@ def test_invalid_options_are_refused(jobs: spanlog.Cursor, options: dict[str, An
         spanlog.Worker(jobs, print, **options)
 
 
-def test_times_must_be_numbers(jobs: spanlog.Cursor) -> None:
+def test_times_are_seconds_or_timedeltas(jobs: spanlog.Cursor) -> None:
+    jobs.put(b"")
+    day = timedelta(days=1)
+    worker = spanlog.Worker(jobs, lambda _: 1 / 0, backoff=day, max_backoff=day, timeout=day)
+    before = time.time()
+    worker.run(until_idle=True)
+    (waiting,) = jobs.jobs("delayed")
+    assert waiting.due_time is not None and waiting.due_time > before + DAY / 3
     with pytest.raises(TypeError, match="number of seconds"):
-        spanlog.Worker(jobs, print, backoff=timedelta(1))  # type: ignore[arg-type]
+        spanlog.Worker(jobs, print, backoff="1d")  # type: ignore[arg-type]
 
 
 def test_worker_takes_only_what_it_can_start_and_stops_gracefully(jobs: spanlog.Cursor) -> None:
@@ -225,19 +232,19 @@ def test_idle_worker_wakes_for_a_retry_after_the_clock_was_advanced(
 
 @both
 def test_lease_is_renewed_while_the_handler_blocks(store: spanlog.Store, work: Any) -> None:
-    jobs = store.cursor("jobs", "workers", visibility_ms=150)
+    jobs = store.cursor("jobs", "workers", visibility=0.15)
     jobs.put("")
 
     def handler(_job: spanlog.Message) -> None:
-        first_ms = jobs.next_due_ms
-        wait_until(lambda: jobs.next_due_ms > first_ms + 200)
+        first_due = jobs.next_due_time
+        wait_until(lambda: jobs.next_due_time > first_due + 0.2)
 
     work(jobs, handler)
     assert jobs.qsize() == 0
 
 
 def test_handlers_learn_of_a_lost_lease(store: spanlog.Store) -> None:
-    jobs = store.cursor("jobs", "workers", visibility_ms=150)
+    jobs = store.cursor("jobs", "workers", visibility=0.15)
     thief = store.cursor("jobs", "workers")
     noticed = []
 
@@ -270,7 +277,7 @@ def test_handlers_learn_of_a_lost_lease(store: spanlog.Store) -> None:
 def test_handler_that_settles_its_job_continues_and_its_exception_is_logged(
     store: spanlog.Store, caplog: pytest.LogCaptureFixture, call: str
 ) -> None:
-    jobs = store.cursor("jobs", "workers", visibility_ms=30)
+    jobs = store.cursor("jobs", "workers", visibility=0.03)
     error = ValueError("afterwards")
 
     async def handler(job: spanlog.Message) -> None:
@@ -323,7 +330,7 @@ def test_canceled_worker_cancels_its_handlers_and_keeps_their_jobs(jobs: spanlog
 
 
 def test_worker_outlasts_a_corrupt_job_and_ends_when_the_store_is_closed(root: Path) -> None:
-    with spanlog.open(root, **SMALL) as store:
+    with spanlog.Store(root, **SMALL) as store:
         store.append_many("jobs", ["first", "second", "third"])
     segment = root / "commitlog" / "00000000000000000000"
     segment.write_bytes(segment.read_bytes().replace(b"second", b"sec0nd"))
@@ -334,7 +341,7 @@ def test_worker_outlasts_a_corrupt_job_and_ends_when_the_store_is_closed(root: P
         if job.text() == "third":
             store.close()
 
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         spanlog.Worker(store.cursor("jobs", "workers"), handler).run()
     assert done == ["first", "third"]
 
@@ -371,15 +378,15 @@ def test_broken_pool_ends_the_worker_and_costs_only_the_attempt_of_its_job(
         for _ in range(2):
             with pytest.raises(BrokenExecutor):
                 work(jobs, functools.partial(pool.submit, crash), backoff=DAY, max_backoff=DAY)
-    assert [(job.text(), job.attempt) for job in jobs.poll().messages] == [("refused", 1)]
+    assert [(job.text(), job.attempt) for job in jobs.poll(timeout=0).messages] == [("refused", 1)]
     assert jobs.counts().delayed == 1
 
 
 # A worker whose handlers wait until the state "go" is set.
 PROGRAM = """
 import asyncio, signal, sys, time, spanlog
-store = spanlog.open(sys.argv[1], shared=True)
-jobs = store.cursor("jobs", "workers", visibility_ms=86_400_000)
+store = spanlog.Store(sys.argv[1], shared=True)
+jobs = store.cursor("jobs", "workers", visibility=86400)
 def handler(job):
     print("started", job.text(), flush=True)
     while not store.state("go"):
@@ -398,7 +405,7 @@ def test_signals_stop_a_worker_and_lose_no_job(root: Path, python: Start, kind: 
         assert child.stdout is not None and child.stdout.readline() == "started first\n"
         return child
 
-    with spanlog.open(root, **SMALL, shared=True) as store:
+    with spanlog.Store(root, **SMALL, shared=True) as store:
         store.append("jobs", "first")
         start().kill()
         child = start()
@@ -416,7 +423,7 @@ def test_signals_stop_a_worker_and_lose_no_job(root: Path, python: Start, kind: 
 FORK = """
 import os, sys, threading, time, warnings, spanlog
 warnings.simplefilter("ignore", DeprecationWarning)
-jobs = spanlog.open(sys.argv[1], shared=True).cursor("jobs", "workers")
+jobs = spanlog.Store(sys.argv[1], shared=True).cursor("jobs", "workers")
 started = threading.Event()
 def handler(job):
     started.set()
@@ -433,5 +440,5 @@ started.wait()
 
 def test_background_worker_survives_a_fork_and_finishes_at_exit(root: Path, python: Start) -> None:
     assert python(FORK, root).communicate() == ("finished at exit\n", "")
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         assert store.cursor("jobs", "workers").qsize() == 0

@@ -11,13 +11,13 @@ import spanlog
 
 def main(root: str) -> None:
     # Only the important message waits until it is flushed to disk.
-    with spanlog.open(f"{root}/mixed", segment_size=1 << 20) as store:
+    with spanlog.Store(f"{root}/mixed", segment_size=1 << 20) as store:
         store.append("metrics", b"temperature 21")
         receipt = store.append("payments", b"42 from ann to bob", durable=True)
         print("payment durable:", store.watermarks().flushed >= receipt.end)
 
     # All messages are important: appends in different threads share one flush.
-    with spanlog.open(f"{root}/group", segment_size=1 << 20, durability="group") as store:
+    with spanlog.Store(f"{root}/group", segment_size=1 << 20, durability="group") as store:
 
         def pay(number: int) -> int:
             return store.append("payments", b"%d cents" % number, queue=number % 4).end
@@ -30,7 +30,7 @@ def main(root: str) -> None:
         except spanlog.TooLargeError as error:
             print("rejected batch:", error.kind, "limit", error.limit)
 
-    with spanlog.open(f"{root}/group") as store:
+    with spanlog.Store(f"{root}/group") as store:
         print("payments kept:", sum(len(store.read("payments", queue)) for queue in range(4)))
 
 

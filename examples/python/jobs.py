@@ -16,7 +16,7 @@ def square(job: spanlog.Message) -> None:
     squares.append(int(job.text()) ** 2)
 
 
-with spanlog.open(sys.argv[1]) as store:
+with spanlog.Store(sys.argv[1]) as store:
     jobs = store.cursor("jobs", "workers", max_attempts=3)
     for number in ("1", "2", "three", "4"):
         jobs.put(number)

@@ -19,7 +19,7 @@ def main(root: str) -> None:
         Directory(f"{root}/small", thresholds=Thresholds(clean=0.5, force=0.6, refuse=0.7)),
         Directory(f"{root}/large"),
     ]
-    with spanlog.open(
+    with spanlog.Store(
         f"{root}/store", directories=directories, segment_size=64 * KIB, background=False
     ) as store:
 

@@ -8,13 +8,13 @@ import spanlog
 
 
 def open_store(root: str) -> spanlog.Store:
-    return spanlog.open(root, shared=True)
+    return spanlog.Store(root, shared=True)
 
 
 def work(root: str) -> None:
     # Each process opens the store itself.
     with open_store(root) as store:
-        jobs = store.cursor("numbers", "workers", visibility_ms=600_000)
+        jobs = store.cursor("numbers", "workers", visibility=600)
         while jobs.qsize() > 0:
             if job := jobs.get(timeout=0.1):
                 if job.body == b"13" and job.attempt == 1:

@@ -9,7 +9,7 @@ import spanlog
 
 
 def main(root: str) -> None:
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         for number, item in enumerate(["teapot", "cup", "saucer"]):
             store.append("orders", item.encode(), tags="kitchen", keys=[f"order-{number}"])
         store.append_many("orders", [b"table", b"chair"], tags="furniture")

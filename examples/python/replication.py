@@ -13,14 +13,14 @@ import spanlog
 
 def main(root: str) -> None:
     # Port 0 selects a free port. Each append returns when one follower has flushed its message.
-    leader = spanlog.open(
+    leader = spanlog.Store(
         f"{root}/a",
         peer_listen=0,
         peer_allow_plain="127.0.0.1",
         min_followers=1,
-        replication_timeout="5m",
+        replication_timeout=300,
     )
-    with leader, spanlog.open(f"{root}/b", leader=leader.replication().address) as follower:
+    with leader, spanlog.Store(f"{root}/b", leader=leader.replication().address) as follower:
         leader.append("orders", b"two teapots")
         # The follower shows a message when it has learned that the message was acknowledged.
         follower.wait("orders", 0, 0, timeout=300)

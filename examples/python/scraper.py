@@ -38,7 +38,7 @@ def scrape(job: spanlog.Message, jobs: spanlog.Cursor, site: str, pages: Path) -
 
 def main(root: Path, site: str) -> None:
     (pages := root / "pages").mkdir(parents=True, exist_ok=True)
-    with spanlog.open(root / "jobs") as store:
+    with spanlog.Store(root / "jobs") as store:
         jobs = store.cursor("urls", "scraper", max_attempts=12)  # then moved to %DLQ%scraper
         jobs.put(site)
         handler = functools.partial(scrape, jobs=jobs, site=site, pages=pages)

@@ -26,7 +26,7 @@ async def follow(store: spanlog.Store, count: int) -> None:
 
 
 async def main(root: str, count: int) -> None:
-    with spanlog.open(root) as store:
+    with spanlog.Store(root) as store:
         await asyncio.gather(follow(store, count), produce(store, count))
 
 

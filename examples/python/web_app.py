@@ -12,7 +12,7 @@ def app(request, respond):
     return []
 
 
-jobs = spanlog.open("mails", shared=True).cursor("mails", "mailer")
+jobs = spanlog.Store("mails", shared=True).cursor("mails", "mailer")
 server = make_server("localhost", 8000, app)
 Thread(target=server.serve_forever, daemon=True).start()
 spanlog.Worker(jobs, lambda job: print("mail to", job.json()["to"]), concurrency=4).run()

@@ -47,7 +47,7 @@ def url(tmp_path: Path) -> str:
 @pytest.fixture
 def store(tmp_path: Path) -> Iterator[spanlog.Store]:
     """The store of `url`. A test that uses it is its owner."""
-    with spanlog.open(tmp_path / "store", shared=True, capacity="256MiB") as store:
+    with spanlog.Store(tmp_path / "store", shared=True, capacity="256MiB") as store:
         yield store
 
 

@@ -71,10 +71,10 @@ assert app.control.purge() == 1
 
 
 def test_options_come_from_the_url_and_the_transport_options(url, store):
-    options = {"retention": "2h", "visibility_timeout": "an option of Redis"}
+    options = {"retention": 7200, "visibility_timeout": "an option of Redis"}
     with kombu.Connection(f"{url}&forced_clean=false", transport_options=options) as connection:
         connection.connect()
-    assert (store.options()["retention"], store.options()["forced_clean"]) == ("2h", False)
+    assert (store.options()["retention"], store.options()["forced_clean"]) == (7200, False)
 
 
 @pytest.mark.parametrize("form", ["spanlog:/{}", "spanlog://", "spanlog://{}?capcity=1GiB"])

@@ -117,11 +117,11 @@ class Worker(Reader):
 
     @functools.cached_property
     def cursor(self):
-        return self.store.cursor(TOPIC, "billing", visibility_ms=2000)
+        return self.store.cursor(TOPIC, "billing", visibility=2)
 
     def consume(self):
         began, epoch = time.monotonic(), self.store.replication().epoch
-        if jobs := list(self.cursor.poll(max_messages=16)):
+        if jobs := list(self.cursor.poll(max_messages=16, timeout=0)):
             note("delivered", began=began, epoch=epoch, messages=list_messages(jobs))
             for job in jobs:
                 self.cursor.ack(job)
@@ -154,7 +154,7 @@ def exit_on_failure(failure):
 def main(role, root):
     threading.excepthook = exit_on_failure
     logging.basicConfig(level=logging.INFO, format="%(message)s")
-    store = persist(lambda: spanlog.open(root, read_only=role == "reader", create=False))
+    store = persist(lambda: spanlog.Store(root, read_only=role == "reader", create=False))
     program = Reader(store) if role == "reader" else Worker(store)
     program.start()
     for line in sys.stdin:

@@ -5,7 +5,7 @@ import sys
 import spanlog
 
 do, root = sys.argv[1:]
-with spanlog.open(root, segment_size=4096) as store:
+with spanlog.Store(root, segment_size=4096) as store:
     for number in range(8) if do == "write" else ():
         draft = spanlog.NewMessage(
             bytes((7 * at + number) % 256 for at in range(40 * number * number)),

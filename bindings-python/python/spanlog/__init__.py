@@ -15,7 +15,7 @@ For jobs that several threads share, with retries, use a cursor of a store::
 
     import spanlog
 
-    with spanlog.open("store") as store:
+    with spanlog.Store("store") as store:
         jobs = store.cursor("jobs", "workers")
         jobs.put("resize 17.png")  # or bytes, or a dict for JSON
         # Retries a job if the handler raises an exception or the process crashes.
@@ -25,7 +25,7 @@ A store also keeps messages after they were processed. Read them again by offset
 
     import spanlog
 
-    with spanlog.open("store") as store:
+    with spanlog.Store("store") as store:
         store.append("orders", b"two teapots", tags="kitchen", keys=["order-7"])
         store.append("orders", b"survives a power failure", durable=True)
         for message in store.messages("orders"):
@@ -40,6 +40,13 @@ See also:
 - errors: the exceptions, which are derived from SpanlogError.
 - verify: checks the files of a store.
 - logging.getLogger("spanlog"): receives warnings and other log messages.
+
+Durations are seconds or a datetime.timedelta, and math.inf means no limit. Points in time are
+seconds since 1970, as from time.time(), or a datetime with a time zone. Results are always seconds.
+A store keeps times to the millisecond.
+
+Calls that take the next record or message wait until there is one, unless they have a timeout.
+Closing a store, queue or cursor ends the loops over it.
 
 Objects may be used from any thread. Calls that wait or process many messages release the global
 interpreter lock. After a fork, the child can use a store or queue that was open only if it is
@@ -65,7 +72,6 @@ from ._spanlog import (
     __version__,
     destroy,
     escape_topic,
-    open,
     unescape_topic,
     verify,
 )
@@ -204,7 +210,6 @@ __all__ = [
     "destroy",
     "errors",
     "escape_topic",
-    "open",
     "unescape_topic",
     "verify",
 ]

@@ -7,6 +7,7 @@ import contextlib
 import inspect
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
+from datetime import timedelta
 from typing import Self
 
 from ._dispatcher import Attempt, Dispatcher, Settings, check_finished, current
@@ -46,9 +47,9 @@ class Worker:
         handler: Callable[[Message], Awaitable[object]],
         *,
         concurrency: int = 1,
-        backoff: float = 1.0,
-        max_backoff: float = 3600.0,
-        timeout: float | None = None,
+        backoff: float | timedelta = 1.0,
+        max_backoff: float | timedelta = 3600.0,
+        timeout: float | timedelta | None = None,
     ) -> None:
         if not callable(handler):
             raise TypeError(f"handler is {handler!r}: it must be an async function")
@@ -90,7 +91,7 @@ class Worker:
         self._prepare(until_idle=False).start()
         return self
 
-    async def stop(self, timeout: float | None = None) -> None:
+    async def stop(self, timeout: float | timedelta | None = None) -> None:
         """Takes no more jobs, and waits for those that are running, unless a handler calls it.
 
         Args:

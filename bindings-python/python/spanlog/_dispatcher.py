@@ -45,27 +45,42 @@ current: ContextVar[Dispatcher | None] = ContextVar("spanlog_dispatcher", defaul
 log = logging.getLogger("spanlog.worker")
 
 
-@dataclass(frozen=True)
+def seconds(name: str, duration: float | timedelta | None) -> float:
+    """Converts the argument `name`. None means no limit."""
+    if duration is None:
+        return math.inf
+    if isinstance(duration, timedelta):
+        duration = duration.total_seconds()
+    if not isinstance(duration, int | float):
+        raise TypeError(f"{name} is {duration!r}: it must be a number of seconds or a timedelta")
+    if not duration >= 0:
+        raise ValueError(f"{name} is {duration!r}: it must be 0 or more")
+    return duration
+
+
 class Settings:
     """The arguments of a worker."""
 
-    cursor: Cursor
-    concurrency: int
-    backoff: float
-    max_backoff: float
-    timeout: float | None
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        cursor: Cursor,
+        concurrency: int,
+        backoff: float | timedelta,
+        max_backoff: float | timedelta,
+        timeout: float | timedelta | None,
+    ) -> None:
+        self.cursor = cursor
+        self.concurrency = concurrency
+        self.backoff = seconds("backoff", backoff)
+        self.max_backoff = seconds("max_backoff", max_backoff)
+        self.timeout = seconds("timeout", timeout)
         if not isinstance(self.cursor, Cursor):
             raise TypeError(f"cursor is {self.cursor!r}: it must be a spanlog.Cursor")
         if not isinstance(self.concurrency, int) or self.concurrency < 1:
             raise ValueError(f"concurrency is {self.concurrency!r}: it must be an int from 1")
-        for name in ("backoff", "max_backoff", "timeout"):
-            if isinstance(value := getattr(self, name), timedelta):
-                raise TypeError(f"{name} is {value!r}: it must be a number of seconds")
-        if not (0 <= self.backoff < math.inf and 0 <= self.max_backoff < math.inf):
-            raise ValueError("backoff and max_backoff must be finite numbers of seconds from 0")
-        if self.timeout is not None and not self.timeout > 0:
+        if math.inf in (self.backoff, self.max_backoff):
+            raise ValueError("backoff and max_backoff must be finite")
+        if self.timeout == 0:
             raise ValueError(f"timeout is {self.timeout!r}: it must be more than 0 seconds")
 
     def delay(self, attempt: int) -> float:
@@ -184,10 +199,9 @@ class Dispatcher:
             log.warning("%s failed after its timeout", name_of(attempt.job), exc_info=error)
         self._wake()
 
-    def stop(self, timeout: float | None = None) -> None:
+    def stop(self, timeout: float | timedelta | None = None) -> None:
         """Begins to stop. Takes no lock, so a signal handler may call it."""
-        if timeout is not None:
-            self._abandon_at = min(self._abandon_at, time.monotonic() + timeout)
+        self._abandon_at = min(self._abandon_at, time.monotonic() + seconds("timeout", timeout))
         self._is_stopping = True
         self._wake()
 
@@ -219,8 +233,8 @@ class Dispatcher:
             if self._take():
                 assert self._watch is not None
                 poller.register(self._watch.fileno(), select.POLLIN)
-                if (due_ms := self._cursor.next_due_ms) is not None:
-                    wake_at = time.monotonic() + due_ms / 1000 - time.time()
+                if (due := self._cursor.next_due_time) is not None:
+                    wake_at = time.monotonic() + due - time.time()
         except ForkedError:
             raise
         except ClosedError:
@@ -247,7 +261,7 @@ class Dispatcher:
             return False
         if self._watch is None:
             report = self._cursor.report()
-            self._lease = report.visibility_ms / 1000 if report.visibility_ms < 2**63 else math.inf
+            self._lease = report.visibility
             self._max_attempts = report.max_attempts or DEFAULT_MAX_ATTEMPTS
             self._renew_at = 0
             self._watch = self._cursor.watch()
@@ -256,7 +270,7 @@ class Dispatcher:
             self._watch.clear()
             self._has_waited = False
         while self._has_room():
-            delivery = self._cursor.poll(max_messages=1)
+            delivery = self._cursor.poll(max_messages=1, timeout=0)
             for failure in delivery.failures:
                 self._warn(f"cannot read queue {failure.queue}: {failure.error}")
             for missed in delivery.missed:
@@ -278,7 +292,7 @@ class Dispatcher:
             self._cursor.release(job)
             return
         now = time.monotonic()
-        attempt = Attempt(job, now + (self._settings.timeout or math.inf), now + self._lease)
+        attempt = Attempt(job, now + self._settings.timeout, now + self._lease)
         self._attempts.append(attempt)
         if job.attempt > self._max_attempts:
             self.finish(attempt, PermanentError("the last attempt did not finish"))

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime, timedelta
 from types import TracebackType
 from typing import Any, Literal, Self, final, overload
 
@@ -56,7 +57,6 @@ __all__ = [
     "__version__",
     "destroy",
     "escape_topic",
-    "open",
     "unescape_topic",
     "verify",
 ]
@@ -64,6 +64,10 @@ __all__ = [
 __version__: str
 
 _Body = Buffer | str | dict[str, Any] | list[Any]
+# Seconds, with math.inf for no limit.
+_Duration = float | timedelta
+# Seconds since 1970. A datetime must have a time zone.
+_Time = float | datetime
 _Progress = Callable[[int, int], object]
 _Path = str | os.PathLike[str]
 _Status = Literal[
@@ -72,64 +76,6 @@ _Status = Literal[
 _QueueEnd = Literal["start", "end"]
 _Task = Literal["flush", "index", "checkpoint", "probe", "clean", "prepare", "deliver", "move"]
 
-def open(
-    root: _Path,
-    *,
-    directories: Iterable[_Path | Directory] | None = None,
-    # Generated from Options::LIST (types):
-    placement: Literal["rocketmq", "free-space", "hash"] | None = None,
-    segment_size: int | str | None = None,
-    key_index: bool | None = None,
-    durability: str | None = None,
-    capacity: int | str | None = None,
-    thresholds: Thresholds | str | None = None,
-    clean_on: Literal["any", "all"] | None = None,
-    force_on: Literal["any", "all"] | None = None,
-    refuse_on: Literal["any", "all"] | None = None,
-    refuse_reads: bool | None = None,
-    retention: str | None = None,
-    delete_hours: str | None = None,
-    forced_clean: bool | None = None,
-    id_window: str | None = None,
-    cold_after: str | None = None,
-    move_rate: int | str | None = None,
-    record_checksum: bool | None = None,
-    max_body: int | str | None = None,
-    store_host: str | None = None,
-    on_damage: Literal["refuse", "skip", "truncate"] | None = None,
-    allow_offline: bool | None = None,
-    adopt: bool | None = None,
-    read_only: bool | None = None,
-    create: bool | None = None,
-    background: bool | None = None,
-    delay_levels: str | None = None,
-    shared: bool | None = None,
-    owner_timeout: str | None = None,
-    deliver: bool | None = None,
-    test_clock: bool | None = None,
-    group: str | None = None,
-    leader: str | None = None,
-    master: str | None = None,
-    min_followers: int | None = None,
-    replication_timeout: str | None = None,
-    peer_listen: int | str | None = None,
-    peer_timeout: str | None = None,
-    peer_cert: _Path | None = None,
-    peer_key: _Path | None = None,
-    peer_ca: _Path | None = None,
-    peer_allow_plain: str | None = None,
-    queue_file_size: int | str | None = None,
-    index_slots: int | Literal["auto"] | None = None,
-    index_entries: int | Literal["auto"] | None = None,
-    max_maps: int | None = None,
-    prefault: int | str | None = None,
-    checkpoint_interval: str | None = None,
-    checkpoint_bytes: int | str | None = None,
-    probe_interval: str | None = None,
-    clean_interval: str | None = None,
-    max_forced_per_round: int | None = None,
-    # End of the generated lines.
-) -> Store: ...
 def destroy(root: _Path, *, directories: Iterable[_Path | Directory] | None = None) -> None: ...
 def verify(
     root: _Path,
@@ -152,14 +98,14 @@ class NewMessage:
         properties: dict[str, str] | None = None,
         flag: int = 0,
         sys_flag: int = 0,
-        born_ms: int | None = None,
+        born_time: _Time | None = None,
         born_host: str | None = None,
         reconsume_times: int = 0,
         prepared_position: int = 0,
-        delay: float | None = None,
-        deliver_at_ms: int | None = None,
+        delay: _Duration | None = None,
+        deliver_at: _Time | None = None,
         id: str | None = None,
-        ttl: float | None = None,
+        ttl: _Duration | None = None,
     ) -> Self: ...
 
 @final
@@ -171,7 +117,7 @@ class Receipt:
     @property
     def end(self) -> int: ...
     @property
-    def store_ms(self) -> int: ...
+    def store_time(self) -> float: ...
     @property
     def is_duplicate(self) -> bool: ...
     def __eq__(self, other: object, /) -> bool: ...
@@ -209,11 +155,11 @@ class Message:
     @property
     def unique_id(self) -> str | None: ...
     @property
-    def born_ms(self) -> int: ...
+    def born_time(self) -> float: ...
     @property
     def born_host(self) -> str: ...
     @property
-    def store_ms(self) -> int: ...
+    def store_time(self) -> float: ...
     @property
     def store_host(self) -> str: ...
     @property
@@ -251,6 +197,65 @@ class Messages(Iterator[Message]):
 
 @final
 class Store:
+    def __new__(
+        cls,
+        root: _Path,
+        *,
+        directories: Iterable[_Path | Directory] | None = None,
+        # Generated from Options::LIST (types):
+        placement: Literal["rocketmq", "free-space", "hash"] | None = None,
+        segment_size: int | str | None = None,
+        key_index: bool | None = None,
+        durability: str | None = None,
+        capacity: int | str | None = None,
+        thresholds: Thresholds | str | None = None,
+        clean_on: Literal["any", "all"] | None = None,
+        force_on: Literal["any", "all"] | None = None,
+        refuse_on: Literal["any", "all"] | None = None,
+        refuse_reads: bool | None = None,
+        retention: _Duration | str | None = None,
+        delete_hours: str | None = None,
+        forced_clean: bool | None = None,
+        id_window: _Duration | str | None = None,
+        cold_after: _Duration | str | None = None,
+        move_rate: int | str | None = None,
+        record_checksum: bool | None = None,
+        max_body: int | str | None = None,
+        store_host: str | None = None,
+        on_damage: Literal["refuse", "skip", "truncate"] | None = None,
+        allow_offline: bool | None = None,
+        adopt: bool | None = None,
+        read_only: bool | None = None,
+        create: bool | None = None,
+        background: bool | None = None,
+        delay_levels: str | None = None,
+        shared: bool | None = None,
+        owner_timeout: _Duration | str | None = None,
+        deliver: bool | None = None,
+        test_clock: bool | None = None,
+        group: str | None = None,
+        leader: str | None = None,
+        master: str | None = None,
+        min_followers: int | None = None,
+        replication_timeout: _Duration | str | None = None,
+        peer_listen: int | str | None = None,
+        peer_timeout: _Duration | str | None = None,
+        peer_cert: _Path | None = None,
+        peer_key: _Path | None = None,
+        peer_ca: _Path | None = None,
+        peer_allow_plain: str | None = None,
+        queue_file_size: int | str | None = None,
+        index_slots: int | Literal["auto"] | None = None,
+        index_entries: int | Literal["auto"] | None = None,
+        max_maps: int | None = None,
+        prefault: int | str | None = None,
+        checkpoint_interval: _Duration | str | None = None,
+        checkpoint_bytes: int | str | None = None,
+        probe_interval: _Duration | str | None = None,
+        clean_interval: _Duration | str | None = None,
+        max_forced_per_round: int | None = None,
+        # End of the generated lines.
+    ) -> Self: ...
     def append(
         self,
         topic: str,
@@ -260,10 +265,10 @@ class Store:
         tags: str | None = None,
         keys: Sequence[str] | None = None,
         properties: dict[str, str] | None = None,
-        delay: float | None = None,
-        deliver_at_ms: int | None = None,
+        delay: _Duration | None = None,
+        deliver_at: _Time | None = None,
         id: str | None = None,
-        ttl: float | None = None,
+        ttl: _Duration | None = None,
         durable: bool = False,
     ) -> Receipt: ...
     def append_many(
@@ -309,54 +314,56 @@ class Store:
         key: str,
         *,
         kind: Literal["key", "unique_id", "tag"] = "key",
-        from_ms: int | None = None,
-        to_ms: int | None = None,
+        from_time: _Time | None = None,
+        to_time: _Time | None = None,
         max_messages: int = 32,
         verify: bool = True,
     ) -> Batch: ...
-    def find_by_id(self, topic: str, id: str) -> Batch: ...
+    def find_by_id(self, topic: str, id: str, *, verify: bool = True) -> Batch: ...
     def offset_at(
         self,
         topic: str,
         queue: int = 0,
         *,
-        time_ms: int,
+        time: _Time,
         boundary: Literal["lower", "upper"] = "lower",
     ) -> int: ...
     def verify(self, *, progress: _Progress | None = None) -> VerificationReport: ...
     def get(self, position: int) -> Message: ...
     def bounds(self, topic: str, queue: int = 0) -> Bounds | None: ...
     def wait(
-        self, topic: str, queue: int = 0, offset: int = 0, *, timeout: float | None = None
+        self, topic: str, queue: int = 0, offset: int = 0, *, timeout: _Duration | None = None
     ) -> bool: ...
-    def wait_appended(self, position: int, *, timeout: float | None = None) -> bool: ...
+    def wait_appended(self, position: int, *, timeout: _Duration | None = None) -> bool: ...
     @overload
     def watch(self, topic: str, queue: int | None = None) -> Watch: ...
     @overload
     def watch(self, topic: None = None, queue: None = None) -> Watch: ...
     def metrics_text(self) -> str: ...
-    def wait_space(self, *, timeout: float | None = None) -> bool: ...
+    def wait_space(self, *, timeout: _Duration | None = None) -> bool: ...
     def space_fd(self) -> int: ...
     def set_state(
-        self, key: str, value: _Body | None, ttl: float | None = None, durable: bool = False
+        self, key: str, value: _Body | None, *, ttl: _Duration | None = None, durable: bool = False
     ) -> None: ...
     def compare_and_set_state(
         self,
         key: str,
         expected: _Body | None,
         value: _Body | None,
-        ttl: float | None = None,
+        *,
+        ttl: _Duration | None = None,
         durable: bool = False,
     ) -> bool: ...
     def update_state(
         self,
         changes: Mapping[str, _Body | None],
+        *,
         expected: Mapping[str, _Body | None] | None = None,
-        ttl: float | None = None,
+        ttl: _Duration | None = None,
         durable: bool = False,
     ) -> bool: ...
     def scan_state(
-        self, prefix: str = "", after: str | None = None, max_entries: int | None = None
+        self, prefix: str = "", *, after: str | None = None, max_entries: int | None = None
     ) -> dict[str, bytes]: ...
     def state(self, key: str) -> bytes | None: ...
     def recovery(self) -> Recovery: ...
@@ -365,7 +372,7 @@ class Store:
         self,
         *,
         directories: Iterable[_Path | Directory] | None = None,
-        **options: Thresholds | str | int | None,
+        **options: Thresholds | str | _Duration | None,
     ) -> list[OptionChange]: ...
     def add_directory(self, path: _Path | Directory) -> None: ...
     def set_usage(
@@ -379,9 +386,9 @@ class Store:
         *,
         queues: Sequence[int] | None = None,
         from_end: bool = False,
-        visibility_ms: float | None = None,
+        visibility: _Duration | None = None,
         max_pending: int | None = None,
-        hold_age_ms: int | None = None,
+        hold_age: _Duration | None = None,
         hold_bytes: int | None = None,
         max_attempts: int | None = None,
         by_priority: bool | None = None,
@@ -399,9 +406,9 @@ class Store:
     ) -> list[ParkedMessage]: ...
     def cancel(self, topic: str, key: str) -> int: ...
     def transactions(
-        self, *, min_age: float = 0.0, max_messages: int = 256
+        self, *, min_age: _Duration = 0.0, max_messages: int = 256
     ) -> list[ParkedMessage]: ...
-    def advance_clock(self, time: float) -> None: ...
+    def advance_clock(self, time: _Duration) -> None: ...
     def cursors(self) -> list[CursorReport]: ...
     def delete_cursor(self, topic: str, name: str) -> None: ...
     def job_counts(self, topic: str, name: str) -> JobCounts: ...
@@ -445,7 +452,7 @@ class Store:
 
 @final
 class Watch:
-    def wait(self, *, timeout: float | None = None) -> bool: ...
+    def wait(self, *, timeout: _Duration | None = None) -> bool: ...
     def clear(self) -> None: ...
     def fileno(self) -> int: ...
 
@@ -459,28 +466,28 @@ class Cursor(Iterator[Message]):
         tags: str | None = None,
         keys: Sequence[str] | None = None,
         properties: dict[str, str] | None = None,
-        delay: float | None = None,
-        deliver_at_ms: int | None = None,
+        delay: _Duration | None = None,
+        deliver_at: _Time | None = None,
         id: str | None = None,
-        ttl: float | None = None,
+        ttl: _Duration | None = None,
         durable: bool = False,
     ) -> Receipt: ...
-    def get(self, *, timeout: float | None = None) -> Message | None: ...
+    def get(self, *, timeout: _Duration | None = None) -> Message | None: ...
     def poll(
         self,
         *,
         max_messages: int = 256,
         max_bytes: int = 1048576,
-        timeout: float | None = 0.0,
+        timeout: _Duration | None = None,
     ) -> Delivery: ...
     def ack(self, message: Message | str) -> None: ...
     def ack_up_to(self, queue: int, end: int) -> None: ...
-    def dead_letter(self, message: Message | str, reason: str | None = None) -> None: ...
+    def dead_letter(self, message: Message | str, *, reason: str | None = None) -> None: ...
     def nack(
-        self, message: Message | str, delay: float = 0.0, reason: str | None = None
+        self, message: Message | str, *, delay: _Duration = 0.0, reason: str | None = None
     ) -> None: ...
     def release(self, message: Message | str) -> None: ...
-    def extend(self, message: Message | str, time: float) -> None: ...
+    def extend(self, message: Message | str, time: _Duration) -> None: ...
     def flush(self) -> None: ...
     def seek(
         self,
@@ -488,7 +495,7 @@ class Cursor(Iterator[Message]):
         *,
         queue: int | None = None,
         offset: int | None = None,
-        time_ms: int | None = None,
+        time: _Time | None = None,
     ) -> None: ...
     def qsize(self) -> int: ...
     def counts(self) -> JobCounts: ...
@@ -499,7 +506,7 @@ class Cursor(Iterator[Message]):
     def report(self) -> CursorReport: ...
     def watch(self) -> Watch: ...
     @property
-    def next_due_ms(self) -> int | None: ...
+    def next_due_time(self) -> float | None: ...
     @property
     def name(self) -> str: ...
     @property
@@ -532,13 +539,13 @@ class QueueRecord:
 
 @final
 class QueueReader(Iterator[QueueRecord]):
-    def pop(self, *, timeout: float | None = 0.0) -> QueueRecord | None: ...
+    def pop(self, *, timeout: _Duration | None = None) -> QueueRecord | None: ...
     def pop_many(
         self,
         *,
         max_records: int = 256,
         max_bytes: int = 1048576,
-        timeout: float | None = 0.0,
+        timeout: _Duration | None = None,
     ) -> list[QueueRecord]: ...
     def peek(self) -> QueueRecord | None: ...
     def ack_up_to(self, record: QueueRecord | int) -> None: ...
@@ -569,7 +576,7 @@ class Queue:
         durability: str | None = None,
         thresholds: Thresholds | str | None = None,
         shared: bool | None = None,
-        owner_timeout: str | None = None,
+        owner_timeout: _Duration | str | None = None,
         read_only: bool | None = None,
         create: bool | None = None,
         background: bool | None = None,
@@ -585,11 +592,11 @@ class Queue:
         self,
         *,
         directories: Iterable[_Path | Directory] | None = None,
-        **options: Thresholds | str | int | None,
+        **options: Thresholds | str | _Duration | None,
     ) -> list[OptionChange]: ...
     def stat(self) -> QueueStat: ...
     def metrics_text(self) -> str: ...
-    def wait_space(self, *, timeout: float | None = None) -> bool: ...
+    def wait_space(self, *, timeout: _Duration | None = None) -> bool: ...
     def space_fd(self) -> int: ...
     def recovery(self) -> QueueRecovery: ...
     def verify(self) -> VerificationReport: ...

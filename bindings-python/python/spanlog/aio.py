@@ -9,6 +9,8 @@
     async for record in spanlog.aio.records(queue.reader()):
         ...
 
+An iterator ends when its store, cursor or queue is closed, or its reader is removed.
+
 The iterators need no thread: the event loop polls a file descriptor. Reads run in the thread of the
 event loop, one batch at a time. While there is a backlog, other tasks get a turn every millisecond.
 """
@@ -16,12 +18,17 @@ event loop, one batch at a time. While there is a backlog, other tasks get a tur
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
 import os
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
+from datetime import timedelta
 
 from ._async_worker import Worker
+from ._dispatcher import seconds
 from ._spanlog import Cursor, Message, Queue, QueueReader, QueueRecord, Store, Watch
+from .errors import ClosedError, ForkedError
 from .reports import Delivery
 
 __all__ = ["Worker", "deliveries", "jobs", "messages", "records", "wait_readable", "wait_space"]
@@ -46,7 +53,20 @@ class _Turn:
         self._end = time.monotonic() + _TURN_SECONDS
 
 
-async def wait_readable(watch: Watch | QueueReader, timeout: float | None = None) -> None:
+@contextlib.contextmanager
+def _until_closed() -> Iterator[None]:
+    try:
+        yield
+    except ForkedError:
+        # The workers of a child must not end as if there was nothing to do.
+        raise
+    except ClosedError:
+        pass
+
+
+async def wait_readable(
+    watch: Watch | QueueReader, *, timeout: float | timedelta | None = None
+) -> None:
     """Waits until there is something to read, the store or queue is closed, or `timeout` elapses.
 
     Args:
@@ -60,7 +80,7 @@ async def wait_readable(watch: Watch | QueueReader, timeout: float | None = None
     await _wait_descriptor(watch.fileno(), timeout)
 
 
-async def wait_space(target: Store | Queue, timeout: float | None = None) -> bool:
+async def wait_space(target: Store | Queue, *, timeout: float | timedelta | None = None) -> bool:
     """Waits until there is space again after FullError. Several tasks can wait at the same time.
 
     Args:
@@ -77,7 +97,8 @@ async def wait_space(target: Store | Queue, timeout: float | None = None) -> boo
     return target.wait_space(timeout=0) or is_woken
 
 
-async def _wait_descriptor(descriptor: int, timeout: float | None) -> bool:
+async def _wait_descriptor(descriptor: int, timeout: float | timedelta | None) -> bool:
+    limit = seconds("timeout", timeout)
     loop = asyncio.get_running_loop()
     woken = loop.create_future()
 
@@ -89,7 +110,7 @@ async def _wait_descriptor(descriptor: int, timeout: float | None) -> bool:
     duplicate = os.dup(descriptor)
     try:
         loop.add_reader(duplicate, wake)
-        await asyncio.wait([woken], timeout=timeout)
+        await asyncio.wait([woken], timeout=None if limit == math.inf else limit)
     finally:
         loop.remove_reader(duplicate)
         os.close(duplicate)
@@ -97,7 +118,14 @@ async def _wait_descriptor(descriptor: int, timeout: float | None) -> bool:
 
 
 async def messages(
-    store: Store, topic: str, queue: int = 0, offset: int = 0, *, verify: bool = True
+    store: Store,
+    topic: str,
+    queue: int = 0,
+    offset: int = 0,
+    *,
+    tags: str | None = None,
+    where: str | None = None,
+    verify: bool = True,
 ) -> AsyncIterator[Message]:
     """Iterates over the messages of a queue and waits for new ones. Skips deleted messages.
 
@@ -106,30 +134,32 @@ async def messages(
         topic: The topic.
         queue: Number of the queue within the topic. Default: 0.
         offset: Queue offset of the first message. Default: 0.
+        tags: As in Store.read. Default: None (all).
+        where: As in Store.read. Default: None (all).
         verify: Whether to verify the checksums of the messages. Default: True.
 
     Returns:
         An async iterator of Message.
 
     Raises:
-        ClosedError: The store was closed.
-        SpanlogError: Any error of Store.read.
+        SpanlogError: Any error of Store.read, except ClosedError.
     """
-    watch = store.watch(topic, queue)
-    unread = store.messages(topic, queue, offset, verify=verify)
-    turn = _Turn()
-    while True:
-        watch.clear()
-        for message in unread:
-            yield message
-            if turn.is_over():
-                await turn.wait_for_next()
-        await wait_readable(watch)
+    with _until_closed():
+        watch = store.watch(topic, queue)
+        unread = store.messages(topic, queue, offset, tags=tags, where=where, verify=verify)
+        turn = _Turn()
+        while True:
+            watch.clear()
+            for message in unread:
+                yield message
+                if turn.is_over():
+                    await turn.wait_for_next()
+            await wait_readable(watch)
 
 
 async def _wait_due(cursor: Cursor, watch: Watch) -> None:
-    due = cursor.next_due_ms
-    await wait_readable(watch, None if due is None else max(0.001, due / 1000 - time.time()))
+    due = cursor.next_due_time
+    await wait_readable(watch, timeout=None if due is None else max(0.001, due - time.time()))
 
 
 async def jobs(cursor: Cursor) -> AsyncIterator[Message]:
@@ -142,18 +172,18 @@ async def jobs(cursor: Cursor) -> AsyncIterator[Message]:
         An async iterator of Message.
 
     Raises:
-        ClosedError: The cursor or its store was closed.
-        SpanlogError: Any error of Cursor.get.
+        SpanlogError: Any error of Cursor.get, except ClosedError.
     """
-    watch = cursor.watch()
-    turn = _Turn()
-    while True:
-        watch.clear()
-        while (job := cursor.get(timeout=0)) is not None:
-            yield job
-            if turn.is_over():
-                await turn.wait_for_next()
-        await _wait_due(cursor, watch)
+    with _until_closed():
+        watch = cursor.watch()
+        turn = _Turn()
+        while True:
+            watch.clear()
+            while (job := cursor.get(timeout=0)) is not None:
+                yield job
+                if turn.is_over():
+                    await turn.wait_for_next()
+            await _wait_due(cursor, watch)
 
 
 async def deliveries(
@@ -170,20 +200,20 @@ async def deliveries(
         An async iterator of Delivery.
 
     Raises:
-        ClosedError: The cursor or its store was closed.
-        SpanlogError: Any error of Cursor.poll.
+        SpanlogError: Any error of Cursor.poll, except ClosedError.
     """
-    watch = cursor.watch()
-    turn = _Turn()
-    while True:
-        watch.clear()
-        delivery = cursor.poll(max_messages=max_messages, max_bytes=max_bytes)
-        if delivery or delivery.missed:
-            yield delivery
-            if turn.is_over():
-                await turn.wait_for_next()
-        else:
-            await _wait_due(cursor, watch)
+    with _until_closed():
+        watch = cursor.watch()
+        turn = _Turn()
+        while True:
+            watch.clear()
+            delivery = cursor.poll(max_messages=max_messages, max_bytes=max_bytes, timeout=0)
+            if delivery or delivery.missed:
+                yield delivery
+                if turn.is_over():
+                    await turn.wait_for_next()
+            else:
+                await _wait_due(cursor, watch)
 
 
 async def records(reader: QueueReader) -> AsyncIterator[QueueRecord]:
@@ -196,14 +226,14 @@ async def records(reader: QueueReader) -> AsyncIterator[QueueRecord]:
         An async iterator of QueueRecord.
 
     Raises:
-        ClosedError: The queue was closed or the reader was removed.
-        SpanlogError: Any error of QueueReader.pop.
+        SpanlogError: Any error of QueueReader.pop, except ClosedError.
     """
-    turn = _Turn()
-    while True:
-        while (record := reader.pop()) is not None:
-            yield record
-            if turn.is_over():
-                await turn.wait_for_next()
-        reader.clear()
-        await wait_readable(reader)
+    with _until_closed():
+        turn = _Turn()
+        while True:
+            while (record := reader.pop(timeout=0)) is not None:
+                yield record
+                if turn.is_over():
+                    await turn.wait_for_next()
+            reader.clear()
+            await wait_readable(reader)

@@ -1,8 +1,9 @@
-"""Plain classes for options and reports. Sizes are in bytes, times in milliseconds since 1970."""
+"""Plain classes for options and reports. Sizes are in bytes, and times in seconds."""
 
 from __future__ import annotations
 
 import json
+import math
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass, fields, is_dataclass
@@ -156,12 +157,12 @@ class CursorReport:
         topic: Topic of the cursor.
         name: Name of the cursor.
         is_open: True if the cursor is open in this process, or in one that shares the store.
-        hold_age_ms: If set, it holds unacknowledged messages only until the last record of their
-            segment is older than this, in milliseconds.
+        hold_age: If set, it holds unacknowledged messages only until the last record of their
+            segment is older than this, in seconds.
         hold_bytes: If set, it holds unacknowledged messages only until their segment starts farther
             than this from the end of the log, in bytes. With 0, it holds none.
-        visibility_ms: Time after which a message that was not acknowledged is delivered again, in
-            milliseconds.
+        visibility: Time after which a message that was not acknowledged is delivered again, in
+            seconds.
         max_pending: Maximum number of messages per queue that may be in process.
         max_attempts: Maximum number of times that a message is delivered, if there is a limit.
         by_priority: True if queues with higher numbers are served first.
@@ -175,9 +176,9 @@ class CursorReport:
     topic: str
     name: str
     is_open: bool
-    hold_age_ms: int | None
+    hold_age: float | None
     hold_bytes: int | None
-    visibility_ms: int
+    visibility: float
     max_pending: int
     max_attempts: int | None
     by_priority: bool
@@ -210,14 +211,14 @@ class DeletedSegment:
     Attributes:
         base: Position of its first byte.
         path: Path of its file.
-        at_ms: When it was deleted, in milliseconds since 1970.
+        at: When it was deleted, in seconds since 1970.
         is_forced: True if it was deleted before it expired, because the store was full.
         reason: Why it was deleted, for people.
     """
 
     base: int
     path: str
-    at_ms: int
+    at: float
     is_forced: bool
     reason: str
 
@@ -324,7 +325,7 @@ class FollowerReport:
         is_in_sync: In a group, true if appends wait for it. Otherwise true if it counts toward
             `min_followers`.
         is_complete: True if it has all records that any leader has acknowledged.
-        lag_ms: Time since it last had the leader's whole log, in milliseconds.
+        lag: Time since it last had the leader's whole log, in seconds.
     """
 
     address: str
@@ -335,7 +336,7 @@ class FollowerReport:
     is_connected: bool
     is_in_sync: bool
     is_complete: bool
-    lag_ms: int
+    lag: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -408,9 +409,9 @@ class JobReport:
         id: Its unique id, if it has one.
         keys: Its keys.
         attempts: Number of attempts that it has used.
-        store_ms: When its record was stored, in milliseconds since 1970. For a dead letter, this is
+        store_time: When its record was stored, in seconds since 1970. For a dead letter, this is
             when it failed.
-        due_ms: When the lease of a running job or the delay of a delayed one ends, in milliseconds
+        due_time: When the lease of a running job or the delay of a delayed one ends, in seconds
             since 1970.
         reason: Why a dead job failed, if that is known.
         text: The first 1024 bytes of its body, as text. Bytes that are not UTF-8 are replaced.
@@ -423,8 +424,8 @@ class JobReport:
     id: str | None
     keys: list[str]
     attempts: int
-    store_ms: int
-    due_ms: int | None
+    store_time: float
+    due_time: float | None
     reason: str | None
     text: str
 
@@ -446,13 +447,12 @@ class Lag:
         messages: Number of messages.
         bytes: Total length of their records, in bytes. If a queue has more than 4096 messages that
             were delivered and not acknowledged, their length is estimated.
-        age_ms: Time since the oldest message was stored, in milliseconds, or `None` if there is
-            none.
+        age: Time since the oldest message was stored, in seconds, or `None` if there is none.
     """
 
     messages: int
     bytes: int
-    age_ms: int | None
+    age: float | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -467,9 +467,9 @@ class Loss:
         bytes: Number of bytes of the missing segments. A segment that was restored in part does not
             count.
         messages: Number of missing messages.
-        from_ms: Store time of a message just before the missing ones, in milliseconds since 1970,
-            if there is one.
-        to_ms: Store time of the last missing message or of one just after it, in milliseconds since
+        from_time: Store time of a message just before the missing ones, in seconds since 1970, if
+            there is one.
+        to_time: Store time of the last missing message or of one just after it, in seconds since
             1970, if it is known.
         queues: The missing messages of each queue, ordered by topic and number.
     """
@@ -479,8 +479,8 @@ class Loss:
     positions: range
     bytes: int
     messages: int
-    from_ms: int | None
-    to_ms: int | None
+    from_time: float | None
+    to_time: float | None
     queues: list[LostMessages]
 
 
@@ -534,7 +534,7 @@ class Metrics:
         offline_messages: Number of messages in offline directories.
         offline_bytes: Number of bytes of the log in offline directories.
         flushes: Number of flushes of the log.
-        flush_time_us: Total duration of the flushes, in microseconds.
+        flush_time: Total duration of the flushes, in seconds.
         flush_buckets: Number of flushes by duration: up to 0.1 ms, 1 ms, 10 ms, 100 ms, 1 s, 10 s,
             and longer. Each flush counts once.
         watermarks: The watermarks.
@@ -564,7 +564,7 @@ class Metrics:
     offline_messages: int
     offline_bytes: int
     flushes: int
-    flush_time_us: int
+    flush_time: float
     flush_buckets: list[int]
     watermarks: Watermarks
     moves: MoveReport
@@ -654,8 +654,8 @@ class ParkedMessage:
         topic: The topic to which it will be appended.
         queue: The queue to which it will be appended.
         keys: Its keys.
-        time_ms: When a delayed message is due, or when a prepared one was created, in milliseconds
-            since 1970.
+        time: When a delayed message is due, or when a prepared one was created, in seconds since
+            1970.
         position: Current position of its record in the log, at which the whole message can be read.
     """
 
@@ -663,7 +663,7 @@ class ParkedMessage:
     topic: str
     queue: int
     keys: list[str]
-    time_ms: int
+    time: float
     position: int
 
 
@@ -935,7 +935,7 @@ class SegmentDecision:
     Attributes:
         base: Position of its first byte.
         len_bytes: Length in bytes.
-        last_store_ms: Store time of its last record, in milliseconds since 1970, if known.
+        last_store_time: Store time of its last record, in seconds since 1970, if known.
         held: True if a message or batch is using it. Its space is then freed later.
         deletes: True if the segment is deleted.
         reason: The reason why it is deleted or kept.
@@ -944,7 +944,7 @@ class SegmentDecision:
 
     base: int
     len_bytes: int
-    last_store_ms: int | None
+    last_store_time: float | None
     held: bool
     deletes: bool
     reason: Reason
@@ -959,7 +959,7 @@ class SegmentReport:
         base: Position of its first byte.
         len_bytes: Length in bytes.
         path: Path of its file.
-        last_store_ms: Store time of its last record, in milliseconds since 1970, if known.
+        last_store_time: Store time of its last record, in seconds since 1970, if known.
         held: True if a message or batch is using it.
         deleted: True if retention has deleted it. Its disk space is freed when nothing uses it.
     """
@@ -967,7 +967,7 @@ class SegmentReport:
     base: int
     len_bytes: int
     path: str
-    last_store_ms: int | None
+    last_store_time: float | None
     held: bool
     deleted: bool
 
@@ -1010,6 +1010,21 @@ class Watermarks:
     appended: int
 
 
+# The names of times in the core, and here.
+_TIMES = {
+    "age_ms": "age",
+    "at_ms": "at",
+    "due_ms": "due_time",
+    "flush_time_us": "flush_time",
+    "from_ms": "from_time",
+    "hold_age_ms": "hold_age",
+    "lag_ms": "lag",
+    "last_store_ms": "last_store_time",
+    "store_ms": "store_time",
+    "time_ms": "time",
+    "to_ms": "to_time",
+    "visibility_ms": "visibility",
+}
 # End of the generated lines.
 
 # The classes of reports by the names of their fields.
@@ -1020,5 +1035,21 @@ _CLASSES: dict[tuple[str, ...], Any] = {
 }
 _CLASSES["start", "end"] = range
 
+
+def _seconds(name: str, value: int | None) -> float | None:
+    if value is None:
+        return None
+    return math.inf if value >= 2**63 else value / (1000 if name.endswith("_ms") else 1_000_000)
+
+
+def _create(row: dict[str, Any]) -> Any:
+    if not _TIMES.keys().isdisjoint(row):
+        row = {
+            _TIMES.get(name, name): _seconds(name, value) if name in _TIMES else value
+            for name, value in row.items()
+        }
+    return _CLASSES[tuple(row)](*row.values())
+
+
 # Creates the objects of a report, which the compiled module passes as JSON.
-parse = json.JSONDecoder(object_hook=lambda row: _CLASSES[tuple(row)](*row.values())).decode
+parse = json.JSONDecoder(object_hook=_create).decode

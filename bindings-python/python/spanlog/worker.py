@@ -8,6 +8,7 @@ import queue
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
+from datetime import timedelta
 from typing import Self
 
 from ._dispatcher import Attempt, Dispatcher, Settings, check_finished, current
@@ -54,9 +55,9 @@ class Worker:
         handler: Callable[[Message], object],
         *,
         concurrency: int = 1,
-        backoff: float = 1.0,
-        max_backoff: float = 3600.0,
-        timeout: float | None = None,
+        backoff: float | timedelta = 1.0,
+        max_backoff: float | timedelta = 3600.0,
+        timeout: float | timedelta | None = None,
     ) -> None:
         if not callable(handler):
             raise TypeError(f"handler is {handler!r}: it must be a function")
@@ -108,7 +109,7 @@ class Worker:
         atexit.register(self.stop)
         return self
 
-    def stop(self, timeout: float | None = None) -> None:
+    def stop(self, timeout: float | timedelta | None = None) -> None:
         """Takes no more jobs, and waits for those that are running, unless a handler calls it.
 
         Args:

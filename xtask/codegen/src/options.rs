@@ -1,5 +1,6 @@
 //! Generates the descriptions and types of options in all languages from the tables in the core.
 
+use spanlog::quantity::parse_duration_ms;
 use spanlog::{OptionInfo, OptionKind, OptionScope, Options, QueueOptions};
 
 use crate::generated::{camel, with_camel_names, wrapped};
@@ -19,13 +20,21 @@ fn python_value(option: &OptionInfo, value: &str) -> String {
         (OptionKind::Flag, "true") => "True".into(),
         (OptionKind::Flag, _) => "False".into(),
         (OptionKind::Number, number) if number != "auto" => number.into(),
+        (OptionKind::Duration, _) => match parse_duration_ms(value) {
+            Ok(ms) => (ms as f64 / 1000.0).to_string(),
+            Err(_) => "math.inf".into(),
+        },
         _ => format!("\"{value}\""),
     }
 }
 
 fn python_documentation(list: &[OptionInfo]) -> String {
     let row = |option: &OptionInfo| {
-        let text = described(option, |value| python_value(option, value));
+        let mut text = described(option, |value| python_value(option, value));
+        if matches!(option.kind, OptionKind::Duration) {
+            text = text.replace(" Default:", " In seconds. Default:");
+            text = text.replace("`unlimited`", "math.inf");
+        }
         wrapped(&format!("{}: {text}", option.name), "///     ", "///         ", "")
     };
     list.iter().map(row).collect()
@@ -51,7 +60,8 @@ fn python_types(list: &[OptionInfo], indent: &str) -> String {
                 format!("Literal[\"{}\"]", names.join("\", \""))
             }
             OptionKind::Thresholds => "Thresholds | str".into(),
-            OptionKind::Duration | OptionKind::Choice(_) | OptionKind::Text(_) => "str".to_owned(),
+            OptionKind::Duration => "_Duration | str".into(),
+            OptionKind::Choice(_) | OptionKind::Text(_) => "str".to_owned(),
         };
         format!("{indent}{}: {kind} | None = None,\n", option.name)
     };

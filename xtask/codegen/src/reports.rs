@@ -1,7 +1,7 @@
 //! Generates the types and the documentation of reports in all languages from the structures in the
 //! core that implement `Serialize`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use anyhow::{Context, Result};
@@ -200,10 +200,28 @@ fn python_type(kind: &Type) -> String {
     }
 }
 
+/// Returns the name of a field in Python if it is a time, which Python has in seconds. A duration
+/// loses its unit, and a point in time ends with `time` or `at`.
+fn python_time(field: &Field) -> Option<String> {
+    let name = field.name.strip_suffix("_ms").or_else(|| field.name.strip_suffix("_us"))?;
+    let is_clear = matches!(name.rsplit('_').next(), Some("time" | "at"));
+    let suffix = if field.about.contains("since 1970") && !is_clear { "_time" } else { "" };
+    Some(format!("{name}{suffix}"))
+}
+
 /// Returns the name of a field, with an underscore after it if it is a keyword of Python.
 fn python_name(field: &Field) -> String {
     let is_keyword = ["class", "from", "global", "import", "is", "pass"].contains(&&*field.name);
-    format!("{}{}", field.name, if is_keyword { "_" } else { "" })
+    let plain = || format!("{}{}", field.name, if is_keyword { "_" } else { "" });
+    python_time(field).unwrap_or_else(plain)
+}
+
+/// Returns the dictionary by which `reports.py` finds the times in the JSON of a report.
+fn python_times(rows: &Rows<'_>) -> String {
+    let fields = rows.iter().flat_map(|row| &row.1.fields);
+    let entry = |field: &Field| Some(format!("    {:?}: {:?},\n", field.name, python_time(field)?));
+    let entries: String = fields.filter_map(entry).collect::<BTreeSet<_>>().into_iter().collect();
+    format!("# The names of times in the core, and here.\n_TIMES = {{\n{entries}}}\n")
 }
 
 fn python(rows: &Rows<'_>) -> String {
@@ -216,11 +234,13 @@ fn python(rows: &Rows<'_>) -> String {
             return format!("{about}{name} = Literal[\n{names}]\n\n\n");
         }
         let documentation = |field: &Field| {
-            let text = format!("{}: {}", python_name(field), field.about);
+            let about = field.about.replace("milliseconds", "seconds");
+            let text = format!("{}: {}", python_name(field), about.replace("microsec", "sec"));
             wrapped(&text, "        ", "            ", "")
         };
         let kind = |field: &Field| {
             let kind = field.kind.as_ref().map_or("".into(), python_type);
+            let kind = python_time(field).map_or(kind.clone(), |_| kind.replace("int", "float"));
             format!("    {}: {kind}\n", python_name(field))
         };
         format!(
@@ -231,8 +251,8 @@ fn python(rows: &Rows<'_>) -> String {
             fields.iter().map(kind).collect::<String>(),
         )
     };
-    let rows: String = rows.iter().map(row).collect();
-    format!("\n\n{rows}")
+    let classes: String = rows.iter().map(row).collect();
+    format!("\n\n{classes}{}", python_times(rows))
 }
 
 /// Returns the names of fields that are positions or queue offsets.

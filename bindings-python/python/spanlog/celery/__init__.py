@@ -9,7 +9,7 @@ Importing this module registers the scheme of the URLs::
     app = Celery("tasks", broker=url, backend=url)
 
 The path of a URL is the root of a shared store. Its query, and the transport options, can have
-any option of spanlog.open.
+any option of spanlog.Store.
 """
 
 from typing import Any

@@ -182,12 +182,12 @@ class Catalog:
             tags=queue.cursor,
             from_end=from_end,
             by_priority=True,
-            visibility_ms=math.inf,
+            visibility=math.inf,
             # Consumers have their own limits.
             max_pending=2**32 - 1,
             # A suspended monitor must not fill the store. Other queues keep what they have not
             # acknowledged, even beyond its time to live.
-            hold_age_ms=math.ceil(queue.ttl * 1000) if queue.owner and queue.ttl else None,
+            hold_age=queue.ttl if queue.owner else None,
         )
 
     def size(self, queue: Queue) -> int:

@@ -75,8 +75,8 @@ class Dispatcher:
             if (job := source.cursor.get(timeout=0)) is not None:
                 consumer.is_started = True
                 return consumer, job
-            due_ms = source.cursor.next_due_ms
-            delay = math.inf if due_ms is None else max(due_ms / 1000 - time.time(), 0.001)
+            due = source.cursor.next_due_time
+            delay = math.inf if due is None else max(due - time.time(), 0.001)
             self._selector.register(source.watch, selectors.EVENT_READ, source)
             self._idle[source] = time.monotonic() + delay
         return None

@@ -15,7 +15,7 @@ from ..errors import InvalidError, PoisonedError, SpanlogError
 
 logger = logging.getLogger("spanlog.celery")
 
-_OPTIONS = frozenset(inspect.signature(_spanlog.open).parameters) - {"root"}
+_OPTIONS = frozenset(inspect.signature(_spanlog.Store).parameters) - {"root"}
 
 
 def _close(store: _spanlog.Store) -> None:
@@ -29,7 +29,7 @@ class SharedStore:
     """A store that is closed when the last user drops this object, or at exit."""
 
     def __init__(self, root: str, options: Mapping[str, Any]) -> None:
-        self.store = _spanlog.open(root, **options)
+        self.store = _spanlog.Store(root, **options)
         weakref.finalize(self, _close, self.store)
 
     @contextlib.contextmanager

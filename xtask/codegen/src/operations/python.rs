@@ -19,7 +19,7 @@ use spanlog::{Position, QueueOffset};
 use crate::options::parse_choice;
 use crate::reports;
 use crate::store::Store;
-use crate::watch::seconds;
+use crate::time::duration;
 ";
 
 /// Returns the Rust file with the compiled methods.

@@ -152,8 +152,8 @@ const ARGUMENTS: &[ArgumentType] = &[
         unit: "_ms",
         c: converted("u64", "Duration::from_millis($)"),
         cpp: converted("std::chrono::milliseconds", "detail::milliseconds($)"),
-        python: converted("f64", r#"seconds("$", $)?"#).noted("In seconds."),
-        stub: "float",
+        python: converted("f64", r#"duration("$", $)?"#).noted("In seconds."),
+        stub: "_Duration",
         node_field: "duration",
         rust_step: r#"Duration::from_millis(number(step, "$", 0))"#,
         ..NUMBER

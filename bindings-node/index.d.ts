@@ -24,9 +24,9 @@
  * import { open } from 'spanlog';
  *
  * const store = open('store');
- * store.append({ topic: 'orders', body: 'two teapots', tags: 'kitchen', keys: ['order-7'] });
+ * store.append('orders', 'two teapots', { tags: 'kitchen', keys: ['order-7'] });
  *
- * for await (const message of store.follow('orders', 0, 0)) { // waits for the next message
+ * for await (const message of store.follow('orders')) { // waits for the next message
  *   console.log(message.queueOffset, message.text());
  * }
  * ```
@@ -48,14 +48,14 @@
  *
  * **Numbers.** Positions and queue offsets are returned as `bigint`, and accepted as `bigint` or as
  * integers up to 2^53 - 1. Times (milliseconds since 1970), sizes and counts are `number`.
- * `JSON.stringify` accepts messages, records, reports and errors. For receipts and other objects,
- * use a replacer: `(key, value) => typeof value === 'bigint' ? String(value) : value`.
+ * `JSON.stringify` accepts messages, records, receipts, reports and errors, and writes each
+ * `bigint` in them as a string.
  *
  * **Errors.** Operations fail with a {@link SpanlogError}. An argument of the wrong type is a
  * `TypeError` and a number out of range a `RangeError`, both with `code: 'SPANLOG_INVALID'`.
  * Unknown fields in options and messages are errors too; fields that are `undefined` are ignored.
  * Functions that return a promise never throw: they reject. The methods of a closed handle fail
- * with `SPANLOG_CLOSED`.
+ * with `SPANLOG_CLOSED`, except that a `for await` loop ends.
  *
  * **Threads.** A handle can be used only in the thread that created it. To share a store or queue
  * with a worker thread, pass its `token` to {@link attach} or {@link attachQueue} there.
@@ -99,8 +99,6 @@ export class Queue {
   private constructor();
   /** Root directory of the queue. */
   readonly root: string;
-  /** What opening the queue found and recovered. */
-  readonly recovery: QueueRecovery;
   /** Identifies the queue to {@link attachQueue} in other threads of this process. */
   readonly token: number;
 
@@ -117,21 +115,21 @@ export class Queue {
    * @throws `SPANLOG_POISONED` if an earlier flush failed: close and reopen the queue.
    * @throws `SPANLOG_IO` if a disk operation failed.
    */
-  push(body: QueueBody): bigint;
+  push(body: Body): bigint;
   /**
    * Pushes several records atomically and returns the position of the end of the last one. After a
    * crash the queue contains all of them or none.
    *
    * @throws The errors of {@link Queue.push}.
    */
-  pushMany(bodies: Iterable<QueueBody>): bigint;
+  pushMany(bodies: Iterable<Body>): bigint;
   /**
    * Like {@link Queue.push}, without blocking the event loop. Records are pushed in the order of
    * the calls.
    */
-  pushAsync(body: QueueBody): Promise<bigint>;
+  pushAsync(body: Body): Promise<bigint>;
   /** Like {@link Queue.pushMany}, without blocking the event loop. */
-  pushManyAsync(bodies: Iterable<QueueBody>): Promise<bigint>;
+  pushManyAsync(bodies: Iterable<Body>): Promise<bigint>;
 
   /**
    * Returns a handle of the reader `name`. Creates the reader if it does not exist; it then starts
@@ -172,6 +170,8 @@ export class Queue {
    * @throws `SPANLOG_FULL` or `SPANLOG_IO` if the change cannot be saved.
    */
   configure(options: QueueOptions): Promise<OptionChange[]>;
+  /** Returns what opening the queue found and recovered. */
+  recovery(): QueueRecovery;
   /** Returns statistics of the queue and its readers. */
   stat(): QueueStat;
   /**
@@ -251,12 +251,12 @@ export class QueueReader implements AsyncIterable<QueueRecord> {
   peek(): QueueRecord | undefined;
 
   /**
-   * Pops records one by one and waits for new ones. Ends only with an error of
-   * {@link QueueReader.pop}.
+   * Pops records one by one and waits for new ones. Ends when the queue is closed or the reader is
+   * removed, and throws the other errors of {@link QueueReader.pop}.
    */
-  records(options?: IterationOptions): AsyncGenerator<QueueRecord, never, undefined>;
+  records(options?: IterationOptions): AsyncGenerator<QueueRecord, void, undefined>;
   /** Calls {@link QueueReader.records}. */
-  [Symbol.asyncIterator](): AsyncGenerator<QueueRecord, never, undefined>;
+  [Symbol.asyncIterator](): AsyncGenerator<QueueRecord, void, undefined>;
 
   /**
    * Acknowledges a popped record, which can be given by its {@link QueueRecord.end}, and all
@@ -290,7 +290,7 @@ export class QueueReader implements AsyncIterable<QueueRecord> {
  * The body of a record or message. Strings are stored as UTF-8, and plain objects and arrays as
  * JSON. Instances of other classes are refused.
  */
-export type QueueBody = string | NodeJS.ArrayBufferView | ArrayBuffer | object;
+export type Body = string | NodeJS.ArrayBufferView | ArrayBuffer | object;
 
 /** A record that was popped. */
 export class QueueRecord {
@@ -448,13 +448,11 @@ export class Store {
   private constructor();
   /** Root directory of the store. */
   readonly root: string;
-  /** What opening the store found and repaired. */
-  readonly recovery: Recovery;
   /** Identifies the store to {@link attach} in other threads of this process. */
   readonly token: number;
 
   /**
-   * Appends a message.
+   * Appends a message. A topic has 1 to 255 ASCII letters, digits, `%`, `|`, `_` and `-`.
    *
    * When this returns, the message survives a crash of the process. With `durability: 'group'` it
    * also survives a power failure, but the call blocks the event loop during the flush, and
@@ -472,42 +470,63 @@ export class Store {
    * @throws `SPANLOG_NOT_LEADER` if the store is a follower.
    * @throws `SPANLOG_UNREPLICATED` if fewer than `minFollowers` acknowledged the message in time.
    */
-  append(message: NewMessage): Receipt;
+  append(topic: string, body: Body, options?: AppendOptions): Receipt;
   /**
    * Appends messages of one topic and queue, one after the other. Either all of them are appended
    * or none. Returns where the first one was stored.
    *
-   * @throws `SPANLOG_INVALID` if there are no messages, or if their topics or queues differ, or an
-   * error of {@link Store.append}.
+   * @throws `SPANLOG_INVALID` if there are no messages, or an error of {@link Store.append}.
    */
-  appendMany(messages: Iterable<NewMessage>): Receipt;
+  appendMany(
+    topic: string,
+    messages: Iterable<Body | NewMessage>,
+    options?: AppendManyOptions,
+  ): Receipt;
   /**
    * Appends a message and waits until it is durable. Messages are appended in the order of the
    * calls, and concurrent calls share a flush.
    *
    * @throws The errors of {@link Store.append}.
    */
-  appendDurable(message: NewMessage): Promise<Receipt>;
+  appendDurable(topic: string, body: Body, options?: AppendOptions): Promise<Receipt>;
   /**
    * Like {@link Store.appendMany}, but waits until the messages are durable.
    *
    * @throws The errors of {@link Store.appendMany}.
    */
-  appendManyDurable(messages: Iterable<NewMessage>): Promise<Receipt>;
+  appendManyDurable(
+    topic: string,
+    messages: Iterable<Body | NewMessage>,
+    options?: AppendManyOptions,
+  ): Promise<Receipt>;
 
   /**
-   * Returns the messages of a queue, starting at offset `from`, and waits for new ones. Skips
-   * messages that retention deletes in the meantime. Ends only with an error: the reason of
-   * `signal` if it is aborted, or an error of {@link Store.read}.
+   * Returns the messages of a queue, starting at `offset`, and waits for new ones until the store
+   * is closed. Skips messages that retention deletes in the meantime. `queue` and `offset` default
+   * to 0.
+   *
+   * @throws The reason of `signal` if it is aborted, or an error of {@link Store.read}.
    */
   follow(
     topic: string,
-    queue: number,
-    from: Offset,
+    queue?: number,
+    offset?: Offset,
     options?: FollowOptions,
-  ): AsyncGenerator<Message, never, undefined>;
+  ): AsyncGenerator<Message, void, undefined>;
   /**
-   * Reads messages of a queue, starting at offset `from`.
+   * Iterates over the messages of a queue from `offset` up to its current end. Skips deleted
+   * messages. `queue` and `offset` default to 0, and the limits apply to each read.
+   *
+   * @throws The errors of {@link Store.read}.
+   */
+  messages(
+    topic: string,
+    queue?: number,
+    offset?: Offset,
+    options?: ReadOptions,
+  ): Generator<Message, void, undefined>;
+  /**
+   * Reads messages of a queue, starting at `offset`. `queue` and `offset` default to 0.
    *
    * Returns as many messages as the limits allow, but at least one if there is any.
    * {@link Batch.status} tells why a batch is empty. If a message after the first one is corrupt,
@@ -519,7 +538,7 @@ export class Store {
    * @throws `SPANLOG_OFFLINE`, `SPANLOG_CORRUPT` or `SPANLOG_IO` if the first message cannot be
    * read.
    */
-  read(topic: string, queue: number, from: Offset, options?: ReadOptions): Batch;
+  read(topic: string, queue?: number, offset?: Offset, options?: ReadOptions): Batch;
   /**
    * Returns the message whose record starts at `position`.
    *
@@ -552,12 +571,16 @@ export class Store {
    *
    * With `lower`, this is the first message at or after the time, or the end of the queue if all
    * are earlier. With `upper`, it is the last message at or before the time, or the first message
-   * if all are later. Default: `lower`.
+   * if all are later. Default: `lower`, and queue 0.
    *
    * @throws `SPANLOG_CORRUPT`, `SPANLOG_OFFLINE` or `SPANLOG_IO` if a message cannot be read during
    * the search.
    */
-  offsetAt(topic: string, queue: number, timeMs: number, boundary?: 'lower' | 'upper'): bigint;
+  offsetAt(
+    topic: string,
+    queue: number | undefined,
+    options: { timeMs: number; boundary?: 'lower' | 'upper' },
+  ): bigint;
   /**
    * Returns the first offset kept and the end of a queue, or `undefined` if the queue never had a
    * message. Default queue: 0.
@@ -565,17 +588,17 @@ export class Store {
   bounds(topic: string, queue?: number): Bounds | undefined;
 
   /**
-   * Waits until a queue has a readable message at or after offset `from`. Returns true if it has,
-   * false if `timeoutMs` elapsed. The queue need not exist yet.
+   * Waits until a queue has a readable message at or after `offset`. Returns true if it has, false
+   * if `timeoutMs` elapsed. The queue need not exist yet. `queue` and `offset` default to 0.
    *
    * @throws The reason of `signal` if it is aborted.
    */
-  wait(topic: string, queue: number, from: Offset, options?: WaitOptions): Promise<boolean>;
+  wait(topic: string, queue?: number, offset?: Offset, options?: WaitOptions): Promise<boolean>;
   /**
-   * Waits until the readable part of the log extends past the position `after`. Otherwise like
+   * Waits until the readable part of the log extends past `position`. Otherwise like
    * {@link Store.wait}.
    */
-  waitAppended(after: Offset, options?: WaitOptions): Promise<boolean>;
+  waitAppended(position: Offset, options?: WaitOptions): Promise<boolean>;
 
   /**
    * Opens the cursor `name` of a topic. Creates it if it does not exist.
@@ -600,7 +623,7 @@ export class Store {
    *
    * @throws `SPANLOG_INVALID` if the message has a delay, or any error of {@link Store.append}.
    */
-  prepare(message: NewMessage): Promise<string>;
+  prepare(topic: string, body: Body, options?: AppendOptions): Promise<string>;
   /**
    * Appends a prepared message to its topic.
    *
@@ -652,6 +675,8 @@ export class Store {
    * @throws Any error of {@link Store.append}.
    */
   updateState(changes: StateEntries<StateValue>, options?: UpdateStateOptions): Promise<boolean>;
+  /** Returns what opening the store found and repaired. */
+  recovery(): Recovery;
   /**
    * Reads and compares all files of the store, as {@link verify} does. The store can be used
    * meanwhile.
@@ -731,11 +756,11 @@ export class Store {
   /**
    * Returns the delayed messages that were not delivered yet, earliest first.
    *
-   * @param options.topic Their topic. Without it, all topics are listed.
+   * @param topic Their topic. Without it, all topics are listed.
    * @param options.maxMessages Maximum number of messages. Default: 256.
    * @throws Any error of {@link Store.read}.
    */
-  delayed(options?: { topic?: string; maxMessages?: number }): ParkedMessage[];
+  delayed(topic?: string, options?: { maxMessages?: number }): ParkedMessage[];
   /**
    * Cancels delayed messages by key or unique id.
    *
@@ -765,13 +790,13 @@ export class Store {
    * The clock keeps running, and is ahead until the store is closed. Retention ignores the skipped
    * time, so this never deletes a segment.
    *
-   * @param timeMs The time to skip. All calls together may skip 100 years.
+   * @param options.timeMs The time to skip. All calls together may skip 100 years.
    * @throws `SPANLOG_INVALID` if the store was opened read-only or without the option `testClock`,
    * or `timeMs` is too long. In a shared store, the owner needs the option.
    * @throws Any error of {@link Store.append}, if delayed messages cannot be delivered. The clock
    * has advanced nevertheless.
    */
-  advanceClock(timeMs: number): void;
+  advanceClock(options: { timeMs: number }): void;
   /**
    * Returns the state of all cursors, ordered by topic and name. In a store opened read-only, this
    * is the state last saved.
@@ -1097,14 +1122,27 @@ export class Store {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/** A message to append. */
-export interface NewMessage {
-  /** The topic: 1 to 255 ASCII letters, digits, `%`, `|`, `_` and `-`. */
-  topic: string;
+/** An item of {@link Store.appendMany} that has fields of its own. */
+export class NewMessage {
+  constructor(body: Body, fields?: MessageFields);
+}
+
+/** Options for {@link Store.appendMany}. */
+export interface AppendManyOptions {
   /** Number of the queue within the topic, up to 2^31 - 1. Default: 0. */
   queue?: number;
-  /** The body. Strings are stored as UTF-8, and plain objects and arrays as JSON. */
-  body: QueueBody;
+  /** The tags of all messages that are not a {@link NewMessage}. */
+  tags?: string;
+}
+
+/** Options for {@link Store.append}. */
+export interface AppendOptions extends MessageFields {
+  /** Number of the queue within the topic, up to 2^31 - 1. Default: 0. */
+  queue?: number;
+}
+
+/** The fields of a message to append, apart from its body. */
+export interface MessageFields {
   /** The tags, by which consumers filter messages. */
   tags?: string;
   /** The keys, by which the message can be looked up. They contain no spaces. */
@@ -1138,7 +1176,7 @@ export interface NewMessage {
   id?: string;
   /**
    * Time after which cursors no longer deliver the message, from the append or from the end of the
-   * delay: at least 1. Default: no limit.
+   * delay: at least 1. Default: `Infinity`.
    */
   ttlMs?: number;
 }
@@ -1287,7 +1325,7 @@ export interface WaitOptions extends IterationOptions {
 }
 
 /** A value of the state. `null` stands for a key that does not exist. */
-export type StateValue = string | Uint8Array | null;
+export type StateValue = Body | null;
 
 /** Keys of the state with their values. */
 export type StateEntries<Value> = ReadonlyMap<string, Value> | Readonly<Record<string, Value>>;
@@ -1366,12 +1404,11 @@ export class Cursor implements AsyncIterable<Message> {
   readonly nextDueMs: number | undefined;
 
   /**
-   * Appends a message to the cursor's topic. `fields` are those of a {@link NewMessage}, such as
-   * `queue` (default: 0) and `tags`. Other cursors of the topic receive the message too.
+   * Appends a message to the cursor's topic. Other cursors of the topic receive the message too.
    *
    * @throws The errors of {@link Store.append}.
    */
-  put(body: NewMessage['body'], fields?: Omit<NewMessage, 'topic' | 'body'>): Receipt;
+  put(body: Body, options?: AppendOptions): Receipt;
   /**
    * Delivers the next message, or waits for one. Returns `undefined` if `timeoutMs` elapsed.
    *
@@ -1385,13 +1422,14 @@ export class Cursor implements AsyncIterable<Message> {
    * share the messages; a loop that stops leaves at most one message to be delivered again. For
    * many small messages, {@link Cursor.poll} is faster.
    *
-   * Ends only with an error of {@link Cursor.get}. A new loop continues after it.
+   * Ends when the cursor or its store is closed, and throws the other errors of {@link Cursor.get}.
+   * A new loop continues after such an error.
    */
   messages(
     options?: Pick<BatchOptions, 'verify'> & IterationOptions,
-  ): AsyncGenerator<Message, never, undefined>;
+  ): AsyncGenerator<Message, void, undefined>;
   /** Calls {@link Cursor.messages}. */
-  [Symbol.asyncIterator](): AsyncGenerator<Message, never, undefined>;
+  [Symbol.asyncIterator](): AsyncGenerator<Message, void, undefined>;
   /**
    * Delivers messages: first those that are due again, then new ones, in fair shares from all
    * queues, or from the queue with the highest number if the cursor is `byPriority`.
@@ -1439,12 +1477,12 @@ export class Cursor implements AsyncIterable<Message> {
    */
   release(message: Message | string): void;
   /**
-   * Extends the time for processing a message: it is delivered again `ms` milliseconds from now,
-   * unless it is acknowledged. With `Infinity`, the lease lasts as long as this handle.
+   * Extends the time for processing a message: it is delivered again `timeMs` from now, unless
+   * it is acknowledged. With `Infinity`, the lease lasts as long as this handle.
    *
    * @throws The errors of {@link Cursor.ack}.
    */
-  extend(message: Message | string, ms: number): void;
+  extend(message: Message | string, options: { timeMs: number }): void;
   /**
    * Moves a delivered message to the topic `%DLQ%NAME` now, and acknowledges it. NAME is the name
    * of the cursor. The copy has the properties `DLQ_ATTEMPTS` and `DLQ_REASON`. Repeating the call
@@ -1621,7 +1659,7 @@ export interface CursorOptions {
   /**
    * A cursor holds the messages that it has not acknowledged: neither their age nor a full disk
    * deletes them, and a full store refuses appends instead. This ends the hold for segments whose
-   * last record is older, in milliseconds. Default: the saved value, or no limit.
+   * last record is older, in milliseconds. Default: the saved value, or `Infinity`.
    */
   holdAgeMs?: number;
   /**

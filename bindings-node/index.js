@@ -5,6 +5,7 @@ const { Batch, Delivery, Message } = require('./lib/batch');
 const { Cursor } = require('./lib/cursor');
 const { SpanlogError } = require('./lib/errors');
 const { setLogger } = require('./lib/logging');
+const { NewMessage } = require('./lib/packing');
 const {
   Queue, QueueReader, QueueRecord, attachQueue, openQueue, openQueueAsync,
 } = require('./lib/queue');
@@ -14,7 +15,7 @@ const { PermanentError, Worker } = require('./lib/worker');
 
 module.exports = {
   Batch, Cursor, Delivery, Message, Queue, QueueReader, QueueRecord, SpanlogError, Store,
-  PermanentError, Worker,
+  NewMessage, PermanentError, Worker,
   attach, attachQueue, destroy, open, openAsync, openQueue, openQueueAsync, verify,
   escapeTopic, setLogger, unescapeTopic,
 };

@@ -20,17 +20,17 @@ const BATCH = 100;
 
 function openStore(folder, queues, body, inBatches) {
   const store = spanlog.open(folder, { durability: 'async=1h,1GiB', keyIndex: false });
-  const message = (number) => ({ topic: TOPIC, queue: number % queues, body, tags: 'paid' });
+  const options = (number) => ({ queue: number % queues, tags: 'paid' });
   return {
     write() {
       if (inBatches) {
         for (let number = 0; number < STEP / BATCH; number += 1) {
           const batch = [];
-          for (let i = 0; i < BATCH; i += 1) batch.push(message(number));
-          store.appendMany(batch);
+          for (let i = 0; i < BATCH; i += 1) batch.push(body);
+          store.appendMany(TOPIC, batch, options(number));
         }
       } else {
-        for (let number = 0; number < STEP; number += 1) store.append(message(number));
+        for (let number = 0; number < STEP; number += 1) store.append(TOPIC, body, options(number));
       }
       return STEP;
     },

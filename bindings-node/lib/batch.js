@@ -5,8 +5,8 @@
 const { inspect } = require('node:util');
 const binding = require('../binding');
 const { SpanlogError, native, wrongType } = require('./errors');
-const { pickFields } = require('./json');
-const { parseResult } = require('./numbers');
+const { addToJson, pickFields } = require('./json');
+const { parseReport } = require('./numbers');
 
 /** Number of 64-bit values per row. */
 const COLUMNS = 12;
@@ -137,7 +137,7 @@ class Message {
 
   /** The fields that are not in the row. */
   get #others() {
-    this.#details ??= parseResult(binding.details(this.record));
+    this.#details ??= parseReport(binding.details(this.record));
     return this.#details;
   }
 
@@ -259,7 +259,7 @@ function createBatch(numbers, source) {
     bytes: Number(numbers[1]),
     status: STATUSES[numbers[2]],
     next: numbers[3],
-    bounds: { min: numbers[4], max: numbers[5] },
+    bounds: addToJson({ min: numbers[4], max: numbers[5] }),
   };
   const { count, errors: [error], block } = takeMessages(fields, source);
   if (error) {
@@ -276,7 +276,7 @@ function createMessage(numbers, source) {
 
 /** Creates the delivery for a poll. Corrupt messages become failures of their queues. */
 function createDelivery(result, source) {
-  const fields = parseResult(result);
+  const fields = parseReport(result);
   const { count, errors, block } = takeMessages(fields, source);
   // The leases of a poll differ only in their last two parts, the queue and the offset.
   if (block) block.poll = fields.lease.split(':', 2).join(':');

@@ -3,7 +3,7 @@
 // batch is being written form the next batch and share a flush.
 
 const { nativeAsync, SpanlogError } = require('./errors');
-const { parseResult } = require('./numbers');
+const { parseReport } = require('./numbers');
 
 class Batcher {
   #Packer;
@@ -22,10 +22,10 @@ class Batcher {
     this.#write = write;
   }
 
-  /** Adds a message to the next batch. `call` is the name of the public function, for errors. */
-  add(message, call) {
+  /** Adds a message to the next batch. It takes the arguments of the packer's `add`. */
+  add(...message) {
     if (this.#queued.length === 0) this.#packer.begin();
-    this.#packer.add(message, call);
+    this.#packer.add(...message);
     return new Promise((resolve, reject) => {
       this.#queued.push({ resolve, reject });
       // Starts in a microtask, so that all calls of the current function share a batch.
@@ -33,13 +33,13 @@ class Batcher {
     });
   }
 
-  /** Writes messages atomically, after those of earlier calls. */
-  async addAll(messages, call) {
+  /** Writes messages atomically, after those of earlier calls. See the packer's `addAll`. */
+  async addAll(...messages) {
     const packer = new this.#Packer();
-    const count = packer.addAll(messages, call);
+    const count = packer.addAll(...messages);
     await this.settled();
     const { bytes, words } = packer.block;
-    return parseResult(await nativeAsync(() => this.#write(bytes, words, count, true)));
+    return parseReport(await nativeAsync(() => this.#write(bytes, words, count, true)));
   }
 
   /** Waits until all messages added so far are written or have failed. */
@@ -56,7 +56,7 @@ class Batcher {
       try {
         // The native module copies the block before it returns the promise.
         const write = () => this.#write(bytes, words, length, false);
-        const results = parseResult(await nativeAsync(write));
+        const results = parseReport(await nativeAsync(write));
         batch.forEach((call, index) => settle(call, results[index]));
       } catch (error) {
         for (const call of batch) call.reject(error);

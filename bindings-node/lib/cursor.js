@@ -3,7 +3,7 @@
 
 const binding = require('../binding');
 const { Message, createDelivery } = require('./batch');
-const { SpanlogError, closed, native, nativeAsync, wrongType } = require('./errors');
+const { SpanlogError, closed, endIfClosed, native, nativeAsync, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions } = require('./fields');
 const { MAX_U32, MAX_U64, parseReport, toInteger, toJson, toOffset } = require('./numbers');
 const { CloseOnce, ITEMS_PER_TURN, yieldToEventLoop } = require('./waiting');
@@ -74,7 +74,7 @@ class Cursor {
   #errors = [];
   #getCount = 0;
 
-  /** `append(message)` appends a message to the store. */
+  /** `append(body, options)` appends a message to the topic. */
   constructor(handle, { name, topic, waiters, append, onClose } = {}) {
     if (waiters === undefined) throw wrongType('use Store.cursor to open a cursor');
     this.#native = handle;
@@ -93,9 +93,8 @@ class Cursor {
     return this.#topic;
   }
 
-  put(body, fields) {
-    const checked = checkOptions('put', fields, FIELDS.PutFields);
-    return this.#append({ ...checked, topic: this.#topic, body });
+  put(body, options) {
+    return this.#append(body, checkOptions('put', options, FIELDS.AppendOptions));
   }
 
   pollNow(options) {
@@ -138,7 +137,11 @@ class Cursor {
 
   async *messages(options) {
     const checked = checkOptions('messages', options, FIELDS.CursorMessagesOptions);
-    for (;;) yield this.#next(checked);
+    try {
+      for (;;) yield this.#next(checked);
+    } catch (error) {
+      endIfClosed(error);
+    }
   }
 
   [Symbol.asyncIterator]() {
@@ -173,9 +176,10 @@ class Cursor {
     countSettlement(lease);
   }
 
-  extend(message, ms) {
-    const time = ms === Infinity ? MAX_U64 : toInteger('ms', ms);
-    this.#call('extend', { lease: leaseOf('extend', message), ms: time });
+  extend(message, options) {
+    const { timeMs } = checkOptions('extend', options, FIELDS.ExtendOptions);
+    const time = timeMs === Infinity ? MAX_U64 : toInteger('timeMs', timeMs);
+    this.#call('extend', { lease: leaseOf('extend', message), timeMs: time });
   }
 
   async deadLetter(message, options) {

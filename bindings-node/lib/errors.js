@@ -3,7 +3,7 @@
 // invalid arguments. All of them have a string `code`.
 
 const { isNativeError } = require('node:util').types;
-const { pickFields } = require('./json');
+const { addToJson, pickFields } = require('./json');
 
 /** Fields that are bigints. JSON contains them as strings. */
 const BIGINTS = ['offset', 'limit'];
@@ -17,7 +17,9 @@ class SpanlogError extends Error {
     for (const name of BIGINTS) {
       if (numbers[name] != null) this[name] = BigInt(numbers[name]);
     }
-    if (range != null) this.range = { start: BigInt(range.start), end: BigInt(range.end) };
+    if (range != null) {
+      this.range = addToJson({ start: BigInt(range.start), end: BigInt(range.end) });
+    }
     if (errno != null) this.errno = errno;
   }
 
@@ -46,6 +48,11 @@ function outOfRange(message) {
 /** Creates the error for a call on a closed handle. */
 function closed(what = 'store') {
   return new SpanlogError({ kind: 'closed', message: `closed: the ${what} was closed` });
+}
+
+/** Handles an error in an iteration: closing ends it, and any other error is thrown again. */
+function endIfClosed(error) {
+  if (error?.code !== 'SPANLOG_CLOSED') throw error;
 }
 
 /**
@@ -79,5 +86,5 @@ async function nativeAsync(call) {
 }
 
 module.exports = {
-  SpanlogError, closed, native, nativeAsync, outOfRange, toPublicError, wrongType,
+  SpanlogError, closed, endIfClosed, native, nativeAsync, outOfRange, toPublicError, wrongType,
 };

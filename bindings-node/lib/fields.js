@@ -14,7 +14,7 @@ const READ = `${BATCH} tags where`;
 const ITERATION = 'signal persistent';
 const VERIFY = 'signal onProgress';
 const POP = 'maxRecords maxBytes';
-const MESSAGE = 'queue tags keys properties flag sysFlag bornMs bornHost reconsumeTimes'
+const MESSAGE = 'tags keys properties flag sysFlag bornMs bornHost reconsumeTimes'
   + ' preparedPosition delayMs deliverAtMs id ttlMs';
 
 const THRESHOLDS = fields('clean force refuse cleanFreeBytes forceFreeBytes refuseFreeBytes'
@@ -44,7 +44,9 @@ const QUEUE = [
 const NESTED = { directories: DIRECTORY, thresholds: THRESHOLDS };
 
 const FIELDS = {
-  NewMessage: fields(`topic body ${MESSAGE}`),
+  MessageFields: fields(MESSAGE),
+  AppendOptions: fields(`queue ${MESSAGE}`),
+  AppendManyOptions: fields('queue tags'),
   BatchOptions: fields(BATCH),
   ReadOptions: fields(READ),
   IterationOptions: fields(ITERATION),
@@ -68,7 +70,8 @@ const FIELDS = {
   // The types of these options have no name in index.d.ts.
   FindByIdOptions: fields('verify'),
   Usage: fields('usedBytes availableBytes'),
-  PutFields: fields(MESSAGE),
+  OffsetAtOptions: fields('timeMs boundary'),
+  ExtendOptions: fields('timeMs'),
   JobsOptions: fields('maxMessages'),
   NackOptions: fields('delayMs reason'),
   DeadLetterOptions: fields('reason'),
@@ -120,14 +123,16 @@ function checkOptions(call, options = {}, known) {
   return options;
 }
 
-/** Checks the fields of a message. This is called often, and looking up each name is slower. */
-function checkMessage(call, message) {
-  for (const name in message) {
+/** Checks the options of an append. This is called often, and looking up each name is slower. */
+function checkAppendOptions(call, options) {
+  const known = FIELDS.AppendOptions;
+  if (typeof options !== 'object' || options === null) checkOptions(call, options, known);
+  for (const name in options) {
     switch (name) {
-      case 'topic': case 'queue': case 'body': case 'tags': case 'keys': case 'properties': break;
-      default: if (!FIELDS.NewMessage.has(name)) checkFields(call, message, FIELDS.NewMessage);
+      case 'queue': case 'tags': case 'keys': case 'properties': break;
+      default: if (!known.has(name)) checkFields(call, options, known);
     }
   }
 }
 
-module.exports = { FIELDS, checkFields, checkMessage, checkOptions, fields };
+module.exports = { FIELDS, checkAppendOptions, checkFields, checkOptions, fields };

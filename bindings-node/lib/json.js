@@ -23,4 +23,16 @@ function addToJson(report) {
   return Object.defineProperty(report, 'toJSON', { value: toJSON });
 }
 
-module.exports = { addToJson, pickFields };
+/** Where a message was stored. It inherits `toJSON`, because `addToJson` would slow appends. */
+class Receipt {
+  constructor(position, queueOffset, end, storeMs, isDuplicate) {
+    this.position = position;
+    this.queueOffset = queueOffset;
+    this.end = end;
+    this.storeMs = storeMs;
+    this.isDuplicate = isDuplicate;
+  }
+}
+Object.defineProperty(Receipt.prototype, 'toJSON', { value: toJSON });
+
+module.exports = { Receipt, addToJson, pickFields };

@@ -39,22 +39,20 @@ const BIGINTS = new Set([
 
 /**
  * Parses a result of the native module. Converts the names of fields to camel case, and omits
- * fields that are null.
+ * fields that are null. `JSON.stringify` accepts the result.
  */
-function parseResult(text) {
+function parseReport(text) {
   // Quotes within strings are escaped, so only fields match. JSON.parse would round large numbers.
   const converted = text.replace(/"(\w+)":(\d*)/g, (_, field, digits) => {
     const name = field.replace(/_(.)/g, (_pair, letter) => letter.toUpperCase());
     return `"${name}":${digits !== '' && BIGINTS.has(name) ? `"${digits}"` : digits}`;
   });
-  return JSON.parse(converted, (name, value) => {
+  const report = JSON.parse(converted, (name, value) => {
     if (value === null) return undefined;
     return typeof value === 'string' && BIGINTS.has(name) ? BigInt(value) : value;
-  }) ?? undefined;
+  });
+  return addToJson(report);
 }
-
-/** Like `parseResult`, and `JSON.stringify` accepts the result. */
-const parseReport = (text) => addToJson(parseResult(text));
 
 /**
  * Converts arguments to JSON for the native module. Throws for values that JSON would omit or
@@ -78,5 +76,5 @@ const MAX_I32 = 2 ** 31 - 1;
 const MIN_I32 = -(2 ** 31);
 
 module.exports = {
-  MAX_I32, MAX_U32, MAX_U64, MIN_I32, parseReport, parseResult, toInteger, toJson, toOffset,
+  MAX_I32, MAX_U32, MAX_U64, MIN_I32, parseReport, toInteger, toJson, toOffset,
 };

@@ -5,7 +5,7 @@
 const { isArrayBuffer, isUint8Array } = require('node:util').types;
 const { MAX_I32, MAX_U32, MIN_I32, toInteger, toOffset } = require('./numbers');
 const { outOfRange, wrongType } = require('./errors');
-const { checkMessage } = require('./fields');
+const { FIELDS, checkAppendOptions, checkOptions } = require('./fields');
 
 /** Number of 32-bit words of a message before the lengths of its keys and properties. */
 const HEAD_WORDS = 21;
@@ -22,6 +22,7 @@ const SAME = 2 ** 32 - 1;
 
 const WORD = 2 ** 32;
 const NONE = [];
+const NO_OPTIONS = {};
 
 /** A block of memory, viewed as bytes and as 32-bit words. */
 class Block {
@@ -51,24 +52,24 @@ function isPlainObject(value) {
   return prototype === null || Object.getPrototypeOf(prototype) === null;
 }
 
-function toJsonBody(body) {
+function toJsonBody(body, name) {
   try {
     return checkString('its JSON', JSON.stringify(body));
   } catch (error) {
-    throw wrongType(`body cannot be converted to JSON: ${error?.message}`);
+    throw wrongType(`${name} cannot be converted to JSON: ${error?.message}`);
   }
 }
 
 /** Returns a body as a string or Uint8Array. */
-function toBody(body) {
+function toBody(body, name = 'body') {
   if (typeof body === 'string' || isUint8Array(body)) return body;
   if (ArrayBuffer.isView(body)) {
     return new Uint8Array(body.buffer, body.byteOffset, body.byteLength);
   }
   if (isArrayBuffer(body)) return new Uint8Array(body);
-  if (Array.isArray(body) || isPlainObject(body)) return toJsonBody(body);
+  if (Array.isArray(body) || isPlainObject(body)) return toJsonBody(body, name);
   const expected = 'bytes, a string, a plain object or an array';
-  throw wrongType(`body must be ${expected}, not ${typeName(body)}`);
+  throw wrongType(`${name} must be ${expected}, not ${typeName(body)}`);
 }
 
 function keysOf(message) {
@@ -104,7 +105,28 @@ function maxBytes(body) {
   return typeof body === 'string' ? 3 * body.length : body.length;
 }
 
-/** Base class for packers. Subclasses define `add`, which encodes one item. */
+/** Calls `add` for each item of the argument `name`, and returns their number. */
+function addEach(name, items, add) {
+  if (typeof items?.[Symbol.iterator] !== 'function' || typeof items === 'string') {
+    throw wrongType(`${name} must be an array or another iterable`);
+  }
+  let count = 0;
+  for (const item of items) {
+    add(item);
+    count += 1;
+  }
+  return count;
+}
+
+/** An item of `appendMany` that has fields of its own. */
+class NewMessage {
+  constructor(body, fields) {
+    this.body = toBody(body);
+    this.fields = checkOptions('NewMessage', fields, FIELDS.MessageFields);
+  }
+}
+
+/** Base class for packers. Subclasses define `add` and `addAll`, which encode items. */
 class Writer {
   constructor() {
     this.block = new Block(INITIAL_BYTES);
@@ -151,25 +173,12 @@ class Writer {
   end(at) {
     this.at = ((at + 3) & ~3) >>> 0;
   }
-
-  /** Adds all items of an iterable and returns their number. */
-  addAll(messages, call) {
-    if (typeof messages?.[Symbol.iterator] !== 'function' || typeof messages === 'string') {
-      throw wrongType(`${this.what} must be an array or another iterable`);
-    }
-    let count = 0;
-    for (const message of messages) {
-      this.add(message, call);
-      count += 1;
-    }
-    return count;
-  }
 }
 
 /** Encodes records of a queue. */
 class RecordPacker extends Writer {
-  get what() {
-    return 'records';
+  addAll(bodies) {
+    return addEach('bodies', bodies, (body) => this.add(body));
   }
 
   add(record) {
@@ -186,10 +195,6 @@ class RecordPacker extends Writer {
  * are kept for the next call, because most messages have the same ones as the message before.
  */
 class Packer extends Writer {
-  get what() {
-    return 'messages';
-  }
-
   begin() {
     const { block } = this;
     super.begin();
@@ -197,15 +202,25 @@ class Packer extends Writer {
   }
 
   /** Adds a message. `call` is the name of the public function, for errors. */
-  add(message, call) {
-    if (typeof message !== 'object' || message === null) {
-      throw wrongType(`a message must be an object, not ${typeName(message)}`);
-    }
-    checkMessage(call, message);
-    const { topic, tags, bornHost, id } = message;
+  add(call, topic, body, options = NO_OPTIONS) {
+    checkAppendOptions(call, options);
+    this.#write(topic, toBody(body), options);
+  }
+
+  /** Adds bodies and instances of `NewMessage`, and returns their number. */
+  addAll(call, topic, messages, options) {
+    const checked = checkOptions(call, options, FIELDS.AppendManyOptions);
+    const { queue } = checked;
+    return addEach('messages', messages, (item) => {
+      if (item instanceof NewMessage) this.#write(topic, item.body, { ...item.fields, queue });
+      else this.#write(topic, toBody(item), checked);
+    });
+  }
+
+  #write(topic, body, message) {
+    const { tags, bornHost, id } = message;
     const keys = keysOf(message);
     const properties = propertiesOf(message);
-    const body = toBody(message.body);
     let units = checkString('topic', topic).length;
     if (tags !== undefined) units += checkString('tags', tags).length;
     if (bornHost !== undefined) units += checkString('bornHost', bornHost).length;
@@ -270,7 +285,7 @@ class Packer extends Writer {
     if (bornMs !== undefined) this.#time(head + 4, 'bornMs', bornMs);
     if (delayMs !== undefined) this.#time(head + 14, 'delayMs', delayMs);
     if (deliverAtMs !== undefined) this.#time(head + 16, 'deliverAtMs', deliverAtMs);
-    if (ttlMs !== undefined) this.#time(head + 18, 'ttlMs', ttlMs, 1);
+    if (ttlMs !== undefined && ttlMs !== Infinity) this.#time(head + 18, 'ttlMs', ttlMs, 1);
     if (preparedPosition !== undefined) {
       const position = toOffset('preparedPosition', preparedPosition);
       words[head + 6] = Number(position & 0xffff_ffffn);
@@ -305,4 +320,4 @@ class Packer extends Writer {
   }
 }
 
-module.exports = { Packer, RecordPacker };
+module.exports = { NewMessage, Packer, RecordPacker, toBody };

@@ -5,7 +5,7 @@ const { inspect } = require('node:util');
 const binding = require('../binding');
 const { allocateBlock } = require('./batch');
 const { Batcher } = require('./batcher');
-const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
+const { endIfClosed, native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkOptions } = require('./fields');
 const { pickFields } = require('./json');
 const { MAX_U32, parseReport, toInteger, toJson, toOffset } = require('./numbers');
@@ -155,10 +155,14 @@ class QueueReader {
 
   async *records(options) {
     const { signal, persistent } = checkOptions('records', options, FIELDS.IterationOptions);
-    for (let count = 1; ; count += 1) {
-      if (count % ITEMS_PER_TURN === 0) await yieldToEventLoop();
-      signal?.throwIfAborted();
-      yield this.popNow() ?? await this.pop({ signal, persistent });
+    try {
+      for (let count = 1; ; count += 1) {
+        if (count % ITEMS_PER_TURN === 0) await yieldToEventLoop();
+        signal?.throwIfAborted();
+        yield this.popNow() ?? await this.pop({ signal, persistent });
+      }
+    } catch (error) {
+      endIfClosed(error);
     }
   }
 
@@ -277,7 +281,7 @@ class Queue {
     return this.#waiters.waitUntil({ watch, isMet: () => this.#call('hasSpace') }, checked);
   }
 
-  get recovery() {
+  recovery() {
     return this.#call('recovery');
   }
 

@@ -1,16 +1,17 @@
 'use strict';
 // Stores: appending, reading, waiting, cursors and administration.
 
-const { isMap, isUint8Array } = require('node:util/types');
+const { isMap } = require('node:util/types');
 const binding = require('../binding');
 const { createBatch, createMessage } = require('./batch');
 const { Batcher } = require('./batcher');
 const { Cursor } = require('./cursor');
-const { native, nativeAsync, toPublicError, wrongType } = require('./errors');
+const { endIfClosed, native, nativeAsync, toPublicError, wrongType } = require('./errors');
 const { FIELDS, checkFields, checkOptions, fields } = require('./fields');
+const { Receipt } = require('./json');
 const { MAX_U32, MAX_U64, parseReport, toInteger, toJson, toOffset } = require('./numbers');
 const { checkBoolean, checkString, optionsToJson, toDirectory, toPath } = require('./options');
-const { Packer } = require('./packing');
+const { Packer, toBody } = require('./packing');
 const { checkName } = require('./topics');
 const verification = require('./verification');
 const { CloseOnce, Waiters, yieldToEventLoop } = require('./waiting');
@@ -22,11 +23,13 @@ function toEntries(name, entries, missing) {
   }
   return Array.from(isMap(entries) ? entries : Object.entries(entries), ([key, given]) => {
     const value = given === undefined ? missing : given;
-    if (value !== null && typeof value !== 'string' && !isUint8Array(value)) {
-      throw wrongType('value must be a string, a Uint8Array or null');
-    }
-    return [checkName('key', key), value === null ? null : Buffer.from(value)];
+    return [checkName('key', key), value === null ? null : Buffer.from(toBody(value, 'value'))];
   });
+}
+
+/** Converts a receipt that the native module has passed as JSON. */
+function toReceipt({ position, queueOffset, end, storeMs, isDuplicate }) {
+  return new Receipt(position, queueOffset, end, storeMs, isDuplicate);
 }
 
 class Store {
@@ -57,15 +60,15 @@ class Store {
     this.#block = block;
   }
 
-  append(message) {
+  append(topic, body, options) {
     this.#packer.begin();
-    this.#packer.add(message, 'append');
+    this.#packer.add('append', topic, body, options);
     return this.#append(1);
   }
 
-  appendMany(messages) {
+  appendMany(topic, messages, options) {
     this.#packer.begin();
-    return this.#append(this.#packer.addAll(messages, 'appendMany'));
+    return this.#append(this.#packer.addAll('appendMany', topic, messages, options));
   }
 
   /** Appends the packed messages and returns the receipt. */
@@ -77,26 +80,20 @@ class Store {
       throw toPublicError(error);
     }
     const numbers = this.#numbers;
-    return {
-      position: numbers[0],
-      queueOffset: numbers[1],
-      end: numbers[2],
-      storeMs: Number(numbers[3]),
-      isDuplicate: numbers[4] === 1n,
-    };
+    return new Receipt(numbers[0], numbers[1], numbers[2], Number(numbers[3]), numbers[4] === 1n);
   }
 
-  async appendDurable(message) {
-    return this.#batcher.add(message, 'appendDurable');
+  async appendDurable(topic, body, options) {
+    return toReceipt(await this.#batcher.add('appendDurable', topic, body, options));
   }
 
-  async appendManyDurable(messages) {
-    return this.#batcher.addAll(messages, 'appendManyDurable');
+  async appendManyDurable(topic, messages, options) {
+    return toReceipt(await this.#batcher.addAll('appendManyDurable', topic, messages, options));
   }
 
-  async prepare(message) {
+  async prepare(topic, body, options) {
     this.#packer.begin();
-    this.#packer.add(message, 'prepare');
+    this.#packer.add('prepare', topic, body, options);
     const { block: { bytes, words }, at } = this.#packer;
     const packed = [bytes.subarray(0, at), words.subarray(0, at / 4)];
     return JSON.parse(await nativeAsync(() => this.#native.prepare(...packed)));
@@ -132,7 +129,7 @@ class Store {
     return parseReport(await nativeAsync(() => this.#native.callAsync(method, json)));
   }
 
-  read(topic, queue, from, options) {
+  read(topic, queue, offset = 0, options = {}) {
     const { tags, where, maxMessages, maxBytes, verify = true } =
       checkOptions('read', options, FIELDS.ReadOptions);
     checkString('topic', topic);
@@ -141,7 +138,7 @@ class Store {
     checkBoolean('verify', verify);
     const number = toInteger('queue', queue, 0, MAX_U32);
     const numbers = this.#numbers;
-    numbers[0] = toOffset('from', from);
+    numbers[0] = toOffset('offset', offset);
     numbers[1] = BigInt(toInteger('maxMessages', maxMessages, 256, MAX_U32));
     numbers[2] = BigInt(toInteger('maxBytes', maxBytes, 1 << 20));
     numbers[3] = verify ? 1n : 0n;
@@ -150,6 +147,16 @@ class Store {
       return createBatch(numbers, this.#calls);
     } catch (error) {
       throw toPublicError(error);
+    }
+  }
+
+  *messages(topic, queue, offset = 0, options = {}) {
+    const checked = checkOptions('messages', options, FIELDS.ReadOptions);
+    for (let next = toOffset('offset', offset); ;) {
+      const batch = this.read(topic, queue, next, checked);
+      yield* batch;
+      if (batch.next <= next) return;
+      next = batch.next;
     }
   }
 
@@ -169,8 +176,10 @@ class Store {
     return this.#find('findById', { topic, id: checkString('id', id), verify }, createBatch);
   }
 
-  offsetAt(topic, queue, timeMs, boundary) {
-    return this.#call('offsetAt', { topic, queue, timeMs, boundary }).offset;
+  offsetAt(topic, queue, options) {
+    const checked = checkOptions('offsetAt', options, FIELDS.OffsetAtOptions);
+    const number = toInteger('queue', queue, 0, MAX_U32);
+    return this.#call('offsetAt', { ...checked, topic, queue: number }).offset;
   }
 
   bounds(topic, queue = 0) {
@@ -227,7 +236,7 @@ class Store {
     return this.#waiters.waitUntil({ watch, isMet: () => this.#call('hasSpace') }, checked);
   }
 
-  get recovery() {
+  recovery() {
     return this.#call('recovery');
   }
 
@@ -239,17 +248,17 @@ class Store {
     return native(() => this.#native.token());
   }
 
-  async wait(topic, queue, from, options) {
+  async wait(topic, queue, offset = 0, options = {}) {
     checkString('topic', topic);
     const number = toInteger('queue', queue, 0, MAX_U32);
-    const args = { topic, queue: number, from: toOffset('from', from) };
+    const args = { topic, queue: number, from: toOffset('offset', offset) };
     const checked = checkOptions('wait', options, FIELDS.WaitOptions);
     return this.#waitUntil(args, [topic, number], checked);
   }
 
-  async waitAppended(after, options) {
+  async waitAppended(position, options) {
     const checked = checkOptions('waitAppended', options, FIELDS.WaitOptions);
-    return this.#waitUntil({ from: toOffset('after', after) }, [], checked);
+    return this.#waitUntil({ from: toOffset('position', position) }, [], checked);
   }
 
   /** `watched` is the topic and queue to watch, or empty for the whole log. */
@@ -259,22 +268,26 @@ class Store {
     return this.#waiters.waitUntil({ watch, isMet }, options);
   }
 
-  async *follow(topic, queue, from, options) {
+  async *follow(topic, queue, offset = 0, options = {}) {
     const { signal, persistent, ...limits } = checkOptions('follow', options, FIELDS.FollowOptions);
-    let next = toOffset('from', from);
-    for (;;) {
-      signal?.throwIfAborted();
-      const batch = this.read(topic, queue, next, limits);
-      for (const message of batch) {
-        yield message;
+    let next = toOffset('offset', offset);
+    try {
+      for (;;) {
         signal?.throwIfAborted();
+        const batch = this.read(topic, queue, next, limits);
+        for (const message of batch) {
+          yield message;
+          signal?.throwIfAborted();
+        }
+        if (batch.next > next) {
+          next = batch.next;
+          await yieldToEventLoop();
+        } else {
+          await this.wait(topic, queue, next, { signal, persistent });
+        }
       }
-      if (batch.next > next) {
-        next = batch.next;
-        await yieldToEventLoop();
-      } else {
-        await this.wait(topic, queue, next, { signal, persistent });
-      }
+    } catch (error) {
+      endIfClosed(error);
     }
   }
 
@@ -282,10 +295,12 @@ class Store {
     checkString('topic', topic);
     checkString('name', name);
     const checked = { ...checkOptions('cursor', options, FIELDS.CursorOptions) };
-    if (checked.visibilityMs === Infinity) checked.visibilityMs = MAX_U64;
+    for (const time of ['visibilityMs', 'holdAgeMs']) {
+      if (checked[time] === Infinity) checked[time] = MAX_U64;
+    }
     const json = toJson(checked);
     const handle = await nativeAsync(() => this.#native.cursor(topic, name, json));
-    const append = (message) => this.append(message);
+    const append = (body, given) => this.append(topic, body, given);
     const onClose = (cursor) => this.#cursors.delete(cursor);
     const cursor = new Cursor(handle, { name, topic, waiters: this.#waiters, append, onClose });
     try {
@@ -341,8 +356,8 @@ class Store {
     await this.#callAsync('waitIndexed');
   }
 
-  delayed(options) {
-    const { topic, maxMessages } = checkOptions('delayed', options, fields('topic maxMessages'));
+  delayed(topic, options) {
+    const { maxMessages } = checkOptions('delayed', options, fields('maxMessages'));
     return this.#call('delayed', { topic, maxMessages });
   }
 
@@ -356,7 +371,8 @@ class Store {
     return this.#call('transactions', { minAgeMs, maxMessages });
   }
 
-  advanceClock(timeMs) {
+  advanceClock(options) {
+    const { timeMs } = checkOptions('advanceClock', options, fields('timeMs'));
     this.#call('advanceClock', { timeMs });
   }
 

@@ -92,7 +92,7 @@ impl NativeCursor {
                     json!(cursor.nack(args.lease()?, args.duration("delayMs")?, args.reason()?)?)
                 }
                 "release" => json!(cursor.release(args.lease()?)?),
-                "extend" => json!(cursor.extend(args.lease()?, args.duration("ms")?)?),
+                "extend" => json!(cursor.extend(args.lease()?, args.duration("timeMs")?)?),
                 "seek" => json!(cursor.seek(args.seek()?)?),
                 "lag" => json!(cursor.lag()?),
                 "counts" => json!(cursor.counts()?),

@@ -9,30 +9,31 @@ const {
 const { SMALL, folder } = require('./folder');
 const { SIGNATURES, camel } = require('./table');
 
-const tea = { topic: 'orders', body: 'tea' };
+const tea = ['orders', 'tea'];
 
 /** A valid argument for each type in the table of operations that is not a number. */
 const SAMPLES = {
   '&str': 'orders', 'Option<&str>': 'orders', '&Path': '/nowhere', Role: 'draining', bool: false,
-  JobState: 'ready',
+  JobState: 'ready', Duration: { timeMs: 0 },
 };
 
 /** Public methods of a store, with arguments that are valid on an open one. */
 const STORE = {
-  append: [tea],
-  appendMany: [[tea]],
-  appendDurable: [tea],
-  appendManyDurable: [[tea]],
+  append: tea,
+  appendMany: ['orders', ['tea']],
+  appendDurable: tea,
+  appendManyDurable: ['orders', ['tea']],
   read: ['orders', 0, 0],
   get: [0n],
   query: ['orders', 'key'],
   findById: ['orders', 'id'],
-  offsetAt: ['orders', 0, 0],
+  offsetAt: ['orders', 0, { timeMs: 0 }],
   bounds: ['orders', 0],
   wait: ['orders', 0, 0],
   waitAppended: [0],
+  messages: ['orders'],
   follow: ['orders', 0, 0],
-  prepare: [{ topic: 'orders', body: 'tea' }],
+  prepare: tea,
   commit: ['id'],
   rollback: ['id'],
   cursor: ['orders', 'billing'],
@@ -43,7 +44,7 @@ const STORE = {
   updateState: [{}],
   scanState: [],
   state: ['key'],
-  recovery: undefined,
+  recovery: [],
   root: undefined,
   token: undefined,
   verify: [],
@@ -81,7 +82,7 @@ const CURSOR = {
 
 const QUEUE = {
   root: undefined,
-  recovery: undefined,
+  recovery: [],
   token: undefined,
   push: ['tea'],
   pushMany: [['tea']],
@@ -113,14 +114,16 @@ const READER = {
   skipDamaged: [],
 };
 
+/** Iterations that wait, and end when their handle is closed. `Store.messages` does not wait. */
+const LOOPS = ['follow', 'messages', 'records', Symbol.asyncIterator];
+
 /** Methods that can be called on a closed handle. */
 const CLOSING = ['close', Symbol.dispose, Symbol.asyncDispose];
 
-/** Calls a method or reads a property. Requests the first value of an async iterator. */
-async function use(handle, name, methods) {
+/** Calls a method or reads a property. */
+function use(handle, name, methods) {
   const args = methods[name];
-  const result = args === undefined ? handle[name] : handle[name](...args);
-  return result?.[Symbol.asyncIterator] ? result.next() : result;
+  return args === undefined ? handle[name] : handle[name](...args);
 }
 
 test('the lists contain all public methods', () => {
@@ -138,14 +141,22 @@ test('the lists contain all public methods', () => {
 
 async function assertClosed(handle, methods) {
   for (const name of Reflect.ownKeys(methods)) {
-    await assert.rejects(use(handle, name, methods), { code: 'SPANLOG_CLOSED' }, String(name));
+    const call = async () => {
+      const result = await use(handle, name, methods);
+      return result?.next?.();
+    };
+    if (LOOPS.includes(name) && !(handle instanceof Store && name === 'messages')) {
+      assert.deepEqual(await call(), { value: undefined, done: true }, String(name));
+    } else {
+      await assert.rejects(call, { code: 'SPANLOG_CLOSED' }, String(name));
+    }
   }
 }
 
 test('calls on a closed cursor fail', async () => {
   for (const close of CLOSING) {
     const store = open(folder(), SMALL);
-    store.append(tea);
+    store.append(...tea);
     const [one, two] = [await store.cursor('orders', 'one'), await store.cursor('orders', 'two')];
     const [message] = one.pollNow();
     two.pollNow();
@@ -156,7 +167,7 @@ test('calls on a closed cursor fail', async () => {
       await assertClosed(cursor, CURSOR);
       await assert.rejects(cursor.deadLetter(message), { code: 'SPANLOG_CLOSED' });
       for (const method of ['ack', 'nack', 'extend']) {
-        const args = method === 'extend' ? [message, 5] : [message];
+        const args = method === 'extend' ? [message, { timeMs: 5 }] : [message];
         assert.throws(() => cursor[method](...args), { code: 'SPANLOG_CLOSED' });
       }
       for (const method of CLOSING) await cursor[method]();
@@ -198,7 +209,7 @@ test('closing a handle does not close other handles', async () => {
   const other = attach(store.token);
   await store.close();
   await assertClosed(store, STORE);
-  other.append(tea);
+  other.append(...tea);
   assert.equal(other.read('orders', 0, 0).at(0).text(), 'tea');
   await other.close();
 });
@@ -209,7 +220,7 @@ test('constructor errors name the function to use', () => {
 });
 
 test('classes of handles and results have no public constructors', () => {
-  const { PermanentError, SpanlogError, Worker, ...all } = require('spanlog');
+  const { NewMessage, PermanentError, SpanlogError, Worker, ...all } = require('spanlog');
   const classes = Object.values(all).filter((it) => Reflect.has(it, 'prototype') && /^[A-Z]/.test(it.name));
   assert.equal(classes.length, 8);
   for (const Class of classes) assert.throws(() => new Class(), TypeError, Class.name);

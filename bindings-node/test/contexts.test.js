@@ -36,10 +36,10 @@ test('the package works in a context with its own globals', async () => {
   const store = other.open(root, SMALL);
   const code = (expected) => (error) => error instanceof other.SpanlogError && error.code === expected;
   assert.throws(() => other.open(root), code('SPANLOG_LOCKED'));
-  assert.throws(() => store.append({ topic: 'a/b', body: '' }), code('SPANLOG_INVALID'));
+  assert.throws(() => store.append('a/b', ''), code('SPANLOG_INVALID'));
   await assert.rejects(store.cursor('orders', 'a/b'), code('SPANLOG_INVALID'));
-  store.append({ topic: 'orders', body: new Uint8Array([116, 101, 97]) });
-  store.append({ topic: 'orders', body: new Uint8Array([116, 101, 97]).buffer });
+  store.append('orders', new Uint8Array([116, 101, 97]));
+  store.append('orders', new Uint8Array([116, 101, 97]).buffer);
   const { signal } = new AbortController();
   assert.equal(await store.wait('orders', 0, 1, { signal }), true);
   assert.equal(await store.wait('orders', 0, 9, { timeoutMs: 1 }), false);
@@ -47,14 +47,17 @@ test('the package works in a context with its own globals', async () => {
   await store.close();
 });
 
-test('reports and their parts are converted to JSON', async () => {
+test('receipts, reports and their parts are converted to JSON', async () => {
   const queue = spanlog.openQueue(folder());
   const store = spanlog.open(folder(), SMALL);
-  store.append({ topic: 'orders', body: 'tea' });
+  store.append('orders', 'tea');
   const cursor = await store.cursor('orders', 'billing');
   const reports = [
     queue.reader().stat(), queue.stat(), queue.stat().readers, await queue.verify(),
-    store.inspect(), store.bounds('orders'), cursor.report(),
+    store.inspect(), store.bounds('orders'), cursor.report(), store.read('orders').bounds,
+    store.append('orders', 'tea'), store.appendMany('orders', ['tea']), cursor.put('tea'),
+    await store.appendDurable('orders', 'tea'), await store.appendManyDurable('orders', ['tea']),
+    new spanlog.SpanlogError({ kind: 'gone', message: '', range: { start: 0n, end: 5n } }).range,
   ];
   const replacer = (key, value) => (typeof value === 'bigint' ? String(value) : value);
   assert.equal(JSON.stringify(reports), JSON.stringify(structuredClone(reports), replacer));
@@ -63,7 +66,7 @@ test('reports and their parts are converted to JSON', async () => {
 
 test('messages, records and errors are converted to JSON', async () => {
   const store = spanlog.open(folder(), SMALL);
-  const { position } = store.append({ topic: 'orders', body: 'tea', keys: ['order-7'] });
+  const { position } = store.append('orders', 'tea', { keys: ['order-7'] });
   const batch = store.read('orders', 0, 0);
   const [message] = JSON.parse(JSON.stringify(batch));
   assert.deepEqual(message, JSON.parse(JSON.stringify(batch.at(0))));

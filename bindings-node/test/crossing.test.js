@@ -17,7 +17,7 @@ test('reads what the command wrote', { skip }, async () => {
   command('append', ...to, '--tags', 'drink', '--keys', 'order-7', 'caf\u00e9');
   command('append', ...to, '--property', 'region=north', '');
   const store = open(root);
-  assert.equal(store.recovery.wasClean, true);
+  assert.equal(store.recovery().wasClean, true);
   const [first, second] = store.read('orders', 2, 0);
   assert.deepEqual([first.text(), first.tags, first.keys], ['caf\u00e9', 'drink', ['order-7']]);
   assert.deepEqual([second.text(), second.properties.region], ['', 'north']);
@@ -28,8 +28,8 @@ test('the command reads what the package wrote', { skip }, async () => {
   const root = folder();
   const store = open(root, SMALL);
   const bodies = Array.from({ length: 300 }, (_, at) => `number ${at} \u{1f375}`);
-  store.appendMany(bodies.slice(0, 200).map((body) => ({ topic: 'orders', body, tags: 'drink' })));
-  for (const body of bodies.slice(200)) await store.appendDurable({ topic: 'orders', body });
+  store.appendMany('orders', bodies.slice(0, 200), { tags: 'drink' });
+  for (const body of bodies.slice(200)) await store.appendDurable('orders', body);
   await store.close();
   const printed = command('read', '--root', root, '--topic', 'orders', '--bodies');
   assert.deepEqual(printed.trimEnd().split('\n'), bodies);
@@ -39,7 +39,7 @@ test('the package and the command write in turn', { skip }, async () => {
   const root = folder();
   for (let round = 0; round < 3; round += 1) {
     const store = open(root, SMALL);
-    store.append({ topic: 'orders', body: `node ${round}` });
+    store.append('orders', `node ${round}`);
     store[Symbol.dispose]();
     command('append', '--root', root, '--topic', 'orders', `command ${round}`);
   }

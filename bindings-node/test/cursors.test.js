@@ -11,20 +11,20 @@ const { run } = require('./child');
 const { SMALL, folder } = require('./folder');
 const { HANG_TIMEOUT_MS } = require('./limits');
 
-const tea = (number, queue = 0) => ({ topic: 'orders', queue, body: `${number}` });
+const tea = (number, queue = 0) => ['orders', `${number}`, { queue }];
 const texts = (delivery) => [...delivery].map((message) => message.text());
 
 /** Opens a store with `count` messages in two queues. */
 function filled(count, options = SMALL) {
   const store = open(folder(), options);
-  for (let number = 0; number < count; number += 1) store.append(tea(number, number % 2));
+  for (let number = 0; number < count; number += 1) store.append(...tea(number, number % 2));
   return store;
 }
 
 test('acknowledgements survive reopening the store', async () => {
   const root = folder();
   const store = open(root, SMALL);
-  for (let number = 0; number < 10; number += 1) store.append(tea(number));
+  for (let number = 0; number < 10; number += 1) store.append(...tea(number));
   const cursor = await store.cursor('orders', 'billing', { visibilityMs: HANG_TIMEOUT_MS });
   assert.deepEqual([cursor.name, cursor.topic], ['billing', 'orders']);
   const polledMs = Date.now() - 1000; // the store's clock may lag by some milliseconds
@@ -73,12 +73,12 @@ test('poll waits for messages until aborted, timed out or closed', async () => {
   for (let number = 0; number < 100; number += 1) {
     const poll = cursor.poll({ maxMessages: 1 });
     if (number % 2 === 0) await turn();
-    store.append(tea(number, 7));
+    store.append(...tea(number, 7));
     const delivery = await poll;
     assert.deepEqual(texts(delivery), [`${number}`]);
     // With maxPending: 1, the next message is delivered once this one is acknowledged.
     if (number === 50) {
-      store.append(tea('more', 7));
+      store.append(...tea('more', 7));
       const next = cursor.poll();
       await turn();
       cursor.ack(delivery.at(0));
@@ -99,7 +99,7 @@ test('poll waits for messages until aborted, timed out or closed', async () => {
   const end = assert.rejects(poll, { code: 'SPANLOG_CLOSED' });
   await cursor.close();
   await end;
-  store.append(tea('last'));
+  store.append(...tea('last'));
   assert.equal(await other, true);
   const last = await store.cursor('orders', 'billing');
   assert.deepEqual(texts(await last.poll()), ['last']);
@@ -128,7 +128,7 @@ test('iteration delivers existing and new messages', async () => {
   };
   const end = assert.rejects(rest(), { name: 'AbortError' });
   for (let number = 500; number < 600; number += 1) {
-    store.append(tea(number));
+    store.append(...tea(number));
     if (number % 20 === 0) await turn();
   }
   await end;
@@ -150,7 +150,7 @@ test('concurrent close calls succeed and flush', async () => {
   const root = folder();
   for (const closedTwice of ['store', 'cursor']) {
     const store = open(root, SMALL);
-    store.append(tea(0));
+    store.append(...tea(0));
     const names = ['a', 'b', 'c', 'd', 'e', 'f'];
     const cursors = await Promise.all(names.map((name) => store.cursor('orders', name)));
     for (const cursor of cursors) for (const message of cursor.pollNow()) cursor.ack(message);
@@ -213,7 +213,7 @@ test('messages deleted by retention are reported once', async () => {
   const store = open(folder(), options);
   const one = await store.cursor('orders', 'one', { holdBytes: 0 });
   const two = await store.cursor('orders', 'two', { holdBytes: 0 });
-  for (let number = 0; number < 100; number += 1) store.append(tea(number));
+  for (let number = 0; number < 100; number += 1) store.append(...tea(number));
   while (store.bounds('orders').min === 0n) {
     store.cleanNow();
     store.run('clean');
@@ -231,7 +231,7 @@ test('messages deleted by retention are reported once', async () => {
 test('poll reports corrupt messages as failures', async () => {
   const root = folder();
   const store = open(root, SMALL);
-  const { position } = [0, 1, 2].map((number) => store.append(tea(`body ${number}`)))[1];
+  const { position } = [0, 1, 2].map((number) => store.append(...tea(`body ${number}`)))[1];
   await store.close();
   const file = path.join(root, 'commitlog', '0'.repeat(20));
   const bytes = fs.readFileSync(file);
@@ -258,7 +258,7 @@ test('acknowledgements survive a crash', async () => {
       const store = spanlog.open(root);
       const queue = spanlog.openQueue(root + '-queue');
       const cursor = await store.cursor('orders', 'billing');
-      for (let number = 0; number < 4; number += 1) store.append({ topic: 'orders', body: 'tea' });
+      for (let number = 0; number < 4; number += 1) store.append('orders', 'tea');
       await cursor.poll();
       cursor.ackUpTo(0, 1);
       cursor.poll({ persistent: false, timeoutMs: 1e9 });

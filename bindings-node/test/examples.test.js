@@ -69,7 +69,7 @@ test('many_disks', async () => {
 test('tail', async () => {
   const root = folder();
   const store = open(root);
-  for (const body of ['tea', 'cocoa']) store.append({ topic: 'orders', body });
+  for (const body of ['tea', 'cocoa']) store.append('orders', body);
   await store.close();
   const text = await run(path.join(HOME, 'tail.mjs'), root, 'orders', '0', '2');
   assert.match(text, /^0 \S+Z tea\n1 \S+Z cocoa\n$/);
@@ -163,7 +163,7 @@ test('webhooks', async () => {
   const [code] = await once(child, 'close');
   assert.equal(code, 0);
   const store = open(root);
-  assert.equal(store.recovery.wasClean, true);
+  assert.equal(store.recovery().wasClean, true);
   assert.equal(store.bounds('payments').max, 3n);
   await store.close();
 });

@@ -28,12 +28,14 @@ async function errorOf(call) {
 }
 
 test('appends reject unknown fields', async () => {
-  const message = { topic: 'orders', queue: 0, body: 'tea', tag: 'drink' };
+  const options = { tag: 'drink' };
   const calls = {
-    append: () => store.append(message),
-    appendMany: () => store.appendMany([{ topic: 'orders', body: 'milk' }, message]),
-    appendDurable: () => store.appendDurable(message),
-    appendManyDurable: () => store.appendManyDurable([message]),
+    append: () => store.append('orders', 'tea', options),
+    appendMany: () => store.appendMany('orders', ['tea'], options),
+    appendDurable: () => store.appendDurable('orders', 'tea', options),
+    appendManyDurable: () => store.appendManyDurable('orders', ['tea'], options),
+    prepare: () => store.prepare('orders', 'tea', options),
+    NewMessage: () => new spanlog.NewMessage('tea', options),
   };
   for (const [name, call] of Object.entries(calls)) {
     assert.equal(await errorOf(call), `${name}: unknown field tag, did you mean tags?`);
@@ -44,15 +46,15 @@ test('appends reject unknown fields', async () => {
 test('undefined and inherited fields are ignored', async () => {
   class Order {
     constructor() {
-      Object.assign(this, { topic: 'orders', body: 'tea', note: undefined });
+      Object.assign(this, { tags: 'drink', note: undefined });
     }
   }
   Order.prototype.price = () => 5;
-  const { position } = store.append(new Order());
+  const { position } = store.append('orders', 'tea', new Order());
   assert.equal(store.get(position).text(), 'tea');
   assert.equal(store.planClean({ manuel: undefined }).deleteCount, 0);
   const noted = Object.assign(new Order(), { note: 1 });
-  assert.equal(await errorOf(() => store.append(noted)), 'append: unknown field note');
+  assert.equal(await errorOf(() => store.append('orders', 'tea', noted)), 'append: unknown field note');
 });
 
 test('all options reject unknown fields', async () => {
@@ -68,6 +70,11 @@ test('all options reject unknown fields', async () => {
     ['openQueue', (it) => openQueue(none, it)],
     ['openQueueAsync', (it) => spanlog.openQueueAsync(none, it)],
     ['read', (it) => store.read('orders', 0, 0, it)],
+    ['append', (it) => store.append('orders', 'tea', it)],
+    ['messages', (it) => next(store.messages('orders', 0, 0, it))],
+    ['offsetAt', (it) => store.offsetAt('orders', 0, it)],
+    ['advanceClock', (it) => store.advanceClock(it)],
+    ['extend', (it) => cursor.extend(undefined, it)],
     ['query', (it) => store.query('orders', 'order-7', it)],
     ['findById', (it) => store.findById('orders', 'A1', it)],
     ['wait', (it) => store.wait('orders', 0, 0, it)],

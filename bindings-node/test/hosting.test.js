@@ -10,7 +10,7 @@ const { SMALL, folder } = require('./folder');
 /** `log(count)` deletes segments without returning to the event loop. Each one is logged. */
 const LOGGING = `
   const store = spanlog.open(root, { segmentSize: 4096, retention: '0ms', background: false });
-  const append = () => store.append({ topic: 'orders', body: Buffer.alloc(3000) });
+  const append = () => store.append('orders', Buffer.alloc(3000));
   append();
   function log(count) {
     for (; count > 0; count -= 1) { append(); store.cleanNow(); store.run('clean'); }
@@ -79,7 +79,7 @@ test('a store reports a refusal and then space', async () => {
   const store = open(folder(), SMALL);
   const [{ path }] = store.disks();
   await store.setUsage(path, { usedBytes: 99, availableBytes: 1 });
-  assert.throws(() => store.append({ topic: 'orders', body: 'tea' }), { code: 'SPANLOG_FULL' });
+  assert.throws(() => store.append('orders', 'tea'), { code: 'SPANLOG_FULL' });
   assert.match(store.metricsText(), /^spanlog_refused_appends_total 1$/m);
   const [hasSpace] = await Promise.all([store.waitSpace(), store.setUsage(path)]);
   assert.equal(hasSpace, true);

@@ -64,8 +64,10 @@ test('get waits for a message until aborted, timed out or closed', async () => {
   await assert.rejects(timeout, { name: 'TimeoutError' });
   await assert.rejects(jobs.get({ timeout: 5 }), /get: unknown field timeout, did you mean timeoutMs/);
   const pending = assert.rejects(jobs.get(), { code: 'SPANLOG_CLOSED' });
+  const loop = jobs.messages().next();
   await jobs.close();
   await pending;
+  assert.equal((await loop).done, true);
   await store.close();
 });
 
@@ -119,7 +121,7 @@ test('a lease stands for its job, and can be endless', async () => {
   jobs.put('wash');
   const { lease } = JSON.parse(JSON.stringify(await jobs.get()));
   assert.equal(jobs.nextDueMs, undefined);
-  jobs.extend(lease, Infinity);
+  jobs.extend(lease, { timeMs: Infinity });
   assert.equal(jobs.nextDueMs, undefined);
   await jobs.deadLetter(lease, { reason: 'half of a pair: \ud83d' });
   const { properties, lease: none } = store.read('%DLQ%workers', 0, 0).at(0);
@@ -131,12 +133,12 @@ test('extend postpones the next delivery', async () => {
   const { store, jobs } = await opened({ visibilityMs: 50 });
   jobs.put('wash');
   const job = await jobs.get();
-  jobs.extend(job, HANG_TIMEOUT_MS);
+  jobs.extend(job, { timeMs: HANG_TIMEOUT_MS });
   assert.equal(await jobs.get({ timeoutMs: 100 }), undefined);
-  jobs.extend(job, 1);
+  jobs.extend(job, { timeMs: 1 });
   assert.deepEqual(summary(await jobs.get()), ['wash', 2]);
   assert.throws(() => jobs.extend(job), { code: 'SPANLOG_INVALID' });
-  assert.throws(() => jobs.extend(job, '5'), TypeError);
+  assert.throws(() => jobs.extend(job, { timeMs: '5' }), TypeError);
   await store.close();
 });
 
@@ -167,7 +169,7 @@ test('closing a handle returns its messages to the other handles', async () => {
 test('put accepts an id and a time to live', async () => {
   const { store, jobs } = await opened();
   const first = jobs.put('one', { id: 'a', ttlMs: 2 ** 40, bornHost: '10.0.0.1:1', keys: ['k'] });
-  assert.deepEqual(jobs.put('other', { id: 'a' }), { ...first, isDuplicate: true });
+  assert.deepEqual({ ...jobs.put('other', { id: 'a' }) }, { ...first, isDuplicate: true });
   assert.throws(() => jobs.put('', { ttlMs: 0 }), RangeError);
   assert.throws(() => jobs.put('', { id: 17 }), TypeError);
   const job = await jobs.get();

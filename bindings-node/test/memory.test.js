@@ -51,22 +51,22 @@ async function assertNoLeak(setup, body, times, maxKib, maxDescriptors = 0) {
 
 const OPENED = `
   const store = spanlog.open(root, SMALL);
-  const tea = { topic: 'orders', body: 'x'.repeat(200), tags: 'drink', keys: ['k'] };
+  const tea = ['orders', 'x'.repeat(200), { tags: 'drink', keys: ['k'] }];
 `;
 
 test('appends do not leak', async () => {
-  const setup = `${OPENED} const many = Array(50).fill(tea);`;
+  const setup = `${OPENED} const many = Array(50).fill(new spanlog.NewMessage(tea[1], tea[2]));`;
   const body = `
-    for (let i = 0; i < 50; i += 1) store.append(tea);
-    store.appendMany(many);
-    try { store.append({ topic: 'a/b', body: '' }); } catch {}
+    for (let i = 0; i < 50; i += 1) store.append(...tea);
+    store.appendMany('orders', many);
+    try { store.append('a/b', ''); } catch {}
   `;
   await assertNoLeak(setup, body, 300, 6000, 50);
 });
 
 test('reads do not leak', async () => {
   const setup = `${OPENED}
-    for (let i = 0; i < 1000; i += 1) store.append(tea);
+    for (let i = 0; i < 1000; i += 1) store.append(...tea);
   `;
   const body = `
     let bytes = 0;
@@ -82,7 +82,7 @@ test('opening and closing stores does not leak', async () => {
   const body = `
     for (let i = 0; i < 3; i += 1) {
       const store = spanlog.open(root, SMALL);
-      store.append({ topic: 'orders', body: 'tea' });
+      store.append('orders', 'tea');
       const other = spanlog.attach(store.token);
       await store.wait('orders', 0, 0);
       store.read('orders', 0, 0);
@@ -94,7 +94,7 @@ test('opening and closing stores does not leak', async () => {
   // A leaked handle would keep blocks of 128 KiB, which is 6 MiB per round.
   await assertNoLeak('', body, 4, 5500);
   const collected = `
-    (() => { spanlog.open(root, SMALL).append({ topic: 'orders', body: 'tea' }); })();
+    (() => { spanlog.open(root, SMALL).append('orders', 'tea'); })();
     for (;;) {
       global.gc();
       await new Promise(setImmediate);
@@ -116,7 +116,7 @@ test('waits do not leak', async () => {
       store.wait('orders', 0, next + 9n, { signal }).catch(() => {}),
       store.waitAppended(2n ** 40n, { timeoutMs: 1 }),
     ];
-    store.append(tea);
+    store.append(...tea);
     await Promise.all([waits[0], waits[2]]);
     controller.abort();
     await waits[1];
@@ -129,12 +129,12 @@ test('cursors do not leak', async () => {
   const body = `
     const poll = cursor.poll();
     const other = cursor.poll({ timeoutMs: 1 });
-    store.append(tea);
+    store.append(...tea);
     cursor.ack((await poll).at(0));
     await other;
     await cursor.flush();
     const iterator = cursor.messages();
-    store.append(tea);
+    store.append(...tea);
     cursor.ack((await iterator.next()).value);
     await iterator.return();
     await cursor.close();
@@ -159,6 +159,6 @@ test('queues do not leak', async () => {
 });
 
 test('durable appends do not leak', async () => {
-  const body = 'await Promise.all(Array.from({ length: 20 }, () => store.appendDurable(tea)));';
+  const body = 'await Promise.all(Array.from({ length: 20 }, () => store.appendDurable(...tea)));';
   await assertNoLeak(OPENED, body, 30, 6000, 5);
 });

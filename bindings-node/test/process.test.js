@@ -35,7 +35,7 @@ test('exit, close and abort end pending waits', async () => {
       for (const wait of waits) wait.catch((error) => console.log(error.code));
       setImmediate(() => { ${end}; });
     `, folder());
-    const [code, times] = { p: ['', 0], s: ['SPANLOG_CLOSED\n', 3], c: ['20\n', 3] }[end[0]];
+    const [code, times] = { p: ['', 0], s: ['SPANLOG_CLOSED\n', 2], c: ['20\n', 3] }[end[0]];
     assert.equal(printed, `${code.repeat(times)}exit\n`, end);
   }
 });
@@ -44,7 +44,7 @@ test('a persistent wait keeps the process running', async () => {
   const root = folder();
   const printed = await run(`
     const store = spanlog.open(root);
-    const timer = setTimeout(() => store.append({ topic: 'orders', body: 'tea' }), 20);
+    const timer = setTimeout(() => store.append('orders', 'tea'), 20);
     timer.unref();
     store.wait('orders', 0, 0).then((answer) => console.log(answer));
   `, root);
@@ -56,7 +56,7 @@ test('a store is intact after an uncaught exception', async () => {
   await assert.rejects(run(`
     const store = spanlog.open(root);
     store.wait('orders', 0, 0);
-    store.append({ topic: 'orders', body: 'tea' });
+    store.append('orders', 'tea');
     store.flush();
     throw new Error('enough');
   `, root), /enough/);
@@ -72,7 +72,7 @@ test('appended messages survive SIGKILL', async () => {
       const store = spanlog.open(root, { segmentSize: 1 << 16, queueFileSize: 2000 });
       const fs = require('node:fs');
       for (;;) {
-        const { queueOffset } = store.append({ topic: 'orders', body: 'number ' + process.pid });
+        const { queueOffset } = store.append('orders', 'number ' + process.pid);
         fs.writeSync(1, queueOffset + '\\n');
       }
     `, root);
@@ -85,7 +85,7 @@ test('appended messages survive SIGKILL', async () => {
     assert.equal(signal, 'SIGKILL');
     const last = BigInt(output.slice(0, output.lastIndexOf('\n')).split('\n').at(-1));
     const store = open(root, SMALL);
-    assert.equal(store.recovery.wasClean, false);
+    assert.equal(store.recovery().wasClean, false);
     assert.ok(store.bounds('orders').max > last, `${store.bounds('orders').max} after ${last}`);
     assert.equal(store.get(store.read('orders', 0, last).at(0).position).text(), `number ${child.pid}`);
     await store.close();

@@ -46,7 +46,7 @@ test('unacknowledged records are popped again after reopening', async () => {
     [3, 'default', 3, ends[1], 0]);
   await queue.close();
   const reopened = closeAfterTests(await openQueueAsync(new URL(`file://${root}`)));
-  assert.deepEqual([reopened.recovery.wasClean, reopened.root], [true, root]);
+  assert.deepEqual([reopened.recovery().wasClean, reopened.root], [true, root]);
   const other = reopened.reader();
   assert.equal(other.peek().text(), 'milk');
   assert.equal(other.stat().unreadRecords, 3);
@@ -105,10 +105,12 @@ test('pop waits for records until aborted or closed', async () => {
   await rejected;
   for (const close of ['close', Symbol.dispose]) {
     const other = openQueue(folder());
-    const pops = [other.reader().pop(), other.reader('a').popMany(), other.reader().records().next()];
+    const pops = [other.reader().pop(), other.reader('a').popMany()];
+    const loop = other.reader().records().next();
     const ends = pops.map((it) => assert.rejects(it, { code: 'SPANLOG_CLOSED' }));
     await other[close]();
     await Promise.all(ends);
+    assert.equal((await loop).done, true);
   }
   await queue.close();
 });
@@ -193,7 +195,7 @@ test('a full queue refuses, drops or blocks', async () => {
 
 test('invalid options are rejected', () => {
   const wrong = [
-    { onFull: 'wait' }, { onFull: {} }, { durability: 'async' }, { capacity: 1 },
+    { onFull: 'wait' }, { onFull: {} }, { durability: 'interval' }, { capacity: 1 },
     { segmentSize: 5000 }, { directories: 'a' }, { thresholds: { clean: 2 } },
   ];
   for (const options of wrong) {
@@ -294,7 +296,7 @@ test('pushed records and acknowledgements survive SIGKILL', async () => {
   await once(child, 'exit');
   const last = Number(output.slice(0, output.lastIndexOf('\n')).split('\n').at(-1));
   const queue = closeAfterTests(openQueue(root));
-  assert.equal(queue.recovery.wasClean, false);
+  assert.equal(queue.recovery().wasClean, false);
   const found = texts(queue.reader().popManyNow({ maxRecords: 1e6 }));
   assert.equal(found[0], 'number 50');
   assert.ok(found.length + 49 >= last, `${found.length} after ${last}`);

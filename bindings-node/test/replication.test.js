@@ -16,28 +16,28 @@ const LEADER = {
   ...NODE, peerListen: 0, peerAllowPlain: '127.0.0.1', minFollowers: 1,
   replicationTimeout: NODE.peerTimeout,
 };
-const tea = { topic: 'orders', body: 'tea' };
+const tea = ['orders', 'tea'];
 
 const follow = (leader) => openAsync(folder(), { ...NODE, leader: leader.replication().address });
 
 test('a follower has acknowledged messages and takes over', async () => {
   const leader = open(folder(), LEADER);
   const follower = await follow(leader);
-  const { end } = await leader.appendDurable(tea);
+  const { end } = await leader.appendDurable(...tea);
   assert.ok(await follower.wait('orders', 0, 0, { timeoutMs: HANG_TIMEOUT_MS }));
   assert.deepEqual([...follower.read('orders', 0, 0)].map((one) => one.text()), ['tea']);
   assert.deepEqual(leader.replication().followers.map(({ position }) => position), [end]);
-  await assert.rejects(follower.appendDurable(tea), { code: 'SPANLOG_NOT_LEADER' });
+  await assert.rejects(follower.appendDurable(...tea), { code: 'SPANLOG_NOT_LEADER' });
   await leader.close();
   await follower.promote({ force: true });
   assert.equal(follower.replication().state, 'leading');
-  assert.equal(follower.append(tea).queueOffset, 1n);
+  assert.equal(follower.append(...tea).queueOffset, 1n);
   await follower.close();
 });
 
 test('the event loop runs while appends wait for a follower', async () => {
   const leader = open(folder(), LEADER);
-  const appends = [0, 1, 2].map((queue) => leader.appendDurable({ ...tea, queue }));
+  const appends = [0, 1, 2].map((queue) => leader.appendDurable(...tea, { queue }));
   await setTimeout(1);
   const follower = await follow(leader);
   const receipts = await Promise.all(appends);
@@ -50,7 +50,7 @@ test('connected stores do not keep the process running', async () => {
     const leader = spanlog.open(root + '/a', ${JSON.stringify(LEADER)});
     const options = { ...${JSON.stringify(NODE)}, leader: leader.replication().address };
     globalThis.stores = [leader, spanlog.open(root + '/b', options)];
-    console.log(leader.append(${JSON.stringify(tea)}).queueOffset);
+    console.log(leader.append('orders', 'tea').queueOffset);
   `;
   for (const end of ['', 'process.exit()']) assert.equal(await run(code + end, folder()), '0n\n');
 });
@@ -67,6 +67,6 @@ test('terminating a worker closes its leader', async () => {
   const follower = await openAsync(folder(), { ...NODE, leader });
   await worker.terminate();
   const again = open(root, LEADER);
-  assert.ok(again.recovery.wasClean);
+  assert.ok(again.recovery().wasClean);
   await Promise.all([again.close(), follower.close()]);
 });

@@ -112,11 +112,20 @@ function compare(expected, actual, at) {
   }
 }
 
-const toMessage = ({ body, born_ms: bornMs, ...others }) => ({
-  ...camelFields(others),
-  body: toBytes(body),
-  ...(bornMs === undefined ? {} : { bornMs: Number(bornMs) }),
-});
+/** Returns the arguments of an append. */
+const toMessage = ({ topic, body, ...others }) => [topic, toBytes(body), camelFields(others)];
+
+/** Returns the arguments of `appendMany`. */
+function toMessages(messages) {
+  const [{ topic, queue } = { topic: 'orders' }] = messages;
+  if (messages.some((one) => one.topic !== topic || one.queue !== queue)) {
+    // Node.js cannot express this mistake, because a call takes only one queue.
+    throw new spanlog.SpanlogError({ kind: 'invalid', message: 'several queues' });
+  }
+  const items = messages.map(toMessage).map(([, body, fields]) =>
+    new spanlog.NewMessage(body, { ...fields, queue: undefined }));
+  return [topic, items, { queue }];
+}
 
 /** Returns the body of a message, or null if it cannot be decompressed. */
 function bodyOf(message) {
@@ -195,14 +204,14 @@ const OPERATIONS = {
   async verify(world, { root, options }) {
     return reportResult(world, await spanlog.verify(world.at(root), world.options(options)));
   },
-  append: (world, { message }, store) => receiptResult(store.append(toMessage(message))),
+  append: (world, { message }, store) => receiptResult(store.append(...toMessage(message))),
   append_durable: async (world, { message }, store) =>
-    receiptResult(await store.appendDurable(toMessage(message))),
+    receiptResult(await store.appendDurable(...toMessage(message))),
   append_many: (world, { messages }, store) =>
-    receiptResult(store.appendMany(messages.map(toMessage))),
+    receiptResult(store.appendMany(...toMessages(messages))),
   append_many_durable: async (world, { messages }, store) =>
-    receiptResult(await store.appendManyDurable(messages.map(toMessage))),
-  prepare: async (world, { message }, store) => ({ id: await store.prepare(toMessage(message)) }),
+    receiptResult(await store.appendManyDurable(...toMessages(messages))),
+  prepare: async (world, { message }, store) => ({ id: await store.prepare(...toMessage(message)) }),
   commit: (world, { id }, store) => store.commit(id),
   rollback: (world, { id }, store) => store.rollback(id),
   refresh: (world, step, store) => ({ changed: store.refresh() }),
@@ -221,12 +230,12 @@ const OPERATIONS = {
     batchResult(store.query(topic, key, { maxMessages })),
   find_by_id: (world, { topic, id }, store) => batchResult(store.findById(topic, id)),
   offset_at: (world, { topic, queue, time_ms: timeMs, boundary }, store) =>
-    ({ offset: store.offsetAt(topic, queue, Number(timeMs), boundary) }),
+    ({ offset: store.offsetAt(topic, queue, { timeMs: Number(timeMs), boundary }) }),
   wait: async (world, { topic, queue, from, timeout_ms: timeoutMs }, store) =>
     ({ ready: await store.wait(topic, queue, toInteger(from), { timeoutMs }) }),
   get: (world, { position }, store) => messageResult(store.get(toInteger(position))),
   bounds: (world, { topic, queue }, store) => boundsResult(store.bounds(topic, queue)),
-  recovery: (world, step, store) => reportResult(world, store.recovery),
+  recovery: (world, step, store) => reportResult(world, store.recovery()),
   set_usage(world, { path: name, used_bytes: usedBytes, available_bytes: availableBytes }, store) {
     const usage = usedBytes === undefined ? undefined : { usedBytes, availableBytes };
     return store.setUsage(world.at(name), usage);
@@ -269,7 +278,8 @@ const CURSORS = {
   nack: (world, { delay_ms: delayMs, reason, ...step }) =>
     cursorOf(world, step).nack(deliveredOf(world, step), { delayMs, reason }),
   release: (world, step) => cursorOf(world, step).release(deliveredOf(world, step)),
-  extend: (world, step) => cursorOf(world, step).extend(deliveredOf(world, step), step.time_ms),
+  extend: (world, step) =>
+    cursorOf(world, step).extend(deliveredOf(world, step), { timeMs: step.time_ms }),
   ack_up_to: (world, step) => cursorOf(world, step).ackUpTo(step.queue, toInteger(step.end)),
   flush_cursor: (world, step) => cursorOf(world, step).flush(),
   close_cursor: (world, step) => cursorOf(world, step).close(),
@@ -347,11 +357,11 @@ function toArgument(world, type, value) {
   return ['u64', 'Position', 'QueueOffset'].includes(type) ? toInteger(value) : value;
 }
 
-/** Calls a method of the table of operations. With named arguments, all optional ones are. */
+/** Calls a method of the table of operations. Named arguments and durations are options. */
 async function operationOfTable(world, step, store) {
   const { arguments: rows, result } = SIGNATURES[step.op];
   const value = (row) => toArgument(world, row.type, step[row.field]);
-  const options = rows.some((row) => row.named) ? rows.filter((row) => row.default) : [];
+  const options = rows.filter((row) => row.named || row.type === 'Duration');
   const args = rows.filter((row) => !options.includes(row)).map(value);
   if (options.length > 0) {
     args.push(Object.fromEntries(options.map((row) => [camel(row.field), value(row)])));

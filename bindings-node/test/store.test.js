@@ -8,7 +8,7 @@ const { pathToFileURL } = require('node:url');
 const { test } = require('node:test');
 const { inspect } = require('node:util');
 const zlib = require('node:zlib');
-const { SpanlogError, destroy, open, openAsync, verify } = require('spanlog');
+const { NewMessage, SpanlogError, destroy, open, openAsync, verify } = require('spanlog');
 const { SMALL, folder } = require('./folder');
 
 const invalid = (Class) => (error) => {
@@ -32,7 +32,8 @@ test('messages are returned with all their fields', async () => {
     bornHost: '10.1.2.3:4567',
     reconsumeTimes: 2,
   };
-  const receipt = store.append(message);
+  const { topic: name, body: bytes, ...options } = message;
+  const receipt = store.append(name, bytes, options);
   for (const found of [store.read('orders', 3, 0n).at(0), store.get(receipt.position)]) {
     const { topic, queue, body, tags, keys, flag, sysFlag, bornMs, bornHost } = found;
     const { reconsumeTimes } = found;
@@ -54,12 +55,44 @@ test('messages are returned with all their fields', async () => {
   await store.close();
 });
 
+test('queue and offset default to 0', async () => {
+  const store = open(folder(), SMALL);
+  const isReadable = store.wait('orders');
+  const { storeMs } = store.append('orders', 'tea', { ttlMs: Infinity });
+  assert.equal(await isReadable, true);
+  const { value: followed } = await store.follow('orders').next();
+  const found = [...store.read('orders'), ...store.messages('orders'), followed];
+  assert.deepEqual(found.map((message) => message.text()), ['tea', 'tea', 'tea']);
+  assert.equal(store.offsetAt('orders', undefined, { timeMs: storeMs }), 0n);
+  await store.close();
+});
+
+test('a NewMessage has its own fields, and messages reads to the end', async () => {
+  const store = open(folder(), SMALL);
+  const items = ['tea', new NewMessage('cup', { tags: 'china' }), { body: 'milk' }];
+  store.appendMany('orders', items, { queue: 2, tags: 'drink' });
+  const read = (options) => [...store.messages('orders', 2, 0, options)].map((it) => it.text());
+  assert.deepEqual(read({ tags: 'drink', maxMessages: 1 }), ['tea', '{"body":"milk"}']);
+  assert.deepEqual(read({ tags: 'china' }), ['cup']);
+  await store.close();
+});
+
+test('values of the state can be JSON, and a hold can be unlimited', async () => {
+  const store = open(folder(), SMALL);
+  await store.setState('order', { tea: 2 });
+  assert.equal(store.state('order').toString(), '{"tea":2}');
+  await store.cursor('orders', 'billing', { holdAgeMs: 5 });
+  const cursor = await store.cursor('orders', 'billing', { holdAgeMs: Infinity });
+  assert.equal(cursor.report().holdAgeMs, undefined);
+  await store.close();
+});
+
 test('compressed bodies are decompressed', async () => {
   const store = open(folder(), SMALL);
   const stored = zlib.deflateSync('two teapots '.repeat(1000));
-  store.append({ topic: 'orders', body: stored, sysFlag: 0x301 });
-  store.append({ topic: 'orders', body: stored.subarray(0, -5), sysFlag: 0x301 });
-  store.append({ topic: 'orders', body: 'tea' });
+  store.append('orders', stored, { sysFlag: 0x301 });
+  store.append('orders', stored.subarray(0, -5), { sysFlag: 0x301 });
+  store.append('orders', 'tea');
   const [message, damaged, last] = store.read('orders', 0, 0);
   assert.equal(message.text(), 'two teapots '.repeat(1000));
   assert.equal(message.body.toString(), message.text());
@@ -92,61 +125,61 @@ test('bodies can be strings, views and buffers', async () => {
     ['\ud800', Buffer.from('\ufffd')],
   ];
   for (const [body, expected] of rows) {
-    const { position } = store.append({ topic: 'orders', body });
+    const { position } = store.append('orders', body);
     assert.deepEqual([...store.get(position).body], [...expected]);
   }
   for (const body of [undefined, null, 5, new Map(), Promise.resolve(), { count: 1n }]) {
-    assert.throws(() => store.append({ topic: 'orders', body }), invalid(TypeError));
+    assert.throws(() => store.append('orders', body), invalid(TypeError));
   }
   await store.close();
 });
 
 test('invalid messages are rejected', async () => {
   const store = open(folder(), SMALL);
-  const whole = { topic: 'orders', body: 'tea' };
   const rows = [
-    [undefined, TypeError],
-    ['tea', TypeError],
-    [{ body: 'tea' }, TypeError],
-    [{ ...whole, topic: 5 }, TypeError],
-    [{ ...whole, tags: 5 }, TypeError],
-    [{ ...whole, tags: null }, TypeError],
-    [{ ...whole, keys: 'order-7' }, TypeError],
-    [{ ...whole, keys: ['order-7', 7] }, TypeError],
-    [{ ...whole, keys: ['two words'] }, SpanlogError],
-    [{ ...whole, properties: { count: 7 } }, TypeError],
-    [{ ...whole, properties: { none: null } }, TypeError],
-    [{ ...whole, properties: ['a', 'b'] }, TypeError],
-    [{ ...whole, properties: { 'a\x01b': 'c' } }, SpanlogError],
-    [{ ...whole, properties: { empty: '' } }, SpanlogError],
-    [{ ...whole, queue: '0' }, TypeError],
-    [{ ...whole, queue: -1 }, RangeError],
-    [{ ...whole, queue: 1.5 }, RangeError],
-    [{ ...whole, queue: 2 ** 31 }, SpanlogError],
-    [{ ...whole, flag: 2 ** 31 }, RangeError],
-    [{ ...whole, bornMs: -1 }, RangeError],
-    [{ ...whole, bornMs: NaN }, RangeError],
-    [{ ...whole, bornHost: 'nowhere' }, SpanlogError],
-    [{ ...whole, preparedPosition: 2 ** 53 }, RangeError],
+    ['drink', TypeError],
+    [{ tags: 5 }, TypeError],
+    [{ tags: null }, TypeError],
+    [{ keys: 'order-7' }, TypeError],
+    [{ keys: ['order-7', 7] }, TypeError],
+    [{ keys: ['two words'] }, SpanlogError],
+    [{ properties: { count: 7 } }, TypeError],
+    [{ properties: { none: null } }, TypeError],
+    [{ properties: ['a', 'b'] }, TypeError],
+    [{ properties: { 'a\x01b': 'c' } }, SpanlogError],
+    [{ properties: { empty: '' } }, SpanlogError],
+    [{ queue: '0' }, TypeError],
+    [{ queue: -1 }, RangeError],
+    [{ queue: 1.5 }, RangeError],
+    [{ queue: 2 ** 31 }, SpanlogError],
+    [{ flag: 2 ** 31 }, RangeError],
+    [{ bornMs: -1 }, RangeError],
+    [{ bornMs: NaN }, RangeError],
+    [{ bornHost: 'nowhere' }, SpanlogError],
+    [{ preparedPosition: 2 ** 53 }, RangeError],
   ];
-  for (const [message, Class] of rows) {
-    assert.throws(() => store.append(message), invalid(Class));
-    assert.throws(() => store.appendMany([whole, message]), invalid(Class));
-    await assert.rejects(store.appendDurable(message), invalid(Class));
-    await assert.rejects(store.appendManyDurable([whole, message]), invalid(Class));
+  for (const [options, Class] of rows) {
+    assert.throws(() => store.append('orders', 'tea', options), invalid(Class));
+    await assert.rejects(store.appendDurable('orders', 'tea', options), invalid(Class));
+    if (options.queue !== undefined) continue;
+    const messages = () => ['tea', new NewMessage('tea', options)];
+    assert.throws(() => store.appendMany('orders', messages()), invalid(Class));
+    await assert.rejects(async () => store.appendManyDurable('orders', messages()), invalid(Class));
   }
-  for (const messages of [undefined, 5, 'tea', whole]) {
-    assert.throws(() => store.appendMany(messages), invalid(TypeError));
+  for (const topic of [undefined, 5, { topic: 'orders', body: 'tea' }]) {
+    assert.throws(() => store.append(topic, 'tea'), invalid(TypeError));
   }
-  assert.throws(() => store.appendMany([]), invalid(SpanlogError));
-  assert.throws(() => store.appendMany([whole, { ...whole, queue: 1 }]), invalid(SpanlogError));
+  for (const messages of [undefined, 5, 'tea', {}]) {
+    assert.throws(() => store.appendMany('orders', messages), invalid(TypeError));
+  }
+  assert.throws(() => store.appendMany('orders', []), invalid(SpanlogError));
   assert.equal(store.watermarks().appended, 0n);
   await store.close();
 });
 
 test('offsets above 2^53 must be bigints', async () => {
   const store = open(folder(), SMALL);
-  store.append({ topic: 'orders', body: 'tea' });
+  store.append('orders', 'tea');
   for (const from of [2n ** 53n + 1n, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n - 1n]) {
     const batch = store.read('orders', 0, from);
     assert.equal(batch.status, 'too_large');
@@ -160,7 +193,7 @@ test('offsets above 2^53 must be bigints', async () => {
     assert.throws(() => store.get(from), invalid(RangeError), String(from));
     await assert.rejects(store.wait('orders', 0, from), invalid(RangeError));
   }
-  for (const from of ['0', null, undefined, {}]) {
+  for (const from of ['0', null, {}]) {
     assert.throws(() => store.read('orders', 0, from), invalid(TypeError));
   }
   await store.close();
@@ -169,20 +202,20 @@ test('offsets above 2^53 must be bigints', async () => {
 test('messages of all sizes can be appended', async () => {
   const store = open(folder(), { segmentSize: 16 << 20, maxBody: 8 << 20 });
   for (const size of [0, 1, 65_000, 65_536, 200_000, 3 << 20, 6 << 20, 10]) {
-    const { position } = store.append({ topic: 'orders', body: Buffer.alloc(size, 'x') });
+    const { position } = store.append('orders', Buffer.alloc(size, 'x'));
     assert.equal(store.get(position).body.length, size);
   }
-  const many = Array.from({ length: 3000 }, (_, at) => ({ topic: 'orders', body: `${at}` }));
-  const receipt = store.appendMany(many);
+  const many = Array.from({ length: 3000 }, (_, at) => `${at}`);
+  const receipt = store.appendMany('orders', many);
   const batch = store.read('orders', 0, receipt.queueOffset, { maxMessages: 5000 });
-  assert.deepEqual([...batch].map((message) => message.text()), many.map(({ body }) => body));
+  assert.deepEqual([...batch].map((message) => message.text()), many);
   await store.close();
 });
 
 test('batches and bodies stay valid after close and destroy', async () => {
   const root = folder();
   const store = open(root, SMALL);
-  store.appendMany(['tea', 'cocoa'].map((body) => ({ topic: 'orders', body })));
+  store.appendMany('orders', ['tea', 'cocoa']);
   const batch = store.read('orders', 0, 0);
   const { body } = store.read('orders', 0, 1).at(0);
   await store.close();
@@ -196,7 +229,7 @@ test('batches and bodies stay valid after close and destroy', async () => {
 
 test('each read returns its own copy', async () => {
   const store = open(folder(), SMALL);
-  store.append({ topic: 'orders', body: 'tea' });
+  store.append('orders', 'tea');
   const [first, second] = [store.read('orders', 0, 0).at(0), store.read('orders', 0, 0).at(0)];
   first.body[0] = 0x73;
   assert.equal(first.text(), 'sea');
@@ -208,7 +241,7 @@ test('each read returns its own copy', async () => {
 test('a batch ends before a corrupt message and reports it', async () => {
   const root = folder();
   const store = open(root, SMALL);
-  const [, second] = ['tea', 'cocoa', 'milk'].map((body) => store.append({ topic: 'orders', body }));
+  const [, second] = ['tea', 'cocoa', 'milk'].map((body) => store.append('orders', body));
   await store.close();
   const segment = path.join(root, 'commitlog', '0'.repeat(20));
   const bytes = fs.readFileSync(segment);
@@ -234,7 +267,7 @@ test('durable appends keep their order and fail individually', async () => {
   const calls = [];
   for (let number = 0; number < 200; number += 1) {
     const topic = number === 77 ? 'not/a/topic' : 'orders';
-    const call = store.appendDurable({ topic, body: `${number}` });
+    const call = store.appendDurable(topic, `${number}`);
     calls.push(Promise.allSettled([call]));
     if (number % 50 === 49) await call;
   }
@@ -244,7 +277,7 @@ test('durable appends keep their order and fail individually', async () => {
   const receipts = outcomes.filter((_, at) => at !== 77).map(({ value }) => value);
   receipts.forEach((receipt, at) => assert.equal(receipt.queueOffset, BigInt(at)));
   assert.ok(store.watermarks().flushed >= receipts.at(-1).end);
-  const last = await store.appendManyDurable([{ topic: 'orders', body: 'last' }]);
+  const last = await store.appendManyDurable('orders', ['last']);
   assert.equal(last.queueOffset, 199n);
   assert.equal(store.get(receipts[0].position).text(), '0');
   await store.close();
@@ -253,11 +286,11 @@ test('durable appends keep their order and fail individually', async () => {
 test('close waits for pending durable appends', async () => {
   const root = folder();
   const store = open(root, { ...SMALL, durability: 'group' });
-  const calls = ['tea', 'cocoa'].map((body) => store.appendDurable({ topic: 'orders', body }));
+  const calls = ['tea', 'cocoa'].map((body) => store.appendDurable('orders', body));
   await store.close();
   assert.equal((await Promise.all(calls)).length, 2);
   const reopened = await openAsync(root);
-  assert.equal(reopened.recovery.wasClean, true);
+  assert.equal(reopened.recovery().wasClean, true);
   assert.equal(reopened.bounds('orders').max, 2n);
   await reopened.close();
 });
@@ -340,8 +373,8 @@ test('errors have a code, a path, a limit and a stack trace', async () => {
   const store = open(root, SMALL);
   const locked = { name: 'SpanlogError', code: 'SPANLOG_LOCKED', path: path.join(root, 'lock') };
   assert.throws(() => open(root), locked);
-  const large = { topic: 'orders', body: Buffer.alloc(5 << 20) };
-  assert.throws(() => store.append(large), { code: 'SPANLOG_TOO_LARGE', limit: 4194304n });
+  const large = Buffer.alloc(5 << 20);
+  assert.throws(() => store.append('orders', large), { code: 'SPANLOG_TOO_LARGE', limit: 4194304n });
   await assert.rejects(destroy(path.join(root, 'none')), invalid(SpanlogError));
   try {
     store.get(7n);
@@ -359,7 +392,7 @@ test('messages can be found by tag, key, id and time', async () => {
   const before = Date.now() - 1000;
   for (let number = 0; number < 60; number += 1) {
     const tags = ['drink', 'food', 'none'][number % 3];
-    store.append({ topic: 'orders', body: `${number}`, tags, keys: [`order-${number % 10}`] });
+    store.append('orders', `${number}`, { tags, keys: [`order-${number % 10}`] });
   }
   const bodies = (batch) => [...batch].map((message) => Number(message.text()));
   const drinks = store.read('orders', 0, 0, { tags: 'drink || water', maxMessages: 3 });
@@ -371,12 +404,12 @@ test('messages can be found by tag, key, id and time', async () => {
   assert.equal(store.query('orders', 'food', { kind: 'tag' }).length, 20);
   const { uniqueId, position } = store.read('orders', 0, 31).at(0);
   assert.equal(store.findById('orders', uniqueId).at(0).position, position);
-  assert.equal(store.offsetAt('orders', 0, before), 0n);
-  assert.equal(store.offsetAt('orders', 0, Date.now() + 9999), 60n);
-  assert.equal(store.offsetAt('orders', 0, Date.now() + 9999, 'upper'), 59n);
+  assert.equal(store.offsetAt('orders', 0, { timeMs: before }), 0n);
+  assert.equal(store.offsetAt('orders', 0, { timeMs: Date.now() + 9999 }), 60n);
+  assert.equal(store.offsetAt('orders', 0, { timeMs: Date.now() + 9999, boundary: 'upper' }), 59n);
   assert.throws(() => store.query('orders', 'a', { kind: 'colour' }), invalid(SpanlogError));
   assert.throws(() => store.query('orders', 7), invalid(TypeError));
-  assert.throws(() => store.offsetAt('orders', 0, 0, 'middle'), invalid(SpanlogError));
+  assert.throws(() => store.offsetAt('orders', 0, { timeMs: 0, boundary: 'middle' }), invalid(SpanlogError));
   await store.close();
 });
 
@@ -384,7 +417,7 @@ test('verify reports progress and can be aborted', async () => {
   const root = folder();
   const store = open(root, SMALL);
   for (let number = 0; number < 500; number += 1) {
-    store.append({ topic: 'orders', body: Buffer.alloc(1000) });
+    store.append('orders', Buffer.alloc(1000));
   }
   const progress = [];
   const found = await store.verify({ onProgress: (step) => progress.push(step) });
@@ -402,7 +435,7 @@ test('verify reports progress and can be aborted', async () => {
 test('read and follow filter messages by a condition', async () => {
   const store = open(folder(), SMALL);
   for (let price = 0; price < 100; price += 1) {
-    store.append({ topic: 'orders', body: 'tea', properties: { price: String(price) } });
+    store.append('orders', 'tea', { properties: { price: String(price) } });
   }
   const where = 'price > 89 AND price <> 95';
   const found = store.read('orders', 0, 0, { where });

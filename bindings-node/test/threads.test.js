@@ -23,13 +23,13 @@ function worker(store, code) {
 test('threads append to one store and wait for each other', async () => {
   const store = open(folder(), SMALL);
   const workers = [1, 2, 3].map((queue) => worker(store, `
-    const tea = { topic: 'orders', queue: ${queue}, body: 'tea' };
-    for (let number = 0; number < 500; number += 1) store.append(tea);
+    const tea = ['orders', 'tea', { queue: ${queue} }];
+    for (let number = 0; number < 500; number += 1) store.append(...tea);
     store.wait('orders', 0, 0).then(() => store.close());
   `));
   const exits = workers.map((one) => once(one, 'exit'));
   for (const queue of [1, 2, 3]) assert.ok(await store.wait('orders', queue, 499));
-  store.append({ topic: 'orders', body: 'enough' });
+  store.append('orders', 'enough');
   assert.deepEqual((await Promise.all(exits)).flat(), [0, 0, 0]);
   assert.deepEqual(store.queues().map(({ bounds }) => bounds.max), [1n, 500n, 500n, 500n]);
   await store.close();
@@ -65,7 +65,7 @@ test('closing the last handle closes the store', async () => {
   const store = open(root, SMALL);
   const last = worker(store, `
     parentPort.once('message', async () => {
-      store.append({ topic: 'orders', body: 'tea' });
+      store.append('orders', 'tea');
       await store.close();
       parentPort.postMessage('closed');
     });
@@ -78,7 +78,7 @@ test('closing the last handle closes the store', async () => {
   last.postMessage('continue');
   await closed;
   const reopened = open(root);
-  assert.equal(reopened.recovery.wasClean, true);
+  assert.equal(reopened.recovery().wasClean, true);
   assert.equal(reopened.bounds('orders').max, 1n);
   await reopened.close();
 });
@@ -89,14 +89,14 @@ test('a thread can be terminated with pending waits', async () => {
     const one = worker(store, `
       store.wait('orders', 0, 1000);
       store.waitAppended(1e9);
-      store.appendDurable({ topic: 'orders', body: 'tea' });
+      store.appendDurable('orders', 'tea');
       parentPort.postMessage('waits');
     `);
     await once(one, 'message');
     const exit = once(one, 'exit');
-    store.append({ topic: 'orders', body: 'tea' });
+    store.append('orders', 'tea');
     await Promise.all([one.terminate(), exit]);
-    store.append({ topic: 'orders', body: 'tea' });
+    store.append('orders', 'tea');
   }
   await store.close();
   assert.throws(() => open(store.root), { code: 'SPANLOG_CLOSED' });
@@ -132,7 +132,7 @@ test('two threads open and close a store concurrently', async () => {
 test('the handles of a thread are closed when it exits', async () => {
   const root = folder();
   const store = open(root, SMALL);
-  await once(worker(store, "store.append({ topic: 'orders', body: 'tea' });"), 'exit');
+  await once(worker(store, "store.append('orders', 'tea');"), 'exit');
   await store.close();
   open(root)[Symbol.dispose]();
 });

@@ -22,12 +22,12 @@ export async function everything(): Promise<void> {
   const store: Store = open('/root', options);
   using other = attach(store.token);
   await using third = await openAsync(new URL('file:///other'));
-  const message: NewMessage = { topic: 'orders', body: 'tea', keys: ['a'], properties: { b: 'c' } };
-  const receipt: Receipt = store.append(message);
+  const message = new NewMessage('tea', { keys: ['a'], properties: { b: 'c' } });
+  const receipt: Receipt = store.append('orders', 'tea', { queue: 1, keys: ['a'] });
   const { position, queueOffset, storeMs }: { position: bigint; queueOffset: bigint; storeMs: number } =
-    await store.appendDurable({ ...message, body: new Uint8Array(3) });
-  store.appendMany(new Set([message]));
-  await other.appendManyDurable([message]);
+    await store.appendDurable('orders', new Uint8Array(3));
+  store.appendMany('orders', new Set([message]));
+  await other.appendManyDurable('orders', [message, 'tea'], { tags: 'drink' });
   const batch: Batch = store.read('orders', 0, queueOffset, { maxMessages: 10, verify: false });
   const status: ReadStatus = batch.status;
   if (status === 'too_large') store.read('orders', 0, 0, { where: 'price > 10' });
@@ -83,7 +83,7 @@ export async function working(jobs: Cursor): Promise<void> {
   const { queueOffset }: Receipt = jobs.put('wash', { queue: 1, tags: 'loud' });
   const job: Message | undefined = await jobs.get({ timeoutMs: 5 });
   if (job === undefined) return;
-  jobs.extend(job, 60_000);
+  jobs.extend(job, { timeMs: 60_000 });
   if (job.queueOffset === queueOffset) jobs.nack(job, { delayMs: 5 });
   else jobs.nack(job);
   await jobs.deadLetter(job);
@@ -136,9 +136,9 @@ export function invalid(store: Store, cursor: Cursor, queue: Queue): void {
   // @ts-expect-error: only readers can acknowledge
   queue.ackUpTo(5n);
   // @ts-expect-error: missing body
-  store.append({ topic: 'orders' });
+  store.append('orders');
   // @ts-expect-error: properties must be strings
-  store.append({ topic: 'orders', body: '', properties: { count: 7 } });
+  store.append('orders', '', { properties: { count: 7 } });
   // @ts-expect-error: unknown option
   open('/root', { path: ['/a'] });
   // @ts-expect-error: invalid placement
@@ -146,7 +146,7 @@ export function invalid(store: Store, cursor: Cursor, queue: Queue): void {
   // @ts-expect-error: an offset must not be a string
   store.read('orders', 0, '0');
   // @ts-expect-error: a position is a bigint
-  const position: number = store.append({ topic: 'orders', body: '' }).position;
+  const position: number = store.append('orders', '').position;
   // @ts-expect-error: unknown status
   if (store.read('orders', 0, 0).status === 'nothing') console.log(position);
   // @ts-expect-error: private constructor

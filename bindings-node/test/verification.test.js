@@ -12,7 +12,7 @@ const { SMALL, folder } = require('./folder');
 async function createCorruptStore() {
   const root = folder();
   const store = open(root, SMALL);
-  const [first, second] = ['one', 'two', 'three'].map((body) => store.append({ topic: 'orders', body: `body ${body}` }));
+  const [first, second] = ['one', 'two', 'three'].map((body) => store.append('orders', `body ${body}`));
   await store.close();
   const file = path.join(root, 'commitlog', '0'.repeat(20));
   const bytes = fs.readFileSync(file);

@@ -8,7 +8,7 @@ const { setImmediate: turn, setTimeout: sleep } = require('node:timers/promises'
 const { open, openQueue } = require('spanlog');
 const { SMALL, folder } = require('./folder');
 
-const tea = (number = 0) => ({ topic: 'orders', body: `${number}` });
+const tea = (number = 0) => ['orders', `${number}`];
 
 test('waits resolve when messages are appended', async () => {
   const store = open(folder(), SMALL);
@@ -17,7 +17,7 @@ test('waits resolve when messages are appended', async () => {
   for (let number = 0; number < 300; number += 1) {
     const waits = [store.wait('orders', 0, number), store.waitAppended(store.watermarks().appended)];
     if (number % 2 === 0) await turn();
-    store.append(tea(number));
+    store.append(...tea(number));
     assert.deepEqual(await Promise.all(waits), [true, true]);
     assert.ok(store.bounds('orders').max > number);
   }
@@ -33,11 +33,11 @@ test('a wait ignores messages before its offset', async () => {
     return answer;
   });
   for (let number = 0; number < 50; number += 1) {
-    store.append(tea(number));
+    store.append(...tea(number));
     await sleep(1);
     assert.equal(isDone, false);
   }
-  store.append(tea());
+  store.append(...tea());
   assert.equal(await wait, true);
   await store.close();
 });
@@ -56,26 +56,27 @@ test('signals and timeouts end waits', async () => {
   await assert.rejects(store.wait('orders', 0, 0, { timeoutMs: -1 }), { code: 'SPANLOG_INVALID' });
   const timeout = store.wait('orders', 0, 0, { signal: AbortSignal.timeout(5) });
   await assert.rejects(timeout, { name: 'TimeoutError' });
-  store.append(tea());
+  store.append(...tea());
   assert.equal(await store.wait('orders', 0, 0), true);
   await store.close();
 });
 
-test('close rejects pending waits', async () => {
+test('close rejects pending waits and ends loops', async () => {
   for (const close of ['close', Symbol.dispose]) {
     const store = open(folder(), SMALL);
     const waits = [store.wait('orders', 0, 0), store.waitAppended(0), store.wait('a', 1, 2)];
     const follow = store.follow('orders', 0, 0).next();
-    const ends = [...waits, follow].map((it) => assert.rejects(it, { code: 'SPANLOG_CLOSED' }));
+    const ends = waits.map((it) => assert.rejects(it, { code: 'SPANLOG_CLOSED' }));
     await turn();
     await store[close]();
     await Promise.all(ends);
+    assert.equal((await follow).done, true);
   }
 });
 
 test('follow returns existing and new messages until aborted', async () => {
   const store = open(folder(), SMALL);
-  for (let number = 0; number < 1000; number += 1) store.append(tea(number));
+  for (let number = 0; number < 1000; number += 1) store.append(...tea(number));
   const controller = new AbortController();
   const found = [];
   const follow = async () => {
@@ -86,7 +87,7 @@ test('follow returns existing and new messages until aborted', async () => {
   };
   const end = assert.rejects(follow(), { name: 'AbortError' });
   for (let number = 1000; number < 1500; number += 1) {
-    store.append(tea(number));
+    store.append(...tea(number));
     if (number % 100 === 0) await turn();
   }
   await end;
@@ -102,7 +103,7 @@ test('a hundred waits do not block the thread pool', async () => {
   const store = open(folder(), SMALL);
   const waits = Array.from({ length: 100 }, (_, at) => store.wait('orders', at % 50, 0));
   await stat('.');
-  for (let queue = 0; queue < 50; queue += 1) store.append({ ...tea(), queue });
+  for (let queue = 0; queue < 50; queue += 1) store.append(...tea(), { queue });
   assert.deepEqual(new Set(await Promise.all(waits)), new Set([true]));
   await store.close();
 });
@@ -110,9 +111,9 @@ test('a hundred waits do not block the thread pool', async () => {
 test('iterating over a backlog does not block the event loop', async () => {
   const store = open(folder(), SMALL);
   const queue = openQueue(folder());
-  const many = Array(1000).fill(tea());
-  for (const message of many) store.append(message);
-  queue.pushMany(many.map(({ body }) => body));
+  const many = Array(1000).fill('0');
+  for (const body of many) store.append('orders', body);
+  queue.pushMany(many);
   const cursor = await store.cursor('orders', 'billing');
   for (const messages of [store.follow('orders', 0, 0), cursor, queue.reader()]) {
     let turns = 0;

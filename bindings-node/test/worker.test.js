@@ -50,9 +50,9 @@ test('delays double up to the cap, and attempts are limited by default', async (
   jobs.put('fails');
   for (const days of [2, 4, 8, 16, ...Array(15).fill(20)]) {
     await work(fail, { backoffMs: 2 * DAY_MS, maxBackoffMs: 20 * DAY_MS });
-    store.advanceClock(days / 2 * DAY_MS - HOUR_MS);
+    store.advanceClock({ timeMs: days / 2 * DAY_MS - HOUR_MS });
     assert.equal(jobs.pollNow().length, 0);
-    store.advanceClock(days / 2 * DAY_MS + HOUR_MS);
+    store.advanceClock({ timeMs: days / 2 * DAY_MS + HOUR_MS });
   }
   assert.deepEqual(reasons(), []);
   await work(fail);
@@ -138,7 +138,7 @@ test('a lost lease aborts the signal', async (t) => {
   jobs.put('');
   await work(async (_, signal) => {
     let stolen;
-    while ((stolen = jobs.pollNow().at(0)) === undefined) store.advanceClock(DAY_MS);
+    while ((stolen = jobs.pollNow().at(0)) === undefined) store.advanceClock({ timeMs: DAY_MS });
     jobs.ack(stolen);
     await once(signal, 'abort');
     ({ code } = signal.reason);
@@ -191,7 +191,7 @@ test('handlers that hang time out, also when the worker stops', async (t) => {
 test('a worker outlasts a corrupt job, and ends when the store is closed', async () => {
   const root = folder();
   let store = open(root, SMALL);
-  for (const body of ['first', 'second', 'third']) store.append({ topic: 'jobs', body });
+  for (const body of ['first', 'second', 'third']) store.append('jobs', body);
   await store.close();
   const segment = path.join(root, 'commitlog/00000000000000000000');
   const content = fs.readFileSync(segment, 'latin1');
@@ -217,7 +217,7 @@ test('signals stop a worker and lose no job', async (t) => {
   const root = folder();
   const store = open(root, { ...SMALL, shared: true });
   t.after(() => store.close());
-  store.append({ topic: 'jobs', body: 'first' });
+  store.append('jobs', 'first');
   async function end(signal, isRepeated) {
     const child = start(PROGRAM, root);
     assert.equal(`${await once(child.stdout, 'data')}`, 'first\n');

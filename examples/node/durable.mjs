@@ -7,24 +7,23 @@ const store = open(process.argv[2] ?? 'durable-store');
 // Concurrent calls share a flush. Each promise resolves once its own message is durable.
 const calls = Array.from({ length: 100 }, (_, number) => {
   const keys = [`payment-${number}`];
-  return store.appendDurable({ topic: 'payments', body: `payment ${number}`, keys });
+  return store.appendDurable('payments', `payment ${number}`, { keys });
 });
 const receipts = await Promise.all(calls);
 console.log(`messages up to ${receipts.at(-1).queueOffset} are durable`);
 
 // Appends several messages atomically.
-const bookings = ['debit', 'credit'].map((body) => ({ topic: 'bookings', body }));
-const { queueOffset } = await store.appendManyDurable(bookings);
+const { queueOffset } = await store.appendManyDurable('bookings', ['debit', 'credit']);
 console.log(`both bookings are durable, starting at offset ${queueOffset}`);
 
 // Appends without waiting, and flushes later.
-store.append({ topic: 'payments', body: 'a remark' });
+store.append('payments', 'a remark');
 await store.flush();
 const { flushed, appended } = store.watermarks();
 console.log(`durable up to position ${flushed} of ${appended}`);
 
 try {
-  await store.appendDurable({ topic: 'payments', body: Buffer.alloc(5 << 20) });
+  await store.appendDurable('payments', Buffer.alloc(5 << 20));
 } catch (error) {
   console.log(`refused: ${error.code}, the limit is ${error.limit}`);
 }

@@ -18,5 +18,5 @@ for (const body of ['wash', 'flaky', 'dry', 'broken', 'fold']) jobs.put(body);
 // Without `untilIdle`, it waits for more jobs until SIGINT or SIGTERM.
 await new Worker(jobs, run, { concurrency: 3, backoffMs: 0 }).run({ untilIdle: true });
 
-for (const job of store.read('%DLQ%workers', 0, 0)) console.log(`${job.text()}: failed`);
+for (const job of store.messages('%DLQ%workers')) console.log(`${job.text()}: failed`);
 await store.close();

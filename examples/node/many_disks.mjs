@@ -17,7 +17,7 @@ const store = open(at('store'), {
 
 const body = Buffer.alloc(1000, 'x');
 for (let number = 0; number < 5000; number += 1) {
-  store.append({ topic: 'metrics', queue: number % 4, body });
+  store.append('metrics', body, { queue: number % 4 });
 }
 
 // Moves its segments to the other directory. Appends and reads can continue meanwhile.

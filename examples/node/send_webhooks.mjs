@@ -24,7 +24,7 @@ const onError = (error, hook) => console.log(`attempt ${hook?.attempt} failed: $
 const options = { concurrency: 4, backoffMs: 200, timeoutMs: 20_000, onError };
 const worker = new Worker(hooks, send, options).start();
 for await (const body of createInterface({ input: process.stdin })) {
-  await store.appendDurable({ topic: 'hooks', body, properties: { id: randomUUID() } });
+  await store.appendDurable('hooks', body, { properties: { id: randomUUID() } });
 }
 console.log('all input is stored');
 while (hooks.lag().messages > 0) await sleep(100);

@@ -13,7 +13,7 @@ process.once('SIGINT', () => stop.abort());
 
 let number = 0;
 const writer = topic === 'demo' && setInterval(() => {
-  store.append({ topic, queue: Number(queue), body: `line ${number += 1}` });
+  store.append(topic, `line ${number += 1}`, { queue: Number(queue) });
 }, 1000);
 
 let left = Number(count);

@@ -24,8 +24,8 @@ async function receive(request, response, topic) {
   }
   if (size > MAX_BYTES) return response.writeHead(413).end();
   const type = request.headers['content-type'] ?? 'application/octet-stream';
-  const message = { topic, body: Buffer.concat(chunks), properties: { type } };
-  const { queueOffset } = await store.appendDurable(message);
+  const body = Buffer.concat(chunks);
+  const { queueOffset } = await store.appendDurable(topic, body, { properties: { type } });
   return response.writeHead(202, { 'content-type': 'text/plain' }).end(`${queueOffset}\n`);
 }
 

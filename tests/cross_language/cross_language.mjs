@@ -4,10 +4,9 @@ import { open } from 'spanlog';
 const [, , what, root] = process.argv;
 const store = open(root, { segmentSize: 4096 });
 for (let number = 0; what === 'write' && number < 8; number += 1) {
-  store.append({
-    topic: 'orders',
+  const bytes = Array.from({ length: 40 * number * number }, (_, at) => 7 * at + number);
+  store.append('orders', Buffer.from(bytes), {
     queue: number % 2,
-    body: Buffer.from(Array.from({ length: 40 * number * number }, (_, at) => 7 * at + number)),
     ...(number % 2 === 0 ? { tags: `t${number}` } : {}),
     keys: [`k${number}`, 'all'],
     properties: { region: `north-${number}` },

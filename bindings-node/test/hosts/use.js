@@ -11,11 +11,11 @@ async function useStore({ Message, SpanlogError, open, openAsync }) {
     && error.name === 'SpanlogError' && error.code === 'SPANLOG_LOCKED';
   assert.throws(() => open(root), isLocked);
   await assert.rejects(openAsync(root), isLocked);
-  assert.throws(() => store.append({ topic: 1, body: '' }), TypeError);
+  assert.throws(() => store.append(1, ''), TypeError);
 
   const cursor = await store.cursor('orders', 'billing');
   const waiting = cursor.get();
-  await store.appendDurable({ topic: 'orders', body: Uint8Array.of(116, 101, 97), keys: ['k'] });
+  await store.appendDurable('orders', Uint8Array.of(116, 101, 97), { keys: ['k'] });
   const message = await waiting;
   assert.ok(message instanceof Message && message.body instanceof Buffer);
   assert.deepEqual([message.text(), message.keys], ['tea', ['k']]);

@@ -51,7 +51,7 @@ class Storage {
 
   constructor(store) {
     const { segmentSize, watermarks } = store.inspect();
-    const { salvagedRecords, salvagedPath } = store.recovery;
+    const { salvagedRecords, salvagedPath } = store.recovery();
     this.store = store;
     this.segmentSize = segmentSize;
     this.start = Number(watermarks.start);
@@ -81,7 +81,7 @@ class Storage {
       throw failure('too_large', `the record has ${body.length} bytes, expected at most ${limit}`);
     }
     try {
-      const { queueOffset, end } = this.store.append({ topic: TOPIC, body });
+      const { queueOffset, end } = this.store.append(TOPIC, body);
       const bytes = Number(end) - this.end;
       this.end += bytes;
       return { offset: Number(queueOffset), bytes };

@@ -99,7 +99,7 @@ test('a failure to reclaim space is reported, and the attempt is repeated', asyn
 test('a store with an unknown format is refused', async () => {
   const writers = [
     (store) => store.setState('mqtt2/a', '[]'),
-    (store) => store.append({ topic: 'mqtt', body: '{}' }),
+    (store) => store.append('mqtt', '{}'),
   ];
   for (const write of writers) {
     const root = newRoot();

@@ -69,10 +69,10 @@ fn name(argument: &Argument) -> String {
     camel(&argument.name_with_unit())
 }
 
-/// Returns the arguments that are parameters, and those that are fields of `options`.
+/// Returns the arguments that are parameters, and those that are fields of `options`: Python's
+/// keywords, and durations, so that a call shows their unit.
 fn parameters_and_options(operation: &Operation) -> (Vec<&Argument>, Vec<&Argument>) {
-    let has_options = operation.arguments.iter().any(|argument| argument.is_named);
-    operation.arguments.iter().partition(|argument| !has_options || argument.default.is_none())
+    operation.arguments.iter().partition(|given| !given.is_named && given.kind.unit.is_empty())
 }
 
 /// Returns the methods in JavaScript.
@@ -147,8 +147,9 @@ fn signature(operation: &Operation) -> String {
     let (parameters, options) = parameters_and_options(operation);
     let mut parameters: Vec<_> = parameters.into_iter().map(declared).collect();
     if !options.is_empty() {
+        let mark = if options.iter().all(|field| field.default.is_some()) { "?" } else { "" };
         let fields: Vec<_> = options.into_iter().map(declared).collect();
-        parameters.push(format!("options?: {{ {} }}", fields.join("; ")));
+        parameters.push(format!("options{mark}: {{ {} }}", fields.join("; ")));
     }
     let mut result = match &operation.response {
         Response::Nothing => "void".to_owned(),

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use spanlog::disk::MemDisk;
+use spanlog::disk::{Disk, MemDisk};
 use spanlog::{Error, ErrorKind, OnDamage, Store, Task};
 use spanlog_tests::rounds::stride;
 use spanlog_tests::small_store::{
@@ -163,11 +163,25 @@ fn check_flip(subject: &TestStore, path: &Path, at: u64, mask: u8) {
 
 #[test]
 fn corrupt_flushed_records_are_refused_skipped_or_truncated() {
-    let subject = TestStore::new(Shutdown::Flushed);
+    check_corrupt_records(&TestStore::new(Shutdown::Flushed), |_| true);
+}
+
+/// No power failure changes a byte. Only the last record may have been torn by the kill.
+#[test]
+fn corrupt_unflushed_records_are_refused_skipped_or_truncated() {
+    let subject = TestStore::new(Shutdown::Unflushed);
+    check_corrupt_records(&subject, |message| message.is_some_and(|number| number < MESSAGES - 1));
+}
+
+/// Flips the bytes of the segments for whose message `is_tested` is true.
+fn check_corrupt_records(subject: &TestStore, is_tested: impl Fn(Option<u32>) -> bool) {
     for (path, len) in subject.segments() {
         for at in (0..len).step_by(stride(7)) {
             let context = format!("{} byte {at}", path.display());
             let message = subject.message_at(&path, at);
+            if !is_tested(message) {
+                continue;
+            }
             let disk = subject.copy();
             disk.flip(&path, at, 0x55).unwrap();
             let refused = open_damaged(&disk, OnDamage::Refuse);
@@ -204,24 +218,30 @@ fn check_truncation(disk: &Arc<MemDisk>, message: Option<u32>, context: &str) {
 }
 
 #[test]
-fn the_log_ends_at_the_first_corrupt_unflushed_record() {
+fn the_log_ends_at_the_first_lost_sector_that_was_not_flushed() {
     let subject = TestStore::new(Shutdown::Unflushed);
     for (path, len) in subject.segments() {
-        for at in (0..len).step_by(stride(3)) {
+        for at in 0..len {
+            // The sector was last written before this record, or never.
+            let Some(message) = subject.message_at(&path, at) else { continue };
+            let record = &subject.records[message as usize];
+            let is_start = at == record.start % len;
+            if !is_start && at % 512 != 0 {
+                continue;
+            }
             let context = format!("{} byte {at}", path.display());
             let disk = subject.copy();
-            disk.flip(&path, at, 0xFF).unwrap();
-            let store = open_damaged(&disk, OnDamage::Refuse);
-            let store = store.unwrap_or_else(|error| panic!("{context}: {error}"));
-            let end = store.watermarks().unwrap().appended.get();
-            let kept: Vec<u32> = (0..MESSAGES)
-                .filter(|number| subject.records[*number as usize].end <= end)
-                .collect();
-            assert_eq!(survivors(&store).numbers, kept, "{context}");
-            if let Some(message) = subject.message_at(&path, at) {
-                assert_eq!(kept.len() as u32, message, "{context}");
-                let salvaged = store.recovery().salvaged_records;
-                assert_eq!(salvaged, u64::from(MESSAGES - message - 1), "{context}");
+            let mut bytes = disk.read(&path).unwrap().unwrap();
+            let lost = &mut bytes[at as usize..(at as usize + 1).next_multiple_of(512)];
+            if lost.iter().all(|&byte| byte == 0) {
+                continue;
+            }
+            lost.fill(0);
+            disk.write(&path, &bytes);
+            for mode in OnDamage::ALL {
+                let store = open_damaged(&Arc::new(disk.kill()), mode);
+                let store = store.unwrap_or_else(|error| panic!("{context}: {error}"));
+                assert_eq!(survivors(&store).numbers, Vec::from_iter(0..message), "{context}");
             }
         }
     }

@@ -6,10 +6,12 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::bytes::read_i32;
 use crate::base::offsets::Position;
 use crate::base::report::{optional_path_text, path_texts};
 use crate::checkpoint::OffsetTable;
 use crate::consume_queue::{FEW_QUEUES, needs_rebuild};
+use crate::disk::HEAD_BYTES;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{Damaged, Scan, StopReason};
 use crate::options::OnDamage;
@@ -19,6 +21,12 @@ use crate::segment::resident_from;
 
 /// Number of records after which new index entries are published, to bound memory.
 const PUBLISH_RECORDS: u64 = 65_536;
+
+/// After a power failure, each sector of this length has what it contained at some moment.
+const SECTOR_BYTES: u64 = 512;
+
+/// The number of zeros at the end of a sector that count as unwritten. No header has as many.
+const MIN_HOLE_BYTES: u64 = 32;
 
 /// The result of recovery when a store was opened: what was found and repaired.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -189,10 +197,10 @@ impl Survey {
     /// Returns true if the log ends at `at`, where a scan stopped, and the bytes there are the
     /// remains of a crash. Returns false if it is corrupt there. `next` is the next valid record.
     ///
-    /// After the flushed position, a crash may leave arbitrary bytes. RocketMQ does not save this
-    /// position, but it writes records in order and index entries after them. So the log is corrupt
-    /// at `at` if a queue refers to a valid record after it, or if the next valid record is older
-    /// than the store time up to which RocketMQ had flushed.
+    /// After the flushed position, a crash may lose any write, but it changes no bytes. RocketMQ
+    /// does not save this position, but it writes records in order and index entries after them.
+    /// So the log is corrupt at `at` if a queue refers to a valid record after it, or if the next
+    /// valid record is older than the store time up to which RocketMQ had flushed.
     pub fn is_tail(&self, at: Position, next: Option<Position>) -> Result<bool> {
         if at < self.flushed() {
             return Ok(false);
@@ -203,7 +211,12 @@ impl Survey {
             let is_end = next.is_none() || self.clean_end() == Some(at);
             return Ok(is_end && self.records_end()? <= at);
         }
-        let Some(next) = next.filter(|_| self.watermarks.is_none()) else { return Ok(true) };
+        let Some(next) = next else { return Ok(true) };
+        if self.watermarks.is_some() {
+            // A node gets what it has not acknowledged from its leader again.
+            let is_replaceable = self.acknowledged.is_some_and(|end| end <= at);
+            return Ok(is_replaceable || self.may_lack_write(at..next)?);
+        }
         if at.get() < self.rocketmq.queue_position.unsigned_abs() {
             // RocketMQ 5.5 and later saves how far all queues were durable, and never reads before
             // it.
@@ -218,6 +231,32 @@ impl Survey {
             Ok(())
         })?;
         Ok(oldest.is_none_or(|time| time >= self.rocketmq.log_time_ms))
+    }
+
+    /// Returns true if an incomplete or lost write can explain why `range` has no valid record.
+    /// The log is zero before it is written, and the head of a record is written last. So either
+    /// the head or the end of a sector is still zero then.
+    fn may_lack_write(&self, range: Range<Position>) -> Result<bool> {
+        let segment = self.snapshot.find(range.start).filter(|found| found.covers(range.end));
+        let Some(segment) = segment else { return Ok(true) };
+        let map = segment.map()?;
+        let start = range.start - segment.base();
+        let rest = resident_from(&map, start)?;
+        // Another process may have completed the record since the scan.
+        let is_damaged = matches!(classify(rest, range.start.get()), Content::Damaged(_));
+        if !is_damaged || rest[HEAD_BYTES - 1] == 0 {
+            return Ok(true);
+        }
+        let len = range.end - range.start;
+        // The first bytes of a correct size are zero too.
+        let has_size = read_i32(rest, 0).is_some_and(|size| u64::try_from(size) == Ok(len));
+        let first = (start + if has_size { 4 } else { 1 }).next_multiple_of(SECTOR_BYTES);
+        let ends = (first..=start + len).step_by(SECTOR_BYTES as usize);
+        Ok(ends.map(|end| start.max(end - MIN_HOLE_BYTES)..end).any(|last| {
+            let bytes = &rest[(last.start - start) as usize..(last.end - start) as usize];
+            // A full tmpfs cannot map a part that was never written.
+            map.make_resident(last).is_err() || bytes.iter().all(|&byte| byte == 0)
+        }))
     }
 }
 

@@ -134,7 +134,7 @@ impl JournalFile {
 
     /// Returns true if the file is long enough for a map of this length, and for many changes.
     pub fn has_room_for(&self, bytes: usize) -> bool {
-        self.file.as_ref().is_some_and(|file| 3 * bytes as u64 <= file.len_bytes())
+        self.file.as_ref().is_some_and(|file| is_long_enough(file.as_ref(), bytes))
     }
 
     /// Appends changes to the current half, of which the log has the first `logged`. Returns false
@@ -231,8 +231,9 @@ impl JournalFile {
         let is_current = |current| Arc::ptr_eq(current, &successor.predecessor);
         let image = content.image(self.number + 1);
         let half = successor.len_bytes / 2;
-        let has_room = 3 * image.len() as u64 <= successor.len_bytes;
-        if !has_room || !self.file.as_ref().is_some_and(is_current) {
+        if !is_long_enough(file.as_ref(), image.len())
+            || !self.file.as_ref().is_some_and(is_current)
+        {
             return Ok(false);
         }
         file.write_at(half, &image)?;
@@ -342,6 +343,10 @@ impl JournalFile {
         }
         Ok(())
     }
+}
+
+fn is_long_enough(file: &dyn File, image_bytes: usize) -> bool {
+    3 * image_bytes as u64 <= file.len_bytes()
 }
 
 /// Returns the length of the halves of a new file, whose first half starts with `image_bytes`.

@@ -340,11 +340,25 @@ impl Journal {
     /// # Errors
     /// `Closed`, or any error of the disk. The call may be repeated.
     pub fn flush(&self) -> Result<()> {
-        let _one_at_a_time = self.flushing.lock();
-        self.try_flush().inspect_err(|_| drop(self.flush_later()))
+        let engine = &self.engine;
+        let position = self.flush_file()?;
+        if engine.options.read_only { Ok(()) } else { flush_log(engine, position) }
     }
 
-    fn try_flush(&self) -> Result<()> {
+    /// Like [`Journal::flush`], but does not make a fast appender write its page twice.
+    fn flush_in_background(&self) -> Result<()> {
+        let engine = &self.engine;
+        let position = self.flush_file()?.min(engine.log.appended());
+        if engine.log.flushed() < position { engine.flush_behind_appender() } else { Ok(()) }
+    }
+
+    /// Makes the file durable, and returns the position up to which it needs the log.
+    fn flush_file(&self) -> Result<Position> {
+        let _one_at_a_time = self.flushing.lock();
+        self.try_flush_file().inspect_err(|_| drop(self.flush_later()))
+    }
+
+    fn try_flush_file(&self) -> Result<Position> {
         let engine = &self.engine;
         let mut was_incomplete = false;
         let (position, unflushed) = self.with(|state| {
@@ -365,7 +379,7 @@ impl Journal {
                 Ok(())
             })?;
         }
-        if engine.options.read_only { Ok(()) } else { flush_log(engine, position) }
+        Ok(position)
     }
 
     /// The journal's part of the step that flushes. After a failure, the next step tries again.
@@ -383,7 +397,7 @@ impl Journal {
             outcome = self.publish().map(drop);
         }
         if needs_flush {
-            outcome = outcome.and(self.resize()).and(self.flush());
+            outcome = outcome.and(self.resize()).and(self.flush_in_background());
         }
         if let Err(error) = outcome {
             log::debug!("cannot save the cursors and the state yet: {error}");

@@ -29,7 +29,7 @@ impl Engine {
     ///
     /// # Errors
     /// Those of [`Log::flush_to`](crate::log::Log::flush_to).
-    pub(crate) fn flush_behind_appender(&self) -> Result<()> {
+    pub fn flush_behind_appender(&self) -> Result<()> {
         let log = &self.log;
         let end = log.appended();
         if self.wait_for_next_page(end) { log.flush_only_to(end) } else { log.flush_to(end) }

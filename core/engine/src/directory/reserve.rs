@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use crate::directory::{Directories, PRIVATE_DIR};
-use crate::disk::{Disk, is_out_of_resources};
+use crate::disk::{Disk, is_not_found, is_out_of_resources};
 use crate::error::{ErrorKind, Result};
 use crate::layout::RESERVE;
 
@@ -84,7 +84,7 @@ fn release_one(disk: &dyn Disk, root: &Path) -> Result<bool> {
         if disk.stat(&path)?.is_some() {
             return match disk.remove(&path) {
                 // Another thread has just released the same file.
-                Err(_) if disk.stat(&path)?.is_none() => Ok(true),
+                Err(error) if is_not_found(&error) => Ok(true),
                 outcome => outcome.map(|()| true),
             };
         }

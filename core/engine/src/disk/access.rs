@@ -30,7 +30,12 @@ pub fn is_denied(error: &Error) -> bool {
 
 /// Returns true if a path did not exist. A writer may have created it since.
 pub(crate) fn is_not_found(error: &Error) -> bool {
-    error.io_error().is_some_and(|source| source.kind() == io::ErrorKind::NotFound)
+    error.io_error().is_some_and(is_missing)
+}
+
+/// Like [`is_not_found`], for an error of the operating system.
+pub(super) fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
 /// Returns true if access was denied, or if a file or directory has the wrong type. Unlike an error

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use super::calls;
 use super::opening::{open_dir, read};
-use super::paths::{PRIVATE_DIR, is_missing, make_dir, none_if_missing, replace, sync_dir};
+use super::paths::{PRIVATE_DIR, make_dir, none_if_missing, replace, sync_dir};
+use crate::disk::access::is_missing;
 
 fn file_of(dir: &Path) -> PathBuf {
     dir.join(PRIVATE_DIR).join("label")

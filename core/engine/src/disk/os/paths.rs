@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::opening::{create_new, open_dir, parent_of};
 use super::{calls, owner};
+use crate::disk::access::is_missing;
 
 /// The subdirectory for files that RocketMQ does not know. Every store's root has one; a segment
 /// directory has one only if it is needed. RocketMQ 5 ignores it.
@@ -25,10 +26,6 @@ pub fn none_if_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
         Err(error) if is_missing(&error) => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-pub(super) fn is_missing(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
 /// Creates missing directories from the top. Each name is made durable before the next directory is

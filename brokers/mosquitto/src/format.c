@@ -77,6 +77,12 @@ enum session_part session_part(const char *key) {
     return tab[1] == 's' ? PART_SUBSCRIPTION : PART_DELIVERY;
 }
 
+size_t max_delivery_bytes(const char *key) {
+    // The value has five numbers, and the store adds the lengths.
+    enum { VALUE_BYTES = 40 };
+    return strlen(key) + ID_DIGITS + PACKET_ID_DIGITS + VALUE_BYTES;
+}
+
 /* Properties ================================================================================== */
 
 /** Writes the id and the value of each property, and then 0. Messages have no 16-bit ones. */

@@ -36,6 +36,9 @@ struct key subscription_key(const struct mosquitto_subscription *subscription);
 struct key delivery_key(const struct mosquitto_client_msg *delivery);
 enum session_part session_part(const char *key);
 
+/** Returns how much of the table a delivery can take, given the key of its subscription. */
+size_t max_delivery_bytes(const char *key);
+
 /** A message that is queued for a session, or that it has sent with QoS 2 and not released. */
 struct delivery {
     /** Orders the deliveries of a session. Mosquitto's own number restarts with the broker. */

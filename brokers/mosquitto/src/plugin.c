@@ -24,6 +24,10 @@ struct plugin {
     char *offline_id;
     /** The connection that is ending was never accepted, so its id is not its own. */
     bool is_stranger;
+    /** The connection whose login on_login() has seen last. Only compared. */
+    const struct mosquitto *last_login;
+    /** The session of ask_for_will(), until its `clientid` is NULL again. */
+    struct mosquitto_client asked;
 };
 
 static void set(struct plugin *plugin, const char *key) {
@@ -79,6 +83,36 @@ static void save_session(struct plugin *plugin, const struct mosquitto_client *s
     set(plugin, named_key(SESSIONS, session->clientid).text);
 }
 
+/** Gives Mosquitto the settings of `asked` with this interval. Returns false if memory is short. */
+static bool set_expiry(struct plugin *plugin, uint32_t interval) {
+    struct mosquitto_client session = plugin->asked;
+    const char *username = mosquitto_client_username(mosquitto_client(session.clientid));
+    session.username = username ? mosquitto_strdup(username) : NULL;
+    if (username && !session.username) return false;
+    session.session_expiry_interval = interval;
+    mosquitto_persist_client_update(&session);
+    return true;
+}
+
+/** Undoes ask_for_will(), before the connection ends or another one can take its session over. */
+static void stop_asking(struct plugin *plugin) {
+    if (!plugin->asked.clientid || !set_expiry(plugin, MQTT_SESSION_EXPIRY_NEVER)) return;
+    free_session(&plugin->asked);
+    plugin->asked = (struct mosquitto_client){0};
+}
+
+/**
+ * After the event of a connection, Mosquitto announces the will only if the session is new or ends
+ * with the connection. So a resumed session is given no lifetime for that moment. This overwrites
+ * its other settings too, which are known only in MQTT 3. Takes `session` if it returns true.
+ */
+static bool ask_for_will(struct plugin *plugin, const struct mosquitto_client *session) {
+    if (plugin->asked.clientid) return false;
+    plugin->asked = *session;
+    set_expiry(plugin, MQTT_SESSION_EXPIRY_IMMEDIATE);
+    return true;
+}
+
 static void add_session(struct plugin *plugin, void *event) {
     save_session(plugin, &((struct mosquitto_evt_persist_client *)event)->data);
 }
@@ -91,25 +125,43 @@ static void update_session(struct plugin *plugin, void *event) {
     if (table_get(&plugin->storage.table, key.text, NULL)) add_session(plugin, event);
 }
 
+static void uncount_subscription(void *context, const char *key, struct reader value) {
+    (void)value;
+    struct table *table = context;
+    if (session_part(key) != PART_SUBSCRIPTION || !table_get(table, key, NULL)) return;
+    table->fan_out_bytes -= max_delivery_bytes(key);
+}
+
 static void delete_session(struct plugin *plugin, void *event) {
     const char *id = ((struct mosquitto_evt_persist_client *)event)->data.clientid;
+    struct table *table = &plugin->storage.table;
+    table_scan(table, session_prefix(id).text, uncount_subscription, table);
     // First, so that a start removes the rest.
     unset(plugin, named_key(SESSIONS, id).text);
-    table_remove_all(&plugin->storage.table, session_prefix(id).text);
+    table_remove_all(table, session_prefix(id).text);
 }
 
 static void add_subscription(struct plugin *plugin, void *event) {
     struct mosquitto_evt_persist_subscription *subscription = event;
+    struct table *table = &plugin->storage.table;
+    struct key key = subscription_key(&subscription->data);
+    bool was_healthy = table_is_healthy(table);
+    if (!table_get(table, key.text, NULL)) table->fan_out_bytes += max_delivery_bytes(key.text);
     encode_subscription(&plugin->value, &subscription->data);
-    set(plugin, subscription_key(&subscription->data).text);
+    set(plugin, key.text);
+    // Publishers would be refused until the thread has enlarged the reserve.
+    if (was_healthy && !table_is_healthy(table)) table_retry(table);
 }
 
 static void delete_subscription(struct plugin *plugin, void *event) {
     struct mosquitto_evt_persist_subscription *subscription = event;
-    unset(plugin, subscription_key(&subscription->data).text);
+    struct key key = subscription_key(&subscription->data);
+    uncount_subscription(&plugin->storage.table, key.text, (struct reader){0});
+    unset(plugin, key.text);
 }
 
 static void add_will(struct plugin *plugin, void *event) {
+    stop_asking(plugin);
     if (plugin->is_stranger) return;
     struct will will = {.message = ((struct mosquitto_evt_persist_will_msg *)event)->data};
     struct mosquitto *client = mosquitto_client(will.message.clientid);
@@ -137,6 +189,7 @@ static void check_stranger(struct plugin *plugin, const struct mosquitto *client
 }
 
 static void disconnect(struct plugin *plugin, void *event) {
+    stop_asking(plugin);
     check_stranger(plugin, ((struct mosquitto_evt_disconnect *)event)->client);
 }
 
@@ -179,17 +232,28 @@ static void resume_session(struct plugin *plugin, void *event) {
     struct mosquitto *client = ((struct mosquitto_evt_connect *)event)->client;
     const char *id = mosquitto_client_id(client);
     plugin->is_stranger = false;
+    stop_asking(plugin);
     complete_disconnection(plugin);
     remove_will(plugin, id);
     struct mosquitto_client saved;
     if (!get_session(&plugin->storage.table, id, &saved)) return;
+    saved.listener_port = (uint16_t)mosquitto_client_port(client);
+    saved.session_expiry_time = 0;
+    saved.will_delay_time = 0;
+    bool is_version_3 =
+        mosquitto_client_protocol_version(client) != 5 && !mosquitto_client_clean_session(client);
+    if (is_version_3) {
+        saved.session_expiry_interval = MQTT_SESSION_EXPIRY_NEVER;
+        saved.will_delay_interval = 0;
+        saved.max_packet_size = 0;
+    }
     struct mosquitto_client resumed = saved;
     resumed.username = (char *)mosquitto_client_username(client);
-    resumed.listener_port = (uint16_t)mosquitto_client_port(client);
-    resumed.session_expiry_time = 0;
-    resumed.will_delay_time = 0;
     save_session(plugin, &resumed);
-    free_session(&saved);
+    // If its login was not announced, that of a connection that takes over would not be either.
+    bool can_ask = is_version_3 && plugin->last_login == client;
+    plugin->last_login = NULL;
+    if (!can_ask || !ask_for_will(plugin, &saved)) free_session(&saved);
 }
 
 /* Callbacks =================================================================================== */
@@ -251,12 +315,23 @@ static int on_publish(int number, void *event, void *context) {
     return can_report ? MOSQ_ERR_QUOTA_EXCEEDED : MOSQ_ERR_ADMINISTRATIVE_ACTION;
 }
 
+/** Decides nothing. This is the only event before a connection takes a session over. */
+static int on_login(int number, void *event, void *context) {
+    (void)number;
+    struct plugin *plugin = context;
+    stop_asking(plugin);
+    plugin->last_login = ((struct mosquitto_evt_basic_auth *)event)->client;
+    return MOSQ_ERR_PLUGIN_IGNORE;
+}
+
 /** Called in each iteration of the event loop. */
 static int on_tick(int number, void *event, void *context) {
     (void)number;
     (void)event;
     struct plugin *plugin = context;
     plugin->is_stranger = false;
+    plugin->last_login = NULL;
+    stop_asking(plugin);
     if (!plugin->has_ticked) {
         wills_trigger(&plugin->storage.table);
         plugin->has_ticked = true;
@@ -284,6 +359,7 @@ static const struct {
     {MOSQ_EVT_PERSIST_CLIENT_ADD, on_add_session},
     {MOSQ_EVT_PERSIST_CLIENT_UPDATE, on_update_session},
     {MOSQ_EVT_PERSIST_CLIENT_DELETE, on_delete_session},
+    {MOSQ_EVT_BASIC_AUTH, on_login},
     {MOSQ_EVT_CONNECT, on_resume_session},
     {MOSQ_EVT_CLIENT_OFFLINE, on_go_offline},
     {MOSQ_EVT_DISCONNECT, on_disconnect},
@@ -317,6 +393,7 @@ static void stop(struct plugin *plugin) {
     spanlog_set_logger(SPANLOG_LOG_LEVEL_WARN, NULL, NULL);
     notices_deliver();
     mosquitto_free(plugin->offline_id);
+    free_session(&plugin->asked);
     buffer_free(&plugin->value);
     mosquitto_free(plugin);
 }

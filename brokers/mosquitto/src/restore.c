@@ -148,6 +148,7 @@ static void add_subscription(struct restoration *state, const char *key, struct 
         give_up(state, key, 0);
         return;
     }
+    state->table->fan_out_bytes += max_delivery_bytes(key);
     subscription.clientid = state->client_id;
     if (mosquitto_subscription_add(&subscription) == MOSQ_ERR_NOMEM) state->lacks_memory = true;
     mosquitto_free(subscription.topic_filter);

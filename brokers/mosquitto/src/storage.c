@@ -44,7 +44,7 @@ size_t storage_max_bytes(const struct storage *storage) {
 bool storage_accepts(struct storage *storage, size_t bytes) {
     if (is_refusing(storage)) return false;
     // If the log refuses a short message, it fits into the reserve of the table.
-    return bytes <= RESERVE_BYTES / 2 || messages_probe(&storage->messages);
+    return bytes <= SHORT_MESSAGE_BYTES || messages_probe(&storage->messages);
 }
 
 /* Measuring =================================================================================== */

@@ -1,12 +1,14 @@
 #include "table.h"
 
 #include <mosquitto.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "notices.h"
 
-#define RESERVE_KEY "reserve"
+/** The length of an entry of the reserve. The entries of a short message fit into one. */
+enum { RESERVE_BYTES = 2 * SHORT_MESSAGE_BYTES };
 
 enum { PAGE_ENTRIES = 256, PAGE_BYTES = 64 << 10, MAX_KEY_BYTES = 1024 };
 
@@ -33,8 +35,23 @@ bool table_is_saved(const struct table *table) {
     return waiting_count(table) == 0;
 }
 
+struct reserve_key {
+    char text[32];
+};
+
+static struct reserve_key reserve_key(size_t index) {
+    struct reserve_key key;
+    snprintf(key.text, sizeof key.text, "reserve\t%zu", index);
+    return key;
+}
+
+/** Returns the number of entries for a short message, and for its deliveries. */
+static size_t needed_reserve(const struct table *table) {
+    return 1 + (table->fan_out_bytes + RESERVE_BYTES - 1) / RESERVE_BYTES;
+}
+
 bool table_is_healthy(const struct table *table) {
-    return table->has_reserve && table_is_saved(table);
+    return table->reserve_count >= needed_reserve(table) && table_is_saved(table);
 }
 
 static bool update(struct table *table, const spanlog_state_entry *changes, size_t count,
@@ -47,10 +64,22 @@ static bool save(struct table *table, spanlog_state_entry change) {
     spanlog_error *error = NULL;
     if (update(table, &change, 1, &error)) return true;
     notice_error("save a change", error);
-    spanlog_state_entry both[] = {removal(RESERVE_KEY), change};
-    if (!table->has_reserve || !update(table, both, 2, NULL)) return false;
-    table->has_reserve = false;
-    return true;
+    size_t count = table->reserve_count;
+    if (count == 0) return false;
+    // All at once, because each failure takes as long as writing the whole table.
+    struct reserve_key *keys = calloc(count, sizeof *keys);
+    spanlog_state_entry *changes = calloc(count + 1, sizeof *changes);
+    if (keys && changes) {
+        for (size_t index = 0; index < count; index++) {
+            keys[index] = reserve_key(index);
+            changes[index] = removal(keys[index].text);
+        }
+        changes[count] = change;
+        if (update(table, changes, count + 1, NULL)) table->reserve_count = 0;
+    }
+    free(changes);
+    free(keys);
+    return table->reserve_count == 0;
 }
 
 /** Keeps a copy of the change, whose value follows its key. */
@@ -131,6 +160,21 @@ static void forget_first(struct table *table, size_t count) {
     }
 }
 
+/** Adds or removes entries of the reserve. It may have any number of them at a start. */
+static void fit_reserve(struct table *table) {
+    static char zeros[RESERVE_BYTES];
+    size_t needed = needed_reserve(table);
+    for (; table->reserve_count < needed; table->reserve_count++) {
+        struct reserve_key key = reserve_key(table->reserve_count);
+        spanlog_state_entry entry = assignment(key.text, zeros, sizeof zeros);
+        if (!table_get(table, key.text, NULL) && !update(table, &entry, 1, NULL)) return;
+    }
+    table->reserve_count = needed;
+    for (size_t index = needed; table_get(table, reserve_key(index).text, NULL); index++) {
+        table_remove(table, reserve_key(index).text);
+    }
+}
+
 void table_retry(struct table *table) {
     // Together, because later removals may make room for the first change.
     while (!table_is_saved(table)) {
@@ -142,10 +186,7 @@ void table_retry(struct table *table) {
         if (!update(table, waiting(table), count, NULL)) return;
         forget_first(table, count);
     }
-    if (table->has_reserve) return;
-    static char zeros[RESERVE_BYTES];
-    spanlog_state_entry reserve = assignment(RESERVE_KEY, zeros, sizeof zeros);
-    table->has_reserve = table_get(table, RESERVE_KEY, NULL) || update(table, &reserve, 1, NULL);
+    fit_reserve(table);
 }
 
 void table_free(struct table *table) {

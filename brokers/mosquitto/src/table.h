@@ -2,9 +2,10 @@
  * The store's state, with changes that cannot fail. Mosquitto ignores errors of a plugin, and
  * acknowledges a message right after it has announced it.
  *
- * One entry only reserves room. It is removed if a change does not fit, so that the changes of
- * that message still do. A change that fails nevertheless waits in memory, with all later ones.
- * In both cases, the table is not healthy for a while, and publishers are refused.
+ * Some entries only reserve room, enough for a short message with a delivery for each subscription.
+ * They are removed if a change does not fit, so that the changes of that message still do.
+ * A change that fails nevertheless waits in memory, with all later ones. In both cases, the table
+ * is not healthy for a while, and publishers are refused.
  */
 #pragma once
 
@@ -12,13 +13,16 @@
 
 #include "bytes.h"
 
-enum { RESERVE_BYTES = 128 << 10, MAX_VALUE_BYTES = 8 << 20 };
+enum { SHORT_MESSAGE_BYTES = 16 << 10, MAX_VALUE_BYTES = 8 << 20 };
 
 struct table {
     spanlog_store *store;
     /** The changes that have failed, as spanlog_state_entry with copies of keys and values. */
     struct buffer waiting;
-    bool has_reserve;
+    /** The length of the deliveries of a message that matches all subscriptions. */
+    size_t fan_out_bytes;
+    /** The number of entries of the reserve. */
+    size_t reserve_count;
 };
 
 void table_set(struct table *table, const char *key, const struct buffer *value);

@@ -62,26 +62,61 @@ def test_a_full_store_refuses_publishers_until_a_subscriber_has_drained_it(
     assert retained(broker) == {"lamp": b"on"}
 
 
-@pytest.mark.parametrize("size", [100, 60_000, 400_000])
+def fill(disk):
+    with open(disk / "ballast", "wb", buffering=0) as file, contextlib.suppress(OSError):
+        while True:
+            file.write(bytes(4096))
+
+
+@pytest.mark.parametrize("size", [100, 16_000, 400_000])
 def test_nothing_acknowledged_is_lost_if_another_program_fills_the_disk(broker, mount, size):
     disk = mount("disk", "100m")
     broker.start(f"plugin_opt_root {disk}/spanlog", "plugin_opt_segment_size 1MiB")
     names = ["worker", *map(str, range(20))]
     for name in names:
         create_session(broker, name, "jobs")
-
-    def fill(count):
-        if count == 10:
-            with open(disk / "ballast", "wb", buffering=0) as file, contextlib.suppress(OSError):
-                while True:
-                    file.write(bytes(4096))
-
-    sent = publish_until_refused(broker, V5, size, fill)
+    sent = publish_until_refused(broker, V5, size, lambda count: count == 10 and fill(disk))
     broker.crash_and_restart()
     assert receive(broker, len(sent)) == sent
     os.remove(disk / "ballast")
     wait_until_accepted(broker)
     assert drain(broker, names[-1]) == sent
+
+
+def test_a_message_for_thousands_of_subscriptions_survives_a_full_disk(broker, mount):
+    disk = mount("disk", "200m")
+    broker.start(f"plugin_opt_root {disk}/spanlog", "plugin_opt_probe_interval 1d")
+    # The deliveries of one message double the table, whose file has no room for that.
+    name = "n" * 390
+    count = 4000
+    client = Client(broker, name, expiry=NEVER)
+    for number in range(count):
+        client.subscribe(f"$share/{number}/jobs", 1)
+    client.disconnect()
+    publisher = Client(broker)
+    fill(disk)
+    assert publisher.publish("jobs", "job")
+    broker.kill()
+    os.remove(disk / "ballast")
+    broker.start()
+    assert f"{count} queued" in broker.log()
+
+
+def test_the_reserve_follows_the_subscriptions(broker):
+    def reserve():
+        return sum(key.startswith("reserve") for key in broker.table())
+
+    broker.start()
+    client = Client(broker, "n" * 400, expiry=NEVER)
+    for number in [*range(200), *range(200)]:
+        client.subscribe(str(number))
+    assert client.publish("nobody", "")
+    assert reserve() == 4
+    broker.crash_and_restart()
+    assert reserve() == 4
+    Client(broker, "n" * 400).disconnect()
+    assert Client(broker).publish("lamp", bytes(600_000), retain=True)
+    wait_for(lambda: reserve() == 1)
 
 
 def test_a_message_that_no_segment_can_hold_is_refused(broker):
@@ -103,10 +138,7 @@ def test_a_corrupt_record_costs_only_its_message(broker, end, remedy):
     sent = [b"payload-%02d" % number for number in range(20)]
     for payload in sent:
         assert publisher.publish("jobs", payload)
-    # Otherwise the record could be one that a power failure has torn, and the log would end there.
-    broker.stop()
-    broker.start()
-    assert Client(broker).publish("lamp", "on", retain=True)
+    assert publisher.publish("lamp", "on", retain=True)
     getattr(broker, end)()
     with open(broker.segments()[0], "r+b") as segment:
         segment.seek(segment.read().index(b"payload-10"))

@@ -2,6 +2,7 @@
 
 import os
 import random
+import signal
 import socket
 import threading
 
@@ -169,6 +170,56 @@ def test_the_will_of_a_connected_client_is_published_once(broker, version, expir
     assert drain(broker, "watcher") == [b"gone"]
     broker.crash_and_restart()
     assert drain(broker, "watcher") == []
+
+
+@pytest.mark.parametrize("earlier", ["offline", "connected", "restored"])
+def test_the_will_of_a_resumed_session_is_published(broker, earlier):
+    broker.start()
+    create_session(broker, "watcher", "wills")
+    will = {"topic": "wills", "qos": 1}
+    first = Client(broker, "sensor", expiry=100_000)
+    first.subscribe("commands")
+    if earlier != "connected":
+        first.disconnect()
+    if earlier == "restored":
+        broker.crash_and_restart()
+    for payload in ["old", "new"]:
+        sensor = Client(broker, "sensor", V3, NEVER, will | {"payload": payload})
+        assert sensor.had_session
+        sensor.unsubscribe("nothing")
+    broker.crash_and_restart()
+    assert drain(broker, "watcher") == [b"new"]
+    assert Client(broker).publish("commands", "wake")
+    assert drain(broker, "sensor", V3) == [b"wake"]
+
+
+@pytest.mark.parametrize("after", [b"", b"\xe0\0"], ids=["takeover", "disconnect"])
+def test_a_session_without_a_will_survives_simultaneous_connections(broker, after):
+    broker.start()
+    create_session(broker, "v", "jobs", V3)
+    assert Client(broker).publish("jobs", "job")
+    connections = [socket.create_connection((broker.host, broker.port)) for _ in range(5)]
+    Client(broker).disconnect()
+    # So that one iteration of the event loop gets them all.
+    broker.process.send_signal(signal.SIGSTOP)
+    for connection in connections:
+        connection.sendall(b"\x10\x0d\0\4MQTT\4\0\0\0\0\1v" + after)
+    broker.process.send_signal(signal.SIGCONT)
+    for connection in connections:
+        assert connection.recv(4, socket.MSG_WAITALL) == b"\x20\2\1\0"
+    broker.crash_and_restart()
+    assert drain(broker, "v", V3) == [b"job"]
+
+
+@pytest.mark.parametrize("has_passwords", [False, True])
+def test_the_plugin_admits_no_client(broker, tmp_path, has_passwords):
+    (tmp_path / "passwords").touch()
+    passwords = [f"password_file {tmp_path}/passwords"] * has_passwords
+    broker.start("allow_anonymous false", *passwords)
+    for login in [b"\x0d\0\4MQTT\4\2\0\0\0\1v", b"\x13\0\4MQTT\4\xc2\0\0\0\1v\0\1u\0\1p"]:
+        with socket.create_connection((broker.host, broker.port)) as stranger:
+            stranger.sendall(b"\x10" + login)
+            assert stranger.makefile("rb").read() == b"\x20\2\0\5"
 
 
 def test_a_delayed_will_is_published_unless_its_client_returns(broker):

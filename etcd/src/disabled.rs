@@ -23,6 +23,10 @@ impl Session {
         match *self {}
     }
 
+    pub fn count_groups(&self) -> usize {
+        match *self {}
+    }
+
     pub fn keep_lease(&self) -> i64 {
         match *self {}
     }

@@ -42,4 +42,10 @@ impl Leaders {
         });
         leaders.collect()
     }
+
+    /// Returns the length of [`Leaders::get`], without copying anything.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.0.count_groups()
+    }
 }

@@ -107,6 +107,11 @@ impl Session {
         self.shared.lock().views.clone()
     }
 
+    /// Returns the number of groups that have had a leader.
+    pub fn count_groups(&self) -> usize {
+        self.shared.lock().views.values().filter(|view| view.group.is_some()).count()
+    }
+
     /// Returns the id of the lease, or 0. The lease is revoked if this is not called for as long as
     /// it lasts: a node whose store hangs must not remain the leader.
     pub fn keep_lease(&self) -> i64 {

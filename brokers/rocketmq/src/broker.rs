@@ -177,9 +177,8 @@ impl Broker {
             if !self.auto_create && catalog::find::<Group>(&self.store, group)?.is_none() {
                 return Err(catalog::not_found::<Topic>(name));
             }
-            return Ok(Topic::with_queues(1));
         }
-        let topic = match (catalog::find(&self.store, name)?, initial) {
+        let topic = match (catalog::find_topic(&self.store, name)?, initial) {
             (Some(topic), _) => topic,
             (None, Some(initial)) => {
                 let topic = self.create(name, initial).await?;
@@ -196,7 +195,7 @@ impl Broker {
                 ));
             }
         }
-        Ok(topic.with_former_queues(&self.store, name)?)
+        Ok(topic)
     }
 
     /// Checks the permissions for a group and a topic, and returns their subscription. May create

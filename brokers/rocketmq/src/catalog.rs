@@ -72,7 +72,7 @@ impl Topic {
     }
 
     /// Makes the former queues readable while they have messages. A delayed one can still arrive.
-    pub fn with_former_queues(mut self, store: &Store, name: &str) -> Result<Self> {
+    fn with_former_queues(mut self, store: &Store, name: &str) -> Result<Self> {
         for queue in self.all_queues()..self.former_queues.min(MAX_QUEUES) {
             if store.bounds(name, queue)?.is_some_and(|bounds| bounds.min < bounds.max) {
                 self.read_queues = queue + 1;
@@ -207,6 +207,14 @@ fn key<T: Settings>(name: &str) -> String {
 pub fn find<T: Settings>(store: &Store, name: &str) -> Result<Option<T>> {
     let value = store.state(&key::<T>(name))?;
     value.map(|value| decode(store, name, &value)).transpose()
+}
+
+/// Returns a topic as clients see it, if it exists. Those of groups always do, with one queue.
+pub fn find_topic(store: &Store, name: &str) -> Result<Option<Topic>> {
+    if group_of(name).is_some() {
+        return Ok(Some(Topic::with_queues(1)));
+    }
+    find::<Topic>(store, name)?.map(|topic| topic.with_former_queues(store, name)).transpose()
 }
 
 /// Returns all topics or groups.

@@ -47,7 +47,6 @@ use crate::args::Args;
 use crate::broker::Broker;
 use crate::classic::Classic;
 use crate::cluster::Cluster;
-use crate::grpc::Grpc;
 use crate::role::ROLE_INTERVAL;
 use crate::server::Server;
 use crate::subscription::{IDLE_TIMEOUT, MAINTENANCE_INTERVAL};
@@ -175,7 +174,7 @@ fn open_store(args: &Args, bound: SocketAddr) -> Outcome<(Arc<Store>, Options)> 
 }
 
 /// Runs the background steps until the broker shuts down.
-async fn maintain(server: &Server) {
+async fn maintain(server: &Arc<Server>) {
     let broker = &server.broker;
     let options = broker.store.options();
     let is_replicated = options.peer_listen.is_some() || options.leader.is_some();
@@ -197,8 +196,7 @@ async fn maintain(server: &Server) {
         broker.repeat(MAINTENANCE_INTERVAL, broker, Broker::maintain),
         broker.repeat(MAINTENANCE_INTERVAL, broker, Broker::renew_leases),
         broker.repeat(IDLE_TIMEOUT, &server.classic, Classic::maintain),
-        broker.repeat(broker.transaction_check, &server.grpc, Grpc::check_transactions),
-        broker.repeat(broker.transaction_check, &server.classic, Classic::check_transactions),
+        broker.repeat(broker.transaction_check, server, Server::check_transactions),
     );
 }
 

@@ -17,6 +17,7 @@ use crate::classic::Classic;
 use crate::connection::{CLIENT_TIMEOUT, Connection};
 use crate::forward::Forwarder;
 use crate::grpc::Grpc;
+use crate::status::Reply;
 use crate::tls::Tls;
 
 /// Time that clients have to finish their requests and read the responses before a close.
@@ -34,6 +35,14 @@ pub struct Server {
 }
 
 impl Server {
+    /// Asks the producers of both protocols about the transactions that are open for too long.
+    pub fn check_transactions(&self) -> Reply<()> {
+        let overdue = self.broker.overdue_transactions()?;
+        self.classic.check_transactions(&overdue);
+        self.grpc.check_transactions(overdue);
+        Ok(())
+    }
+
     /// Serves clients until the broker shuts down, then answers the requests that have begun.
     pub async fn serve(self: &Arc<Self>, listeners: Vec<TcpListener>, limit: NonZeroUsize) {
         let shutdown = &self.broker.shutdown;

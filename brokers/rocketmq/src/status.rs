@@ -3,7 +3,7 @@
 use rocketmq_proxy::v2::Code;
 use rocketmq_proxy::{ProxyError, ProxyPayloadStatus};
 use rocketmq_proxy_core::error::canonical;
-use spanlog::{Error, ErrorKind};
+use spanlog::{Error, ErrorKind, MessageView};
 
 /// The result of a request.
 pub type Reply<T> = Result<T, Refusal>;
@@ -69,4 +69,10 @@ pub fn status<T>(reply: &Reply<T>) -> ProxyPayloadStatus {
         Ok(_) => ProxyPayloadStatus::new(Code::Ok.into(), "OK"),
         Err(refusal) => ProxyPayloadStatus::new(refusal.code.into(), &refusal.text),
     }
+}
+
+/// Parses a record that the store has returned.
+pub fn parse_record(record: &[u8]) -> Reply<MessageView<'_>> {
+    MessageView::parse(record)
+        .map_err(|damage| Refusal::new(Code::MessageCorrupted, damage.to_string()))
 }

@@ -206,6 +206,7 @@ def test_a_delayed_message_reaches_a_queue_that_its_topic_has_lost(server):
     remote.call(r.UPDATE_TOPIC, topic="t", readQueueNums=2, writeQueueNums=2, perm=6)
     wait_until(lambda: bodies(remote.pull(queueId=7)) == [b"late"])
     assert b'"readQueueNums":8' in remote.call(r.ROUTE, topic="t").body
+    assert b'"readQueueNums":8' in remote.call(r.ALL_TOPICS).body
 
 
 def test_a_repeated_commit_writes_nothing(server):
@@ -248,6 +249,16 @@ def test_a_queue_has_one_owner_even_after_it_disconnects(server):
     assert lock(second, "b") == []
     lock(second, "a", r.UNLOCK)
     assert lock(second, "b") == [0]
+
+
+def test_a_dead_letter_names_the_queue_of_its_first_attempt(server):
+    remote = Remote(server.start("--topic", "t,queues=2"))
+    sent = remote.send(b"job", queueId=1)
+    assert remote.call(r.SEND_BACK, group="g", offset=position(sent), delayLevel=1).code == r.OK
+    [retry] = records(remote.pull(topic="%RETRY%g", wait_ms=300_000).body)
+    assert remote.call(r.SEND_BACK, group="g", offset=retry.position, delayLevel=-1).code == r.OK
+    [letter] = records(remote.pull(topic="%DLQ%g", wait_ms=300_000).body)
+    assert letter.properties["DLQ_SOURCE"] == "t/1"
 
 
 def test_a_corrupt_message_becomes_a_dead_letter(server):

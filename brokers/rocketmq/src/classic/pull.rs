@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 use spanlog::{Batch, QueueOffset, ReadStatus};
 
-use crate::acl::{SUB, authorize_group};
+use crate::acl::SUB;
 use crate::broker::Broker;
 use crate::classic::clients::check_name;
 use crate::classic::frame::{MessageQueue, Request, Response};
@@ -130,7 +130,6 @@ impl Classic {
     /// Locks or unlocks queues for an ordered consumer.
     pub async fn lock_queues(&self, request: &Request) -> Reply<Response> {
         let LockRequest { consumer_group, client_id, mq_set } = request.json()?;
-        authorize_group(&consumer_group)?;
         check_name("client id", &client_id)?;
         self.broker.check_leading().await?;
         self.broker.use_group(&consumer_group).await?;

@@ -36,26 +36,24 @@ impl Classic {
     /// Returns all topics. Tools find the groups through their retry topics.
     fn topics(&self) -> Reply<BTreeMap<String, Topic>> {
         let store = &self.broker.store;
-        let mut topics = catalog::list::<Topic>(store)?;
+        let mut names = Vec::from_iter(catalog::list::<Topic>(store)?.into_keys());
         for group in catalog::list::<Group>(store)?.keys() {
-            topics.insert(format!("{RETRY_PREFIX}{group}"), Topic::with_queues(1));
+            names.push(format!("{RETRY_PREFIX}{group}"));
             let dead_letters = format!("{DEAD_LETTER_PREFIX}{group}");
             if store.bounds(&dead_letters, 0)?.is_some() {
-                topics.insert(dead_letters, Topic::with_queues(1));
+                names.push(dead_letters);
             }
+        }
+        let mut topics = BTreeMap::new();
+        for name in names {
+            topics.extend(catalog::find_topic(store, &name)?.map(|topic| (name, topic)));
         }
         Ok(topics)
     }
 
     fn topic(&self, name: &str) -> Reply<Topic> {
-        if catalog::group_of(name).is_some() {
-            return Ok(Topic::with_queues(1));
-        }
-        let store = &self.broker.store;
-        let topic = catalog::find::<Topic>(store, name)?;
-        Ok(topic
-            .ok_or_else(|| catalog::not_found::<Topic>(name))?
-            .with_former_queues(store, name)?)
+        let topic = catalog::find_topic(&self.broker.store, name)?;
+        topic.ok_or_else(|| catalog::not_found::<Topic>(name))
     }
 
     pub fn topic_list(&self, _: &Request) -> Reply<Response> {

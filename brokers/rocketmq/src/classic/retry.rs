@@ -11,7 +11,7 @@ use crate::catalog::{DEAD_LETTER_PREFIX, Group, RETRY_PREFIX};
 use crate::classic::frame::{Request, Response};
 use crate::classic::service::Classic;
 use crate::produce::REAL_TOPIC;
-use crate::status::{Refusal, Reply};
+use crate::status::{Refusal, Reply, parse_record};
 
 /// The number of retries that clients ask for unless their program has set one.
 const CLIENT_DEFAULT: i32 = 16;
@@ -36,7 +36,7 @@ impl Classic {
         let level: i64 = request.parse("delayLevel")?;
         let record = self.read_record(Position::new(request.parse("offset")?)).await?;
         let send_back = move |broker: &Broker| {
-            let view = parse(&record)?;
+            let view = parse_record(&record)?;
             let retries = view.reconsume_times();
             let fate = match (level, group.retry_delay) {
                 _ if level < 0 || retries >= max_retries => Fate::Dead,
@@ -54,7 +54,7 @@ impl Classic {
     /// Returns the record at a position, if the client may read its topic.
     pub async fn read_record(&self, position: Position) -> Reply<Vec<u8>> {
         let record = self.broker.blocking(move |broker| read_indexed(broker, position)).await?;
-        let view = parse(&record)?;
+        let view = parse_record(&record)?;
         let real = view.property(REAL_TOPIC).filter(|_| is_system_topic(view.topic()));
         match real {
             Some(topic) => authorize_topic(topic, SUB)?,
@@ -69,17 +69,12 @@ impl Classic {
 /// encloses those of other topics.
 fn read_indexed(broker: &Broker, position: Position) -> Reply<Vec<u8>> {
     let record = broker.store.get(position)?;
-    let view = parse(&record)?;
+    let view = parse_record(&record)?;
     let offset = QueueOffset::new(view.queue_offset());
     let batch = broker.read_one(view.topic(), view.queue(), offset)?;
     let stored = batch.get(0).filter(|stored| stored.position() == position);
     let missing = || Refusal::new(Code::MessageNotFound, format!("no message is at {position}"));
     Ok(stored.ok_or_else(missing)?.bytes().to_vec())
-}
-
-fn parse(record: &[u8]) -> Reply<MessageView<'_>> {
-    MessageView::parse(record)
-        .map_err(|damage| Refusal::new(Code::MessageCorrupted, damage.to_string()))
 }
 
 /// Returns the number of retries that a client has asked for, or else that of its group.
@@ -102,6 +97,11 @@ pub fn copy_failed(
     // The delay of the original is over.
     let is_kept = |(name, _): &(&str, &str)| *name != "DELAY" && !name.starts_with("TIMER_");
     let mut properties = broker.parse_properties(view.properties().filter(is_kept))?;
+    let source = format!("{}/{}", view.topic(), view.queue());
+    // So that `spanlog jobs` sends a dead letter back to the queue of the first attempt.
+    if properties.get("RETRY_TOPIC").is_none() {
+        properties.others.push(("DLQ_SOURCE", &source));
+    }
     for (name, value) in [("RETRY_TOPIC", view.topic()), ("ORIGIN_MESSAGE_ID", &id)] {
         if properties.get(name).is_none() {
             properties.others.push((name, value));

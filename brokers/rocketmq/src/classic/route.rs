@@ -19,7 +19,8 @@ const DEFAULT_TOPIC: &str = "TBW102";
 
 impl Classic {
     /// Checks the permission for a topic, and returns its settings. As in RocketMQ, only a send
-    /// creates a topic, so that running consumers do not bring back one that was deleted.
+    /// creates a topic, so that running consumers do not bring back one that was deleted. With
+    /// several groups any use does, because a send may have created it in another group.
     pub async fn use_topic(&self, name: &str, wanted: Permission) -> Reply<Topic> {
         self.broker.use_topic(name, wanted, self.has_several_groups().then(Topic::default)).await
     }
@@ -32,7 +33,7 @@ impl Classic {
 
     /// Returns true if a topic that is unknown here may exist in another group.
     pub fn has_several_groups(&self) -> bool {
-        self.broker.cluster.as_ref().is_some_and(|cluster| cluster.leaders.get().len() > 1)
+        self.broker.cluster.as_ref().is_some_and(|cluster| cluster.leaders.count() > 1)
     }
 
     pub async fn route(&self, peer: &Peer, request: &Request) -> Reply<Response> {

@@ -125,25 +125,21 @@ impl Classic {
     }
 
     /// Asks a producer of its group about each transaction that has been open for too long.
-    pub fn check_transactions(&self) -> Reply<()> {
-        if self.find_peers(|client| !client.producer_groups.is_empty()).is_empty() {
-            return Ok(());
-        }
-        for Overdue { message, group } in self.broker.overdue_transactions()? {
+    pub fn check_transactions(&self, overdue: &[Overdue]) {
+        for Overdue { message, group } in overdue {
             let may_decide = |client: &Client| {
                 let account = client.account.as_ref();
-                client.producer_groups.contains(&group)
+                client.producer_groups.contains(group)
                     && account.is_none_or(|account| account.may_use_topic(&message.topic, PUB))
             };
             // Others are asked about in a later round.
             if let Some(peer) = choose(&self.find_peers(may_decide))
                 && peer.connection.has_room()
-                && let Some(check) = self.check(&message)
+                && let Some(check) = self.check(message)
             {
                 peer.tell(check);
             }
         }
-        Ok(())
     }
 
     /// Returns the request that asks about a transaction. Its record has the real topic and queue.

@@ -8,7 +8,7 @@ use rocketmq_proxy::ingress::grpc::adapter::pull_message_response_iter;
 use rocketmq_proxy::v2::pull_message_response::Content;
 use rocketmq_proxy::v2::settings::PubSub;
 use rocketmq_proxy::v2::telemetry_command::Command;
-use rocketmq_proxy::v2::{self, Code, TelemetryCommand};
+use rocketmq_proxy::v2::{self, TelemetryCommand};
 use rocketmq_proxy::{PullMessagePlan, ResourceIdentity};
 use spanlog::{MessageView, ParkedMessage};
 use tokio::sync::mpsc;
@@ -17,7 +17,7 @@ use crate::acl::{ACCOUNT, PUB};
 use crate::broker::Broker;
 use crate::grpc::calls::Grpc;
 use crate::grpc::message::{complete, convert};
-use crate::status::{Refusal, Reply, status};
+use crate::status::{Reply, parse_record, status};
 use crate::transactions::{Overdue, choose};
 
 /// Maximum number of checks that wait for one producer. Others are made in a later round.
@@ -25,18 +25,14 @@ const MAX_QUEUED_CHECKS: usize = 1024;
 
 impl Grpc {
     /// Asks a producer of its topic about each transaction that has been open for too long.
-    pub fn check_transactions(&self) -> Reply<()> {
+    pub fn check_transactions(&self, overdue: Vec<Overdue>) {
         let by_topic = self.producers.by_topic();
-        if by_topic.is_empty() {
-            return Ok(());
-        }
-        for Overdue { message, group } in self.broker.overdue_transactions()? {
+        for Overdue { message, group } in overdue {
             let producers = by_topic.get(&group).filter(|_| group == message.topic);
             if let Some((topic, checks)) = producers.and_then(|producers| choose(producers)) {
                 let _ = checks.try_send((message, topic.clone()));
             }
         }
-        Ok(())
     }
 
     /// Returns a function that must see the proxy's replies on the telemetry stream of a client,
@@ -73,9 +69,7 @@ impl Broker {
     /// Returns the command that asks a producer about a transaction.
     fn check(&self, open: ParkedMessage, topic: &ResourceIdentity) -> Reply<TelemetryCommand> {
         let record = self.store.get(open.position)?;
-        let view = MessageView::parse(&record)
-            .map_err(|damage| Refusal::new(Code::MessageCorrupted, damage.to_string()))?;
-        let mut message = to_protocol(&view)?;
+        let mut message = to_protocol(&parse_record(&record)?)?;
         let resource_namespace = topic.namespace().into();
         let name = topic.name().into();
         complete(&mut message, Some(v2::Resource { resource_namespace, name }));

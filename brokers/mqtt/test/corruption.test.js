@@ -120,10 +120,13 @@ test('records that recovery truncates after a crash are reported', async (t) => 
   const warnings = captureWarnings(t);
   // Without background threads, no checkpoint covers the new records.
   const running = await open(root, { background: false });
+  const end = Number(running.store.watermarks().appended);
   for (const text of ['torn', 'later']) await running.storeRetained(packet(text, 0, 'z'));
   fs.cpSync(root, crashed, { recursive: true });
   await running.destroy();
-  corrupt(`${crashed}/${SEGMENT}`, 'torn');
+  // As if a power failure had lost the head of the first record.
+  const file = `${crashed}/${SEGMENT}`;
+  fs.writeFileSync(file, fs.readFileSync(file).fill(0, end, end + 8));
   const it = await open(crashed);
   t.after(() => it.destroy());
   assert.deepEqual(await contents(it), ALL);
